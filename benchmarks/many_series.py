@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import subprocess
 import sys
 import tempfile
 import threading
@@ -22,6 +21,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from benchmarks.checkouts import checkout
 from raftberry.v1 import reading_pb2
 from tests.process.nodes import ROOT, Cluster, Node, Program
 
@@ -138,15 +138,6 @@ def memory_of(node: Node) -> int:
 def disk_of(folder: Path) -> int:
     """Return the bytes that journal and store take on the disk."""
     return sum(path.stat().st_blocks * 512 for path in folder.rglob("*") if path.is_file())
-
-
-def checkout(commit: str, folder: Path) -> Program:
-    """Check out another commit and set it up."""
-    tree = folder / commit
-    subprocess.run(["git", "clone", "--quiet", "--shared", str(ROOT), str(tree)], check=True)
-    subprocess.run(["git", "-C", str(tree), "checkout", "--quiet", "--detach", commit], check=True)
-    subprocess.run([str(tree / "script" / "setup")], check=True, stdout=subprocess.DEVNULL)
-    return Program(name=commit, root=tree, command=(str(tree / ".venv/bin/python"), "-m", "appliance"))
 
 
 def show(name: str, figures: Figures) -> None:
