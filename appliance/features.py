@@ -31,7 +31,10 @@ NUMBERED_SERIES: Final = 5
 SEGMENTS: Final = 6
 """Checkpoints write readings of many series together: see state/segments.py. Spans of readings can be deleted."""
 
-LEVEL: Final = 6
+SLICED_CHECKPOINTS: Final = 7
+"""A checkpoint of many records takes several transactions: see state/DESIGN.md."""
+
+LEVEL: Final = 7
 """The highest level that this version knows."""
 
 REQUIRED: Final[Mapping[str, int]] = {
