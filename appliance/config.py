@@ -38,7 +38,7 @@ from appliance.config_sections import (
     WebOptions,
 )
 from appliance.errors import ConfigurationError
-from appliance.host.machine import host_name
+from appliance.host.machine_id import host_name
 from appliance.intake.mqtt.broker import check_topics, parse_broker
 from appliance.storage.directory import stored_name
 from appliance.units import Size, parse_duration, parse_size

@@ -28,7 +28,7 @@ import lmdb
 import uvloop
 
 from appliance.daemon.serve import GIL_SWITCH_INTERVAL_S
-from appliance.peers.messages import MessageStream
+from appliance.peers.length_framing import MessageStream
 from appliance.rpc import Call, Immediate, ImmediateStream, Server
 from raftberry.internal.v1 import wire_pb2
 from raftberry.v1 import reading_pb2

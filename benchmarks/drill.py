@@ -28,8 +28,8 @@ from appliance.cli.drill.record import Setting, Span, make_record
 from appliance.cli.version import installed_version
 from appliance.client.connection import Connection
 from appliance.client.methods import QUERY, TRANSFER_LEADERSHIP
-from appliance.client.steady import SteadyLoad
-from appliance.host.machine import describe_machine
+from appliance.client.steady_load import SteadyLoad
+from appliance.host.machine_id import describe_machine
 from benchmarks import packages
 from benchmarks.drill_etcd import EtcdCluster, EtcdLoad, etcd_version
 from benchmarks.drill_report import summary, table

@@ -24,7 +24,7 @@ import grpc
 from google.protobuf.message import Message
 
 from appliance.cli.drill.cluster import NodeEnded
-from appliance.client.steady import ATTEMPT_S, LOOK_S, Look, SteadyLoad
+from appliance.client.steady_load import ATTEMPT_S, LOOK_S, Look, SteadyLoad
 from appliance.host.relay import Relay, holds_port
 from benchmarks import packages
 from benchmarks.slow_disk import Stall

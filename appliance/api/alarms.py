@@ -12,7 +12,7 @@ from appliance.api.alarm_messages import event_message, rule_from, state_message
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
 from appliance.api.port import Node
 from appliance.api.spelled_globs import stored_globs
-from appliance.node.upkeep.notice_sender import Verdict
+from appliance.node.upkeep.sender_protocol import Verdict
 from appliance.spelling import kept_name
 from appliance.state.alarm_operations import delete_alarm, mute_alarm, set_alarm
 from raftberry.v1 import alarm_pb2, reading_pb2

@@ -9,7 +9,7 @@ from appliance.api import validate
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
 from appliance.api.port import Node
 from appliance.errors import ConditionFailed, InvalidArgument
-from appliance.node.upkeep.notice_sender import Verdict
+from appliance.node.upkeep.sender_protocol import Verdict
 from appliance.state.alarm_operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarm_rules import Target
 from appliance.state.alarm_urls import check_url, guess_kind, shown

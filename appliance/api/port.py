@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 from appliance.model import Configuration, Member, Position, Role
 from appliance.node.reads.scan import Capturing, Share
-from appliance.node.upkeep.notice_sender import Delivery
+from appliance.node.upkeep.sender_protocol import Delivery
 from appliance.node.writes.outcome import Done
 from appliance.state import EntryEffects, KeyRecord, QueryChunk, QuerySpec, SeriesInfo, SeriesLatest
 from appliance.state.access import AccessTable

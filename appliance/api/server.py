@@ -19,9 +19,9 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from appliance import limits
 from appliance.api import alarms, cluster, key_value, policy, reading, sample, tokens
 from appliance.api.access import GatedHandlers
+from appliance.api.call_counts import Tally, counter_of
 from appliance.api.calls import Handlers, log
 from appliance.api.port import Node
-from appliance.api.tally import Tally, counter_of
 from appliance.errors import ConfigurationError
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import NO_FINGERPRINT

@@ -17,7 +17,7 @@ from appliance.cli.times import Instant
 from appliance.client.methods import BACKUP
 from appliance.clock import system_random
 from appliance.config import load
-from appliance.host.machine import machine_id
+from appliance.host.machine_id import machine_id
 from appliance.host.whole_file import whole_file
 from appliance.model import hex_id
 from appliance.node.recovery.backup_file import BackupReader

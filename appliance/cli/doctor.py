@@ -34,7 +34,7 @@ from appliance.client.methods import GET_STATUS, LIST_MEMBERS
 from appliance.config import CONFIGURATION_DIRECTORY, DEFAULT_PORTS, SECTIONS, Config, load
 from appliance.errors import ConfigurationError, RaftberryError
 from appliance.host.checkup import Finding, Harm, check_certificate, check_machine, check_port
-from appliance.host.machine import primary_address
+from appliance.host.machine_id import primary_address
 from appliance.host.shared_name import find_foreign
 from appliance.intake.mqtt.broker import without_login
 from appliance.node.access.tokens import INVITE_PREFIX, TOKEN_PREFIX

@@ -9,7 +9,7 @@ from appliance.addresses import split_address
 from appliance.cli.common import LOCAL_SOCKET
 from appliance.client.credentials import UNIX_PREFIX
 from appliance.config import Config
-from appliance.host.machine import leads_here
+from appliance.host.machine_id import leads_here
 
 OF_DATA_DIRECTORY: Final = frozenset({"filesystem", "disk", "space", "permissions", "page size"})
 """The findings about the place of a data directory."""

@@ -22,7 +22,7 @@ from appliance.client.failures import Unreachable
 from appliance.client.methods import CREATE_INVITE, GET_JOIN, GET_STATUS, OPEN, START_JOIN
 from appliance.config import DEFAULT_PORTS
 from appliance.host import discovery
-from appliance.host.machine import primary_address
+from appliance.host.machine_id import primary_address
 from appliance.limits import INVITE_TTL_S_MAX
 from appliance.node.access.tokens import parse_invite
 from appliance.units import Duration

@@ -11,7 +11,7 @@ from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import emit_one
 from appliance.clock import system_random
 from appliance.config import load
-from appliance.host.machine import machine_id
+from appliance.host.machine_id import machine_id
 from appliance.model import hex_id
 from appliance.node.recovery.force_new_cluster import examine
 from appliance.node.recovery.force_new_cluster import force_new_cluster as found_anew

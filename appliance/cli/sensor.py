@@ -13,7 +13,7 @@ import click
 
 from appliance.cli.common import DurationType, connect, connection_options, note
 from appliance.client.writer import Batch, ResumingWriter
-from appliance.host.machine import host_name
+from appliance.host.machine_id import host_name
 from appliance.host.sensors import read_sensors
 from appliance.units import Duration
 from raftberry.v1 import reading_pb2

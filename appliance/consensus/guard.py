@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from appliance.consensus.commit_announcements import News
 from appliance.consensus.core import Core, Message
 from appliance.consensus.election import Election
 from appliance.consensus.flow import Flow
-from appliance.consensus.news import News
 from appliance.consensus.promises import Promises
 from appliance.consensus.reads import Reads
 from appliance.consensus.reconcile import Accepted, Rejected, reconcile

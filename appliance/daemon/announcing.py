@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 from appliance.addresses import is_loopback, split_address
 from appliance.config import Config
-from appliance.host.machine import host_name, primary_address
+from appliance.host.machine_id import host_name, primary_address
 from appliance.host.shared_name import Announcement, service_info
 
 log = logging.getLogger(__name__)

@@ -16,7 +16,7 @@ from appliance.daemon.backup_folder import BackupFolder
 from appliance.errors import NoLeader, RaftberryError
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.node.reads.scan import RunningScan
-from appliance.node.upkeep.notice_sender import Delivery, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from raftberry.v1 import reading_pb2
 
 log = logging.getLogger(__name__)

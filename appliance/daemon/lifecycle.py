@@ -20,7 +20,7 @@ from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.joining import Intent, Joiner, endpoint_of, read_intent, write_intent
 from appliance.daemon.rebuilding import Rebuilder, rebuild_intent
 from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
-from appliance.host.machine import advertised_host, present_host, primary_address
+from appliance.host.machine_id import advertised_host, present_host, primary_address
 from appliance.host.notify import Notifier
 from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import Keyring

@@ -18,7 +18,7 @@ from appliance.addresses import is_loopback, split_address
 from appliance.clock import system_clock
 from appliance.config import Config
 from appliance.errors import ConfigurationError
-from appliance.host.machine import MDNS_DOMAIN, host_name, primary_address
+from appliance.host.machine_id import MDNS_DOMAIN, host_name, primary_address
 from appliance.model import Member, MemberId, member_host
 from appliance.node.access.tokens import NO_FINGERPRINT
 from appliance.node.status.status import SecurityStatus

@@ -38,8 +38,8 @@ from appliance.daemon.port_security import Trust, socket_path
 from appliance.daemon.systemd import Reload, ailment_of, beating, describe
 from appliance.daemon.web_port import NodeFacts, make_observing, open_web
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, RaftberryError, WrittenByNewer
-from appliance.host.journal import configure_logging
-from appliance.host.machine import machine_id
+from appliance.host.journald import configure_logging
+from appliance.host.machine_id import machine_id
 from appliance.host.memory import bound_memory
 from appliance.host.notify import from_environment as notifier_from_environment
 from appliance.host.start_timeout import more_time

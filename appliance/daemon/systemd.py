@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from appliance.clock import Clock
 from appliance.config import Config
 from appliance.errors import ConfigurationError
-from appliance.host.journal import set_log_level
+from appliance.host.journald import set_log_level
 from appliance.host.notify import Notifier
 from appliance.model import Role
 from appliance.node.options import NodeOptions

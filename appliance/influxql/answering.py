@@ -5,7 +5,7 @@ from __future__ import annotations
 from appliance.influxql.answer_times import time_format
 from appliance.influxql.grouping import find_members
 from appliance.influxql.port import IsVisible, Node
-from appliance.influxql.readings import select_readings
+from appliance.influxql.raw_select import select_readings
 from appliance.influxql.results import Table
 from appliance.influxql.statements import Select
 from appliance.influxql.windowed import select_aggregates

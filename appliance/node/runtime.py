@@ -29,7 +29,7 @@ from appliance.node.status.report import report
 from appliance.node.status.status import NodeStatus, SecurityStatus, with_security
 from appliance.node.turns import Turns
 from appliance.node.upkeep.comparison import REPORT_AFTER_NS, Comparison, compare_states
-from appliance.node.upkeep.notice_sender import Delivery
+from appliance.node.upkeep.sender_protocol import Delivery
 from appliance.node.workers import ThreadWorkers
 from appliance.node.writes.answers import Answers, settle
 from appliance.node.writes.outcome import Done

@@ -19,7 +19,7 @@ from appliance.node.status.events import EventSubscription
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus
 from appliance.node.upkeep.comparison import Comparison
-from appliance.node.upkeep.notice_sender import Delivery
+from appliance.node.upkeep.sender_protocol import Delivery
 from appliance.node.writes.outcome import Done
 from appliance.state import OperationResult, QueryChunk, QuerySpec, StateMachine
 from appliance.state.alarm_rules import Target

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 
-from appliance.node.upkeep.notice_sender import Delivery, Message, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
 from appliance.notices.requests import is_ringing, plain_json
 from appliance.state.alarm_rules import Target
 from appliance.state.alarm_urls import MQTT_PREFIX

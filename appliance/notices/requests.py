@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Final
 
-from appliance.node.upkeep.notice_sender import Message
+from appliance.node.upkeep.sender_protocol import Message
 from appliance.notices.words import text_of, title_of
 from raftberry.internal.v1 import command_pb2
 

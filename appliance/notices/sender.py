@@ -12,7 +12,7 @@ from typing import Final
 
 from appliance.addresses import is_loopback, split_address
 from appliance.errors import InvalidArgument
-from appliance.node.upkeep.notice_sender import Delivery, Message, NoticeSender, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Message, NoticeSender, Verdict
 from appliance.notices.http_post import Answer, HttpPost, NotSent, Withheld
 from appliance.notices.requests import body_of
 from appliance.state.alarm_urls import parse_url

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from appliance.node.upkeep.notice_sender import Message
+from appliance.node.upkeep.sender_protocol import Message
 from appliance.state.alarm_words import duration_text, sentence
 
 LINES_MAX: Final = 20

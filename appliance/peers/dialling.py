@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from appliance.addresses import read_address
 from appliance.peers.credentials import PeerCredentials
-from appliance.peers.messages import MessageStream
+from appliance.peers.length_framing import MessageStream
 from appliance.peers.wire import (
     PRELUDE_BYTES,
     Lane,

@@ -5,7 +5,7 @@ Invariant: a lane carries encoded Frames one way and encoded ExchangeResponses t
 
 from __future__ import annotations
 
-from appliance.peers.messages import MessageStream
+from appliance.peers.length_framing import MessageStream
 from appliance.peers.wire import Lane
 from raftberry.internal.v1 import peer_pb2
 

@@ -21,7 +21,7 @@ from appliance.peers.inbound import InboundLane, PeerLeft, read_hello
 from appliance.peers.lanes import IncomingLane
 from appliance.peers.outbound import LaneEvents, OutboundLane
 from appliance.peers.server import PeerServer
-from appliance.peers.strangers import Remarks
+from appliance.peers.unknown_host_limits import Remarks
 from appliance.peers.wire import BadFrame, Lane, PeerAddress, tell_node
 from raftberry.internal.v1 import peer_pb2
 

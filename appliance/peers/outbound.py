@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from appliance.peers.credentials import PeerCredentials
 from appliance.peers.dialling import dial
-from appliance.peers.messages import MessageStream
+from appliance.peers.length_framing import MessageStream
 from appliance.peers.wire import (
     FRAME_BYTES_MAX,
     BadFrame,

@@ -22,8 +22,8 @@ from appliance.host.listening import listening_sockets
 from appliance.peers.credentials import PeerCredentials
 from appliance.peers.dialling import watch_over
 from appliance.peers.lanes import IncomingLane
-from appliance.peers.messages import MessageStream
-from appliance.peers.strangers import HandshakeBudget, Remarks
+from appliance.peers.length_framing import MessageStream
+from appliance.peers.unknown_host_limits import HandshakeBudget, Remarks
 from appliance.peers.wire import (
     CONNECTIONS_MAX,
     LANE_OF_PRELUDE,

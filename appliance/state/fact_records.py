@@ -21,9 +21,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.state.columns import pack_column, unpack_column
-from appliance.state.cursor import FORMAT, Cursor, decode
 from appliance.state.facts import COLUMNS, NUMBER, RollUpProgress
 from appliance.state.layouts import encode_id
+from appliance.state.record_fields import FORMAT, Cursor, decode
 from appliance.storage.store import Record, StoreReader
 
 GROUP_BITS: Final = 10

@@ -16,8 +16,8 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final
 
-from appliance.state.cursor import FORMAT, Cursor, decode, encode_text
 from appliance.state.layouts import decode_id, encode_id
+from appliance.state.record_fields import FORMAT, Cursor, decode, encode_text
 from appliance.state.series_keys import SeriesKey, key_of, names_of
 from appliance.storage.store import Record, StoreReader
 

@@ -19,8 +19,8 @@ import numpy as np
 
 from appliance import limits
 from appliance.state.columns import CODEC_RAW, Chunk, pack, value_dtype
-from appliance.state.cursor import FORMAT, Cursor, check_countable, decode
 from appliance.state.facts import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
+from appliance.state.record_fields import FORMAT, Cursor, check_countable, decode
 
 HEAD_FORMAT: Final = 2
 RAW_READINGS_MAX: Final = 128

@@ -38,9 +38,9 @@ from appliance import limits
 from appliance.errors import CorruptData
 from appliance.model import Member, MemberId
 from appliance.state.columns import Chunk
-from appliance.state.cursor import FORMAT, Cursor, check_countable, decode, encode_text
 from appliance.state.head_records import CHUNK, chunk_header
 from appliance.state.producers import DETAILS_MAX, Producer
+from appliance.state.record_fields import FORMAT, Cursor, check_countable, decode, encode_text
 from appliance.state.results import EntryOutcome, KeyChange, KeyRecord
 from appliance.state.series import Series
 

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from appliance.limits import KIB
-from appliance.state.cursor import FORMAT, Cursor, decode
+from appliance.state.record_fields import FORMAT, Cursor, decode
 from appliance.storage.store import Record, StoreReader
 
 LEVEL_MERGED: Final = 1

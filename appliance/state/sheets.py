@@ -25,8 +25,8 @@ from pcodec import ChunkConfig, DeltaSpec
 from appliance import limits
 from appliance.errors import CorruptData
 from appliance.state.columns import Times, pack_column, unpack_column
-from appliance.state.cursor import FORMAT, Cursor, decode
 from appliance.state.head import Bits
+from appliance.state.record_fields import FORMAT, Cursor, decode
 
 Numbers = NDArray[np.int64]
 """Numbers of series."""

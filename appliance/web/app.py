@@ -22,16 +22,16 @@ from appliance.web.curves import Curves, get_curves
 from appliance.web.gate import Gate, error_response
 from appliance.web.health import healthz, readyz
 from appliance.web.home import get_home
-from appliance.web.live import get_cluster, get_live
 from appliance.web.metrics import exposition
 from appliance.web.names import Names
-from appliance.web.orders import Orders
 from appliance.web.port import Access, Facts, Node, Observing
+from appliance.web.read_slots import Turns
 from appliance.web.readings import get_readings
 from appliance.web.series import list_series
+from appliance.web.series_sorting import Orders
 from appliance.web.session import Sessions, delete_session, get_session, post_session
 from appliance.web.static_files import load_static, serve_static
-from appliance.web.turns import Turns
+from appliance.web.status_stream import get_cluster, get_live
 
 
 def make_app(

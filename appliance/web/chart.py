@@ -23,7 +23,7 @@ from appliance.state import Aggregation, QueryChunk, QuerySpec
 from appliance.web.alarms import Alarms
 from appliance.web.parameters import milliseconds, series_part, time_zone, whole
 from appliance.web.port import Node, QueryResult
-from appliance.web.turns import Turns
+from appliance.web.read_slots import Turns
 
 POINTS_MAX: Final = 2_000
 NS_PER_MS: Final = 1_000_000

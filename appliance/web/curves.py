@@ -21,7 +21,7 @@ from appliance.state import Aggregation, QuerySpec
 from appliance.web.names import Name
 from appliance.web.parameters import series_names
 from appliance.web.port import Node
-from appliance.web.turns import Turns
+from appliance.web.read_slots import Turns
 
 WINDOW_COUNT: Final = 48
 WINDOW_MS: Final = 1_800_000

@@ -13,9 +13,9 @@ from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.web.alarms import Alarms
 from appliance.web.names import Name
-from appliance.web.orders import COLUMNS, Order, Orders
 from appliance.web.parameters import series_names, whole
 from appliance.web.port import Node
+from appliance.web.series_sorting import COLUMNS, Order, Orders
 from appliance.web.values import NS_PER_MS, newest_reading
 
 PAGE_MAX: Final = 200

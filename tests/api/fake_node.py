@@ -11,7 +11,7 @@ from appliance.api.port import Watcher
 from appliance.errors import RaftberryError
 from appliance.model import Configuration, Member, MemberId, Position, Role
 from appliance.node.reads.scan import ScanRoom, Share
-from appliance.node.upkeep.notice_sender import Delivery, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.node.upkeep.verification import HashProgress
 from appliance.state import (
     EntryEffects,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from grpc import StatusCode, aio
 
-from appliance.node.upkeep.notice_sender import Delivery, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.state.alarm_rules import rule_of
 from raftberry.v1 import alarm_pb2
 from tests.api.harness import Api

@@ -27,7 +27,7 @@ from appliance.cli.drill.measuring import (
 from appliance.cli.drill.record import COLUMNS, Setting, Span, is_clean, make_record, rows, verdict
 from appliance.cli.drill.report import render
 from appliance.cli.main import EXIT_USAGE, run
-from appliance.client.steady import Acknowledged, Look
+from appliance.client.steady_load import Acknowledged, Look
 from appliance.errors import RaftberryError
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from appliance.cli.main import run
-from appliance.host.machine import machine_id
+from appliance.host.machine_id import machine_id
 from appliance.model import ClusterId, Member, MemberId
 from appliance.storage.directory import DataDirectory, discard
 

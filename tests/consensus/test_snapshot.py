@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.consensus.snapshot import RecordDecoder, encode_records
+from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
 from appliance.errors import CorruptData
 from appliance.limits import SNAPSHOT_CHUNK_BYTES
 from appliance.storage.store import TABLES, Record

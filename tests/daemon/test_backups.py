@@ -14,7 +14,7 @@ from appliance.daemon.backup_folder import BackupFolder
 from appliance.daemon.backups import Backups
 from appliance.errors import NoLeader
 from appliance.node.recovery.backup_file import encode_backup
-from appliance.node.upkeep.notice_sender import Delivery, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.units import Duration
 from raftberry.internal.v1 import backup_pb2

@@ -22,7 +22,7 @@ from appliance.api.write_request import sequence_of, write_operation
 from appliance.cli.times import parse_time, parse_time_or_age
 from appliance.config import load, parse_members
 from appliance.consensus.plausible import implausible
-from appliance.consensus.snapshot import RecordDecoder, encode_records
+from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
 from appliance.errors import (
     ConditionFailed,
     ConfigurationError,

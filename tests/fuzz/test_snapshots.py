@@ -11,7 +11,7 @@ from contextlib import suppress
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.consensus.snapshot import checksum, encode_records
+from appliance.consensus.snapshot_chunks import checksum, encode_records
 from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2

@@ -9,8 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from appliance.host import machine, notify
-from appliance.host.machine import board_serial, machine_id, present_host, primary_address
+from appliance.host import machine_id as machine
+from appliance.host import notify
+from appliance.host.machine_id import board_serial, machine_id, present_host, primary_address
 from appliance.host.notify import Notifier, from_environment
 from appliance.host.sensors import read_sensors
 

@@ -21,7 +21,7 @@ from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.options import NodeOptions
-from appliance.node.upkeep.notice_sender import Delivery, Message, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
 from appliance.state import StateOptions
 from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
 from raftberry.internal.v1 import command_pb2, peer_pb2

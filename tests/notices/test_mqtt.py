@@ -14,7 +14,7 @@ import pytest
 
 from appliance.intake.mqtt.broker import Broker
 from appliance.intake.mqtt.connection import Arrival, Connection
-from appliance.node.upkeep.notice_sender import Delivery, Message, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
 from appliance.notices.mqtt import MqttSender, is_notice
 from appliance.state.alarm_rules import Target
 from tests.intake.mosquitto import Mosquitto

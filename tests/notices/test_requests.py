@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from appliance.node.upkeep.notice_sender import Message
+from appliance.node.upkeep.sender_protocol import Message
 from appliance.notices.requests import body_of, header_text
 from appliance.state.alarm_rules import Target
 from raftberry.internal.v1 import command_pb2

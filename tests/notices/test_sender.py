@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
-from appliance.node.upkeep.notice_sender import Delivery, Message, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
 from appliance.notices.http_post import HttpPost
 from appliance.notices.sender import WebhookSender
 from appliance.state.alarm_rules import Target

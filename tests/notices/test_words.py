@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.node.upkeep.notice_sender import Message
+from appliance.node.upkeep.sender_protocol import Message
 from appliance.notices.words import text_of, title_of
 from appliance.state.alarm_rules import Target
 from appliance.state.alarm_words import duration_text, number_text, sentence

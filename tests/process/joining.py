@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from appliance.host.machine import machine_id
+from appliance.host.machine_id import machine_id
 from appliance.model import ClusterId, Configuration, Member, MemberId
 from appliance.storage.directory import DataDirectory
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc

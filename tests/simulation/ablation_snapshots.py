@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from appliance.consensus import flow, log, snapshot
+from appliance.consensus import flow, log, snapshot_chunks
 from appliance.consensus.guard import Guard
 from appliance.model import MemberId
 from appliance.node.options import NodeOptions
@@ -33,7 +33,7 @@ def fall_behind_the_log(s: Stage) -> tuple[Machine, Machine]:
     Frames between them are held in both directions.
     """
     leader, _, follower = s.nodes
-    s.replace(snapshot, "SNAPSHOT_CHUNK_BYTES", 600)
+    s.replace(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 600)
     s.elect(leader)
     s.cut(follower)
     s.propose(leader, 80, size=60)
@@ -87,7 +87,7 @@ def whole_records(records: Iterable[Record]) -> Iterator[bytes]:
     """Encode records as encode_records does, with a chunk for every five of them."""
     rest = list(records)
     while rest:
-        yield b"".join(snapshot.encode_records(rest[:5]))
+        yield b"".join(snapshot_chunks.encode_records(rest[:5]))
         del rest[:5]
 
 

@@ -14,7 +14,7 @@ from functools import partial
 import numpy as np
 
 from appliance.errors import NotApplied
-from appliance.node.upkeep.notice_sender import Delivery, Message, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
 from appliance.state.alarm_operations import set_alarm, set_alarm_target

@@ -20,7 +20,7 @@ from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.options import NodeOptions
-from appliance.node.upkeep.notice_sender import NoSender, NoticeSender
+from appliance.node.upkeep.sender_protocol import NoSender, NoticeSender
 from appliance.state import Applied, StateOptions
 from appliance.storage.memory import MemoryDisk
 from raftberry.internal.v1 import peer_pb2

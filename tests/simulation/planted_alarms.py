@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.node.upkeep.alarms import AlarmKeeper
-from appliance.node.upkeep.notice_sender import Message
 from appliance.node.upkeep.notices import NoticeDelivery
+from appliance.node.upkeep.sender_protocol import Message
 from appliance.state import alarm_operations, alarm_watches
 from appliance.state.alarms import AlarmTable
 from raftberry.internal.v1 import command_pb2

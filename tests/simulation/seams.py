@@ -16,7 +16,7 @@ from typing import cast
 import pysyncobj.syncobj as syncobj
 
 from appliance import limits
-from appliance.consensus import flow, log, snapshot
+from appliance.consensus import flow, log, snapshot_chunks
 from appliance.node.upkeep import alarms, log_sizes, notice_queue, notices
 from appliance.node.writes import batch, forwarding, proposals
 from appliance.state import alarm_watches, facts
@@ -29,7 +29,7 @@ Sizes = tuple[tuple[Owner, str, object], ...]
 
 _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (log_sizes, "MARK_BYTES", (200,)),
-    (snapshot, "SNAPSHOT_CHUNK_BYTES", (600, 2_000, 6_000)),
+    (snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", (600, 2_000, 6_000)),
     (batch, "BATCH_BYTES_TARGET", (1_500, 6_000)),
     (batch, "ENTRY_OPERATIONS_MAX", (7, 40)),
     (flow, "PEER_IN_FLIGHT_BYTES_MAX", (4_000,)),

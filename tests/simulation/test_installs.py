@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from appliance.consensus import snapshot
+from appliance.consensus import snapshot_chunks
 from appliance.errors import StorageFailed
 from appliance.model import Position
 from appliance.node.options import NodeOptions
@@ -108,7 +108,7 @@ class Install:
         s = self.stage
         a = self.a
         f = self.f
-        s.replace(snapshot, "SNAPSHOT_CHUNK_BYTES", 256 << 10)
+        s.replace(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 256 << 10)
         s.start(*s.nodes)
         s.elect(a)
         s.propose_operation(a, many_series())
@@ -183,7 +183,7 @@ def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom(
 ) -> None:
     with stage(node=SMALL) as s:
         a, b, f = s.nodes
-        s.replace(snapshot, "SNAPSHOT_CHUNK_BYTES", 600)
+        s.replace(snapshot_chunks, "SNAPSHOT_CHUNK_BYTES", 600)
         s.elect(a)
         s.cut(f)
         s.propose(a, 80, size=60)

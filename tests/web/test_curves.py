@@ -8,7 +8,7 @@ import pytest
 
 from appliance.web import curves as module
 from appliance.web.curves import WINDOW_COUNT, WINDOW_MS, Curves, usual_ms_of
-from appliance.web.turns import Turns
+from appliance.web.read_slots import Turns
 from tests.state.fakes import Cluster, write
 from tests.web.fakes import StateNode, client
 

@@ -11,7 +11,7 @@ from appliance.errors import Overloaded
 from appliance.state import Aggregation
 from appliance.state.alarm_rules import Condition, Rule
 from appliance.state.operations import delete_series
-from appliance.web import names, turns
+from appliance.web import names, read_slots
 from appliance.web.chart import ChartRequest
 from appliance.web.values import as_json_number
 from tests.state.alarm_home import Home
@@ -162,13 +162,15 @@ async def test_a_wrong_question_is_answered_with_the_field(changes: dict[str, st
 
 
 async def test_charts_take_turns_and_too_many_are_sent_away() -> None:
-    charts, may_end = turns.Turns(), asyncio.Event()
+    charts, may_end = read_slots.Turns(), asyncio.Event()
 
     async def draw() -> None:
         async with charts.taken():
             await may_end.wait()
 
-    drawing = [asyncio.create_task(draw()) for _ in range(turns.CHARTS_AT_ONCE + turns.CHARTS_WAITING_MAX)]
+    drawing = [
+        asyncio.create_task(draw()) for _ in range(read_slots.CHARTS_AT_ONCE + read_slots.CHARTS_WAITING_MAX)
+    ]
     await asyncio.sleep(0)
     with pytest.raises(Overloaded, match="24 charts wait on this node already"):
         await draw()

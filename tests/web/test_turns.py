@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.web import names, orders
+from appliance.web import names, series_sorting
 from tests.state.fakes import Cluster, write
 from tests.web.fakes import StateNode, client
 from tests.web.loop_work import counted_turns
@@ -39,8 +39,8 @@ async def test_no_turn_of_the_loop_looks_at_every_series(
     cluster: Cluster, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(names, "NAMES_KEPT_S", 0.0)
-    monkeypatch.setattr(orders, "KEPT_S_MIN", 0.0)
-    monkeypatch.setattr(orders, "KEPT_FOR_EACH_S", 0.0)
+    monkeypatch.setattr(series_sorting, "KEPT_S_MIN", 0.0)
+    monkeypatch.setattr(series_sorting, "KEPT_FOR_EACH_S", 0.0)
     async with client(StateNode(cluster)) as http:
         await http.get("/api/v1/home?limit=0")
         with counted_turns() as most:

@@ -34,8 +34,8 @@ from appliance.cli.common import (
     present_credentials,
 )
 from appliance.cli.drill.cluster import DrillCluster
+from appliance.cli.drill.existing_cluster import ForeignCluster
 from appliance.cli.drill.faults import FAULTS, TRANSFER, Cluster, Faults, Timing
-from appliance.cli.drill.foreign import ForeignCluster
 from appliance.cli.drill.measuring import tally
 from appliance.cli.drill.record import COLUMNS, Record, Setting, Span, is_clean, make_record, rows, verdict
 from appliance.cli.drill.report import render
@@ -44,9 +44,9 @@ from appliance.cli.output import emit
 from appliance.cli.version import installed_version
 from appliance.client.connection import Connection
 from appliance.client.methods import DELETE_SERIES, QUERY, TRANSFER_LEADERSHIP
-from appliance.client.steady import SteadyLoad
+from appliance.client.steady_load import SteadyLoad
 from appliance.errors import NotFound, RaftberryError
-from appliance.host.machine import describe_machine
+from appliance.host.machine_id import describe_machine
 from appliance.units import Duration
 from raftberry.v1 import cluster_pb2, reading_pb2
 

@@ -13,7 +13,7 @@ from typing import Final, Protocol
 
 from appliance.cli.drill.measuring import Disturbance, catch_up_s, leader_at
 from appliance.client.failures import Unfinished
-from appliance.client.steady import LOOK_S, SteadyLoad
+from appliance.client.steady_load import LOOK_S, SteadyLoad
 
 SLOW_LINK_S: Final = 0.05
 """The delay in each direction, like that of a bad radio link."""

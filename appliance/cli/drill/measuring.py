@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final
 
-from appliance.client.steady import Acknowledged, Look
+from appliance.client.steady_load import Acknowledged, Look
 
 STEP_S: Final = 0.1
 LOOKS_APART_S: Final = 0.5

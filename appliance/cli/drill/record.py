@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from appliance.cli.drill.measuring import Disturbance, Tally, between, cost_of, quantile_ms, timeline
 from appliance.cli.output import Row
-from appliance.client.steady import Acknowledged, Look
+from appliance.client.steady_load import Acknowledged, Look
 
 VERSION: Final = 1
 """The version of the record's format."""

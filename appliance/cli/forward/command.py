@@ -11,8 +11,8 @@ import click
 
 from appliance.cli.common import connect, connection_options, note
 from appliance.cli.forward.delivery import Delivery
-from appliance.cli.forward.duty import LeaderDuty, OffDuty
 from appliance.cli.forward.forwarding import Forwarding, Selection
+from appliance.cli.forward.leader_check import LeaderDuty, OffDuty
 from appliance.cli.forward.lines import LineFormat
 from appliance.cli.forward.log_tail import LogTail
 from appliance.cli.forward.position import PositionStore

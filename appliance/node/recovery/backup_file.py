@@ -5,7 +5,7 @@ when its end and the hash over all of it were there. Format 1, big-endian:
 
     16 bytes  `RAFTBERRYBACKUP` and a newline
     >HI       format, length of the header; the header (BackupHeader); >I its CRC-32
-    blocks    >II length (never 0), CRC-32; that many bytes of the stream of records (consensus/snapshot.py)
+    blocks    >II length (never 0), CRC-32; that many bytes of the stream of records (consensus/snapshot_chunks.py)
     end       >I 0; 32 bytes SHA-256 over everything before
 
 Any thread, one at a time.
@@ -20,7 +20,7 @@ from typing import Final, Protocol
 
 from google.protobuf.message import DecodeError
 
-from appliance.consensus.snapshot import RecordDecoder, checksum, encode_records
+from appliance.consensus.snapshot_chunks import RecordDecoder, checksum, encode_records
 from appliance.errors import CorruptData
 from appliance.limits import MIB, SNAPSHOT_CHUNK_BYTES
 from appliance.storage.store import Record, StoreReader

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from appliance.clock import Clock
-from appliance.consensus.snapshot import RecordDecoder, checksum
+from appliance.consensus.snapshot_chunks import RecordDecoder, checksum
 from appliance.errors import CorruptData, StorageFailed
 from appliance.model import MemberId, Position
 from appliance.node.workers import Workers

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from appliance.clock import Clock
 from appliance.consensus import Engine
-from appliance.consensus.snapshot import checksum, encode_records
+from appliance.consensus.snapshot_chunks import checksum, encode_records
 from appliance.model import MemberId, Position
 from appliance.node.workers import Workers
 from appliance.storage.store import StoreReader

@@ -12,7 +12,7 @@ from typing import Final
 
 from appliance.model import hex_id
 from appliance.node.parts import NodeParts
-from appliance.node.upkeep.notice_sender import Delivery, Message, NoticeSender, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Message, NoticeSender, Verdict
 from appliance.state.alarm_rules import Target
 from appliance.state.alarm_words import duration_text
 

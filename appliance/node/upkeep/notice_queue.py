@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from appliance.node.upkeep.notice_sender import Delivery, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.retry_delay import RetryDelay
 
 SECOND_NS: Final = 1_000_000_000

@@ -16,7 +16,7 @@ from typing import Final
 from appliance.errors import NotApplied, NotFound, RateLimited
 from appliance.node.parts import NodeParts
 from appliance.node.upkeep.notice_queue import SECOND_NS, TargetQueue
-from appliance.node.upkeep.notice_sender import Delivery, Message, NoticeSender, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Message, NoticeSender, Verdict
 from appliance.node.writes.outcome import Outcome
 from appliance.state.alarm_operations import NoticeKey, close_notices, take_notices
 from raftberry.internal.v1 import command_pb2

@@ -11,7 +11,7 @@ from appliance.errors import Overloaded, RateLimited
 from appliance.node.options import REFUSE
 from appliance.node.status.figures import figures
 from appliance.node.turns import Turns
-from appliance.node.upkeep.notice_sender import Delivery, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.state.alarm_operations import delete_alarm, mute_alarm, set_alarm, set_alarm_target
 from appliance.state.alarm_rules import Condition, Rule, Target
 from appliance.state.operations import put_key

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from appliance.node.upkeep.heartbeats import RETRY_NS
-from appliance.node.upkeep.notice_sender import Delivery, Verdict
+from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.state.alarm_operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarm_rules import Target
 from tests.node.harness import Cluster, cluster

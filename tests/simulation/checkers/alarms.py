@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from appliance.model import Verdict
-from appliance.node.upkeep.notice_sender import Message
+from appliance.node.upkeep.sender_protocol import Message
 from appliance.state import Applied
 from appliance.state.columns import decode_columns
 from raftberry.internal.v1 import command_pb2

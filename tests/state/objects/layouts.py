@@ -40,8 +40,8 @@ from typing import Final, NamedTuple
 from appliance import limits
 from appliance.errors import CorruptData
 from appliance.model import Member, MemberId
-from appliance.state.cursor import FORMAT, Cursor, check_countable, decode, encode_text
 from appliance.state.producers import DETAILS_MAX, Producer
+from appliance.state.record_fields import FORMAT, Cursor, check_countable, decode, encode_text
 from appliance.state.results import EntryOutcome, KeyChange, KeyRecord
 from tests.state.objects.series import NOTHING_WRITTEN, Chunk, RollUpProgress, Series
 

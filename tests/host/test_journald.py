@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from appliance.host import journal
-from appliance.host.journal import (
+from appliance.host import journald
+from appliance.host.journald import (
     FIELDS_MAX,
     JournalHandler,
     fields_of,
@@ -78,10 +78,10 @@ def test_a_journal_that_fails_does_not_fail_the_caller(capsys: pytest.CaptureFix
 def test_only_a_descriptor_that_systemd_connected_is_the_journal(tmp_path: Path) -> None:
     with (tmp_path / "stream").open("w") as stream:
         found = os.fstat(stream.fileno())
-        named = {journal.STREAM_VARIABLE: f"{found.st_dev}:{found.st_ino}"}
+        named = {journald.STREAM_VARIABLE: f"{found.st_dev}:{found.st_ino}"}
         assert is_journal(named, stream.fileno())
         assert not is_journal(
-            {journal.STREAM_VARIABLE: f"{found.st_dev}:{found.st_ino + 1}"}, stream.fileno()
+            {journald.STREAM_VARIABLE: f"{found.st_dev}:{found.st_ino + 1}"}, stream.fileno()
         )
         assert not is_journal({}, stream.fileno())
-        assert not is_journal({journal.STREAM_VARIABLE: "8:x"}, stream.fileno())
+        assert not is_journal({journald.STREAM_VARIABLE: "8:x"}, stream.fileno())

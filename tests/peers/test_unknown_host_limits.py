@@ -4,8 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.peers import strangers
-from appliance.peers.strangers import HANDSHAKES_AT_ONCE, HANDSHAKES_PER_S, REMARK_S, HandshakeBudget, Remarks
+from appliance.peers import unknown_host_limits
+from appliance.peers.unknown_host_limits import (
+    HANDSHAKES_AT_ONCE,
+    HANDSHAKES_PER_S,
+    REMARK_S,
+    HandshakeBudget,
+    Remarks,
+)
 
 
 class Clock:
@@ -33,9 +39,9 @@ def test_an_address_has_a_burst_and_then_a_rate_of_handshakes() -> None:
 def test_many_addresses_use_bounded_memory() -> None:
     budget = HandshakeBudget(Clock())
     assert taken(budget, "a", 1_000) == HANDSHAKES_AT_ONCE
-    for number in range(strangers.ADDRESSES_MAX + 10):
+    for number in range(unknown_host_limits.ADDRESSES_MAX + 10):
         assert budget.take(f"10.0.{number >> 8}.{number & 255}")
-    assert len(budget._left) == strangers.ADDRESSES_MAX
+    assert len(budget._left) == unknown_host_limits.ADDRESSES_MAX
 
 
 def test_a_remark_is_new_once_per_hour(caplog: pytest.LogCaptureFixture) -> None:
@@ -55,10 +61,11 @@ def test_one_host_does_not_silence_remarks_about_others(caplog: pytest.LogCaptur
     remarks = Remarks(Clock())
     assert sum(remarks.is_new("a", f"a message of {number} bytes") for number in range(1_000)) == 1
     assert (
-        sum(remarks.is_new("a", "x" * number) for number in range(1_000)) == strangers.REMARKS_OF_HOST_MAX - 1
+        sum(remarks.is_new("a", "x" * number) for number in range(1_000))
+        == unknown_host_limits.REMARKS_OF_HOST_MAX - 1
     )
     assert remarks.is_new("b", "a message of 7 bytes")
     assert caplog.text == ""
     told = sum(remarks.is_new(f"host {number}", "x") for number in range(1_000))
-    assert told == strangers.REMARKS_MAX - strangers.REMARKS_OF_HOST_MAX - 1
+    assert told == unknown_host_limits.REMARKS_MAX - unknown_host_limits.REMARKS_OF_HOST_MAX - 1
     assert caplog.text.count("what they do is not told for an hour") == 1

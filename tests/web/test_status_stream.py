@@ -10,7 +10,7 @@ from starlette.types import Message
 
 from appliance.consensus import EventLog
 from appliance.node.status.observing import Observing
-from appliance.web.live import _EventStream, _lines
+from appliance.web.status_stream import _EventStream, _lines
 from tests.node.harness import FakeClock
 
 

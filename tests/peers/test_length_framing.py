@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.peers import messages
-from appliance.peers.messages import HELD_BYTES_MAX, MessageStream
+from appliance.peers import length_framing
+from appliance.peers.length_framing import HELD_BYTES_MAX, MessageStream
 from appliance.peers.wire import FRAME_BYTES_MAX, BadFrame
 from tests.peers.harness import framed
 
@@ -125,7 +125,7 @@ async def test_a_length_beyond_the_bound_is_an_error_and_later_bytes_are_dropped
 async def test_a_closing_connection_is_aborted_if_the_other_end_reads_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(messages, "CLOSING_S", 0.01)
+    monkeypatch.setattr(length_framing, "CLOSING_S", 0.01)
     stream, wire = opened()
     aborted = asyncio.Event()
     wire.abort = aborted.set  # type: ignore[method-assign]
