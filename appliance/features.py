@@ -34,6 +34,9 @@ SEGMENTS: Final = 6
 SLICED_CHECKPOINTS: Final = 7
 """A checkpoint of many records takes several transactions: see state/DESIGN.md."""
 
+ROLL_UP_ALLOWANCE: Final = 7
+"""Roll-ups of one width do not count towards the limit on series: see state/series_limit.py."""
+
 LEVEL: Final = 7
 """The highest level that this version knows."""
 

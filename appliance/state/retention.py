@@ -15,7 +15,6 @@ between mark and result count as new, so late readings cause their windows to be
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -35,18 +34,16 @@ from appliance.state.aggregate import has_integer_results
 from appliance.state.facts import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
 from appliance.state.names import check_pattern, literal_prefix, matcher
 from appliance.state.results import Aggregation
+from appliance.state.roll_up_names import ROLL_UP_FIGURES as ROLL_UP_FIGURES
+from appliance.state.roll_up_names import roll_up_metric as roll_up_metric
+from appliance.state.roll_up_names import rolled_from as rolled_from
 from appliance.state.series import Series
 from appliance.state.series_table import SeriesTable, decode_columns_of
-from appliance.units import DURATION_UNITS, format_duration
 from raftberry.internal.v1 import command_pb2
 
 RETENTION_KINDS: Final = ("set_policy", "delete_policy", "drop_readings", "mark_roll_ups", "roll_up")
-ROLL_UP_FIGURES: Final = ("mean", "min", "max", "count")
 
 _FORMAT: Final = b"\x01"
-_ROLLED: Final = re.compile(
-    rf"(.+)@([0-9]+)({'|'.join(DURATION_UNITS)})\.(?:{'|'.join(ROLL_UP_FIGURES)})", re.ASCII
-)
 _TIME_MIN: Final = -(1 << 63)
 
 
@@ -269,10 +266,9 @@ class Retention:
                     f"{found.name} holds {holds} of an earlier series, the readings are {now} now: delete it "
                     f"(raftberry series delete {series.sensor} '{series.metric}@*')"
                 )
-        if missing > self._series.room:
+        if missing > (left := self._series.limit.roll_ups_left):
             return (
-                f"it needs {missing} more series, there is room for {max(self._series.room, 0)}: delete series that "
-                "nobody needs"
+                f"it needs {missing} more series, there is room for {left}: delete series that nobody needs"
             )
         return ""
 
@@ -319,18 +315,6 @@ def unrolled(series: Series, policy: Policy) -> Iterable[tuple[int, int]]:
         # A window whose readings were dropped in part must not be computed from what came late.
         complete = max(earliest // width, -(-series.dropped_before // width)) * width
         yield width, max(complete, _TIME_MIN)
-
-
-def roll_up_metric(metric: str, width_ns: int, figure: str) -> str:
-    return f"{metric}@{format_duration(width_ns)}.{figure}"
-
-
-def rolled_from(metric: str) -> tuple[str, int | None]:
-    """Return the metric from which a roll-up was made, and its width in ns. Others give (metric, None)."""
-    if "@" not in metric:
-        return metric, None
-    match = _ROLLED.fullmatch(metric)
-    return (match[1], int(match[2]) * DURATION_UNITS[match[3]]) if match else (metric, None)
 
 
 def set_policy(policy: Policy) -> command_pb2.Operation:

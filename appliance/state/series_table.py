@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument, SeriesLimitReached
+from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.state.chunks import TIME_MIN, Span
 from appliance.state.columns import CODEC_RAW, Chunk, Columns, Times, decode_columns
 from appliance.state.facts import (
@@ -37,6 +37,7 @@ from appliance.state.names import check_name, check_pattern, is_pattern, matcher
 from appliance.state.results import StateOptions
 from appliance.state.series import Series
 from appliance.state.series_keys import Names, SeriesKey, key_of, names_of
+from appliance.state.series_limit import SeriesLimit
 from appliance.state.series_lists import SeriesList, SeriesLists
 from appliance.state.series_moment import Found, FoundSeries, SeriesMoment
 from raftberry.internal.v1 import command_pb2
@@ -84,7 +85,7 @@ class SeriesTable:
     """
 
     def __init__(self, options: StateOptions) -> None:
-        self._options = options
+        self.limit = SeriesLimit(options.series_max)
         self.rows: dict[SeriesKey, int] = {}
         self.facts = Facts()
         self.lists = SeriesLists(self.facts)
@@ -111,6 +112,7 @@ class SeriesTable:
         self.stored = Stored(self.next_id, has_facts)
         self.facts.load(columns, keys, extras)
         self.rows = {key: row for row, key in enumerate(keys)}
+        self.limit.add(keys)
         self.reading_count = int(columns[READING_COUNT].sum())
 
     def find(self, sensor: str, metric: str) -> Series | None:
@@ -277,11 +279,6 @@ class SeriesTable:
     def count(self) -> int:
         return len(self.rows)
 
-    @property
-    def room(self) -> int:
-        """How many series more there may be."""
-        return self._options.series_max - len(self.rows)
-
     def begin_change(self, series: Series) -> None:
         """Call it before a figure of series is set."""
         self.facts.before_change(series.row)
@@ -316,7 +313,7 @@ class SeriesTable:
         if series is None:
             check_name("sensor", sensor)
             check_name("metric", metric)
-            self._check_room(1)
+            self.limit.check([key_of(sensor, metric)])
             series = Series(self.facts, self._create(sensor, metric))
         elif series.labels is not None:
             if (series.unit, series.labels) != (unit, labels):
@@ -346,6 +343,7 @@ class SeriesTable:
             return
         rows = np.array([self.rows.pop(key) for key in keys], np.intp)
         numbers = self.facts.array[NUMBER][rows].tolist()
+        self.limit.remove(keys)
         self.dropped.extend(numbers)
         self.deleted.extend(zip(numbers, keys, strict=True))
         self.lists.forget()
@@ -403,14 +401,7 @@ class SeriesTable:
                     f"series {message.sensor}/{message.metric} holds {holds}, this write has {got}: "
                     f"nothing was written; write {holds}, or use another metric"
                 )
-        self._check_room(sum(key not in self.rows for key in new))
-
-    def _check_room(self, new_count: int) -> None:
-        if new_count and len(self.rows) + new_count > self._options.series_max:
-            raise SeriesLimitReached(
-                f"there are {len(self.rows)} series (limit {self._options.series_max}) and this would add "
-                f"{new_count}: nothing was written; delete series first"
-            )
+        self.limit.check([key for key in new if key not in self.rows])
 
     def _writable(self, message: command_pb2.SeriesColumns) -> int:
         """Return the row of a series that is about to get readings. Creates it if needed."""
@@ -429,6 +420,7 @@ class SeriesTable:
         row = self.facts.add(self.next_id, key)
         self.next_id += 1
         self.rows[key] = row
+        self.limit.add([key])
         return row
 
 

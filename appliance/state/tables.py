@@ -35,3 +35,12 @@ class Tables:
         self.feature_level = features.FIRST
         self.retention = Retention(self.series)
         self.alarms = AlarmTable(self.series)
+
+    @property
+    def feature_level(self) -> int:
+        return self._feature_level
+
+    @feature_level.setter
+    def feature_level(self, level: int) -> None:
+        self._feature_level = level
+        self.series.limit.set_feature_level(level)

@@ -17,7 +17,7 @@ from appliance.node.status.report import _alarms
 from appliance.node.upkeep import log_sizes, retention, roll_up_refusals, roll_ups
 from appliance.node.upkeep.clocks import SECOND_NS
 from appliance.node.upkeep.retention import ROLL_UP_DELAY_NS
-from appliance.state import QuerySpec, StateOptions, oldest_readings
+from appliance.state import QuerySpec, oldest_readings
 from appliance.state.emptied_windows import Windows
 from appliance.state.operations import (
     decode_columns,
@@ -28,6 +28,7 @@ from appliance.state.operations import (
     write_readings,
 )
 from appliance.state.retention import Policy, Retention, RollUp, delete_policy, set_policy
+from appliance.state.series_limit import SeriesLimit
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import Cluster, Machine, cluster
 
@@ -79,6 +80,13 @@ def hours_rolled_up(made: Cluster, leader: Machine, count: int, *, since: int) -
     submit(made, leader, set_policy(policy), write(times, [1.0] * count))
     made.run_for(5_000)
     return times
+
+
+def limit_series(machine: Machine, series_max: int) -> None:
+    """Set a limit on series, without an allowance for roll-ups."""
+    table = machine.core.state._tables.series
+    table.limit = SeriesLimit(series_max)
+    table.limit.add(table.rows)
 
 
 def run_until_clocks_are_known(made: Cluster) -> None:
@@ -528,9 +536,9 @@ def test_a_roll_up_that_the_log_refuses_rests_however_many_windows_wait(
     monkeypatch.setattr(roll_up_refusals, "REST_NS", 100 * SECOND_NS)
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
-        times, table = minutes(made, 100), leader.core.state._tables.series
+        times = minutes(made, 100)
         submit(made, leader, write(times, [1.0] * 100, "a"), write(times, [1.0] * 100, "b"))
-        table._options = StateOptions(series_max=7)
+        limit_series(leader, 7)
         monkeypatch.setattr(Retention, "roll_up_obstacle", lambda *_: "")
         submit(made, leader, TO_MINUTES)
         made.run_for(20_000)
@@ -540,7 +548,7 @@ def test_a_roll_up_that_the_log_refuses_rests_however_many_windows_wait(
         assert leader.core.state.position.index == index
         (alarm,) = alarms_of(leader, "roll-up")
         assert "roll-up of b/t to 1m is refused: there are 6 series (limit 7)" in alarm
-        table._options = StateOptions()
+        limit_series(leader, 10)
         made.run_for(40_000)
         assert len(times_of(leader, "t@1m.mean", "b")) == 100
         assert alarms_of(leader, "roll-up") == []
@@ -550,14 +558,13 @@ def test_roll_ups_beyond_the_limit_of_series_wait_for_room_and_write_nothing() -
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
         submit(made, leader, write(minutes(made, 100), [1.0] * 100))
-        table = leader.core.state._tables.series
-        table._options = StateOptions(series_max=4)
+        limit_series(leader, 4)
         submit(made, leader, TO_MINUTES)
         index = leader.core.state.position.index
         made.run_for(60_000)
         assert leader.core.state.position.index == index
         assert "it needs 4 more series, there is room for 3" in alarms_of(leader, "roll-up")[0]
-        table._options = StateOptions(series_max=5)
+        limit_series(leader, 5)
         made.run_for(5_000)
         assert len(times_of(leader, "t@1m.mean")) == 100
         assert alarms_of(leader, "roll-up") == []

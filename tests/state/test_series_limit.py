@@ -1,0 +1,61 @@
+"""The limit on series, and the allowance of roll-ups beside it."""
+
+from __future__ import annotations
+
+import pytest
+
+from appliance import features
+from appliance.state import StateOptions
+from appliance.state.operations import delete_series, raise_feature_level, set_series, write_readings
+from appliance.state.roll_up_names import ROLL_UP_FIGURES
+from tests.state.fakes import Cluster, columns
+
+
+def make_node(series_max: int, level: int = features.ROLL_UP_ALLOWANCE) -> Cluster:
+    node = Cluster(StateOptions(series_max=series_max))
+    node.apply(raise_feature_level(level))
+    return node
+
+
+def refusal(node: Cluster, *metrics: str) -> str:
+    (result,) = node.apply(write_readings([columns([1], [1.0], "s", metric) for metric in metrics])).results
+    return str(result.error or "")
+
+
+def figures(*names: str) -> list[str]:
+    return [f"{name}.{figure}" for name in names for figure in ROLL_UP_FIGURES]
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_all_series_can_have_a_roll_up_of_one_width_and_no_more(is_restarted: bool) -> None:
+    node = make_node(2)
+    assert not refusal(node, "a", *figures("a@1m"))
+    if is_restarted:
+        node.checkpoint()
+        node.restart()
+    assert not refusal(node, "b")
+    assert "there are 2 series (limit 2, besides 4 of roll-ups) and this would add 1" in refusal(node, "c")
+    assert refusal(node, "c@home.mean")
+    assert refusal(node, *figures("b@1m"), "b@1h.min")
+    assert not refusal(node, *figures("b@1m"))
+    assert refusal(node, "b@1h.min")
+    assert node.apply(set_series("s", "b@1h.min", unit="C", labels={})).results[0].error
+    assert node.state.series_count == 10
+
+
+def test_roll_ups_beyond_the_allowance_count_like_other_series() -> None:
+    node = make_node(2)
+    assert not refusal(node, "a", *figures("a@1m", "a@1h"), "a@1d.min")
+    assert refusal(node, "b")
+    node.apply(delete_series("s", "a@1m.*"))
+    assert not refusal(node, "b")
+    assert refusal(node, "c")
+
+
+def test_roll_ups_count_until_all_members_know_the_allowance() -> None:
+    node = make_node(5, features.ROLL_UP_ALLOWANCE - 1)
+    assert not refusal(node, "a", *figures("a@1m"))
+    assert "there are 5 series (limit 5) and" in refusal(node, "a@1h.min")
+    node.apply(raise_feature_level(features.ROLL_UP_ALLOWANCE))
+    assert not refusal(node, "b", "c", "d", "e", "a@1h.min")
+    assert refusal(node, "f")
