@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from appliance.cli.times import format_time, parse_time, parse_time_or_age
 from appliance.units import parse_duration, parse_size
+from tests.cli.conftest import Raftberry
 
 
 @pytest.mark.parametrize(
@@ -18,6 +19,7 @@ from appliance.units import parse_duration, parse_size
         ("1970-01-01T00:00:00.000000001Z", 1),
         ("1970-01-01T01:00:00+01:00", 0),
         ("1969-12-31T23:59:59.5", -(10**9) // 2),
+        ("1969-12-31T23:59:60Z", 0),
         ("1700000000", 1_700_000_000 * 10**9),
         ("1700000000.25", 1_700_000_000 * 10**9 + 250_000_000),
         ("-1", -(10**9)),
@@ -45,6 +47,18 @@ def test_a_formatted_time_is_read_as_the_same_time(time_unix_nano: int) -> None:
 def test_an_age_counts_back_from_now() -> None:
     assert parse_time_or_age("-1m", now_unix_nano=10**12) == 10**12 - 60 * 10**9
     assert parse_time_or_age("now", now_unix_nano=5) == 5
+
+
+def test_a_time_without_a_zone_is_said_to_be_utc(raftberry: Raftberry) -> None:
+    assert "taken as UTC" in raftberry("write", "a", "t", "1", "--time", "2026-01-05 20:00").err
+    assert raftberry("write", "a", "t", "1", "--time", "2026-01-05T20:00Z").err == ""
+
+
+def test_since_means_start(raftberry: Raftberry) -> None:
+    raftberry("write", "a", "t", "1", "--time", "2026-01-05T20:00Z")
+    raftberry("write", "a", "t", "2", "--time", "2026-01-07T20:00Z")
+    rows = raftberry("query", "a", "--since", "2026-01-06", "-o", "csv").out.splitlines()[1:]
+    assert [row[:10] for row in rows] == ["2026-01-07"]
 
 
 def test_sizes_and_durations() -> None:

@@ -171,3 +171,8 @@ def test_a_column_of_a_wide_export_is_left_out_by_its_metric(tmp_path: Path) -> 
     assert read(tmp_path, content, left_out=("T",)) == {("a", "h"): ONE}
     with pytest.raises(FileRefused, match="names all its columns"):
         read(tmp_path, content, left_out=("t", "h"))
+
+
+def test_a_leap_second_is_the_first_of_the_next_minute(tmp_path: Path) -> None:
+    found = read(tmp_path, "time,t\n2016-12-31 23:59:60,1\n")
+    assert found == {("logger", "t"): [("2017-01-01 00:00:00", 1.0)]}

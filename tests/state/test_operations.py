@@ -463,3 +463,9 @@ def test_equal_commands_have_equal_bytes() -> None:
     operations = [set_series("s", "m", unit="C", labels={"b": "1", "a": "2"})]
     once = encode_command(operations, time_unix_nano=1, elapsed_nano=2)
     assert command_pb2.Command.FromString(once).operations[0] == operations[0]
+
+
+def test_a_series_has_a_size_while_its_readings_are_only_in_the_log() -> None:
+    node = Cluster()
+    node.apply(write([1, 2], [0.5, 1.5]))
+    assert next(node.state.series("", "")).size_bytes > 0
