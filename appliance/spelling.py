@@ -1,8 +1,8 @@
 """One spelling for names and units: `ü` may be one character, or a u with a combining mark behind it.
 
-Programs and files spell both, and people see no difference. New names are kept composed (Unicode's form NFC). Series
-that were stored under another spelling keep it. Invariant: a composed text is returned unchanged, and no result is
-longer than a name may be. Pure functions.
+Programs and files spell both, and people see no difference. New names are kept composed (Unicode's form NFC). The
+exceptions are in state/kept_spellings.py. Invariant: a composed text is returned unchanged, and no result is longer
+than a name may be. Pure functions.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from appliance.limits import NAME_BYTES_MAX
 
 _FORM: Final = "NFC"
 
-FindSeries = Callable[[str, str], object | None]
-"""Returns the stored series of exactly this sensor and metric, or None."""
+KeepsSpelling = Callable[[str, str], object]
+"""Returns a true value if the series of exactly this sensor and metric must not get composed names."""
 
 
 def composed(text: str, bytes_max: int = NAME_BYTES_MAX) -> str:
@@ -36,10 +36,10 @@ def spellings(text: str, bytes_max: int = NAME_BYTES_MAX) -> tuple[str, ...]:
     return (text,) if other == text else (text, other)
 
 
-def kept_name(find_series: FindSeries, sensor: str, metric: str) -> tuple[str, str]:
-    """Return the names under which a series is kept: as spelled if it is stored so, else composed."""
+def kept_name(keeps_spelling: KeepsSpelling, sensor: str, metric: str) -> tuple[str, str]:
+    """Return the names under which a series is kept: composed, unless it keeps its spelling."""
     if sensor.isascii() and metric.isascii():
         return sensor, metric
     names = composed(sensor), composed(metric)
-    is_stored = names != (sensor, metric) and find_series(sensor, metric) is not None
-    return (sensor, metric) if is_stored else names
+    is_kept = names != (sensor, metric) and keeps_spelling(sensor, metric)
+    return (sensor, metric) if is_kept else names

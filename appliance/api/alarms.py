@@ -80,7 +80,7 @@ class AlarmService:
         self, request: alarm_pb2.MuteAlarmRequest, context: Context
     ) -> alarm_pb2.MuteAlarmResponse:
         sensor, metric = kept_name(
-            self._node.state.find_series,
+            self._node.state.keeps_spelling,
             validate.name("sensor", request.sensor) if request.sensor else "",
             validate.name("metric", request.metric) if request.metric else "",
         )

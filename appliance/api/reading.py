@@ -71,7 +71,7 @@ class ReadingService:
         caller = present_caller()
         operation = self._listed.operation(raw, caller)
         if operation is None:
-            operation = write_operation(raw, self._node.wall_ns, self._node.state.find_series)
+            operation = write_operation(raw, self._node.wall_ns, self._node.state.keeps_spelling)
             check_write(caller, operation)
         self._node.submit(operation, tell, deadline_ns=deadline_ns(context))
 
@@ -151,7 +151,7 @@ class ReadingService:
     ) -> reading_pb2.SetSeriesResponse:
         validate.attributes(request.unit, request.labels)
         sensor, metric = kept_name(
-            self._node.state.find_series,
+            self._node.state.keeps_spelling,
             validate.name("sensor", request.sensor),
             validate.name("metric", request.metric),
         )

@@ -16,7 +16,7 @@ from appliance.spelling import kept_name, spellings
 
 def readable(state: State, sensor: str, metric: str) -> Search:
     """Return the search for the series that the present caller asks for and may read. Raises PermissionDenied."""
-    return search_for(state.find_series, present_caller().check_read, sensor, metric)
+    return search_for(state.keeps_spelling, present_caller().check_read, sensor, metric)
 
 
 async def stored_globs(node: Node, sensor: str, metric: str) -> list[tuple[str, str]]:
@@ -25,7 +25,7 @@ async def stored_globs(node: Node, sensor: str, metric: str) -> list[tuple[str, 
     Before them comes each other spelling that matches a stored series.
     """
     if is_one(sensor, metric):
-        return [kept_name(node.state.find_series, sensor, metric)]
+        return [kept_name(node.state.keeps_spelling, sensor, metric)]
     *others, last = product(spellings(sensor), spellings(metric))
     return [*[globs for globs in others if await _is_stored(node, *globs)], last]
 

@@ -87,7 +87,7 @@ class StreamWriter:
                 self._caller.check()
             operation = self._listed.operation(raw, self._caller)
             if operation is None:
-                operation = write_operation(raw, self._node.wall_ns, self._node.state.find_series)
+                operation = write_operation(raw, self._node.wall_ns, self._node.state.keeps_spelling)
                 check_write(self._caller, operation)
             request = _InFlight(operation.sequence, len(raw))
             self._node.submit(operation, partial(self._told, request), deadline_ns=None)

@@ -18,7 +18,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from appliance import limits
 from appliance.api import validate
 from appliance.errors import InvalidArgument
-from appliance.spelling import FindSeries, kept_name
+from appliance.spelling import KeepsSpelling, kept_name
 from appliance.state.columns import CODEC_RAW, encode_columns
 from raftberry.internal.v1 import command_pb2, wire_pb2
 from raftberry.v1 import reading_pb2
@@ -30,10 +30,12 @@ _ENCODE_BYTES_MIN: Final = limits.ENCODE_READINGS_MIN * 8
 them raw too."""
 
 
-def write_operation(raw: bytes, wall_ns: Callable[[], int], find_series: FindSeries) -> command_pb2.Operation:
+def write_operation(
+    raw: bytes, wall_ns: Callable[[], int], keeps_spelling: KeepsSpelling
+) -> command_pb2.Operation:
     """Return the Operation for the bytes of a WriteRequest or StreamWriteRequest.
 
-    wall_ns gives the time of readings that have none. find_series tells which names are stored as they are spelled.
+    wall_ns gives the time of readings that have none. keeps_spelling tells which names stay as they are spelled.
     """
     request, written = _parse(raw)
     sequence = request.sequence
@@ -45,7 +47,7 @@ def write_operation(raw: bytes, wall_ns: Callable[[], int], find_series: FindSer
     for position, readings in enumerate(written):
         sensor, metric, times, values, integer = _columns(readings, position, wall_ns)
         if not (sensor.isascii() and metric.isascii()):
-            sensor, metric = kept_name(find_series, sensor, metric)
+            sensor, metric = kept_name(keeps_spelling, sensor, metric)
         count = len(values) // 8
         reading_count += count
         _check_reading_count(reading_count)

@@ -97,7 +97,7 @@ async def compose_names(node: Node, columns: Columns) -> None:
     """Move the readings of new series to composed names, behind readings that have these names already."""
     renamed: list[tuple[Series, Series]] = []
     for place, series in enumerate(columns, start=1):
-        kept = kept_name(node.state.find_series, *series)
+        kept = kept_name(node.state.keeps_spelling, *series)
         if kept != series:
             renamed.append((series, kept))
         if place % SERIES_PER_TURN == 0:

@@ -13,6 +13,7 @@ from appliance.state.access import AccessTable
 from appliance.state.alarms import AlarmTable
 from appliance.state.facts import DELETED, NUMBER
 from appliance.state.gone_series import read_gone
+from appliance.state.kept_spellings import keeps_spelling
 from appliance.state.keys import KeySlices
 from appliance.state.listed_writes import Listed
 from appliance.state.numbered_writes import listed_of, with_numbers
@@ -155,6 +156,10 @@ class StateReads:
     def find_series(self, sensor: str, metric: str) -> Series | None:
         """Return a series, or None. Callers only read it."""
         return self._tables.series.find(sensor, metric)
+
+    def keeps_spelling(self, sensor: str, metric: str) -> bool:
+        """Return whether a series must keep these names, which are not composed."""
+        return keeps_spelling(self._tables, sensor, metric)
 
     def find_keys(self, numbers: Sequence[int], reader: StoreReader) -> list[SeriesKey | None]:
         """Return the keys of series by number, deleted ones included. reader: of the current store.

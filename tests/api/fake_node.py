@@ -229,9 +229,8 @@ class FakeState:
         found = self.series(sensor, metric)
         return FakeSlices([one for one in found if is_visible is None or is_visible(one.sensor, one.metric)])
 
-    def find_series(self, sensor: str, metric: str) -> SeriesInfo | None:
-        found = (one for one in self.series_list if (one.sensor, one.metric) == (sensor, metric))
-        return next(found, None)
+    def keeps_spelling(self, sensor: str, metric: str) -> bool:
+        return any((one.sensor, one.metric) == (sensor, metric) for one in self.series_list)
 
     def producer_highest(self, producer_id: str) -> int:
         return self.producers.get(producer_id, 0)

@@ -227,7 +227,7 @@ class Subscriber:
                 continue
             self._left_out.add(SOURCE, TEXT, found.text_count, found.first_text)
             for spelled, value in found.values:
-                series = kept_name(self._node.state.find_series, *spelled)
+                series = kept_name(self._node.state.keeps_spelling, *spelled)
                 if series not in columns:
                     if self._node.state.find_series(*series) is None:
                         if series_left <= 0:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from appliance.spelling import FindSeries, kept_name, spellings
+from appliance.spelling import KeepsSpelling, kept_name, spellings
 from appliance.state.names import is_pattern, matcher
 
 SERIES_REMEMBERED_MAX: Final = 10_000
@@ -29,10 +29,10 @@ class Search(NamedTuple):
     is_visible: SeriesFilter | None
 
 
-def search_for(find_series: FindSeries, check_read: CheckRead, sensor: str, metric: str) -> Search:
+def search_for(keeps_spelling: KeepsSpelling, check_read: CheckRead, sensor: str, metric: str) -> Search:
     """Return the search for the series that are asked for and may be read. Raises what `check_read` raises."""
     if is_one(sensor, metric):
-        sensor, metric = kept_name(find_series, sensor, metric)
+        sensor, metric = kept_name(keeps_spelling, sensor, metric)
         return Search(sensor, metric, check_read(sensor, metric))
     is_visible = check_read(sensor, metric)
     if len(spellings(sensor)) == len(spellings(metric)) == 1:

@@ -1,0 +1,35 @@
+"""The series whose names keep their combining characters, although new names are composed (appliance/spelling.py).
+
+Invariant: composing a name never splits a stored series, and never takes a new series away from a policy or an alarm
+whose globs have combining characters. Decided before a write enters the log, so `apply` does not depend on it.
+"""
+
+from __future__ import annotations
+
+from appliance.spelling import composed
+from appliance.state.names import matcher
+from appliance.state.tables import Tables
+
+
+def keeps_spelling(tables: Tables, sensor: str, metric: str) -> bool:
+    """Return whether a series must keep these names, which are not composed."""
+    if tables.series.find(sensor, metric) is not None:
+        return True
+    if tables.series.find(composed(sensor), composed(metric)) is not None:
+        return False
+    return _would_lose_policy(tables, sensor, metric) or _would_lose_alarm(tables, sensor, metric)
+
+
+def _would_lose_policy(tables: Tables, sensor: str, metric: str) -> bool:
+    table = tables.retention.policies
+    policy = table.find(sensor, metric)
+    return policy is not None and (composed(policy.sensor), composed(policy.metric)) not in table.policies
+
+
+def _would_lose_alarm(tables: Tables, sensor: str, metric: str) -> bool:
+    rules = (state.rule for state in tables.alarms.rules.values())
+    return any(
+        matcher(rule.sensor)(sensor) and matcher(rule.metric)(metric)
+        for rule in rules
+        if (composed(rule.sensor), composed(rule.metric)) != (rule.sensor, rule.metric)
+    )
