@@ -6,7 +6,7 @@ from typing import Final
 
 from appliance.influxql.conditions import Where
 from appliance.influxql.names import NAME_SYNTAX, take_count, take_measurement, take_name
-from appliance.influxql.selecting import parse_select
+from appliance.influxql.select_plan import parse_select
 from appliance.influxql.statements import (
     CreateDatabase,
     KeyChoice,
