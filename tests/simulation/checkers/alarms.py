@@ -10,11 +10,11 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from appliance.model import Verdict
+from appliance.model import MemberId, Verdict
 from appliance.node.upkeep.sender_protocol import Message
 from appliance.state import Applied
 from appliance.state.columns import decode_columns
-from raftberry.internal.v1 import command_pb2
+from raftberry.internal.v1 import command_pb2, peer_pb2
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.series_numbers import SeriesNumbers
 from tests.simulation.failure import CheckFailed, require
@@ -128,15 +128,25 @@ class AlarmChecker(Checker):
             age_ns = _silence_ns(process)
             if process.is_paused or age_ns > 2 * process.core.consensus_options.election_timeout_max_ns:
                 self._unwell_ns[process] = now_ns
-            if process.core.engine.is_leader and now_ns - age_ns > self._majority_ns:
-                if now_ns - age_ns - self._majority_ns > OUTAGE_NS:
-                    self._outage_ended_ns = now_ns - age_ns
-                    self._logged_before_outage = self._logged
-                self._majority_ns = now_ns - age_ns
-            # A leader proposes turns for an election timeout after a majority confirmed it.
-            proposes_for_ns = process.core.consensus_options.election_timeout_min_ns + 2 * LOOK_EVERY_NS
-            if process.core.engine.is_leader and age_ns <= proposes_for_ns:
-                self._logged = max(self._logged, (process.core.engine.term, process.core.log.last_index))
+            self._note_majority(process)
+
+    def sending(self, process: Process, member: MemberId, frame: peer_pb2.Frame) -> None:
+        # A leader can regain its majority, tell its followers and step down between two looks.
+        self._note_majority(process)
+
+    def _note_majority(self, process: Process) -> None:
+        core = process.core
+        if not core.engine.is_leader:
+            return
+        age_ns = _silence_ns(process)
+        confirmed_ns = self._schedule.now_ns - age_ns
+        if confirmed_ns - self._majority_ns > OUTAGE_NS:
+            self._outage_ended_ns = confirmed_ns
+            self._logged_before_outage = self._logged
+        self._majority_ns = max(self._majority_ns, confirmed_ns)
+        # A leader proposes turns for an election timeout after a majority confirmed it.
+        if age_ns <= core.consensus_options.election_timeout_min_ns + 2 * LOOK_EVERY_NS:
+            self._logged = max(self._logged, (core.engine.term, core.log.last_index))
 
     def applied(self, process: Process, applied: Applied) -> None:
         if applied.index != self._index + 1:
