@@ -22,6 +22,9 @@ PART_READINGS: Final = 1 << 16
 CHUNK_READINGS_MIN: Final = 512
 """Fewer readings are smaller when they are encoded together with others."""
 
+_VOID_ROW: Final = (1 << 31) - 1
+"""The row of readings whose series was deleted and has no row any more. It sorts behind all others."""
+
 Rows = NDArray[np.intp]
 """Series, as their rows in the columns of facts.py."""
 
@@ -145,15 +148,18 @@ class Head:
     def move(self, moved: NDArray[np.int64]) -> None:
         """Change the numbers of rows. Those of deleted series become void. Nothing may be frozen."""
         assert not self._frozen_parts
+        rows = np.append(np.where(moved < 0, _VOID_ROW, moved), _VOID_ROW)
         for place, old in enumerate(self._parts):
             part = _Part(old.place)
             part.count = old.count
-            part.rows[: old.count] = moved[old.rows[: old.count]]
+            part.rows[: old.count] = rows.take(old.rows[: old.count], mode="clip")
             part.times, part.bits = old.times, old.bits
             part.time_view, part.bits_view = old.time_view, old.bits_view
             self._parts[place] = part
         self._part = self._parts[-1]
-        self._chunks = [placed._replace(row=int(moved[placed.row])) for placed in self._chunks]
+        self._chunks = [
+            placed._replace(row=int(rows.take(placed.row, mode="clip"))) for placed in self._chunks
+        ]
 
     def _add_part(self, gap: int = 0) -> _Part:
         """Add a part. gap: the number of places to skip, so that cuts before and after it differ."""
@@ -207,12 +213,7 @@ class HeadView:
 
     def sorted(self) -> Sorted:
         if self._sorted is None:
-            rows = np.concatenate([part.rows[:count] for part, count in self._parts]).astype(np.intp)
-            order = np.argsort(rows, kind="stable")
-            times = _joined([part.times[:count] for part, count in self._parts])
-            bits = _joined([part.bits[:count] for part, count in self._parts])
-            places = _joined([part.place + np.arange(count) for part, count in self._parts])
-            self._sorted = Sorted(rows[order], times[order], bits[order], places[order])
+            self._sorted = _sort(self._parts)
         return self._sorted
 
     def chunked_rows(self) -> set[int]:
@@ -221,12 +222,11 @@ class HeadView:
 
     def _singles(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
         found = self.sorted()
-        begin = int(np.searchsorted(found.rows, row))
-        end = int(np.searchsorted(found.rows, row, side="right"))
+        begin, end = found.rows.searchsorted((row, row + 1)).tolist()
         return found.times[begin:end], found.bits[begin:end], found.places[begin:end]
 
     def _look_for(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
-        found = [(part, np.flatnonzero(part.rows[:count] == row)) for part, count in self._parts]
+        found = [(part, (part.rows[:count] == row).nonzero()[0]) for part, count in self._parts]
         found = [(part, at) for part, at in found if len(at)]
         return (
             _joined([part.times[at] for part, at in found]),
@@ -249,6 +249,33 @@ class HeadView:
                 by_row.setdefault(one[1].row, []).append(one)
             self._chunks_by_row = by_row
         return self._chunks_by_row
+
+
+def _sort(parts: Sequence[tuple[_Part, int]]) -> Sorted:
+    """Sort the readings of parts, without void ones.
+
+    Row and place are sorted as one number, which is several times as fast as a stable sort of the rows.
+    """
+    first_place = parts[0][0].place
+    spans = [slice(part.place - first_place, part.place - first_place + count) for part, count in parts]
+    keys = np.full(spans[-1].stop, _VOID_ROW << 32, np.int64)
+    for (part, count), span in zip(parts, spans, strict=True):
+        keys[span] = part.rows[:count].astype(np.int64) << 32 | np.arange(span.start, span.stop)
+    keys.sort()
+    keys = keys[: keys.searchsorted(_VOID_ROW << 32)]
+    order = keys & 0xFFFF_FFFF
+    by_place = np.empty(spans[-1].stop, np.int64)
+
+    def in_order(pieces: list[NDArray[np.int64]]) -> NDArray[np.int64]:
+        for piece, span in zip(pieces, spans, strict=True):
+            by_place[span] = piece
+        return by_place[order]
+
+    times = in_order([part.times[:count] for part, count in parts])
+    bits = in_order([part.bits[:count] for part, count in parts])
+    keys >>= 32
+    order += first_place
+    return Sorted(keys, times, bits, order)
 
 
 def bits_of(values: Values) -> Bits:

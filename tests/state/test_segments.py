@@ -15,8 +15,9 @@ from appliance.state.chunks import Span
 from appliance.state.operations import delete_series, raise_feature_level, write_readings
 from appliance.state.retention import drop_readings
 from appliance.state.segments import read_segments
+from appliance.state.series_table import ROWS_PACKED_MIN
 from raftberry.internal.v1 import command_pb2
-from tests.state.fakes import columns
+from tests.state.fakes import Cluster, columns, write
 from tests.state.test_objects import METRICS, SENSORS, Node, operations, verdict
 
 steps = st.lists(
@@ -139,3 +140,18 @@ def test_readings_stay_through_checkpoints_merges_drops_and_crashes(seed: int) -
             assert list(node.answers()) == list(twin.answers())
     assert list(node.answers()) == list(twin.answers())
     assert seen >= {"blocks", "heads", "facts", "sheets", 0, 1, 2}
+
+
+@pytest.mark.parametrize("deletes", [1, 2])
+def test_a_checkpoint_follows_the_delete_of_many_series_with_readings_in_memory(deletes: int) -> None:
+    cluster = Cluster()
+    cluster.apply(raise_feature_level(features.SEGMENTS))
+    for turn in range(deletes):
+        cluster.apply(write_readings([columns([1], [1.0], f"gone{one}") for one in range(ROWS_PACKED_MIN)]))
+        cluster.apply(write(list(range(600)), [0.0] * 600, "gone0"), write([turn], [2.0], "kept"))
+        cluster.apply(delete_series("gone*", "*"))
+        cluster.state.forget_some()
+    cluster.checkpoint()
+    cluster.restart()
+    chunks = cluster.state.prepare_query(QuerySpec("*", "*"), cluster.store.reader()).run()
+    assert [(chunk.sensor, chunk.times.tolist()) for chunk in chunks] == [("kept", list(range(deletes)))]
