@@ -1,7 +1,10 @@
 """Threads for work that uses the disk, so that it does not block the loop.
 
-Invariant: writes run one after the other in the given order, and each `done` is called on the loop thread in the same
-order. An exception in `work` never reaches `done`. It is raised on the loop within `guarded`, like one in `done`,
+Invariant: writes begin in the given order, and each `done` is called on the loop thread. They run one after the other,
+with one exception: later writes of the journal do not wait for a write of the store. So no acknowledgement waits for
+a checkpoint, however large. To the node, such a write of the store looks as if it had been given later.
+
+An exception in `work` never reaches `done`. It is raised on the loop within `guarded`, like one in `done`,
 where the node chooses between quarantine and the end of the process. The simulator has its own `Workers`.
 """
 
@@ -11,7 +14,7 @@ import asyncio
 import queue
 import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -20,20 +23,20 @@ from appliance.node.failpoints import Failpoints
 
 Result = TypeVar("Result")
 
+_Job = tuple[str, Callable[[], object], Callable[..., None]]
+"""The arguments of `write`."""
+
 
 class Workers(Protocol):
     def write(self, name: str, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
-        """Run `work` on the committer's thread. name:
-
-        `journal`, `store` or `install`, for failpoints and messages.
-        """
+        """Run `work` on a thread that writes. name: `journal`, `store`, `install` or `identity`."""
 
     def read(self, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
         """Run `work` in the pool of readers, in any order."""
 
 
 class ThreadWorkers:
-    """One committer thread and a small pool for reads."""
+    """One committer thread, a second thread to which it passes writes of the store, and a small pool for reads."""
 
     def __init__(
         self,
@@ -47,16 +50,18 @@ class ThreadWorkers:
         self.guarded: Callable[[Callable[[], None]], None] = self._end_if_it_fails
         """Function that runs results on the loop. The node replaces it with its own."""
 
-        self._jobs: queue.SimpleQueue[tuple[Callable[[], object], Callable[..., None]] | None] = (
-            queue.SimpleQueue()
-        )
+        self._jobs: queue.SimpleQueue[_Job | None] = queue.SimpleQueue()
+        self._store_writer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="store")
+        self._store_write: Future[None] | None = None
+        """The last write of the store. Committer thread only."""
+
         self._thread = threading.Thread(target=self._run, name="committer", daemon=True)
         self._thread.start()
         self.pool = ThreadPoolExecutor(max_workers=2, thread_name_prefix="reader")
 
     def write(self, name: str, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
         self._jobs.put(
-            (work if self._failpoints is None else self._deadly(name, work, self._failpoints), done)
+            (name, work if self._failpoints is None else self._deadly(name, work, self._failpoints), done)
         )
 
     def read(self, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
@@ -77,6 +82,7 @@ class ThreadWorkers:
         """Finish the given work, then end the threads."""
         self._jobs.put(None)
         self._thread.join()
+        self._store_writer.shutdown()
         self.pool.shutdown()
 
     def _deadly(self, name: str, work: Callable[[], Result], failpoints: Failpoints) -> Callable[[], Result]:
@@ -98,9 +104,16 @@ class ThreadWorkers:
         It has its own stack frame, so that a checkpoint's megabytes are freed before the next job arrives.
         """
         job = self._jobs.get()
-        if job is not None:
-            self._execute(*job)
-        return job is not None
+        if job is None:
+            return False
+        name, work, done = job
+        if name != "journal" and self._store_write is not None:
+            self._store_write.result()
+        if name == "store":
+            self._store_write = self._store_writer.submit(self._execute, work, done)
+        else:
+            self._execute(work, done)
+        return True
 
     def _execute(self, work: Callable[[], object], done: Callable[..., None]) -> None:
         try:

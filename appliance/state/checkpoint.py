@@ -9,7 +9,9 @@ thread, while nothing else writes to the store. `restore_tables` runs on any thr
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import heapq
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 
 from appliance import features
 from appliance.errors import CorruptData
@@ -37,7 +39,7 @@ from appliance.state.layouts import (
     encode_outcome,
     encode_producer,
 )
-from appliance.state.moment import Moment
+from appliance.state.moment import ITEMS_PER_TURN, Moment
 from appliance.state.producers import Producer
 from appliance.state.results import EntryOutcome, KeyRecord, StateOptions
 from appliance.state.series_checkpoint import SeriesCapture
@@ -115,7 +117,8 @@ class CheckpointWork:
                 ("members", encode_id(member.member_id), encode_member(member))
                 for member in self._configuration.members
             )
-        for key, record in sorted(self._keys.items()):
+        for key in _sorted_in_runs(self._keys):
+            record = self._keys.pop(key)
             if record is None:
                 deletes.append(("keys", key.encode()))
             else:
@@ -171,25 +174,24 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
         series=SeriesCapture(series, options, index=tables.position.index, is_segmented=is_segmented),
         producers=producers.moments.begin(changed, _producer_record, lambda one: one.producer_id),
         alarms=tables.alarms.moments.begin(watches, _watch_record, lambda watch: watch.key),
-        keys={key: keys.records.get(key) for key in keys.dirty},
+        keys=keys.take_changes(),
         configuration=tables.configuration if tables.configuration_changed else None,
         outcomes=list(outcomes.fresh.values()),
         gone=gone,
         puts=puts,
         deletes=deletes,
     )
-    keys.dirty, producers.dirty, outcomes.forgotten = set(), set(), []
+    producers.dirty = set()
+    outcomes.forgotten = []
     tables.configuration_changed = False
     return work
 
 
 def capture_cost(tables: Tables) -> int:
-    """Return the estimated size of a checkpoint in bytes. Takes 0.1 us for each changed key."""
-    records = tables.keys.records
-    keys = sum(60 + len(key) + len(records[key].value) for key in tables.keys.dirty if key in records)
+    """Return the estimated size of a checkpoint in bytes."""
     return (
         tables.series.checkpoint_bytes(is_segmented=tables.feature_level >= features.SEGMENTS)
-        + keys
+        + tables.keys.changed_bytes
         + 500 * len(tables.producers.dirty)
         + 50 * len(tables.outcomes.fresh)
     )
@@ -232,6 +234,12 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
 def read_outcome(reader: StoreReader, index: int) -> EntryOutcome:
     record = reader.get("outcomes", encode_id(index))
     return EntryOutcome(index) if record is None else decode_outcome(encode_id(index), record)
+
+
+def _sorted_in_runs(keys: Iterable[str]) -> Iterator[str]:
+    """Return the keys in order. One sort of a hundred thousand would keep the loop from the interpreter for 50 ms."""
+    rest = iter(keys)
+    return heapq.merge(*iter(lambda: sorted(islice(rest, ITEMS_PER_TURN)), []))
 
 
 def _producer_record(producer: Producer) -> Record:

@@ -26,6 +26,8 @@ ELAPSED_MAX: Final = (1 << 63) - 1
 
 NANO: Final = 1_000_000_000
 
+_RECORD_OVERHEAD: Final = 60
+
 _KEY: Final = attrgetter("key")
 
 
@@ -41,7 +43,10 @@ class KeyTable:
         self.records: dict[str, KeyRecord] = {}
         self.revision = 0
         self.size_bytes = 0
-        self.dirty: set[str] = set()
+        self._changes: dict[str, KeyRecord | None] = {}
+        self.changed_bytes = 0
+        """The estimated size of the changed records in a checkpoint."""
+
         self._in_order: list[KeyRecord] = []
         self._deadlines: list[tuple[int, str, int]] = []
         self._ttl_count = 0
@@ -49,7 +54,13 @@ class KeyTable:
     def load(self, record: KeyRecord) -> None:
         """Load a record of a checkpoint."""
         self._store(record)
-        self.dirty.discard(record.key)
+
+    def take_changes(self) -> dict[str, KeyRecord | None]:
+        """Return the keys that changed since the last call, each with its record. None: it was deleted."""
+        changes = self._changes
+        self._changes = {}
+        self.changed_bytes = 0
+        return changes
 
     def put(self, put: command_pb2.PutKey, *, elapsed_ns: int) -> KeyRecord:
         """Put a key. Raises NotApplied, with nothing changed."""
@@ -67,6 +78,7 @@ class KeyTable:
             deadline_ns=deadline,
         )
         self._store(record)
+        self._note_change(put.key, record)
         return record
 
     def delete(self, key: str, *, if_mod_revision: int | None) -> int | None:
@@ -81,7 +93,7 @@ class KeyTable:
         self.size_bytes -= _size(old)
         self._ttl_count -= old.deadline_ns is not None
         del self._in_order[self._place(key)]
-        self.dirty.add(key)
+        self._note_change(key, None)
         return self.revision
 
     def expire(self, key: str, *, mod_revision: int) -> int | None:
@@ -147,13 +159,16 @@ class KeyTable:
             self._ttl_count -= old.deadline_ns is not None
         self.records[record.key] = record
         self.size_bytes += _size(record)
-        self.dirty.add(record.key)
         if record.deadline_ns is not None:
             self._ttl_count += 1
             heapq.heappush(self._deadlines, (record.deadline_ns, record.key, record.mod_revision))
             if len(self._deadlines) > 2 * self._ttl_count + 64:
                 self._deadlines = [entry for entry in self._deadlines if self._is_current(entry)]
                 heapq.heapify(self._deadlines)
+
+    def _note_change(self, key: str, record: KeyRecord | None) -> None:
+        self.changed_bytes += _stored_size(record) - _stored_size(self._changes.get(key))
+        self._changes[key] = record
 
     def _place(self, key: str) -> int:
         return bisect_left(self._in_order, key, key=_KEY)
@@ -201,6 +216,10 @@ class KeySlices:
 
 def _size(record: KeyRecord) -> int:
     return len(record.key.encode()) + len(record.value)
+
+
+def _stored_size(record: KeyRecord | None) -> int:
+    return 0 if record is None else _RECORD_OVERHEAD + _size(record)
 
 
 def _check_condition(key: str, record: KeyRecord | None, if_mod_revision: int) -> None:

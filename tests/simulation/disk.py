@@ -1,8 +1,8 @@
 """The disk workers of a simulated machine: one committer, some readers, and how long its card takes.
 
-Invariant: jobs run one after the other in the order given. A job's work is on the disk when it finishes, and the loop
-is told a little later. So a crash may fall before the commit, or between the commit and its callback. A paused
-process finishes the job that is in the kernel and begins no other.
+Invariant: jobs begin in the order given, and only those of the journal run beside one of the store. A job's work is on
+the disk when it finishes, and the loop is told a little later. So a crash may fall before the commit, or between the
+commit and its callback. A paused process finishes the jobs that are in the kernel and begins no other.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class SimWorkers:
         self._rng = rng
         self._speed = speed
         self._queue: deque[_Job] = deque()
-        self._running: _Job | None = None
+        self._running: list[_Job] = []
         self._told_ns = 0
         self._untold = 0
         """The number of finished jobs of which the loop has not been told yet."""
@@ -83,7 +83,7 @@ class SimWorkers:
 
     @property
     def is_busy(self) -> bool:
-        return self._running is not None
+        return bool(self._running)
 
     def write(self, name: str, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
         self._queue.append(_Job(name, work, done))
@@ -100,50 +100,50 @@ class SimWorkers:
         self._schedule.after(delay_ns, lambda: self._host.call(run))
 
     def start_next(self) -> None:
-        """Begin the next job, unless one is running or the process is paused or dead."""
-        if self._running is not None or not self._queue or self._host.is_paused or not self._host.is_alive:
-            return
-        self._running = self._queue.popleft()
-        self._schedule.after(self._speed.draw_ns(self._rng, self._schedule.now_ns), self._finish)
+        """Begin the next jobs, as far as they need not wait. A paused or dead process begins none."""
+        while self._queue and not self._host.is_paused and self._host.is_alive:
+            job = self._queue[0]
+            if any((other.name, job.name) != ("store", "journal") for other in self._running):
+                return
+            self._running.append(self._queue.popleft())
+            self._schedule.after(
+                self._speed.draw_ns(self._rng, self._schedule.now_ns), partial(self._finish, job)
+            )
 
     def finish_in_kernel(self) -> None:
-        """Complete the running job although its process dies: the kernel has it, so it becomes durable."""
-        job = self._running
-        if job is not None:
+        """Complete the running jobs although their process dies: the kernel has them, so they become durable."""
+        for job in self._running:
             with suppress(StorageFailed, CorruptData):
                 job.work()
 
     def phase(self, *, is_kernel_finishing: bool) -> str:
         """Return where a crash meets the commits: inside one, after one that the loop was not told of, or at rest."""
-        if self._running is not None:
+        if self._running:
             return "inside_new" if is_kernel_finishing else "inside_old"
         return "after" if self._untold else "at_rest"
 
     def tear_in_kernel(self, tear: Callable[[Callable[[], object]], None]) -> None:
-        """Pass the running commit to `tear`, which writes only a part of it, as when the power fails."""
-        job = self._running
-        if job is not None and job.name in ("journal", "store"):
-            tear(job.work)
+        """Pass the running commits to `tear`, which writes only a part of them, as when the power fails."""
+        if any(job.name in ("journal", "store") for job in self._running):
+            tear(self.finish_in_kernel)
 
-    def _finish(self) -> None:
+    def _finish(self, job: _Job) -> None:
         if not self._host.is_alive:
             return
         stalled_until = self._speed.stalled_until_ns
         if self._schedule.now_ns < stalled_until:
-            self._schedule.at(stalled_until, self._finish)
+            self._schedule.at(stalled_until, partial(self._finish, job))
             return
-        job = self._running
-        assert job is not None
         self._host.on_job(job.name, "before")
         if not self._host.is_alive:
             return
         try:
             result = job.work()
         except (StorageFailed, CorruptData) as error:
-            self._running = None
+            self._running.remove(job)
             self._host.call(partial(_raise, error))
             return
-        self._running = None
+        self._running.remove(job)
         self.counts[job.name] += 1
         self._host.on_job(job.name, "after")
         self._told_ns = max(

@@ -246,7 +246,7 @@ def begin_capture(tables: Tables, *, page_bytes: int) -> CheckpointWork:
             series.dirty, lambda one: _capture_series(one, target, is_renamed=one in renamed), id_of
         ),
         producers=producers.moments.begin(changed, _producer_record, lambda one: one.producer_id),
-        keys={key: keys.records.get(key) for key in keys.dirty},
+        keys=keys.take_changes(),
         configuration=tables.configuration if tables.configuration_changed else None,
         outcomes=list(outcomes.fresh.values()),
         puts=puts,
@@ -255,15 +255,15 @@ def begin_capture(tables: Tables, *, page_bytes: int) -> CheckpointWork:
         page_bytes=page_bytes,
     )
     series.dirty, series.dirty_bytes, series.renamed, series.dropped = set(), 0, set(), []
-    keys.dirty, producers.dirty, outcomes.forgotten = set(), set(), []
+    producers.dirty = set()
+    outcomes.forgotten = []
     tables.configuration_changed = False
     return work
 
 
 def capture_cost(tables: Tables) -> int:
     """Bytes, estimated. Takes 0.1 us for each changed key."""
-    records = tables.keys.records
-    keys = sum(60 + len(key) + len(records[key].value) for key in tables.keys.dirty if key in records)
+    keys = tables.keys.changed_bytes
     heads = max(tables.series.dirty_bytes, 0)
     return heads + keys + 500 * len(tables.producers.dirty) + 50 * len(tables.outcomes.fresh)
 
