@@ -13,7 +13,7 @@ from typing import Final
 
 from appliance.errors import Fatal
 from appliance.host.kernel import counts_memory_of_services, memory_total_bytes
-from appliance.host.memory import FreedMemory
+from appliance.host.memory import give_back
 from appliance.host.memory_bound import MAX_PERCENT, MemoryBound
 from appliance.host.resources import card_life_used_percent, read_resources
 from appliance.limits import MIB
@@ -41,10 +41,9 @@ def watching_disk(core: NodeCore, data: Path, end: Callable[[BaseException], Non
 async def _watch(
     core: NodeCore, data: Path, bound: MemoryBound | None, end: Callable[[BaseException], None]
 ) -> None:
-    freed = FreedMemory()
     while True:
         memory_bytes = await observe(core, data)
-        await asyncio.get_running_loop().run_in_executor(None, freed.give_back)
+        await asyncio.get_running_loop().run_in_executor(None, give_back)
         if bound is not None and not bound.observe(memory_bytes):
             end(
                 Fatal(f"it uses {memory_bytes // MIB} MiB, more than {MAX_PERCENT}% of this machine's memory")

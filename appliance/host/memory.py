@@ -23,15 +23,15 @@ _MMAP_THRESHOLD: Final = -3
 _ARENA_MAX: Final = -8
 """The parameters of mallopt in glibc's malloc.h."""
 
-MMAP_BYTES: Final = 256 * 1024
-"""Larger blocks are mapped separately and unmapped when freed. Setting this keeps glibc from raising it to 32 MiB."""
+MMAP_BYTES: Final = 2 * MIB
+"""Larger blocks are mapped separately and unmapped when freed. Setting this keeps glibc from raising it to 32 MiB.
+
+Requests and the columns of a merge stay below it: a page fault for every 4 KiB costs more than the work on them.
+"""
 
 ARENAS: Final = 2
 """The default is 8 per core. Threads that take turns with one lock would leave free memory in each arena."""
 
-
-FREED_BYTES: Final = 16 * MIB
-"""The growth of the heap's free part after which it is returned to the system again."""
 
 OLDEST: Final = 2
 """The generation of the collector whose survivors are frozen."""
@@ -53,7 +53,7 @@ def bound_memory() -> None:
     gc.set_threshold(*YOUNG)
     if hasattr(_LIBC, "mallopt"):
         _LIBC.mallopt(_MMAP_THRESHOLD, MMAP_BYTES)
-        _LIBC.mallopt(_TRIM_THRESHOLD, MMAP_BYTES)
+        _LIBC.mallopt(_TRIM_THRESHOLD, 2 * MMAP_BYTES)
         _LIBC.mallopt(_ARENA_MAX, ARENAS)
     if _survivors.collected not in gc.callbacks:
         gc.callbacks.append(_survivors.collected)
@@ -75,52 +75,6 @@ def give_back() -> None:
     """
     if hasattr(_LIBC, "malloc_trim"):
         _LIBC.malloc_trim(0)
-
-
-class _HeapUse(ctypes.Structure):
-    """Mirrors struct mallinfo2 of glibc's malloc.h, summed over all arenas."""
-
-    _fields_ = tuple(
-        (name, ctypes.c_size_t)
-        for name in [
-            "arena",
-            "ordblks",
-            "smblks",
-            "hblks",
-            "hblkhd",
-            "usmblks",
-            "fsmblks",
-            "uordblks",
-            "fordblks",
-            "keepcost",
-        ]
-    )
-
-
-if hasattr(_LIBC, "mallinfo2"):
-    _LIBC.mallinfo2.restype = _HeapUse
-
-
-class FreedMemory:
-    """Returns memory to the system after it was freed, however long the program held it.
-
-    The process's size does not show when: it stays the same while answers are held and after they are dropped.
-    """
-
-    def __init__(self) -> None:
-        self._free_bytes_min = 0
-
-    def give_back(self) -> None:
-        """Return free pages if FREED_BYTES were freed since the last time. Call it from a thread that may wait."""
-        if not hasattr(_LIBC, "mallinfo2"):
-            give_back()
-            return
-        # Pages that were returned still count as free, until they are used again.
-        free_bytes = int(_LIBC.mallinfo2().fordblks)
-        if free_bytes >= self._free_bytes_min + FREED_BYTES:
-            give_back()
-            self._free_bytes_min = free_bytes
-        self._free_bytes_min = min(self._free_bytes_min, free_bytes)
 
 
 class Survivors:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from appliance.host import memory
-from appliance.host.memory import LASTING_S, FreedMemory, Survivors, give_back, settle
+from appliance.host.memory import LASTING_S, Survivors, give_back, settle
 from appliance.host.resources import read_resources
 from appliance.limits import MIB
 
@@ -151,19 +151,13 @@ def test_passes_over_young_generations_freeze_nothing() -> None:
     assert gc.get_freeze_count() == 0
 
 
-def test_free_memory_can_be_returned() -> None:
-    give_back()
-
-
 def test_memory_that_was_held_for_long_is_returned_once_it_is_free(tmp_path: Path) -> None:
-    freed = FreedMemory()
     answers = [bytes([1]) * 1_000 for _ in range(64_000)]
-    freed.give_back()
-    freed.give_back()
+    give_back()
     held_bytes = read_resources(tmp_path).memory_bytes
     # What stays is spread over the heap, so the C library alone returns nothing.
     answers = answers[::100]
-    freed.give_back()
+    give_back()
     left_bytes = read_resources(tmp_path).memory_bytes
     assert held_bytes is not None
     assert left_bytes is not None
