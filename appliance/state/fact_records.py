@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from functools import cached_property
+from functools import lru_cache
 from typing import Final
 
 import numpy as np
@@ -40,7 +40,10 @@ RollUps = dict[int, RollUpProgress]
 
 def facts_record(group: int, columns: NDArray[np.int64], roll_ups: RollUps) -> Record:
     """Return the record of a group. columns: those of facts.py, for the series of the group."""
-    packed = [pack_column(column) for column in columns]
+    packed = [
+        _pack_constant(int(column[0]), len(column)) if is_constant else pack_column(column)
+        for column, is_constant in zip(columns, (columns == columns[:, :1]).all(axis=1), strict=True)
+    ]
     parts = [bytes([FORMAT]), _COUNT.pack(columns.shape[1])]
     parts += [_COLUMN.pack(codec, len(column)) for codec, column in packed]
     parts += [column for _, column in packed]
@@ -51,13 +54,20 @@ def facts_record(group: int, columns: NDArray[np.int64], roll_ups: RollUps) -> R
     return "facts", encode_id(group), b"".join(parts)
 
 
+@lru_cache(maxsize=64)
+def _pack_constant(figure: int, count: int) -> tuple[int, bytes]:
+    """Encode a column of equal figures. Most columns of series that are written together are such."""
+    return pack_column(np.full(count, figure, np.int64))
+
+
 class StoredFacts:
-    """The record of a group. A column is decoded when it is asked for."""
+    """The record of a group. A column is decoded when it is first asked for."""
 
     def __init__(self, key: bytes, record: bytes) -> None:
         """Read the record. Raises CorruptData, WrittenByNewer."""
         self._key = key
         self._record = record
+        self._decoded: dict[int, NDArray[np.int64]] = {}
 
         def read(cursor: Cursor) -> tuple[int, list[tuple[int, bytes]], RollUps]:
             count = cursor.unpack(_COUNT)[0]
@@ -67,6 +77,11 @@ class StoredFacts:
         self.count, self._columns, self.roll_ups = decode("facts", key, record, read)
 
     def column(self, place: int) -> NDArray[np.int64]:
+        if place not in self._decoded:
+            self._decoded[place] = self._decode(place)
+        return self._decoded[place]
+
+    def _decode(self, place: int) -> NDArray[np.int64]:
         codec, packed = self._columns[place]
 
         def read(cursor: Cursor) -> NDArray[np.int64]:
@@ -76,15 +91,15 @@ class StoredFacts:
         return decode("facts", self._key, self._record, read)
 
     def columns(self) -> NDArray[np.int64]:
-        return np.array([self.column(place) for place in range(len(COLUMNS))])
+        return np.array([self._decode(place) for place in range(len(COLUMNS))])
 
-    @cached_property
+    @property
     def numbers(self) -> NDArray[np.int64]:
         return self.column(NUMBER)
 
     def place_of(self, number: int) -> int | None:
         """Return the place of a series in the columns, or None if the group does not have it."""
-        place = int(np.searchsorted(self.numbers, number))
+        place = int(self.numbers.searchsorted(number))
         return place if place < self.count and self.numbers[place] == number else None
 
 

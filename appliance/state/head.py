@@ -218,7 +218,7 @@ class HeadView:
 
     def chunked_rows(self) -> set[int]:
         """Return the rows that have chunks besides single readings."""
-        return set(self._placed_by_row())
+        return set(self._placed_by_row()) - {_VOID_ROW}
 
     def _singles(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
         found = self.sorted()
@@ -269,7 +269,7 @@ def _sort(parts: Sequence[tuple[_Part, int]]) -> Sorted:
     def in_order(pieces: list[NDArray[np.int64]]) -> NDArray[np.int64]:
         for piece, span in zip(pieces, spans, strict=True):
             by_place[span] = piece
-        return by_place[order]
+        return np.asarray(by_place[order])
 
     times = in_order([part.times[:count] for part, count in parts])
     bits = in_order([part.bits[:count] for part, count in parts])

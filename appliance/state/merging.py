@@ -10,7 +10,7 @@ Invariant: no checkpoint is written meanwhile. `merge_some` runs on any thread.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -37,6 +37,9 @@ from appliance.state.segments import (
 from appliance.state.sheets import Readings, cut_sheets, join_readings, sheet_key, sort_readings
 from appliance.state.stored_readings import StoredReadings
 from appliance.storage.store import StoreBatch, StoreReader
+
+_IN_GROUP: Final = (1 << GROUP_BITS) - 1
+"""The bits of a series' number that differ within a group of facts."""
 
 
 class MergedStrip(NamedTuple):
@@ -124,23 +127,22 @@ class _Merge:
 
     def _readings_between(self, numbers: NDArray[np.int64], folded: NDArray[np.int64]) -> Readings:
         """Return the readings of some series in the sources, in the order of writing."""
-        parts: list[Readings] = []
-        for source in self._sources:
-            for sheet in self._store.sheets_between(source, int(numbers[0]), int(numbers[-1])):
-                places = np.minimum(np.searchsorted(numbers, sheet.numbers), len(numbers) - 1)
-                is_wanted = (numbers[places] == sheet.numbers) & (folded[places] < source.newest)
-                parts.append(Readings(*(column[is_wanted] for column in sheet)))
+        parts = [
+            _only(
+                self._store.between(source, int(numbers[0]), int(numbers[-1])),
+                numbers[folded < source.newest],
+            )
+            for source in self._sources
+        ]
         return join_readings(parts)
 
     def _fold(self, column: NDArray[np.int64]) -> None:
         """Move a series' readings from segments into its head and blocks, up to the newest merged segment."""
         series = stored_series(column.tolist())
-        parts = self._store.readings_of(series.number, int(column[FOLDED_INDEX]), self._target.newest)
-        placed = self._heads.add(
-            series, [chunk for part in parts for chunk in raw_chunk(part.times, part.bits)]
-        )
+        readings = self._store.readings_of(series.number, int(column[FOLDED_INDEX]), self._target.newest)
+        placed = self._heads.add(series, raw_chunk(readings.times, readings.bits))
         column[SIZE_BYTES : SIZE_BYTES + len(placed)] = np.array(placed, np.uint64).view(np.int64)
-        column[SEGMENT_COUNT] -= sum(len(part.numbers) for part in parts)
+        column[SEGMENT_COUNT] -= len(readings.numbers)
         column[FOLDED_INDEX] = self._target.newest
 
     def _add_sheets(
@@ -148,11 +150,7 @@ class _Merge:
     ) -> tuple[Segment, list[tuple[str, bytes, bytes]]]:
         """Return the merge's segment after it took the readings of the kept series, and their sheets."""
         target = self._target
-        if not len(kept):
-            return target, []
-        places = np.minimum(np.searchsorted(kept, readings.numbers), len(kept) - 1)
-        is_kept = kept[places] == readings.numbers
-        readings = Readings(*(column[is_kept] for column in readings))
+        readings = _only(readings, kept)
         if not len(readings.numbers):
             return target, []
         sheets = [
@@ -183,6 +181,13 @@ class _Merge:
 
 
 def _counts(readings: Readings, numbers: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Return the number of readings of each series."""
-    ordered = np.sort(readings.numbers)
-    return np.searchsorted(ordered, numbers, side="right") - np.searchsorted(ordered, numbers)
+    """Return the number of readings of each series. All are of one group of facts."""
+    return np.bincount(readings.numbers & _IN_GROUP, minlength=_IN_GROUP + 1).take(numbers & _IN_GROUP)
+
+
+def _only(readings: Readings, numbers: NDArray[np.int64]) -> Readings:
+    """Return the readings of some series. All are of one group of facts."""
+    is_wanted = np.zeros(_IN_GROUP + 1, np.bool_)
+    is_wanted[numbers & _IN_GROUP] = True
+    is_kept = is_wanted[readings.numbers & _IN_GROUP]
+    return readings if is_kept.all() else readings.select(is_kept)

@@ -113,7 +113,10 @@ class SeriesCapture:
         if not self._is_released:
             self._is_released = True
             facts.before_changes(self._changed)
-            facts.array[PLACEMENT, self._changed] = self._facts.array[PLACEMENT, self._changed]
+            if len(self._changed):
+                # No merge ran meanwhile, so the rows in between are equal. A slice is ten times as fast as a list.
+                rows = slice(self._changed[0], self._changed[-1] + 1)
+                facts.array[PLACEMENT, rows] = self._facts.array[PLACEMENT, rows]
             facts.head.release()
             table.stored = Stored(self._next_id, has_facts=self._is_segmented, is_clean=self._is_segmented)
         for row in list(islice(self._cut_rows, CUTS_PER_TURN)):
@@ -140,12 +143,12 @@ class SeriesCapture:
         is_shared[self._changed] = True
         is_shared[self._own_heads] = False
         is_kept = is_shared[found.rows]
-        rows = found.rows[is_kept]
-        if not len(rows):
+        by_row = Readings(found.rows, found.times, found.bits)
+        by_row = sort_readings(by_row if is_kept.all() else by_row.select(is_kept))
+        if not len(by_row.numbers):
             return
-        readings = sort_readings(Readings(array[NUMBER][rows], found.times[is_kept], found.bits[is_kept]))
-        counted, counts = np.unique(readings.numbers, return_counts=True)
-        array[SEGMENT_COUNT][np.searchsorted(array[NUMBER], counted)] += counts
+        array[SEGMENT_COUNT] += np.bincount(by_row.numbers, minlength=self._facts.count)
+        readings = by_row._replace(numbers=array[NUMBER][by_row.numbers])
         size_bytes = waiting_bytes = 0
         puts: list[Record] = []
         for place, (last, record) in enumerate(cut_sheets(readings, block_target(self._page_bytes))):
@@ -171,12 +174,11 @@ class SeriesCapture:
         """Return the changed rows whose readings go into heads and blocks."""
         if not self._is_segmented:
             return self._changed
-        rows = self._head.sorted().rows
-        counts = np.searchsorted(rows, self._changed, side="right") - np.searchsorted(rows, self._changed)
-        own = set(self._changed[counts >= self._sizes.own_head_readings_min].tolist())
-        own |= self._head.chunked_rows() & set(self._changed.tolist())
-        own |= {row for row in self._cut_rows if self._facts.kind[row] != DELETED}
-        return np.array(sorted(own), np.intp)
+        counts = np.bincount(self._head.sorted().rows, minlength=self._facts.count)
+        is_own = counts >= self._sizes.own_head_readings_min
+        is_own[list(self._head.chunked_rows() | self._cut_rows)] = True
+        own: Rows = self._changed[is_own[self._changed]]
+        return own
 
     # heads and blocks
 
@@ -200,8 +202,7 @@ class SeriesCapture:
         begins = np.searchsorted(found.rows, changed)
         counts = np.searchsorted(found.rows, changed, side="right") - begins
         earliest, latest = _least_and_greatest(found.times, begins, counts)
-        times, bits = found.times.tobytes(), found.bits.tobytes()
-        columns = (changed, begins * 8, counts, earliest, latest)
+        columns = (changed, begins, counts, earliest, latest)
         for row, begin, count, min_time, max_time in zip(
             *(column.tolist() for column in columns), strict=True
         ):
@@ -209,8 +210,9 @@ class SeriesCapture:
                 series = Series(self._facts, row)
                 yield row, self._head.chunks(row, series.cuts, integer=bool(series.integer))
             elif count:
-                end = begin + 8 * count
-                yield row, [Chunk(CODEC_RAW, count, times[begin:end], bits[begin:end], min_time, max_time)]
+                times = found.times[begin : begin + count].tobytes()
+                bits = found.bits[begin : begin + count].tobytes()
+                yield row, [Chunk(CODEC_RAW, count, times, bits, min_time, max_time)]
             else:
                 yield row, []
 
@@ -236,12 +238,12 @@ class SeriesCapture:
                 for row in rows.tolist()
                 if (progress := extras[row].roll_up) is not None
             }
-            puts.append(facts_record(group, array[:, rows], roll_ups))
+            puts.append(facts_record(group, array.take(rows, axis=1), roll_ups))
 
 
 def _from_segments(series: StoredSeries, folded_index: int, store: StoredReadings) -> list[Chunk]:
     readings = store.readings_of(series.number, folded_index, COMPLETE)
-    chunks = [chunk for one in readings for chunk in raw_chunk(one.times, one.bits)]
+    chunks = raw_chunk(readings.times, readings.bits)
     return left_of(chunks, series) if series.dropped else chunks
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
-from pcodec import ChunkConfig, DeltaSpec
+from pcodec import ChunkConfig, DeltaSpec, ModeSpec
 
 from appliance import limits
 from appliance.errors import CorruptData
@@ -41,9 +41,21 @@ _INTEGERS: Final[np.dtype[Any]] = np.dtype(np.int64)
 _FLOATS: Final[np.dtype[Any]] = np.dtype(np.float64)
 _STEPS: Final = ChunkConfig(compression_level=2, delta_spec=DeltaSpec.no_op())
 _VALUES: Final = ChunkConfig(compression_level=4)
+_VALUE_CHOICES: Final = tuple(
+    ChunkConfig(compression_level=4, mode_spec=mode, delta_spec=delta)
+    for mode in (*map(ModeSpec.try_float_mult, (0.1, 0.01, 0.001)), ModeSpec.auto())
+    for delta in (DeltaSpec.try_consecutive(1), DeltaSpec.no_op())
+)
+"""Ways to encode values, all without loss. Where sensors with few and with many decimals share a sheet, pcodec's own
+choice takes a third more bytes than the best of these."""
+
+_CHOICE_READINGS: Final = 1_024
+"""The readings on which the choices are tried."""
+
+_SHEETS_PER_CHOICE: Final = 32
 _BYTES_PER_READING: Final = 5.0
-_FILLED: Final = 0.9
-"""The share of a sheet's size that is full enough."""
+_FILLED: Final = 0.96
+"""The share of a sheet's size that is aimed at. A sheet that comes out too large must be encoded again."""
 
 
 class Readings(NamedTuple):
@@ -56,22 +68,30 @@ class Readings(NamedTuple):
     def part(self, begin: int, end: int) -> Readings:
         return Readings(self.numbers[begin:end], self.times[begin:end], self.bits[begin:end])
 
+    def select(self, which: NDArray[np.bool_] | NDArray[np.intp]) -> Readings:
+        return Readings(self.numbers[which], self.times[which], self.bits[which])
+
 
 NO_READINGS: Final = Readings(*(np.empty(0, np.int64) for _ in range(3)))
 
 
 def sort_readings(readings: Readings) -> Readings:
     """Sort readings that were written in this order. Of a series' equal times the last stays."""
-    numbers, times, bits = readings
-    if len(numbers) < 2:
+    if (readings.numbers[1:] < readings.numbers[:-1]).any():
+        readings = readings.select(np.argsort(readings.numbers, kind="stable"))
+    numbers, times, _ = readings
+    if not ((numbers[1:] == numbers[:-1]) & (times[1:] <= times[:-1])).any():
         return readings
-    is_same = numbers[1:] == numbers[:-1]
-    if bool((numbers[1:] < numbers[:-1]).any() or (is_same & (times[1:] <= times[:-1])).any()):
-        order = np.lexsort((times, numbers))
-        numbers, times, bits = numbers[order], times[order], bits[order]
-        is_last = np.append((numbers[1:] != numbers[:-1]) | (times[1:] != times[:-1]), True)
-        numbers, times, bits = numbers[is_last], times[is_last], bits[is_last]
-    return Readings(numbers, times, bits)
+    readings = readings.select(np.lexsort((times, numbers)))
+    numbers, times, _ = readings
+    return readings.select(np.append((numbers[1:] != numbers[:-1]) | (times[1:] != times[:-1]), True))
+
+
+def edges_of(numbers: Numbers) -> NDArray[np.intp]:
+    """Return where each series begins in sorted numbers, and where the last one ends."""
+    is_edge = np.ones(len(numbers) + 1, np.bool_)
+    np.not_equal(numbers[1:], numbers[:-1], out=is_edge[1:-1])
+    return is_edge.nonzero()[0]
 
 
 def join_readings(parts: list[Readings]) -> Readings:
@@ -85,21 +105,27 @@ def sheet_key(level: int, index: int, last: int, place: int) -> bytes:
     return _KEY.pack(level, index, last, place)
 
 
-def encode_sheet(readings: Readings) -> bytes:
+def encode_sheet(readings: Readings, values_config: ChunkConfig = _VALUES) -> bytes:
     numbers, times, bits = readings
-    starts = np.flatnonzero(np.append(True, numbers[1:] != numbers[:-1]))
-    counts = np.diff(np.append(starts, len(numbers)))
+    edges = edges_of(numbers)
+    starts = edges[:-1]
     # Distances wrap around where they exceed 63 bits, and so do the sums that undo them.
-    steps = np.diff(times, prepend=0)
-    steps[starts] = np.diff(times[starts], prepend=0)
+    steps = _steps_of(times)
+    steps[starts] = _steps_of(times[starts])
     columns = (
         pack_column(numbers[starts]),
-        pack_column(counts),
+        pack_column(edges[1:] - starts),
         pack_column(steps, _STEPS),
-        pack_column(bits.view(np.float64), _VALUES),
+        pack_column(bits.view(np.float64), values_config),
     )
     parts = [part for codec, packed in columns for part in (_COLUMN.pack(codec, len(packed)), packed)]
     return b"".join((_HEADER.pack(FORMAT, len(starts), len(numbers)), *parts))
+
+
+def _steps_of(times: Times) -> Times:
+    steps = times.copy()
+    steps[1:] -= times[:-1]
+    return steps
 
 
 def decode_sheet(key: bytes, record: bytes) -> Readings:
@@ -113,30 +139,40 @@ def decode_sheet(key: bytes, record: bytes) -> Readings:
         steps, values = _unpack(cursor, count), _unpack(cursor, count, _FLOATS)
         if (counts <= 0).any() or int(counts.sum()) != count or (starting[1:] <= starting[:-1]).any():
             raise ValueError("its series make no sense")
-        starts = np.cumsum(counts) - counts
-        firsts = np.cumsum(steps[starts])
-        sums = np.cumsum(steps)
-        times = sums + np.repeat(firsts - sums[starts], counts)
-        return Readings(np.repeat(starting, counts), times, values.view(np.int64))
+        starts = counts.cumsum() - counts
+        times = steps.cumsum()
+        times += (steps[starts].cumsum() - times[starts]).repeat(counts)
+        return Readings(starting.repeat(counts), times, values.view(np.int64))
 
     return decode("sheets", key, record, read)
 
 
 def cut_sheets(readings: Readings, size_max: int) -> Iterator[tuple[int, bytes]]:
     """Yield (last series, record) for sorted readings; none of several readings is longer than size_max."""
-    begin, per_reading = 0, _BYTES_PER_READING
-    total = len(readings.numbers)
-    while begin < total:
-        left = min(total - begin, SHEET_READINGS_MAX)
-        count = min(max(int(size_max / per_reading), 1), left)
-        record = encode_sheet(readings.part(begin, begin + count))
-        while len(record) > size_max and count > 1:
-            per_reading = len(record) / count
-            count = min(max(int(0.97 * size_max / per_reading), 1), count - 1)
-            record = encode_sheet(readings.part(begin, begin + count))
-        per_reading = max(len(record) / count * (1.0 if len(record) > _FILLED * size_max else 1.01), 0.05)
-        yield int(readings.numbers[begin + count - 1]), record
-        begin += count
+    wanted = int(size_max / _BYTES_PER_READING)
+    config = _VALUES
+    sheets_left = 0
+    while total := len(readings.numbers):
+        if not sheets_left:
+            config = _best_config(readings.bits)
+            sheets_left = _SHEETS_PER_CHOICE
+        count = min(max(wanted, 1), total, SHEET_READINGS_MAX)
+        record = encode_sheet(readings.part(0, count), config)
+        wanted = int(count * _FILLED * size_max / len(record))
+        if len(record) <= size_max or count == 1:
+            yield int(readings.numbers[count - 1]), record
+            readings = readings.part(count, total)
+            sheets_left -= 1
+        elif 3 * wanted < 2 * count:
+            sheets_left = 0  # The sheet is far too large: values of another sort have begun.
+
+
+def _best_config(bits: Bits) -> ChunkConfig:
+    """Return the way to encode values that makes the first of these smallest."""
+    if len(bits) < _CHOICE_READINGS:
+        return _VALUES
+    sample = bits[:_CHOICE_READINGS].view(np.float64)
+    return min(_VALUE_CHOICES, key=lambda config: len(pack_column(sample, config)[1]))
 
 
 def _unpack(cursor: Cursor, count: int, dtype: np.dtype[Any] = _INTEGERS) -> NDArray[Any]:

@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVar
 
-import numpy as np
-
 from appliance.state.chunks import TIME_MIN, Span, load_chunk, raw_chunk
 from appliance.state.columns import Chunk
 from appliance.state.fact_records import GROUP_BITS, StoredFacts, read_facts
@@ -22,7 +20,7 @@ from appliance.state.layouts import block_key, decode_block, encode_id, key_behi
 from appliance.state.segments import Segment, read_segments, segments_of
 from appliance.state.series import SPAN_LIMIT
 from appliance.state.series_view import SeriesView
-from appliance.state.sheets import Readings, check_sheet, decode_sheet, sheet_key
+from appliance.state.sheets import Readings, check_sheet, decode_sheet, join_readings, sheet_key
 from appliance.storage.store import StoreReader, prefix_stop
 
 Order = tuple[int, int, int]
@@ -69,7 +67,7 @@ class StoredReadings:
         self._sheets: dict[bytes, tuple[bytes, Readings]] = {}
         """The last sheet that was decoded of each segment: neighbours are read one after the other."""
 
-        self._gathered: dict[int, list[Run]] = {}
+        self._gathered: dict[int, list[Chunk]] = {}
         self._gathered_span = 0, -1
 
     def runs(self, view: SeriesView, first: int, last: int) -> Iterator[Run]:
@@ -90,8 +88,8 @@ class StoredReadings:
         if placement.segment_count:
             found = self._gathered.get(number)
             if found is None or first < self._gathered_span[0] or last > self._gathered_span[1]:
-                found = self._segment_runs(number, placement.folded_index, first, last)
-            runs.append(sorted((Run(run.order, run.chunk, dropped) for run in found), key=begin_of))
+                found = self._segment_chunks(number, placement.folded_index, first, last)
+            runs.append([Run((_SEGMENT, 0, 0), chunk, dropped) for chunk in found])
         yield from heapq.merge(*runs, key=begin_of)
 
     def gathered(
@@ -112,28 +110,29 @@ class StoredReadings:
         yield from waiting
         self._gathered = {}
 
-    def readings_of(self, number: int, folded_index: int, upto_index: int) -> list[Readings]:
-        """Return what segments up to a checkpoint have of a series, the oldest first."""
-        found: list[Readings] = []
-        for segment in segments_of(self._all_segments(), number, folded_index):
-            if segment.newest <= upto_index:
-                found += self._readings(segment, number)
-        return found
+    def readings_of(self, number: int, folded_index: int, upto_index: int) -> Readings:
+        """Return the readings of a series in the segments up to a checkpoint, in the order of writing."""
+        segments = segments_of(self._all_segments(), number, folded_index)
+        return join_readings(
+            [self.between(one, number, number) for one in segments if one.newest <= upto_index]
+        )
 
-    def sheets_between(self, segment: Segment, first: int, last: int) -> Iterator[Readings]:
-        """Yield the segment's sheets that may have series from first to last."""
+    def between(self, segment: Segment, first: int, last: int) -> Readings:
+        """Return a segment's readings of the series from first to last."""
+        found: list[Readings] = []
         for sheet in self._sheets_from(segment, first):
-            if sheet.numbers[0] <= last:
-                yield sheet
-            if sheet.numbers[-1] > last:
-                return
+            begin, end = sheet.numbers.searchsorted((first, last + 1)).tolist()
+            found.append(sheet.part(begin, end))
+            if end < len(sheet.numbers):
+                break
+        return join_readings(found)
 
     def _gather(self, views: Iterable[SeriesView], first: int, last: int) -> None:
         self._gathered, self._gathered_span = {}, (first, last)
         for number in sorted(view.series_id for view in views if view.segment_count):
             placement = self._placement(number)
             if placement is not None and placement.segment_count:
-                self._gathered[number] = self._segment_runs(number, placement.folded_index, first, last)
+                self._gathered[number] = self._segment_chunks(number, placement.folded_index, first, last)
 
     def _placement(self, number: int) -> _Placement | None:
         """Return None where the store has nothing of the series."""
@@ -169,40 +168,26 @@ class StoredReadings:
             (Run((_HEAD, place, 0), chunk, dropped) for place, chunk in enumerate(chunks)), key=begin_of
         )
 
-    def _segment_runs(self, number: int, folded_index: int, first: int, last: int) -> list[Run]:
-        runs: list[Run] = []
-        for segment in segments_of(self._all_segments(), number, folded_index):
-            if segment.first_time <= last and segment.last_time >= first:
-                runs += [
-                    Run((_SEGMENT, segment.newest, place), chunk)
-                    for place, readings in enumerate(self._readings(segment, number))
-                    for chunk in raw_chunk(readings.times, readings.bits)
-                ]
-        return runs
+    def _segment_chunks(self, number: int, folded_index: int, first: int, last: int) -> list[Chunk]:
+        """Return the series' readings in the segments that meet a span of time, as one chunk or none."""
+        segments = segments_of(self._all_segments(), number, folded_index)
+        met = [one for one in segments if one.first_time <= last and one.last_time >= first]
+        readings = join_readings([self.between(one, number, number) for one in met])
+        return raw_chunk(readings.times, readings.bits)
 
     def _all_segments(self) -> list[Segment]:
         if self._segments is None:
             self._segments = read_segments(self._reader)
         return self._segments
 
-    def _readings(self, segment: Segment, number: int) -> list[Readings]:
-        """Return what a segment has of a series: in one sheet, or where one ends and the next begins."""
-        found: list[Readings] = []
-        for sheet in self._sheets_from(segment, number):
-            begin, end = np.searchsorted(sheet.numbers, (number, number + 1)).tolist()
-            if begin < end:
-                found.append(sheet.part(begin, end))
-            if end < len(sheet.numbers):
-                break
-        return found
-
     def _sheets_from(self, segment: Segment, number: int) -> Iterator[Readings]:
         """Yield the segment's sheets from the first one on that may have the series."""
         last_key, last_sheet = self._sheets.get(segment.key, (b"", None))
-        start = sheet_key(segment.level, segment.newest, number, 0)
         if last_sheet is not None and last_sheet.numbers[0] < number <= last_sheet.numbers[-1]:
             yield last_sheet
             start = last_key + b"\0"
+        else:
+            start = sheet_key(segment.level, segment.newest, number, 0)
         for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
             sheet = decode_sheet(key, record)
             self._sheets[segment.key] = key, sheet

@@ -8,13 +8,22 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from pcodec import ChunkConfig
 
 from appliance.errors import CorruptData, RaftberryError
 from appliance.state.fact_records import StoredFacts, facts_record
 from appliance.state.facts import COLUMNS, RollUpProgress
 from appliance.state.layouts import Meta, decode_meta, encode_meta
 from appliance.state.segments import Segment, decode_segment, segments_of
-from appliance.state.sheets import Readings, check_sheet, cut_sheets, decode_sheet, encode_sheet, sheet_key
+from appliance.state.sheets import (
+    _VALUE_CHOICES,
+    Readings,
+    check_sheet,
+    cut_sheets,
+    decode_sheet,
+    encode_sheet,
+    sheet_key,
+)
 
 SEGMENT = Segment(1, 9, reading_count=3, size_bytes=70, reached=5, first_time=-1, last_time=8)
 READINGS = Readings(np.array([4, 4, 7]), np.array([10, 12, 11]), np.array([1.5, -2.0, 0.25]).view(np.int64))
@@ -114,3 +123,22 @@ def test_a_merge_under_way_counts_up_to_where_it_is() -> None:
     assert list(segments_of(segments, 20, 0)) == [merged, new]
     assert list(segments_of(segments, 21, 0)) == [old, new]
     assert list(segments_of(segments, 21, folded_index=3)) == [new]
+
+
+@pytest.mark.parametrize("config", _VALUE_CHOICES)
+def test_every_way_to_encode_values_keeps_all_bits(config: ChunkConfig) -> None:
+    rng = np.random.default_rng(0)
+    special = np.array([0.0, -0.0, np.inf, -np.inf, np.nan, 5e-324, 1.7e308, -1.7e308]).view(np.int64)
+    bits = np.concatenate(
+        [
+            rng.uniform(0, 90, 9_000).round(1).view(np.int64),
+            rng.integers(-(1 << 63), (1 << 63) - 1, 2_000),
+            special,
+            special + 1,
+            np.arange(-100, 100),
+        ]
+    )
+    readings = Readings(np.ones(len(bits), np.int64), np.arange(len(bits)), bits)
+    record = encode_sheet(readings, config)
+    assert len(record) < bits.nbytes
+    assert (decode_sheet(b"", record).bits == bits).all()
