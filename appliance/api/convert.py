@@ -12,14 +12,17 @@ from typing import Final
 
 from appliance.api.columns import pieces
 from appliance.api.port import ConsensusEvent, NodeStatus, PeerStatus
+from appliance.api.single_readings import TIME_TAG, VALUE_TAGS, element
 from appliance.model import Member, Role, hex_id
 from appliance.state import KeyEvent, KeyEventKind, KeyRecord, QueryChunk, SeriesInfo, SeriesLatest
 from appliance.state.columns import CODEC_RAW, decode_columns
+from appliance.state.series_keys import key_of
 from raftberry.internal.v1 import command_pb2, wire_pb2
 from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2
 
-_INTEGER: Final = struct.Struct("<q")
-_FLOAT: Final = struct.Struct("<d")
+_INTEGER: Final = struct.Struct("<HqHq")
+_FLOAT: Final = struct.Struct("<HqHd")
+_LATEST_TAG: Final = b"\x0a"
 
 _KEY_EVENT_KINDS: Final = {
     KeyEventKind.PUT: key_value_pb2.KeyValueEvent.KIND_PUT,
@@ -36,12 +39,12 @@ _STATUS_SCALARS: Final = tuple(
 )
 
 
-def latest_columns(latest: SeriesLatest) -> wire_pb2.ReadingsColumns:
-    value = (_INTEGER if latest.integer else _FLOAT).pack(latest.value)
-    (columns,) = pieces(
-        latest.sensor, latest.metric, _INTEGER.pack(latest.time), value, integer=latest.integer
+def latest_columns(latest: SeriesLatest) -> bytes:
+    """Return an encoded element of GetLatestResponse.readings."""
+    reading = (_INTEGER if latest.integer else _FLOAT).pack(
+        TIME_TAG, latest.time, VALUE_TAGS[latest.integer], latest.value
     )
-    return columns
+    return element(_LATEST_TAG, key_of(latest.sensor, latest.metric), reading)
 
 
 def series_columns(columns: command_pb2.SeriesColumns) -> Iterator[wire_pb2.ReadingsColumns]:

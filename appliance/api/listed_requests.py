@@ -11,8 +11,6 @@ Invariant: an operation made here has the effect of the one that write_request.p
 
 from __future__ import annotations
 
-import struct
-from collections import OrderedDict
 from typing import Final
 
 import numpy as np
@@ -22,141 +20,162 @@ from numpy.typing import NDArray
 from appliance import limits
 from appliance.api import validate
 from appliance.api.port import Node
+from appliance.api.single_readings import (
+    ONE_READING,
+    READING,
+    READING_BYTES,
+    TIME_TAG,
+    VALUE_TAGS,
+    Readings,
+    at_each_byte,
+    value_tags_of,
+)
 from appliance.node.access.access import Caller
-from appliance.state.listed_writes import encode_series, listed_write
-from appliance.state.series_keys import names_of, varint
+from appliance.state.bounded_cache import BoundedCache
+from appliance.state.listed_writes import Listed, encode_series, listed_write
+from appliance.state.series_keys import names_of
 from raftberry.internal.v1 import command_pb2, wire_pb2
-
-READING: Final = np.dtype([("time_tag", "<u2"), ("time", "<i8"), ("value_tag", "<u2"), ("value", "<i8")])
-"""The end of a Readings message with one reading: two packed columns of 8 bytes, each behind its tag and length."""
-
-TIME_TAG: Final = 0x0822
-FLOAT_TAG: Final = 0x082A
-INTEGER_TAG: Final = 0x0832
-READING_BYTES: Final = READING.itemsize
-_PLACES: Final = np.arange(READING_BYTES, dtype=np.intp)
 
 FIRST_BYTES_MAX: Final = 2 * (limits.NAME_BYTES_MAX + 3) + READING_BYTES
 """The most bytes of a first Readings message with one reading. A longer one has several."""
 
 KNOWN_BYTES_MAX: Final = 16 * limits.MIB
 
-_READINGS_TAG: Final = b"\x0a"
-_SINGLE: Final = struct.Struct("<HqHQ")
+_KNOWN_OVERHEAD: Final = 1_000
+"""The size of the Python objects of a known request."""
 
-Begins = NDArray[np.int64]
-Readings = NDArray[np.void]
-"""The times and values of a request, as an array of the type READING."""
+_READINGS_TAG: Final = b"\x0a"
+
+Begins = NDArray[np.intp]
+"""The offsets in a request at which time and value of each Readings begin."""
 
 
 class _Known:
-    """A request that came before. series: its series, as the log lists them. caller: may write all of them."""
+    """A request that came before, up to its last Readings.
 
-    __slots__ = ("begins", "caller", "length", "series", "size_bytes", "template", "value_tags")
+    series: its series, as the log lists them. caller: may write all of them.
+    """
 
-    def __init__(self, raw: bytes, begins: Begins, series: bytes, caller: Caller) -> None:
-        """Take a request up to its last Readings.
+    __slots__ = ("_begins", "_template", "_value_tags", "caller", "length", "series", "size_bytes")
 
-        begins: the offsets in it at which the reading of each Readings begins.
-        """
-        self.length, self.begins = len(raw), begins
-        self.template = np.frombuffer(raw, np.uint8)
-        self.value_tags = self._readings(self.template, self._places())["value_tag"].copy()
-        self.series, self.caller = series, caller
-        self.size_bytes = len(raw) + begins.nbytes + self.value_tags.nbytes
+    def __init__(self, raw: bytes, begins: Begins, listed: Listed, caller: Caller) -> None:
+        self.length = int(begins[-1]) + READING_BYTES
+        self.series = encode_series(listed)
+        self.caller = caller
+        self._begins = begins
+        self._template = bytearray(memoryview(raw)[: self.length])
+        self._value_tags = value_tags_of(listed)
+        self.size_bytes = (
+            _KNOWN_OVERHEAD + self.length + len(self.series) + begins.nbytes + self._value_tags.nbytes
+        )
 
     def readings_of(self, raw: bytes) -> Readings | None:
         """Return the times and values of a request for the same series. None: the request is for other series."""
         if len(raw) < self.length:
             return None
-        whole, places = np.frombuffer(raw, np.uint8, self.length), self._places()
-        readings = self._readings(whole, places)
-        differs = whole != self.template
-        differs[places] = False
-        is_other = (
-            differs.any()
-            or (readings["time_tag"] != TIME_TAG).any()
-            or (readings["value_tag"] != self.value_tags).any()
+        taken = at_each_byte(raw)[self._begins]
+        at_each_byte(self._template)[self._begins] = taken
+        readings = taken.view(READING)
+        is_same = (
+            raw.startswith(self._template)
+            and (readings["time_tag"] == TIME_TAG).all()
+            and (readings["value_tag"] == self._value_tags).all()
         )
-        return None if is_other else readings
-
-    def _places(self) -> Begins:
-        places: Begins = self.begins[:, None] + _PLACES
-        return places
-
-    @staticmethod
-    def _readings(whole: NDArray[np.uint8], places: Begins) -> Readings:
-        readings: Readings = whole[places].view(READING)[:, 0]
-        return readings
+        return readings if is_same else None
 
 
 class ListedRequests:
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._known: OrderedDict[bytes, _Known] = OrderedDict()
-        self._size_bytes = 0
+        self._known: BoundedCache[bytes, _Known] = BoundedCache(KNOWN_BYTES_MAX)
+        """Requests by the name of their first series."""
+
         self._numbering: object = None
         """The state's numbering when the requests in _known were looked up."""
 
     def operation(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:
         """Return the operation for the log. None: the request must be written by name. Raises NotApplied."""
         state = self._node.state
-        if not state.takes_numbers or raw[:1] != _READINGS_TAG or not 0 < _first_size(raw) <= FIRST_BYTES_MAX:
+        first_size = _first_size(raw)
+        if (
+            not state.takes_numbers
+            or raw[:1] != _READINGS_TAG
+            or not READING_BYTES < first_size <= FIRST_BYTES_MAX
+        ):
             return None
         if state.numbering is not self._numbering:
             self._known.clear()
-            self._size_bytes, self._numbering = 0, state.numbering
-        first = raw[: _first_size(raw)]
-        name = first[:-READING_BYTES]
-        known = self._known.get(name)
-        may_write = known is not None and (known.caller is caller or not caller.is_limited)
-        if known is not None and may_write and len(raw) >= known.length:
-            readings = known.readings_of(raw)
-            if readings is not None:
-                try:
-                    rest = wire_pb2.WriteRequestParts.FromString(raw[known.length :])
-                except DecodeError:
-                    return None
-                if not rest.readings:
-                    return _operation(known, readings, rest)
-        return self._look_up(raw, name, caller)
-
-    def _look_up(self, raw: bytes, name: bytes, caller: Caller) -> command_pb2.Operation | None:
+            self._numbering = state.numbering
+        name = raw[: first_size - READING_BYTES]
         try:
-            request = wire_pb2.WriteRequestParts.FromString(raw)
+            return self._recognise(raw, name, caller) or self._look_up(raw, name, caller)
         except DecodeError:
             return None
-        parts = request.readings[:]
-        if len(parts) > limits.SERIES_PER_REQUEST_MAX:
+
+    def _recognise(self, raw: bytes, name: bytes, caller: Caller) -> command_pb2.Operation | None:
+        known = self._known.get(name)
+        if known is None or (caller.is_limited and known.caller is not caller):
             return None
+        readings = known.readings_of(raw)
+        if readings is None:
+            return None
+        rest = wire_pb2.WriteRequestParts.FromString(raw[known.length :])
+        return None if rest.readings else _operation(known, readings, rest)
+
+    def _look_up(self, raw: bytes, name: bytes, caller: Caller) -> command_pb2.Operation | None:
+        request = wire_pb2.WriteRequestParts.FromString(raw)
+        if len(request.readings) > limits.SERIES_PER_REQUEST_MAX:
+            return None
+        parts = request.readings[:]
+        if len(parts) == 1:
+            return self._single(parts[0], request, caller)
         keys = [part[:-READING_BYTES] for part in parts]
         listed = self._node.state.listed(keys)
-        if listed is None:
+        if listed is None or (begins := _begins_in(raw, parts)) is None:
             return None
-        readings = np.frombuffer(b"".join([part[-READING_BYTES:] for part in parts]), READING)
-        value_tags = np.where(listed & 1, INTEGER_TAG, FLOAT_TAG)
-        if (readings["time_tag"] != TIME_TAG).any() or (readings["value_tag"] != value_tags).any():
+        known = _Known(raw, begins, listed, caller)
+        readings = known.readings_of(raw)
+        if readings is None:
             return None
         if caller.is_limited:
             for key in keys:
                 caller.check_write(*names_of(key))
-        if len(keys) == 1:
-            return _single(int(listed[0]), parts[0], request)
-        whole = b"".join([_READINGS_TAG + varint(len(part)) + part for part in parts])
-        if not raw.startswith(whole):
-            return None
-        ends = np.cumsum([len(part) + (2 if len(part) < 128 else 3) for part in parts])
-        known = _Known(whole, ends - READING_BYTES, encode_series(listed), caller)
-        self._keep(name, known)
+        self._known.put(name, known, known.size_bytes)
         return _operation(known, readings, request)
 
-    def _keep(self, name: bytes, known: _Known) -> None:
-        if replaced := self._known.pop(name, None):
-            self._size_bytes -= replaced.size_bytes
-        self._known[name] = known
-        self._size_bytes += known.size_bytes
-        while self._size_bytes > KNOWN_BYTES_MAX:
-            self._size_bytes -= self._known.popitem(last=False)[1].size_bytes
+    def _single(
+        self, part: bytes, request: wire_pb2.WriteRequestParts, caller: Caller
+    ) -> command_pb2.Operation | None:
+        """Return the operation of a request with one Readings. It uses no numpy, which is slow for one item."""
+        key = part[:-READING_BYTES]
+        listed = self._node.state.listed_one(key)
+        if listed is None:
+            return None
+        time_tag, time, value_tag, value = ONE_READING.unpack_from(part, len(key))
+        if time_tag != TIME_TAG or value_tag != VALUE_TAGS[listed & 1]:
+            return None
+        if caller.is_limited:
+            caller.check_write(*names_of(key))
+        return command_pb2.Operation(
+            producer_id=validate.producer(request.producer_id, request.sequence),
+            sequence=request.sequence,
+            write_one=command_pb2.WriteOne(series=listed, time_unix_nano=time, value=value),
+        )
+
+
+def _begins_in(raw: bytes, parts: list[bytes]) -> Begins | None:
+    """Return where the readings begin. None unless the request begins with all its parts, with nothing between."""
+    sizes = np.fromiter(map(len, parts), np.intp, len(parts))
+    is_long = sizes > 127
+    ends = np.cumsum(sizes + 2 + is_long)
+    tags = np.append(0, ends[:-1])
+    whole = np.frombuffer(raw, np.uint8)
+    is_plain = (
+        (whole[tags] == _READINGS_TAG[0]).all()
+        and (whole[tags + 1] == np.where(is_long, sizes & 127 | 128, sizes)).all()
+        and (whole[tags[is_long] + 2] == sizes[is_long] >> 7).all()
+    )
+    return ends - READING_BYTES if is_plain else None
 
 
 def _operation(known: _Known, readings: Readings, rest: wire_pb2.WriteRequestParts) -> command_pb2.Operation:
@@ -165,15 +184,6 @@ def _operation(known: _Known, readings: Readings, rest: wire_pb2.WriteRequestPar
         producer_id=validate.producer(rest.producer_id, rest.sequence),
         sequence=rest.sequence,
         write_listed=listed_write(known.series, readings["time"], readings["value"]),
-    )
-
-
-def _single(listed: int, part: bytes, request: wire_pb2.WriteRequestParts) -> command_pb2.Operation:
-    _, time, _, value = _SINGLE.unpack_from(part, len(part) - READING_BYTES)
-    return command_pb2.Operation(
-        producer_id=validate.producer(request.producer_id, request.sequence),
-        sequence=request.sequence,
-        write_one=command_pb2.WriteOne(series=listed, time_unix_nano=time, value=value),
     )
 
 

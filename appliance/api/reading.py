@@ -6,7 +6,7 @@ become an Operation (write_request.py), 2. the node commits it, 3. the outcome b
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 
 from google.protobuf.message import Message
@@ -30,11 +30,12 @@ from appliance.api.slices import in_slices
 from appliance.api.span_deletes import delete_span
 from appliance.api.spelled_globs import readable, stored_globs
 from appliance.api.stream_write import StreamWriter
+from appliance.api.watch_messages import WatchMessages
 from appliance.api.watching import FanOut, run_watch
 from appliance.api.write_request import write_operation
 from appliance.errors import InvalidArgument
 from appliance.limits import UNIT_BYTES_MAX
-from appliance.node.reads.series_search import Search, SeriesFilter, series_filter
+from appliance.node.reads.series_search import Search, series_filter
 from appliance.node.writes.outcome import Done
 from appliance.spelling import composed, kept_name
 from appliance.state import Aggregation, OperationResult, QuerySpec
@@ -52,6 +53,7 @@ class ReadingService:
         self._node = node
         self._listed = ListedRequests(node)
         self._fan_out = FanOut()
+        self._watch_messages = WatchMessages()
 
     def handlers(self) -> Handlers:
         return {
@@ -88,9 +90,9 @@ class ReadingService:
             position = self._node.state.position
             latest = self._node.state.begin_latest(sensor, metric, is_visible)
             async for group in in_slices(latest, convert.latest_columns, share):
-                yield wire_pb2.ReadingsResponseColumns(
-                    readings=group, index=position.index, term=position.term
-                )
+                response = wire_pb2.ReadingsResponseColumns(index=position.index, term=position.term)
+                response.MergeFromString(b"".join(group))
+                yield response
 
     async def Query(
         self, request: reading_pb2.QueryRequest, context: Context
@@ -125,11 +127,12 @@ class ReadingService:
     async def Watch(self, request: reading_pb2.WatchRequest, context: Context) -> None:
         sensor, metric, is_visible = self._readable(request.sensor, request.metric)
         is_wanted = series_filter(sensor, metric, is_visible=is_visible)
+        filter_key = (sensor, metric) if is_visible is None else object()
 
         def make(applied: AppliedEffects) -> Sequence[Message]:
-            return reading_messages(applied, is_wanted)
+            return self._watch_messages.of(applied, is_wanted, filter_key)
 
-        responses = self._fan_out.shared((sensor, metric), make) if is_visible is None else make
+        responses = self._fan_out.shared(filter_key, make) if is_visible is None else make
         after_index = request.after_index if request.HasField("after_index") else None
         await run_watch(
             self._node, context, after_index=after_index, responses=responses, progress=_watch_progress
@@ -268,20 +271,6 @@ def query_spec(request: reading_pb2.QueryRequest) -> QuerySpec:
         step_ns=request.step_nano,
         calendar=calendar,
     )
-
-
-def reading_messages(applied: AppliedEffects, is_wanted: SeriesFilter) -> list[wire_pb2.WatchResponseColumns]:
-    """Return the messages of one entry for a watcher. Only the last message has the index."""
-
-    def columns() -> Iterator[wire_pb2.ReadingsColumns]:
-        for readings in applied.effects.readings:
-            if is_wanted(readings.sensor, readings.metric):
-                yield from convert.series_columns(readings)
-
-    messages = [wire_pb2.WatchResponseColumns(readings=group) for group in grouped(columns())]
-    if messages:
-        messages[-1].index = applied.index
-    return messages
 
 
 def _watch_progress(index: int) -> wire_pb2.WatchResponseColumns:

@@ -10,7 +10,8 @@ from collections import deque
 from collections.abc import Iterable
 
 from appliance.errors import CorruptData
-from appliance.state.numbered_writes import WRITES_BY_NUMBER, FindKeys, named_columns
+from appliance.state.listed_writes import NamedList
+from appliance.state.numbered_writes import WRITES_BY_NUMBER, FindKeys, named_readings
 from appliance.state.operations import decode_command
 from appliance.state.results import EntryEffects, EntryOutcome, KeyChange, KeyEvent, KeyEventKind
 from raftberry.internal.v1 import command_pb2
@@ -27,14 +28,14 @@ def effects(
         return EntryEffects()
     message = decode_command(outcome.index, command) if isinstance(command, bytes) else command
     skipped = frozenset(outcome.skipped)
-    readings: list[command_pb2.SeriesColumns] = []
+    readings: list[command_pb2.SeriesColumns | NamedList] = []
     for ordinal, operation in enumerate(message.operations):
         if operation.HasField("write") and ordinal not in skipped:
             readings.extend(operation.write.columns)
         elif operation.HasField("roll_up") and ordinal not in skipped:
             readings.extend(operation.roll_up.columns)
         elif operation.WhichOneof("kind") in WRITES_BY_NUMBER and ordinal not in skipped:
-            readings.extend(_named(operation, outcome.index, find_keys))
+            readings.append(_named(operation, outcome.index, find_keys))
     key_events = tuple(
         _key_event(message.operations[change.ordinal], change) for change in outcome.key_changes
     )
@@ -43,13 +44,13 @@ def effects(
 
 def _named(
     operation: command_pb2.Operation, index: int, find_keys: FindKeys
-) -> list[command_pb2.SeriesColumns]:
-    columns = named_columns(operation, find_keys)
-    if columns is None:
+) -> command_pb2.SeriesColumns | NamedList:
+    named = named_readings(operation, find_keys)
+    if named is None:
         raise CorruptData(
             f"log entry {index}", "it names a series that this node does not know; rebuild it from its peers"
         )
-    return columns
+    return named
 
 
 class OutcomeTable:

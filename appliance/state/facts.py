@@ -13,12 +13,14 @@ except for copies that are complete.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.state.columns import find
 from appliance.state.head import Cut, Head, HeadView, Rows
 from appliance.state.series_keys import SeriesKey
 
@@ -48,15 +50,24 @@ PLACEMENT: Final = slice(SIZE_BYTES, FOLDED_INDEX + 1)
 GROUP_BITS: Final = 10
 """The lower bits of a row's number. The rows of one group differ only in these."""
 
-GROUPS_PER_TURN: Final = 32
-"""The number of groups that are copied in a turn of the loop: 3 MB."""
+GROUPS_PER_TURN: Final = 8
+"""The number of groups that are copied in a turn of the loop: 1 MB."""
 
 _ROWS_MIN: Final = 64
+_NEW_ROW: Final = np.array(
+    [[0, NO_KIND, 0, *NO_READINGS, 0, NOTHING_WRITTEN, NOTHING_DROPPED, 0, 0, 0, 0, 0, 0, 0]]
+).T
 
 
 def span_bits(span: int) -> int:
     """Return a distance of two times, up to 2^64 - 1, as the column `span_max` stores it."""
     return span if span < 1 << 63 else span - (1 << 64)
+
+
+def groups_of(rows: Rows) -> list[int]:
+    """Return the groups that have one of these rows."""
+    groups: list[int] = np.flatnonzero(np.bincount(rows >> GROUP_BITS)).tolist()
+    return groups
 
 
 class RollUpProgress(NamedTuple):
@@ -148,20 +159,19 @@ class Facts(FactColumns):
     def stored_place(self) -> int:
         return self.head.stored_place
 
-    def add(self, number: int, key: SeriesKey) -> int:
-        """Add a series without a kind. Return its row."""
-        row = self.count
-        if row == self.array.shape[1]:
-            self._grow(2 * row)
-        first, last = NO_READINGS
-        self.array[:, row] = (
-            number, NO_KIND, 0, first, last, 0, NOTHING_WRITTEN, NOTHING_DROPPED, 0, 0, 0, 0, 0, 0, 0,
-        )  # fmt: skip
-        self.changed[row] = True
-        self.keys.append(key)
-        self.extras.append(NOTHING_ELSE)
-        self.count += 1
-        return row
+    def add(self, first_number: int, keys: list[SeriesKey]) -> range:
+        """Add series without a kind, with consecutive numbers. Return their rows."""
+        begin = self.count
+        end = begin + len(keys)
+        if end > self.array.shape[1]:
+            self._grow(max(2 * begin, end))
+        self.array[:, begin:end] = _NEW_ROW
+        self.array[NUMBER, begin:end] = np.arange(first_number, first_number + len(keys))
+        self.changed[begin:end] = True
+        self.keys.extend(keys)
+        self.extras.extend([NOTHING_ELSE] * len(keys))
+        self.count = end
+        return range(begin, end)
 
     def load(self, columns: NDArray[np.int64], keys: list[SeriesKey], extras: list[Extra]) -> None:
         """Load all rows of a checkpoint."""
@@ -172,13 +182,32 @@ class Facts(FactColumns):
         self._use(array)
         self.changed = np.zeros(array.shape[1], np.bool_)
 
+    def row_of(self, number: int) -> int | None:
+        """Return the row of a number, or None. A deleted series has one until rows are packed."""
+        row = number - self.number[0] if self.count else 0
+        if not (0 <= row < self.count and self.number[row] == number):
+            row = bisect_left(self.number, number, 0, self.count)
+        return row if row < self.count and self.number[row] == number else None
+
+    def rows_of(self, numbers: NDArray[np.int64]) -> tuple[Rows, NDArray[np.bool_]]:
+        """Return the row of each number, and whether it has one."""
+        if not self.count:
+            return np.zeros(len(numbers), np.intp), np.zeros(len(numbers), np.bool_)
+        known = self.array[NUMBER, : self.count]
+        if self.number[self.count - 1] - self.number[0] >= self.count:
+            return find(numbers, known)
+        # No number is missing, so there is nothing to search.
+        rows = numbers - self.number[0]
+        is_known = (rows >= 0) & (rows < self.count)
+        return rows * is_known, is_known
+
     def before_change(self, row: int) -> None:
         for copy in self._copies:
             copy.copy_group(row >> GROUP_BITS)
 
     def before_changes(self, rows: Rows) -> None:
         if self._copies:
-            groups = np.unique(rows >> GROUP_BITS).tolist()
+            groups = groups_of(rows)
             for copy in self._copies:
                 for group in groups:
                     copy.copy_group(group)

@@ -10,6 +10,7 @@ Durable: golden bytes are in the tests. Pure functions, called on any thread.
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -20,6 +21,7 @@ from appliance import limits
 from appliance.errors import InvalidArgument
 from appliance.state.columns import CODEC_PCODEC, CODEC_RAW, Times, unpack_column
 from appliance.state.head import Bits
+from appliance.state.series_keys import SeriesKey, names_of
 from raftberry.internal.v1 import command_pb2
 
 Listed = NDArray[np.int64]
@@ -41,6 +43,43 @@ _TIMES: Final = ChunkConfig(compression_level=2, delta_spec=DeltaSpec.no_op())
 class ListedReadings(NamedTuple):
     times: Times
     bits: Bits
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class NamedList:
+    """The readings of a write, with the names of its series. packed: WriteListed.series."""
+
+    packed: bytes
+    listed: Listed
+    keys: list[SeriesKey]
+    times: Times
+    bits: Bits
+
+    def columns(self) -> list[command_pb2.SeriesColumns]:
+        """Return the readings as a write by name has them."""
+        return list(
+            map(
+                single_column,
+                self.keys,
+                self.listed.tolist(),
+                self.times.tolist(),
+                self.bits.view(np.uint64).tolist(),
+            )
+        )
+
+
+def single_column(key: SeriesKey, listed: int, time: int, value: int) -> command_pb2.SeriesColumns:
+    """Return one reading as a write by name has it. value: its bits, without a sign."""
+    sensor, metric = names_of(key)
+    return command_pb2.SeriesColumns(
+        sensor=sensor,
+        metric=metric,
+        codec=CODEC_RAW,
+        count=1,
+        integer=bool(listed & 1),
+        times=_ONE.pack(time),
+        values=value.to_bytes(8, "little"),
+    )
 
 
 def encode_series(series: Listed) -> bytes:

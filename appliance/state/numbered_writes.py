@@ -11,11 +11,18 @@ from typing import Final
 
 import numpy as np
 
-from appliance.state.columns import CODEC_RAW
 from appliance.state.facts import INTEGER, KIND, NO_KIND, NUMBER, Facts
 from appliance.state.head import Rows
-from appliance.state.listed_writes import Listed, decode_readings, decode_series, encode_series, listed_write
-from appliance.state.series_keys import SeriesKey, names_of
+from appliance.state.listed_writes import (
+    Listed,
+    NamedList,
+    decode_readings,
+    decode_series,
+    encode_series,
+    listed_write,
+    single_column,
+)
+from appliance.state.series_keys import SeriesKey
 from appliance.state.series_table import SeriesTable, is_lone
 from raftberry.internal.v1 import command_pb2
 
@@ -66,9 +73,10 @@ def with_numbers(table: SeriesTable, operation: command_pb2.Operation) -> comman
 
 def with_names(operation: command_pb2.Operation, find_keys: FindKeys) -> command_pb2.Operation | None:
     """Return the same write as clients send it, or None if a series never existed."""
-    columns = named_columns(operation, find_keys)
-    if columns is None:
+    named = named_readings(operation, find_keys)
+    if named is None:
         return None
+    columns = named.columns() if isinstance(named, NamedList) else [named]
     return command_pb2.Operation(
         producer_id=operation.producer_id,
         sequence=operation.sequence,
@@ -76,34 +84,17 @@ def with_names(operation: command_pb2.Operation, find_keys: FindKeys) -> command
     )
 
 
-def named_columns(
+def named_readings(
     operation: command_pb2.Operation, find_keys: FindKeys
-) -> list[command_pb2.SeriesColumns] | None:
-    """Return the readings of a write by number as columns, one for each."""
+) -> command_pb2.SeriesColumns | NamedList | None:
+    """Return the readings of a write by number with their names, or None if a series never existed."""
     if operation.HasField("write_one"):
         one = operation.write_one
-        listed = [one.series]
-        times, values = one.time_unix_nano.to_bytes(8, "little", signed=True), one.value.to_bytes(8, "little")
-    else:
-        write = operation.write_listed
-        listed = decode_series(write.series, write.count).tolist()
-        times, values = decode_readings(write).times.tobytes(), write.values
-    keys = find_keys([series >> 1 for series in listed])
-    columns: list[command_pb2.SeriesColumns] = []
-    for place, key in enumerate(keys):
-        if key is None:
-            return None
-        sensor, metric = names_of(key)
-        begin = 8 * place
-        columns.append(
-            command_pb2.SeriesColumns(
-                sensor=sensor,
-                metric=metric,
-                codec=CODEC_RAW,
-                count=1,
-                integer=bool(listed[place] & 1),
-                times=times[begin : begin + 8],
-                values=values[begin : begin + 8],
-            )
-        )
-    return columns
+        (key,) = find_keys([one.series >> 1])
+        return None if key is None else single_column(key, one.series, one.time_unix_nano, one.value)
+    write = operation.write_listed
+    listed = decode_series(write.series, write.count)
+    keys = [key for key in find_keys((listed >> 1).tolist()) if key is not None]
+    return (
+        NamedList(write.series, listed, keys, *decode_readings(write)) if len(keys) == len(listed) else None
+    )

@@ -11,7 +11,7 @@ from appliance import features
 from appliance.model import Configuration, Member, Position
 from appliance.state.access import AccessTable
 from appliance.state.alarms import AlarmTable
-from appliance.state.facts import DELETED, NUMBER
+from appliance.state.facts import INTEGER, NO_KIND
 from appliance.state.gone_series import read_gone
 from appliance.state.kept_spellings import keeps_spelling
 from appliance.state.keys import KeySlices
@@ -166,15 +166,19 @@ class StateReads:
 
         A key is None if there was no such series, or if the log holds no write to it any more.
         """
-        facts, gone = self._tables.series.facts, self._tables.gone.fresh
-        rows = np.searchsorted(facts.array[NUMBER, : facts.count], np.array(numbers, np.int64)).tolist()
-        keys: list[SeriesKey | None] = []
-        for number, row in zip(numbers, rows, strict=True):
-            if row < facts.count and facts.number[row] == number and facts.kind[row] != DELETED:
-                keys.append(facts.keys[row])
-            else:
-                keys.append(gone[number][0] if number in gone else read_gone(reader, number))
-        return keys
+        facts = self._tables.series.facts
+        if len(numbers) > 1:
+            rows, is_known = facts.rows_of(np.array(numbers, np.int64))
+            if is_known.all():
+                return list(map(facts.keys.__getitem__, rows.tolist()))
+        return [self._find_key(number, reader) for number in numbers]
+
+    def _find_key(self, number: int, reader: StoreReader) -> SeriesKey | None:
+        facts = self._tables.series.facts
+        if (row := facts.row_of(number)) is not None:
+            return facts.keys[row]
+        gone = self._tables.gone.fresh
+        return gone[number][0] if number in gone else read_gone(reader, number)
 
     @property
     def takes_numbers(self) -> bool:
@@ -194,6 +198,14 @@ class StateReads:
             return None
         return listed_of(table.facts, np.array(rows, np.intp))
 
+    def listed_one(self, key: SeriesKey) -> int | None:
+        """Return one series as a write by number lists it. None if it cannot be listed."""
+        table = self._tables.series
+        row = table.rows.get(key)
+        if row is None or (kind := table.facts.kind[row]) == NO_KIND:
+            return None
+        return table.facts.number[row] * 2 + (kind == INTEGER)
+
     def with_numbers(self, operation: command_pb2.Operation) -> command_pb2.Operation:
         """Return an operation as the log shall have it, with series by number where that is possible."""
         if not self.takes_numbers or not operation.HasField("write"):
@@ -211,7 +223,7 @@ class StateReads:
 def latest_of(series: Series) -> SeriesLatest | None:
     if series.integer is None:
         return None
-    return SeriesLatest(series.sensor, series.metric, series.integer, series.last_time, series.last_value)
+    return SeriesLatest(*series.names, series.integer, series.last_time, series.last_value)
 
 
 def info_of(series: Series) -> SeriesInfo:

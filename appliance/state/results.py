@@ -14,6 +14,7 @@ from appliance.calendar_windows import CalendarWindows
 from appliance.errors import NotApplied
 from appliance.model import Verdict
 from appliance.state.columns import Times, Values
+from appliance.state.listed_writes import NamedList
 from appliance.state.segments import SegmentSizes
 from raftberry.internal.v1 import command_pb2
 
@@ -168,7 +169,7 @@ class KeyEvent:
 class EntryEffects:
     """The effects of an entry that watchers see, in the order of its operations."""
 
-    readings: tuple[command_pb2.SeriesColumns, ...] = ()
+    readings: tuple[command_pb2.SeriesColumns | NamedList, ...] = ()
     key_events: tuple[KeyEvent, ...] = ()
 
 

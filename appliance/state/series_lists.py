@@ -6,15 +6,14 @@ rows calls `forget`. The cache changes no result, because another node may not h
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections import OrderedDict
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from appliance.errors import InvalidArgument, SeriesGone
 from appliance.limits import MIB
-from appliance.state.facts import DELETED, FLOAT, KIND, NO_KIND, NUMBER, Facts
+from appliance.state.bounded_cache import BoundedCache
+from appliance.state.facts import DELETED, FLOAT, KIND, NO_KIND, Facts
 from appliance.state.fingerprints import list_checksum
 from appliance.state.head import Rows
 from appliance.state.listed_writes import Listed, decode_series
@@ -69,10 +68,9 @@ class SeriesList:
 class SeriesLists:
     def __init__(self, facts: Facts) -> None:
         self._facts = facts
-        self._lists: OrderedDict[tuple[bytes, int], SeriesList] = OrderedDict()
+        self._lists: BoundedCache[tuple[bytes, int], SeriesList] = BoundedCache(LISTS_BYTES_MAX)
         """The lists by their bytes and length, because an even list of any length has the same bytes."""
 
-        self._size_bytes = 0
         self.generation = object()
         """Another one since `forget` was called."""
 
@@ -81,20 +79,14 @@ class SeriesLists:
         found = self._lists.get((packed, count))
         if found is None:
             found = self._read(packed, count)
-            self._keep(packed, found)
+            self._lists.put((packed, count), found, found.size_bytes)
         return found
 
     def row_of(self, listed: int) -> int:
         """Return the row of a series. listed: its number * 2 + integer. Raises SeriesGone, InvalidArgument."""
-        facts, number = self._facts, listed >> 1
-        row = number - facts.number[0] if facts.count else 0
-        if not (0 <= row < facts.count and facts.number[row] == number):
-            row = bisect_left(facts.number, number, 0, facts.count)
-            if row == facts.count or facts.number[row] != number:
-                raise _gone(number)
-        kind = facts.kind[row]
-        if kind == DELETED:
-            raise _gone(number)
+        row = self._facts.row_of(listed >> 1)
+        if row is None or (kind := self._facts.kind[row]) == DELETED:
+            raise _gone(listed >> 1)
         if kind == NO_KIND or kind - FLOAT != listed & 1:
             raise _mismatch()
         return row
@@ -102,7 +94,6 @@ class SeriesLists:
     def forget(self) -> None:
         """Forget all lists, because rows or series have changed."""
         self._lists.clear()
-        self._size_bytes = 0
         self.generation = object()
 
     def _read(self, packed: bytes, count: int) -> SeriesList:
@@ -115,12 +106,6 @@ class SeriesLists:
             _LIST_OVERHEAD + len(packed) + 9 * count,
         )
 
-    def _keep(self, packed: bytes, found: SeriesList) -> None:
-        self._lists[packed, len(found.rows)] = found
-        self._size_bytes += found.size_bytes
-        while self._size_bytes > LISTS_BYTES_MAX:
-            self._size_bytes -= self._lists.popitem(last=False)[1].size_bytes
-
 
 def _is_run(rows: Rows) -> bool:
     return bool((np.diff(rows) == 1).all())
@@ -129,10 +114,8 @@ def _is_run(rows: Rows) -> bool:
 def rows_of(facts: Facts, listed: Listed) -> Rows:
     """Return the rows of listed series. Raises SeriesGone, InvalidArgument."""
     numbers = listed >> 1
-    known = facts.array[NUMBER, : facts.count]
-    rows = np.searchsorted(known, numbers)
-    is_known = rows < facts.count
-    if not is_known.all() or (known[rows] != numbers).any():
+    rows, is_known = facts.rows_of(numbers)
+    if not is_known.all():
         raise _gone(int(numbers[0]))
     kinds = facts.array[KIND][rows]
     if (kinds == DELETED).any():

@@ -21,6 +21,7 @@ from appliance.state.facts import (
     FLOAT,
     GROUP_BITS,
     INTEGER,
+    KIND,
     LAST_BITS,
     LAST_TIME,
     NO_KIND,
@@ -31,6 +32,7 @@ from appliance.state.facts import (
     WRITTEN_FROM,
     Extra,
     Facts,
+    groups_of,
 )
 from appliance.state.head import CHUNK_READINGS_MIN, Bits, Rows, bits_of
 from appliance.state.names import check_name, check_pattern, is_pattern, matcher
@@ -182,9 +184,9 @@ class SeriesTable:
             self._note_written(row, decoded.times, bits)
 
     def write_lone(self, written: Sequence[command_pb2.SeriesColumns]) -> bool:
-        """Write single readings of existing series, many times as fast as `write`.
+        """Write single readings, many times as fast as `write`.
 
-        Return False, with nothing done, if the write is not that simple.
+        Return False, with nothing done, if the write is not that simple. Raises NotApplied, with nothing changed.
         """
         if len(written) == 1:
             message = written[0]
@@ -202,13 +204,39 @@ class SeriesTable:
                 self.write_one(row, time, bits)
             return True
         messages = list(written)
-        rows = [self.row_of(message) for message in messages]
-        if None in rows or len(set(rows)) < len(rows):
-            return False
         times = np.frombuffer(b"".join([message.times for message in messages]), np.int64)
-        bits = np.frombuffer(b"".join([message.values for message in messages]), np.int64)
-        self.write_rows(np.array(rows, np.intp), times, bits)
+        rows = self._rows_for(messages, times)
+        if rows is None:
+            return False
+        self.write_rows(
+            rows, times, np.frombuffer(b"".join([message.values for message in messages]), np.int64)
+        )
         return True
+
+    def _rows_for(self, messages: list[command_pb2.SeriesColumns], times: Times) -> Rows | None:
+        """Return the rows for single readings at these times, and create the series that are new. Raises NotApplied.
+
+        Return None, with nothing changed, if a series occurs twice or does not hold this kind of number.
+        """
+        keys = [key_of(message.sensor, message.metric) for message in messages]
+        rows = np.array([self.rows.get(key, -1) for key in keys], np.intp)
+        kinds = np.array([INTEGER if message.integer else FLOAT for message in messages])
+        is_old = rows >= 0
+        if len(set(keys)) < len(keys) or (self.facts.array[KIND][rows[is_old]] != kinds[is_old]).any():
+            return None
+        if new := np.flatnonzero(~is_old).tolist():
+            for place in new:
+                check_name("sensor", messages[place].sensor)
+                check_name("metric", messages[place].metric)
+            new_keys = [keys[place] for place in new]
+            self.limit.check(new_keys)
+            created = self._create(new_keys)
+            self.renamed.update(created)
+            rows[~is_old] = created
+            columns = self.facts.array[:, created.start : created.stop]
+            columns[KIND] = kinds[~is_old]
+            columns[[FIRST_TIME, LAST_TIME]] = times[~is_old]
+        return rows
 
     def write_rows(self, rows: Rows, times: Times, bits: Bits) -> None:
         """Write one reading for each of several series that have a kind. None may occur twice."""
@@ -313,8 +341,9 @@ class SeriesTable:
         if series is None:
             check_name("sensor", sensor)
             check_name("metric", metric)
-            self.limit.check([key_of(sensor, metric)])
-            series = Series(self.facts, self._create(sensor, metric))
+            keys = [key_of(sensor, metric)]
+            self.limit.check(keys)
+            series = Series(self.facts, self._create(keys)[0])
         elif series.labels is not None:
             if (series.unit, series.labels) != (unit, labels):
                 raise ConditionFailed(
@@ -368,9 +397,7 @@ class SeriesTable:
     def moved(self, numbers: NDArray[np.int64], placement: NDArray[np.int64]) -> None:
         """Take over where the store has the readings of some series now."""
         facts = self.facts
-        rows = np.searchsorted(facts.array[NUMBER, : facts.count], numbers)
-        is_here = rows < facts.count
-        is_here[is_here] = facts.array[NUMBER][rows[is_here]] == numbers[is_here]
+        rows, is_here = facts.rows_of(numbers)
         rows = rows[is_here]
         facts.before_changes(rows)
         facts.array[PLACEMENT, rows] = placement[:, is_here]
@@ -379,7 +406,7 @@ class SeriesTable:
         """Return the estimated size of a checkpoint of the series."""
         changed = np.flatnonzero(self.facts.changed[: self.facts.count])
         if is_segmented:
-            written_count = min(len(np.unique(changed >> GROUP_BITS)) << GROUP_BITS, self.facts.count)
+            written_count = min(len(groups_of(changed)) << GROUP_BITS, self.facts.count)
             return FACTS_BYTES * written_count + READING_BYTES * self.facts.head.count
         stored = int(self.facts.array[WAITING_BYTES][changed].sum())
         return HEAD_RECORD_BYTES * len(changed) + stored + READING_BYTES * self.facts.head.count
@@ -405,9 +432,10 @@ class SeriesTable:
 
     def _writable(self, message: command_pb2.SeriesColumns) -> int:
         """Return the row of a series that is about to get readings. Creates it if needed."""
-        row = self.rows.get(key_of(message.sensor, message.metric))
+        key = key_of(message.sensor, message.metric)
+        row = self.rows.get(key)
         if row is None:
-            row = self._create(message.sensor, message.metric)
+            (row,) = self._create([key])
         self.facts.before_change(row)
         self.facts.changed[row] = True
         if self.facts.kind[row] == NO_KIND:
@@ -415,13 +443,12 @@ class SeriesTable:
             self.renamed.add(row)
         return row
 
-    def _create(self, sensor: str, metric: str) -> int:
-        key = key_of(sensor, metric)
-        row = self.facts.add(self.next_id, key)
-        self.next_id += 1
-        self.rows[key] = row
-        self.limit.add([key])
-        return row
+    def _create(self, keys: list[SeriesKey]) -> range:
+        rows = self.facts.add(self.next_id, keys)
+        self.next_id += len(keys)
+        self.rows.update(zip(keys, rows, strict=True))
+        self.limit.add(keys)
+        return rows
 
 
 def decode_write(write: command_pb2.WriteReadings) -> list[tuple[command_pb2.SeriesColumns, Columns]]:

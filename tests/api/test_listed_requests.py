@@ -164,7 +164,7 @@ def test_the_remembered_requests_stay_below_their_limit() -> None:
     for first in range(100):
         raw = request([*names[first:], *names[:first]]).SerializeToString()
         assert home.listed.operation(raw, EVERYONE) is not None
-    assert 0 < home.listed._size_bytes <= KNOWN_BYTES_MAX
+    assert 0 < home.listed._known.size_bytes <= KNOWN_BYTES_MAX
     assert len(home.listed._known) < 100
 
 

@@ -18,6 +18,7 @@ from appliance.errors import HistoryGone, IndexNotReached, NotApplied
 from appliance.node.reads.watches import AppliedEffects, Watches
 from appliance.node.workers import ThreadWorkers
 from appliance.state import KeyEventKind
+from appliance.state.listed_writes import NamedList
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.reference import Reference
 from tests.simulation.failure import CheckFailed, require
@@ -166,8 +167,13 @@ class WatchChecker(Checker):
     def check_content(self, item: AppliedEffects) -> None:
         """Check that every reader sees the same effects of an entry, and that they agree with the reference."""
         self.counts["seen"] += 1
+        told = [
+            columns
+            for written in item.effects.readings
+            for columns in (written.columns() if isinstance(written, NamedList) else [written])
+        ]
         content = (
-            tuple(columns.SerializeToString(deterministic=True) for columns in item.effects.readings),
+            tuple(columns.SerializeToString(deterministic=True) for columns in told),
             item.effects.key_events,
         )
         if self._seen.setdefault(item.index, content) != content:
@@ -180,7 +186,7 @@ class WatchChecker(Checker):
         require(
             changes == expected, "watch", f"entry {item.index} was told as {changes}, the log says {expected}"
         )
-        readings = [(columns.sensor, columns.metric, columns.count) for columns in item.effects.readings]
+        readings = [(columns.sensor, columns.metric, columns.count) for columns in told]
         written = self._reference.written.get(item.index, [])
         require(
             readings == written, "watch", f"entry {item.index} was told as {readings}, the log says {written}"

@@ -1,0 +1,87 @@
+"""The messages that a watcher of readings gets for a log entry.
+
+Gateways write the same lists of series again and again. So a watcher's filter judges a list once, and the wanted
+readings are joined as bytes. Loop thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.api import convert
+from appliance.api.columns import MESSAGE_BYTES_TARGET, grouped
+from appliance.api.port import AppliedEffects
+from appliance.api.single_readings import READING, TIME_TAG, join, value_tags_of
+from appliance.limits import KIB, MIB, NAME_BYTES_MAX
+from appliance.node.reads.series_search import SeriesFilter
+from appliance.state.bounded_cache import BoundedCache
+from appliance.state.listed_writes import NamedList
+from appliance.state.series_keys import names_of
+from raftberry.internal.v1 import wire_pb2
+
+JUDGED_BYTES_MAX: Final = 4 * MIB
+_JUDGED_OVERHEAD: Final = KIB
+
+_READINGS_TAG: Final = b"\x12"
+"""The tag of WatchResponse.readings."""
+
+_JOINED_MAX: Final = MESSAGE_BYTES_TARGET // (2 * NAME_BYTES_MAX + 32)
+"""The number of single readings that fit into a message, whatever their names."""
+
+Response = wire_pb2.WatchResponseColumns
+
+
+class WatchMessages:
+    def __init__(self) -> None:
+        self._judged: BoundedCache[Hashable, NDArray[np.intp]] = BoundedCache(JUDGED_BYTES_MAX)
+        """The wanted places by filter and list. A number never names another series, so none becomes wrong."""
+
+    def of(self, applied: AppliedEffects, is_wanted: SeriesFilter, filter_key: Hashable) -> list[Response]:
+        """Return the messages of one entry. Only the last has the index.
+
+        filter_key: equal only for filters that want the same series.
+        """
+        messages: list[Response] = []
+        for first, *others in grouped(self._parts(applied, is_wanted, filter_key)):
+            for part in others:
+                first.MergeFrom(part)
+            messages.append(first)
+        if messages:
+            messages[-1].index = applied.index
+        return messages
+
+    def _parts(
+        self, applied: AppliedEffects, is_wanted: SeriesFilter, filter_key: Hashable
+    ) -> Iterator[Response]:
+        for written in applied.effects.readings:
+            if isinstance(written, NamedList):
+                places = self._wanted_places(written, is_wanted, filter_key)
+                for begin in range(0, len(places), _JOINED_MAX):
+                    yield _joined(written, places[begin : begin + _JOINED_MAX])
+            elif is_wanted(written.sensor, written.metric):
+                for piece in convert.series_columns(written):
+                    yield Response(readings=[piece])
+
+    def _wanted_places(
+        self, written: NamedList, is_wanted: SeriesFilter, filter_key: Hashable
+    ) -> NDArray[np.intp]:
+        key = filter_key, written.packed, len(written.keys)
+        places = self._judged.get(key)
+        if places is None:
+            places = np.flatnonzero([is_wanted(*names_of(series)) for series in written.keys])
+            self._judged.put(key, places, _JUDGED_OVERHEAD + len(written.packed) + places.nbytes)
+        return places
+
+
+def _joined(written: NamedList, places: NDArray[np.intp]) -> Response:
+    readings = np.empty(len(places), READING)
+    readings["time_tag"] = TIME_TAG
+    readings["time"] = written.times[places]
+    readings["value_tag"] = value_tags_of(written.listed[places])
+    readings["value"] = written.bits[places]
+    keys = [written.keys[place] for place in places.tolist()]
+    return Response.FromString(join(_READINGS_TAG, keys, readings))

@@ -1,0 +1,40 @@
+"""A cache whose values together stay below a number of bytes."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Hashable
+from typing import Generic, TypeVar
+
+Key = TypeVar("Key", bound=Hashable)
+Value = TypeVar("Value")
+
+
+class BoundedCache(Generic[Key, Value]):
+    """When the cache is full, the value that was put first is dropped. One thread at a time."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._kept: OrderedDict[Key, tuple[Value, int]] = OrderedDict()
+        self.size_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self._kept)
+
+    def get(self, key: Key) -> Value | None:
+        kept = self._kept.get(key)
+        return None if kept is None else kept[0]
+
+    def put(self, key: Key, value: Value, size_bytes: int) -> None:
+        """Keep a value in place of the one that the key had. size_bytes: the memory of key and value."""
+        if (replaced := self._kept.pop(key, None)) is not None:
+            self.size_bytes -= replaced[1]
+        self._kept[key] = value, size_bytes
+        self.size_bytes += size_bytes
+        while self.size_bytes > self._bytes_max:
+            _, (_, dropped_bytes) = self._kept.popitem(last=False)
+            self.size_bytes -= dropped_bytes
+
+    def clear(self) -> None:
+        self._kept.clear()
+        self.size_bytes = 0
