@@ -2,29 +2,19 @@
 
 from __future__ import annotations
 
-from benchmarks.many_series import Message, disk_of, send
-from raftberry.v1 import reading_pb2, reading_pb2_grpc
+from benchmarks.gateway_loads import Sizes, kept, stored_count
 from tests.process.nodes import Cluster
 
-SERIES = 10_000
-ROUNDS = 30
-BYTES_PER_READING_MAX = 40
-"""The journal included, of which every reading is still in the log; the store alone takes a few bytes."""
+SIZES = Sizes(series=5_000, readings=120, rest_s=0)
+"""More readings than memory holds, so that a checkpoint writes a segment meanwhile."""
+
+BYTES_PER_READING_MAX = 14
+"""The journal included, which still holds every reading."""
 
 
 def test_a_reading_of_each_of_many_series_is_kept_once_in_few_bytes(cluster: Cluster) -> None:
     cluster.start()
-    leader = cluster.leader()
-    messages = [Message(first, 2_000) for first in range(0, SERIES, 2_000)]
-    waits = send(leader, (message.at(step) for step in range(ROUNDS) for message in messages))
-    assert len(waits) == ROUNDS * len(messages)
+    figures = dict(kept(cluster, SIZES))
+    assert figures["5,000 series of 120: disk with journal, bytes a reading"] < BYTES_PER_READING_MAX
+    assert stored_count(cluster.leader()) == SIZES.series * SIZES.readings
     cluster.wait_equal_state()
-    for node in cluster:
-        node.request_checkpoint()
-        stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
-        request = reading_pb2.QueryRequest(
-            sensor="*", metric="temperature", aggregations=[reading_pb2.AGGREGATION_COUNT]
-        )
-        counts = [reading.int_value[0] for answer in stub.Query(request) for reading in answer.readings]
-        assert counts == [ROUNDS] * (SERIES // 5)
-        assert disk_of(node.data) < BYTES_PER_READING_MAX * ROUNDS * SERIES
