@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from tests.process.alarm_steps import IS_COMPLETE, Sensors
 from tests.process.nodes import Cluster
+from tests.process.webhooks import Receiver
 
 FOLDER = Path(__file__).resolve().parent
 
@@ -16,7 +19,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if FOLDER in item.path.parents:
             item.add_marker(pytest.mark.process)
-            item.add_marker(pytest.mark.timeout(600))
+            item.add_marker(pytest.mark.timeout(4_200 if IS_COMPLETE else 600))
 
 
 @pytest.fixture
@@ -39,6 +42,18 @@ def cluster(make_cluster: Callable[..., Cluster]) -> Cluster:
     three = make_cluster()
     three.start()
     return three
+
+
+@pytest.fixture
+def receiver() -> Iterator[Receiver]:
+    with Receiver() as one:
+        yield one
+
+
+@pytest.fixture
+def sensors(cluster: Cluster) -> Iterator[Sensors]:
+    with closing(Sensors(cluster)) as made:
+        yield made
 
 
 @pytest.fixture(scope="module")

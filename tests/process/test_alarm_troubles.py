@@ -2,61 +2,23 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPConnection
+from pathlib import Path
 from typing import Any
 
-import pytest
-
-from raftberry.v1 import reading_pb2
-from tests.process.client import RotatingClient
-from tests.process.nodes import READY_TIMEOUT_S, Cluster, Node, Program, wait_for
-from tests.process.test_alarms import alarm, is_settled, set_target, texts
+from tests.process.alarm_steps import IS_COMPLETE, Sensors, alarm, is_settled, set_target, texts
+from tests.process.nodes import Cluster, Node, Program, free_port, wait_for
 from tests.process.upgrading import change_program
 from tests.process.webhooks import OK, Receiver
-
-IS_COMPLETE = "RAFTBERRY_ALARMS_COMPLETE" in os.environ
-"""Whether troubles last for minutes, as in practice, and not for seconds."""
 
 YEAR_S = 365 * 86_400
 WRONG_CLOCK = Program("wrong clock", command=(sys.executable, "-m", "tests.process.other_clock"))
 OLD = Program("before alarms", command=(sys.executable, "-m", "tests.process.version_before_alarms"))
-
-
-@pytest.fixture
-def receiver() -> Iterator[Receiver]:
-    with Receiver() as one:
-        yield one
-
-
-class Sensors:
-    """Sensors that send a temperature without a time. The node that receives it sets the time."""
-
-    def __init__(self, cluster: Cluster) -> None:
-        self._client = RotatingClient(cluster.endpoints)
-
-    def read(self, value: float, *names: str) -> None:
-        readings = [reading_pb2.Readings(sensor=name, metric="temperature", value=[value]) for name in names]
-        request = reading_pb2.WriteRequest(readings=readings)
-        self._client.write(request, end=time.monotonic() + READY_TIMEOUT_S)
-
-    def go_on(self, seconds: float, values: Iterable[float], *names: str) -> None:
-        """Send these values in turn, twice per second, beginning again after the last."""
-        listed, number, end = list(values), 0, time.monotonic() + seconds
-        while time.monotonic() < end:
-            self.read(listed[number % len(listed)], *names)
-            number += 1
-            time.sleep(0.5)
-
-
-@pytest.fixture
-def sensors(cluster: Cluster) -> Iterator[Sensors]:
-    one = Sensors(cluster)
-    yield one
-    one._client.close()
 
 
 def test_wrong_clocks_neither_raise_nor_hide_alarms_of_silent_sensors(
@@ -78,13 +40,16 @@ def test_wrong_clocks_neither_raise_nor_hide_alarms_of_silent_sensors(
         (cluster.nodes[1:], 0),
     ):
         for node in nodes:
-            _clock_of(node).write_text(str(wrong_s))
+            # The node must never read a file that is half written.
+            draft = _clock_of(node).with_suffix(".draft")
+            draft.write_text(str(wrong_s))
+            draft.replace(_clock_of(node))
         sensors.go_on(silent_s / 2, [20], "kitchen")
     assert len(texts(receiver, 1)) == 1
     assert [(one["sensor"], one["state"]) for one in receiver.alarms] == [("cellar", "ringing")]
 
 
-def _clock_of(node: Node) -> Any:
+def _clock_of(node: Node) -> Path:
     return node.data.with_name(f"{node.name}.clock")
 
 
@@ -93,8 +58,12 @@ def test_a_value_that_swings_around_its_limit_rings_once(
 ) -> None:
     set_target(cluster, receiver.url)
     alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10", "--until", "-12")
-    sensors.go_on(600 if IS_COMPLETE else 10, [-10.05, -9.95], "freezer")
+    sensors.go_on(3_600 if IS_COMPLETE else 10, [-10.05, -9.95], "freezer")
     assert texts(receiver, 1) == ["freezer temperature is -9.95, above -10"]
+    if IS_COMPLETE:
+        sensors.read(-18, "freezer")
+        texts(receiver, 2)
+        assert [message["ringing"] for message in receiver.messages] == [True, False]
 
 
 def test_two_hundred_silent_sensors_share_three_messages(
@@ -107,26 +76,48 @@ def test_two_hundred_silent_sensors_share_three_messages(
     assert len(receiver.messages) <= 3
 
 
-def test_a_receiver_that_was_down_and_one_that_never_answers_get_all_lines(
+def test_a_receiver_that_was_down_gets_all_lines(cluster: Cluster, sensors: Sensors) -> None:
+    port = free_port()
+    with Receiver(port) as receiver:
+        set_target(cluster, receiver.url)
+    alarm(cluster, "set", "freezers", "freezer-*/temperature", "--above", "-10")
+    for number in range(5):
+        sensors.read(-7, f"freezer-{number}")
+    wait_for("a refused connection", lambda: any(map(_failed_count, cluster)))
+    if IS_COMPLETE:
+        time.sleep(600)
+        wait_for("a problem", lambda: "phone: not reached for 10 min" in str(cluster.leader().status()))
+    with Receiver(port) as receiver:
+        wait_for("all alarms", lambda: len(receiver.alarms) == 5, timeout_s=400)
+    if IS_COMPLETE:
+        assert [text.count(" ago)") for text in texts(receiver, 1)] == [5]
+
+
+def _failed_count(node: Node) -> float:
+    with closing(HTTPConnection(node.web_address)) as connection:
+        connection.request("GET", "/metrics")
+        metrics = connection.getresponse().read().decode()
+    return float(metrics.partition('raftberry_notices_total{outcome="failed"}')[2].split()[0])
+
+
+def test_a_request_that_is_never_answered_is_sent_again(
     cluster: Cluster, receiver: Receiver, sensors: Sensors
 ) -> None:
     set_target(cluster, receiver.url)
-    alarm(cluster, "set", "freezers", "freezer-*/temperature", "--above", "-10")
-    hung: list[dict[str, Any]] = []
+    alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10")
+    unanswered: list[dict[str, Any]] = []
 
     def never_at_first(message: dict[str, Any]) -> int:
-        if not hung:
-            hung.append(message)
-            time.sleep(15)
-            return 504
-        return OK if time.monotonic() >= back_at else 503
+        if unanswered:
+            return OK
+        unanswered.append(message)
+        texts(receiver, 1)
+        return 504
 
-    back_at = time.monotonic() + (600 if IS_COMPLETE else 20)
     receiver.answer = never_at_first
-    for number in range(5):
-        sensors.read(-7, f"freezer-{number}")
-    wait_for("all alarms", lambda: len(receiver.alarms) == 5, timeout_s=600)
-    assert ("ago)" in receiver.messages[0]["text"]) is IS_COMPLETE
+    sensors.read(-7, "freezer")
+    texts(receiver, 1)
+    assert [message["id"] for message in receiver.messages] == [unanswered[0]["id"]]
 
 
 def test_a_leader_killed_before_its_message_arrived_leaves_one_message(
@@ -136,7 +127,7 @@ def test_a_leader_killed_before_its_message_arrived_leaves_one_message(
     alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10")
     receiver.answer = lambda _: 503
     sensors.read(-7, "freezer")
-    wait_for("an attempt", lambda: receiver.refused)
+    wait_for("an attempt", lambda: bool(receiver.refused))
     cluster.leader().signal(signal.SIGKILL)
     receiver.answer = lambda _: OK
     texts(receiver, 1)

@@ -5,45 +5,17 @@ from __future__ import annotations
 import signal
 import threading
 import time
-from collections.abc import Iterator
 from typing import Any
 
-import pytest
-
+from tests.process.alarm_steps import IS_COMPLETE, Sensors, alarm, is_settled, set_target, texts
 from tests.process.nodes import Cluster, wait_for
 from tests.process.test_backup import raftberry, run_command
 from tests.process.webhooks import OK, Receiver
 
 
-@pytest.fixture
-def receiver() -> Iterator[Receiver]:
-    with Receiver() as one:
-        yield one
-
-
-def alarm(cluster: Cluster, *words: str, status: int = 0) -> dict[str, object]:
-    """Run `raftberry alarm` against any node that answers."""
-    endpoints = [word for node in cluster if node.is_running for word in ("-e", node.client_address)]
-    return raftberry("alarm", *words, *endpoints, "-o", "jsonl", status=status)
-
-
-def set_target(cluster: Cluster, url: str) -> None:
-    socket = cluster.nodes[0].data / "raftberry.sock"
-    raftberry("alarm", "target", "set", "phone", url, "-e", f"unix:{socket}", "-o", "jsonl")
-
-
-def write(cluster: Cluster, value: str, sensor: str = "freezer") -> None:
-    endpoints = [word for node in cluster if node.is_running for word in ("-e", node.client_address)]
-    run_command("write", sensor, "temperature", *endpoints, "--", value, status=0)
-
-
-def texts(receiver: Receiver, count: int) -> list[str]:
-    """Wait for this many messages and return their texts."""
-    wait_for(f"{count} messages, there are {receiver.messages}", lambda: len(receiver.messages) >= count)
-    return [str(message["text"]) for message in receiver.messages]
-
-
-def test_an_alarm_is_set_tested_rings_is_muted_and_deleted(cluster: Cluster, receiver: Receiver) -> None:
+def test_an_alarm_is_set_tested_rings_is_muted_and_deleted(
+    cluster: Cluster, receiver: Receiver, sensors: Sensors
+) -> None:
     over_tcp = run_command(
         "alarm", "target", "set", "phone", receiver.url, "-e", cluster.endpoints[0], status=1
     )
@@ -52,10 +24,10 @@ def test_an_alarm_is_set_tested_rings_is_muted_and_deleted(cluster: Cluster, rec
     assert alarm(cluster, "test")["sent"] is True
     assert receiver.messages.pop()["text"].startswith("This is a test from n")
 
-    write(cluster, "-18")
+    sensors.read(-18, "freezer")
     made = alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10", "--until", "-12")
     assert (made["condition"], made["watched"]) == ("above -10 until -12", 1)
-    write(cluster, "-7.5")
+    sensors.read(-7.5, "freezer")
     assert texts(receiver, 1) == ["freezer temperature is -7.5, above -10"]
     shown = alarm(cluster, "list")
     assert (shown["state"], shown["sensor"], shown["value"]) == ("ringing", "freezer", -7.5)
@@ -82,23 +54,27 @@ def test_a_heartbeat_target_gets_a_message_while_the_cluster_works(
 
 
 def test_a_pending_alarm_survives_a_new_leader_and_a_restart_of_all(
-    cluster: Cluster, receiver: Receiver
+    cluster: Cluster, receiver: Receiver, sensors: Sensors
 ) -> None:
     set_target(cluster, receiver.url)
-    alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10", "--for", "15s")
-    write(cluster, "-7")
+    for_s, said = (60, "1 min") if IS_COMPLETE else (15, "15 s")
+    alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10", "--for", f"{for_s}s")
     began = time.monotonic()
-    time.sleep(5)
+    sensors.read(-7, "freezer")
+    time.sleep(for_s / 2)
     cluster.leader().kill()
-    time.sleep(2)
+    cluster.leader()
     cluster.kill_all()
     cluster.start()
-    assert texts(receiver, 1) == ["freezer temperature is -7, above -10 for 15 s"]
-    assert time.monotonic() - began >= 15
+    assert texts(receiver, 1) == [f"freezer temperature is -7, above -10 for {said}"]
+    took_s = time.monotonic() - began
+    assert took_s >= for_s
+    if IS_COMPLETE:
+        assert took_s <= 90
 
 
 def test_a_message_is_repeated_only_if_its_leader_dies_after_sending(
-    cluster: Cluster, receiver: Receiver
+    cluster: Cluster, receiver: Receiver, sensors: Sensors
 ) -> None:
     set_target(cluster, receiver.url)
     alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10")
@@ -112,7 +88,7 @@ def test_a_message_is_repeated_only_if_its_leader_dies_after_sending(
         return OK
 
     receiver.answer = take_and_wait
-    write(cluster, "-7")
+    sensors.read(-7, "freezer")
     assert taken.wait(60)
     cluster.leader().kill()
     gone.set()
@@ -122,7 +98,7 @@ def test_a_message_is_repeated_only_if_its_leader_dies_after_sending(
 
 
 def test_a_frozen_leader_sends_an_alarm_at_most_twice_with_one_id(
-    cluster: Cluster, receiver: Receiver
+    cluster: Cluster, receiver: Receiver, sensors: Sensors
 ) -> None:
     set_target(cluster, receiver.url)
     alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10")
@@ -134,10 +110,12 @@ def test_a_frozen_leader_sends_an_alarm_at_most_twice_with_one_id(
         return OK
 
     receiver.answer = slowly
-    write(cluster, "-7")
+    sensors.read(-7, "freezer")
     assert taken.wait(60)
     frozen = cluster.leader()
     frozen.signal(signal.SIGSTOP)
+    if IS_COMPLETE:
+        time.sleep(60)
     others = [node for node in cluster if node is not frozen]
     wait_for(
         "another leader",
@@ -151,35 +129,31 @@ def test_a_frozen_leader_sends_an_alarm_at_most_twice_with_one_id(
     assert len({message["id"] for message in receiver.messages}) == 1
 
 
-def is_settled(endpoint: str) -> bool:
-    return raftberry("alarm", "target", "list", "-e", endpoint, "-o", "jsonl")["waiting"] == 0
-
-
-def test_time_without_a_majority_makes_no_sensor_silent(cluster: Cluster, receiver: Receiver) -> None:
+def test_time_without_a_majority_makes_no_sensor_silent(
+    cluster: Cluster, receiver: Receiver, sensors: Sensors
+) -> None:
     set_target(cluster, receiver.url)
-    write(cluster, "20", "greenhouse")
-    alarm(cluster, "set", "greenhouse", "greenhouse", "--silent", "10s")
-    first, second = cluster.nodes[1:]
-    first.kill()
-    second.kill()
-    time.sleep(20)
-    first.start()
-    second.start()
+    silent_s, outage_s, sensors_back_s = (60, 300, 25) if IS_COMPLETE else (15, 20, 0)
+    alarm(cluster, "set", "greenhouse", "greenhouse", "--silent", f"{silent_s}s")
+    sensors.read(20, "greenhouse")
+    for node in cluster.nodes[1:]:
+        node.kill()
+    time.sleep(outage_s)
     cluster.start()
-    end = time.monotonic() + 15
-    while time.monotonic() < end:
-        write(cluster, "20", "greenhouse")
-        time.sleep(1)
+    time.sleep(sensors_back_s)
+    sensors.go_on(silent_s, [20], "greenhouse")
     assert receiver.messages == []
 
 
-def test_a_receiver_that_fails_at_first_gets_every_alarm(cluster: Cluster, receiver: Receiver) -> None:
+def test_a_receiver_that_fails_at_first_gets_every_alarm(
+    cluster: Cluster, receiver: Receiver, sensors: Sensors
+) -> None:
     set_target(cluster, receiver.url)
     alarm(cluster, "set", "freezers", "freezer-*/temperature", "--above", "-10")
     moods = iter([500, 302, 429])
     receiver.answer = lambda _: next(moods, OK)
     for number in range(25):
-        write(cluster, "-7", f"freezer-{number}")
+        sensors.read(-7, f"freezer-{number}")
     wait_for("all alarms", lambda: len(receiver.alarms) == 25)
     assert receiver.refused == [500, 302, 429]
     assert set(receiver.paths) == {"/hook"}

@@ -14,7 +14,7 @@ OK = 200
 class Receiver:
     """Keeps every message it receives. `answer` chooses the status of the next responses and may take its time."""
 
-    def __init__(self) -> None:
+    def __init__(self, port: int = 0) -> None:
         self.messages: list[dict[str, Any]] = []
         """The messages that were answered with 200."""
 
@@ -47,7 +47,7 @@ class Receiver:
 
             def log_message(self, *_: object) -> None: ...
 
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self._server = ThreadingHTTPServer(("127.0.0.1", port), Handler)
         self._thread = threading.Thread(target=self._server.serve_forever)
 
     def __enter__(self) -> Receiver:
