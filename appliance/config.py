@@ -184,9 +184,18 @@ def _files(path: Path | None, directory: Path) -> Iterator[Path]:
     yield from sorted((directory / "conf.d").glob("*.toml"))
 
 
+_LONG_DOTTED_KEY: Final = re.compile(r"""(?:\.[ \t]*+(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+){200}""")
+"""A key such as a.b.c with very many parts. tomllib's time grows with the square of their number."""
+
+
 def _from_file(file: Path) -> Values:
     try:
-        tables = tomllib.loads(file.read_text(encoding="utf-8-sig"))
+        text = file.read_text(encoding="utf-8-sig")
+        if _LONG_DOTTED_KEY.search(text):
+            raise ConfigurationError(
+                f"{file}: a key has more than 200 parts; write [SECTION], then KEY = VALUE"
+            )
+        tables = tomllib.loads(text)
     except OSError as error:
         raise ConfigurationError(f"{file}: cannot be read: {error.strerror}") from error
     except UnicodeDecodeError as error:

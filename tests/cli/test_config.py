@@ -224,3 +224,13 @@ def test_an_address_that_only_programs_may_write_is_refused_in_the_configuration
 def test_text_without_host_or_port_is_no_address(address: str) -> None:
     with pytest.raises(ValueError, match="is not"):
         read_address(address)
+
+
+@pytest.mark.parametrize(("parts", "is_parsed"), [(199, True), (200, True), (201, False), (100_000, False)])
+def test_a_key_of_very_many_parts_is_refused_before_it_is_parsed(
+    tmp_path: Path, parts: int, is_parsed: bool
+) -> None:
+    file = tmp_path / "raftberry.toml"
+    file.write_text(f"[{'.'.join('a' * parts)}]")
+    with pytest.raises(ConfigurationError, match="section" if is_parsed else "more than 200 parts"):
+        load(path=file, environment={}, flags={})
