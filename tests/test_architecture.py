@@ -16,7 +16,7 @@ HOUSE = ROOT / "appliance"
 FLOOR = {
     "__init__": 0, "model": 0, "limits": 0, "errors": 0, "clock": 0, "units": 0, "features": 0, "addresses": 0,
     "calendar_windows": 0, "series_names": 0, "iso_times": 0, "spreadsheet_text": 0, "spelling": 0,
-    "retry_delay": 0,
+    "retry_delay": 0, "time_slice": 0,
     "storage": 1,
     "state": 2,
     "consensus": 3,
@@ -85,22 +85,33 @@ def tree_of(path: Path) -> ast.Module:
     return ast.parse(path.read_text(encoding="utf-8"), filename=str(path))
 
 
+@cache
+def nodes_of(path: Path) -> list[ast.AST]:
+    return list(ast.walk(tree_of(path)))
+
+
 def name_of(path: Path) -> str:
     """Dotted module name of a file of the house."""
     parts = path.relative_to(ROOT).with_suffix("").parts
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
 
+@cache
 def is_ours(module: str) -> bool:
     return (ROOT / Path(*module.split("."))).with_suffix(".py").is_file() or (
         ROOT / Path(*module.split(".")) / "__init__.py"
     ).is_file()
 
 
-def imports_of(path: Path) -> Iterator[Import]:
+@cache
+def imports_of(path: Path) -> list[Import]:
+    return list(_imports_of(path))
+
+
+def _imports_of(path: Path) -> Iterator[Import]:
     """Every import of a file; `from package import module` counts as the module."""
     package = name_of(path) if path.stem == "__init__" else name_of(path).rpartition(".")[0]
-    for node in ast.walk(tree_of(path)):
+    for node in nodes_of(path):
         if isinstance(node, ast.Import):
             for alias in node.names:
                 yield Import(alias.name, node.lineno)
@@ -169,7 +180,7 @@ def test_grpc_stubs_are_used_only_at_the_edges() -> None:
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
         if part_of(path) not in {"api", "client", "peers"}
-        for node in ast.walk(tree_of(path))
+        for node in nodes_of(path)
         if isinstance(node, ast.Import | ast.ImportFrom)
         for alias in node.names
         if alias.name.endswith("_pb2_grpc")
@@ -183,7 +194,7 @@ def test_channels_and_keepalive_options_are_made_in_one_place() -> None:
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
         if path != HOUSE / "rpc" / "channels.py"
-        for node in ast.walk(tree_of(path))
+        for node in nodes_of(path)
         if (isinstance(node, ast.Attribute) and node.attr in {"insecure_channel", "secure_channel"})
         or (isinstance(node, ast.Constant) and str(node.value).startswith("grpc.keepalive_"))
     ]
@@ -198,7 +209,7 @@ def test_floors_0_to_3_get_clock_random_and_io_from_outside() -> None:
         for found in imports_of(path):
             if found.module.split(".")[0] in HANDED_IN:
                 wrong.append(f"{path.relative_to(ROOT)}:{found.line} imports {found.module}")
-        for node in ast.walk(tree_of(path)):
+        for node in nodes_of(path):
             if (
                 isinstance(node, ast.Call)
                 and isinstance(node.func, ast.Attribute)
@@ -213,7 +224,7 @@ def test_no_import_inside_a_function() -> None:
     wrong = [
         f"{path.relative_to(ROOT)}:{inner.lineno}"
         for path in sources()
-        for node in ast.walk(tree_of(path))
+        for node in nodes_of(path)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
         for inner in ast.walk(node)
         if isinstance(inner, ast.Import | ast.ImportFrom)
@@ -225,7 +236,7 @@ def test_no_star_import() -> None:
     wrong = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
-        for node in ast.walk(tree_of(path))
+        for node in nodes_of(path)
         if isinstance(node, ast.ImportFrom) and any(alias.name == "*" for alias in node.names)
     ]
     assert wrong == []

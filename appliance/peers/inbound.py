@@ -10,16 +10,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from time import monotonic_ns
 from typing import Final
 
 from appliance.model import MemberId
 from appliance.peers.lanes import IncomingLane
 from appliance.peers.wire import BadFrame, decode_frame
+from appliance.time_slice import begin_slice
 from raftberry.internal.v1 import peer_pb2
-
-TURN_NS: Final = 2_000_000
-"""The longest time that frames are delivered without a pause for everything else on the loop."""
 
 LEFT: Final = "the peer ended the stream"
 
@@ -83,7 +80,7 @@ class InboundLane:
             frames = await self._stream.read()
             if frames is None:
                 return LEFT
-            turn_ends_ns = monotonic_ns() + TURN_NS
+            is_over = begin_slice()
             for encoded in frames:
                 frame = decode_frame(encoded, sender=self.member_id)
                 if not up.is_set():
@@ -94,9 +91,9 @@ class InboundLane:
                     return self.end_reason
                 on_frame(frame)
                 self._taken_bytes += len(encoded)
-                if monotonic_ns() > turn_ends_ns:
+                if is_over():
                     await asyncio.sleep(0)
-                    turn_ends_ns = monotonic_ns() + TURN_NS
+                    is_over = begin_slice()
             if self._taken_bytes - self._credited_bytes >= self._credit_bytes:
                 self._credited_bytes = self._taken_bytes
                 self._stream.answer(peer_pb2.ExchangeResponse(taken_bytes=self._taken_bytes))

@@ -11,16 +11,10 @@ import asyncio
 import logging
 import threading
 from collections import deque
-from time import monotonic_ns
-from typing import Any, Final
+from typing import Any
 
 from appliance.rpc import core
-
-TURN_NS: Final = 2_000_000
-"""The longest time for which completions are handled before the loop runs its other callbacks.
-
-Opening a thousand watches at once would otherwise block the loop for 50 ms (measured).
-"""
+from appliance.time_slice import begin_slice
 
 log = logging.getLogger(__name__)
 
@@ -71,8 +65,9 @@ class Completions:
     def _take(self) -> None:
         found = self._found
         poll = self.queue.poll
-        ends_ns = monotonic_ns() + TURN_NS
-        while monotonic_ns() < ends_ns:
+        # Without slices, opening a thousand watches at once blocks the loop for 50 ms (measured).
+        is_over = begin_slice()
+        while not is_over():
             event = found.popleft() if found else poll(0)
             if event.completion_type in (core.FOUND_NOTHING, core.SHUT_DOWN):
                 self._is_all_taken.release()

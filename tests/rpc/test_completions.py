@@ -9,7 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from appliance.clock import system_clock
 from appliance.rpc import completions, core
+from appliance.time_slice import SLICE_NS
 
 MILLISECOND_NS = 1_000_000
 
@@ -52,7 +54,7 @@ async def test_a_slice_ends_after_its_time_however_many_completions_wait(
         turns[-1] += 1
 
     monkeypatch.setattr(core, "CompletionQueue", lambda: queue)
-    monkeypatch.setattr(completions, "monotonic_ns", lambda: now_ns)
+    monkeypatch.setattr(system_clock, "monotonic_ns", lambda: now_ns)
     running = completions.Completions()
     queue.fill(handle, 100)
     async with asyncio.timeout(60):
@@ -60,6 +62,6 @@ async def test_a_slice_ends_after_its_time_however_many_completions_wait(
             await asyncio.sleep(0)
             turns.append(0)
         await running.close()
-    bound = completions.TURN_NS // MILLISECOND_NS
+    bound = SLICE_NS // MILLISECOND_NS
     assert max(turns) <= bound + 1
     assert sum(1 for count in turns if count) >= 100 // (bound + 1)

@@ -11,13 +11,13 @@ import asyncio
 import contextvars
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from time import monotonic_ns
 from typing import Any, Final, NoReturn, Protocol
 
 from appliance.errors import Overloaded, RaftberryError
 from appliance.limits import WATCHERS_MAX
 from appliance.model import Position
 from appliance.node.reads.watches import AppliedEffects, Watches
+from appliance.time_slice import begin_slice
 
 TURN_NS: Final = 1_000_000
 """The time for which watchers take entries before the rest of the loop has its turn. A watcher with a filter of its
@@ -51,19 +51,19 @@ class _Turn:
     """The time that all watchers together have spent on entries in this turn of the loop."""
 
     def __init__(self) -> None:
-        self._ends_ns: int | None = None
+        self._is_over: Callable[[], bool] | None = None
 
     def begin(self) -> None:
-        if self._ends_ns is None:
-            self._ends_ns = monotonic_ns() + TURN_NS
+        if self._is_over is None:
+            self._is_over = begin_slice(TURN_NS)
             asyncio.get_running_loop().call_soon(self._forget)
 
     async def end(self) -> None:
-        if self._ends_ns is not None and monotonic_ns() >= self._ends_ns:
+        if self._is_over is not None and self._is_over():
             await asyncio.sleep(0)
 
     def _forget(self) -> None:
-        self._ends_ns = None
+        self._is_over = None
 
 
 class LiveWatches:

@@ -1,7 +1,7 @@
 """Outcomes of writes on their way to their callers, which are told after the cycle that brought them.
 
 Invariant: no caller is told inside a cycle: the next entry and the frames to the peers go before the answers. Each
-caller is told once, in the order of the outcomes. A turn ends after TURN_NS, so that other work on the loop can run.
+caller is told once, in the order of the outcomes. Callers are told in time slices, so that other work can run.
 Loop thread only.
 """
 
@@ -11,14 +11,12 @@ import asyncio
 import logging
 from collections import deque
 from functools import partial
-from time import monotonic_ns
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from appliance.node.writes.outcome import Done, Outcome
+from appliance.time_slice import begin_slice
 
 Result = TypeVar("Result")
-
-TURN_NS: Final = 2_000_000
 
 log = logging.getLogger(__name__)
 
@@ -43,7 +41,7 @@ class Answers:
             self._loop.call_soon(self._tell_waiting)
 
     def _tell_waiting(self) -> None:
-        ends_ns = monotonic_ns() + TURN_NS
+        is_over = begin_slice()
         try:
             while self._waiting:
                 tell, outcome = self._waiting.popleft()
@@ -51,7 +49,7 @@ class Answers:
                     tell(outcome)
                 except Exception as error:
                     log.error("a caller was not told error=%r", error, exc_info=error)
-                if monotonic_ns() >= ends_ns:
+                if is_over():
                     break
         finally:
             self._is_due = False

@@ -136,7 +136,7 @@ async def test_entries_are_taken_for_a_time_and_then_the_loop_has_its_turn(
 ) -> None:
     """Both for many watchers, and for many entries with few watchers."""
     now, turns, seen = [0], LoopTurns(), Counter[int]()
-    monkeypatch.setattr(live_watches, "monotonic_ns", lambda: now[0])
+    monkeypatch.setattr(system_clock, "monotonic_ns", lambda: now[0])
     watchers = [Slow(now, turns, seen) for _ in range(watcher_count)]
     after, tasks = alone.core.state.position.index, list[asyncio.Task[None]]()
 
@@ -163,7 +163,7 @@ async def test_after_an_idle_time_an_entry_goes_round_at_once(
     alone: Alone, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now, turns = [0], LoopTurns()
-    monkeypatch.setattr(live_watches, "monotonic_ns", lambda: now[0])
+    monkeypatch.setattr(system_clock, "monotonic_ns", lambda: now[0])
     seen = [Counter[int](), Counter[int]()]
     for entry in seen:
         watchers = [Slow(now, turns, entry) for _ in range(3)]

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import count
 
 import pytest
 
+from appliance.clock import system_clock
 from appliance.errors import NotApplied, Overloaded
 from appliance.model import Verdict
-from appliance.node.writes import answers as answers_module
 from appliance.node.writes.answers import Answers, settle
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
+from appliance.time_slice import SLICE_NS
 
 
 def applied(index: int) -> OperationResult:
@@ -54,7 +56,7 @@ async def test_an_outcome_that_comes_while_callers_are_told_is_told_too() -> Non
 
 async def test_a_turn_ends_although_callers_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     told = Told()
-    monkeypatch.setattr(answers_module, "TURN_NS", 0)
+    monkeypatch.setattr(system_clock, "monotonic_ns", count(step=SLICE_NS).__next__)
     for index in (1, 2):
         told.answers.to(told.tell)(applied(index))
     others: list[int] = []
@@ -69,7 +71,7 @@ async def test_a_callback_that_raises_does_not_stop_the_others(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Logging a traceback may take longer than a turn.
-    monkeypatch.setattr(answers_module, "TURN_NS", 10**12)
+    monkeypatch.setattr(system_clock, "monotonic_ns", lambda: 0)
     told = Told()
 
     def fail(_outcome: Outcome) -> None:
