@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.process.alarm_steps import IS_COMPLETE, Sensors
+from tests.process.forks import FORKS
 from tests.process.nodes import Cluster
 from tests.process.webhooks import Receiver
 
@@ -20,6 +21,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if FOLDER in item.path.parents:
             item.add_marker(pytest.mark.process)
             item.add_marker(pytest.mark.timeout(4_200 if IS_COMPLETE else 600))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def fork_servers() -> Iterator[None]:
+    with FORKS.opened():
+        yield
 
 
 @pytest.fixture

@@ -65,7 +65,7 @@ class Faults:
         self._count_kill(is_leader=is_leader)
         node.start()
         if self.counts.kills % 3 == 0:
-            time.sleep(self.rng.uniform(0.05, 1.0))
+            time.sleep(self.rng.uniform(0.0, 0.3))
             if node.is_running:
                 node.kill()
                 self._count_kill(is_leader=False)

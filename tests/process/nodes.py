@@ -12,16 +12,19 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import IO, Any, Final, TypeVar
 
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from appliance.retry_delay import RetryDelay
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, maintenance_pb2, maintenance_pb2_grpc
+from tests.process.forks import FORKS, Fork
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 
@@ -71,12 +74,13 @@ def wait_for(what: str, probe: Callable[[], Value | None], *, timeout_s: float =
     Fail after timeout_s, naming `what`.
     """
     end = time.monotonic() + timeout_s
+    pause_s = RetryDelay(0.02, 0.1)
     while True:
         value = probe()
         if value is not None and value is not False:
             return value
         assert time.monotonic() < end, f"waited {timeout_s:.0f} s for: {what}"
-        time.sleep(0.02)
+        time.sleep(pause_s.take())
 
 
 @dataclass(frozen=True)
@@ -86,12 +90,46 @@ class Program:
     name: str = "this tree"
     root: Path = ROOT
     command: tuple[str, ...] = (sys.executable, "-m", "appliance")
+    may_fork: bool = True
+    """False for a test that measures memory: a fork maps its libraries only when it uses them."""
 
     @property
     def environment(self) -> dict[str, str]:
         """The environment of the process, without the RAFTBERRY_ variables of the shell that runs the tests."""
         kept = {key: value for key, value in os.environ.items() if not key.startswith("RAFTBERRY_")}
         return kept | {"PYTHONPATH": os.pathsep.join([str(self.root), str(self.root / "generated")])}
+
+    def start(
+        self,
+        arguments: Sequence[str],
+        environment: dict[str, str],
+        outputs: tuple[IO[Any], IO[Any]],
+        prefix: Sequence[str] = (),
+    ) -> subprocess.Popen[bytes] | Fork:
+        """Start a node or a command. outputs: the files for stdout and stderr."""
+        if FORKS.is_open and self == Program(may_fork=True) and not prefix:
+            return FORKS.start(arguments, self.root, environment, outputs)
+        return subprocess.Popen(
+            [*prefix, *self.command, *arguments],
+            cwd=self.root,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=outputs[0],
+            stderr=outputs[1],
+        )
+
+    def run(self, *arguments: str, timeout_s: float = READY_TIMEOUT_S) -> subprocess.CompletedProcess[str]:
+        """Run a command to its end."""
+        with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as err:
+            process = self.start(arguments, self.environment, (out, err))
+            try:
+                status = process.wait(timeout_s)
+            finally:
+                process.send_signal(signal.SIGKILL)
+                process.wait(READY_TIMEOUT_S)
+            out.seek(0)
+            err.seek(0)
+            return subprocess.CompletedProcess(arguments, status, out.read(), err.read())
 
 
 @dataclass
@@ -115,7 +153,7 @@ class Node:
     settings: dict[str, str] = field(default_factory=dict)
     """Environment variables (RAFTBERRY_SECTION__KEY) that apply from the next start."""
 
-    process: subprocess.Popen[bytes] | None = None
+    process: subprocess.Popen[bytes] | Fork | None = None
     _channel: grpc.Channel | None = None
 
     @property
@@ -151,8 +189,7 @@ class Node:
         if failpoint:
             environment["RAFTBERRY_FAILPOINT"] = failpoint
         command = [
-            *self.prefix,
-            *(*self.program.command, "serve"),
+            "serve",
             *("--name", self.name, "--data", str(self.data), *self.flags),
             *("--client-address", self.client_address, "--peer-address", self.peer_address),
             *("--web-address", self.web_address),
@@ -163,14 +200,7 @@ class Node:
         with self.log_path.open("ab") as log:
             log.write(f"--- start {time.time():.3f} {self.program.name} {failpoint}\n".encode())
             log.flush()
-            self.process = subprocess.Popen(
-                command,
-                cwd=self.program.root,
-                env=environment,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+            self.process = self.program.start(command, environment, (log, log), self.prefix)
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the process."""

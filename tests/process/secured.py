@@ -5,9 +5,7 @@ Each node gets explicit loopback ports, and 127.0.0.1 as the host at which other
 
 from __future__ import annotations
 
-import os
 import subprocess
-import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -15,7 +13,7 @@ import grpc
 
 from appliance.client.credentials import ClientCredentials
 from appliance.security.keyring import Keyring
-from tests.process.nodes import CHANNEL_OPTIONS, ROOT, Node, wait_for
+from tests.process.nodes import CHANNEL_OPTIONS, Node, Program, wait_for
 
 HOST = "127.0.0.1"
 SEND_MAX = "grpc.max_send_message_length"
@@ -23,17 +21,7 @@ SEND_MAX = "grpc.max_send_message_length"
 
 def raftberry(*arguments: str, timeout_s: float = 120) -> subprocess.CompletedProcess[str]:
     """Run a command as a user types it."""
-    environment = {key: value for key, value in os.environ.items() if not key.startswith("RAFTBERRY_")}
-    environment["PYTHONPATH"] = os.pathsep.join([str(ROOT), str(ROOT / "generated")])
-    return subprocess.run(
-        [sys.executable, "-m", "appliance", *arguments],
-        cwd=ROOT,
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=timeout_s,
-        check=False,
-    )
+    return Program().run(*arguments, timeout_s=timeout_s)
 
 
 @dataclass

@@ -3,29 +3,18 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
-import sys
 from pathlib import Path
 
 from raftberry.v1 import key_value_pb2
 from tests.process.client import RotatingClient, readings_of
-from tests.process.nodes import READY_TIMEOUT_S, ROOT, Cluster, Node, wait_for
+from tests.process.nodes import READY_TIMEOUT_S, Cluster, Node, Program, wait_for
 from tests.process.writers import FIRST_TIME, TimedWriter
 
 
 def run_command(*arguments: str, status: int | None) -> subprocess.CompletedProcess[str]:
     """Run a command and check its exit status. None: any."""
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "generated")])}
-    done = subprocess.run(
-        [sys.executable, "-m", "appliance", *arguments],
-        cwd=ROOT,
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=READY_TIMEOUT_S,
-    )
+    done = Program().run(*arguments)
     assert status is None or done.returncode == status, done.stderr
     assert "Traceback" not in done.stderr
     return done

@@ -12,8 +12,7 @@ import pytest
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.client import readings_of, write_request
-from tests.process.nodes import Cluster, Node
-from tests.process.test_real_sensors import run_command
+from tests.process.nodes import Cluster, Node, Program
 
 Request = reading_pb2.WriteRequest
 Readings = reading_pb2.Readings
@@ -118,7 +117,7 @@ def test_a_sequence_has_one_content_and_a_window(shared_cluster: Cluster) -> Non
 
 
 def test_a_time_outside_int64_is_refused_by_the_command(shared_cluster: Cluster) -> None:
-    done = run_command(
+    done = Program().run(
         *("write", "s", "m", "1.0", "--time", str(2**63), "--endpoint", shared_cluster.endpoints[0])
     )
     assert done.returncode in (1, 2)

@@ -12,7 +12,7 @@ import numpy as np
 
 from appliance.host.resources import read_resources
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import Cluster, Node
+from tests.process.nodes import Cluster, Node, Program
 
 BEGIN_NS = 1_700_000_000_000_000_000
 COUNT = 1_000_000
@@ -24,6 +24,7 @@ def test_a_download_of_a_million_readings_equals_the_export_and_needs_little_mem
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     cluster = make_cluster(size=1)
+    cluster.nodes[0].program = Program(may_fork=False)
     cluster.start()
     (node,) = cluster.nodes
     for first in range(0, COUNT, AT_ONCE):

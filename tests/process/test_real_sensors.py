@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import csv
-import os
-import subprocess
-import sys
 from datetime import UTC, datetime
 from pathlib import Path
 
 from tests.process.client import readings_of
-from tests.process.nodes import ROOT, Cluster
+from tests.process.nodes import ROOT, Cluster, Program
 
 SENSORS = sorted((ROOT / "tests" / "data" / "real-sensors").glob("*.csv"))
 
@@ -27,15 +24,6 @@ def expected_readings(path: Path) -> list[tuple[int, float]]:
     return sorted(by_time.items())
 
 
-def run_command(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """Run a raftberry command to its end."""
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "generated")])}
-    return subprocess.run(
-        [sys.executable, "-m", "appliance", *arguments],
-        cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60, check=False,
-    )  # fmt: skip
-
-
 def check_all_files(cluster: Cluster, node: str) -> None:
     for path in SENSORS:
         assert readings_of(cluster[node].channel, path.stem, "value") == expected_readings(path), path.name
@@ -46,7 +34,7 @@ def test_imported_files_are_read_back_equal_through_another_node_and_after_a_kil
 ) -> None:
     assert len(SENSORS) == 8
     for path in SENSORS:
-        done = run_command(
+        done = Program().run(
             *("import", str(path), "--sensor", path.stem, "--metric", "value"),
             *("--endpoint", cluster["n1"].client_address),
         )
@@ -63,7 +51,7 @@ def test_imported_files_are_read_back_equal_through_another_node_and_after_a_kil
 def test_a_repeated_import_changes_nothing(cluster: Cluster) -> None:
     path = SENSORS[0]
     for node in ("n1", "n2"):
-        done = run_command(
+        done = Program().run(
             *("import", str(path), "--sensor", path.stem, "--metric", "value"),
             *("--endpoint", cluster[node].client_address),
         )
@@ -75,8 +63,8 @@ def test_an_exported_file_equals_the_imported_one(cluster: Cluster, tmp_path: Pa
     path = SENSORS[1]
     endpoint = ("--endpoint", cluster["n1"].client_address)
     series = ("--sensor", path.stem, "--metric", "value")
-    assert run_command("import", str(path), *series, *endpoint).returncode == 0
-    done = run_command("export", *series, *endpoint)
+    assert Program().run("import", str(path), *series, *endpoint).returncode == 0
+    done = Program().run("export", *series, *endpoint)
     assert done.returncode == 0, done.stderr
     copy = tmp_path / "copy.csv"
     copy.write_text(done.stdout, encoding="utf-8")
