@@ -26,7 +26,7 @@ from appliance.peers import (
     PeerServer,
     dialling,
     port,
-    strangers,
+    unknown_host_limits,
 )
 from appliance.peers.wire import (
     FRAME_BYTES_MAX,
@@ -370,7 +370,7 @@ async def test_a_host_that_connects_too_often_waits(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     secured = Secured()
-    monkeypatch.setattr(strangers, "HANDSHAKES_AT_ONCE", 0.0)
+    monkeypatch.setattr(unknown_host_limits, "HANDSHAKES_AT_ONCE", 0.0)
     with caplog.at_level(logging.INFO):
         linked = await secured.linked()
         while "no link: peer=node-1" not in caplog.text or "no link: peer=node-2" not in caplog.text:
