@@ -7,7 +7,7 @@ Windows shorter than a day begin on the wall clock's grid: those of 6 hours at 0
 the clock shows twice makes two windows of an hour, and lengthens a longer window.
 
 Time zones come from the system where it has them, else from the package tzdata. They change with laws, so nothing
-that every node must compute alike may depend on them.
+that every node must compute alike may depend on them. Such code uses ZoneOffsets from the replicated state.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from datetime import UTC, datetime, timedelta
 from difflib import get_close_matches
 from functools import cached_property, lru_cache
 from importlib import resources
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import Final, NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -39,6 +39,9 @@ TIME_MAX: Final = (1 << 63) - 1
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MONDAY_NS: Final = 4 * DAY_NS
 """Monday, 5 January 1970, from which weeks are counted."""
+
+_TABLE_SPAN: Final = (-25_567 * DAY_NS, 47_482 * DAY_NS)
+"""The years 1900 to 2099, for which a new table of offsets is made."""
 
 _MONTHS: Final = {"mo": 1, "y": 12}
 _CALENDAR_STEP: Final = re.compile(r"([0-9]{1,6})\s*(mo|w|y)", re.ASCII)
@@ -62,6 +65,38 @@ def zone_names() -> tuple[str, ...]:
 
 
 @dataclass(frozen=True, slots=True)
+class ZoneOffsets:
+    """A time zone as a table, which means the same on every machine. key: its name.
+
+    changes: (since when, offset from UTC) in nanoseconds, ascending. The first offset also holds before its time.
+    """
+
+    key: str
+    changes: tuple[tuple[int, int], ...] = ((0, 0),)
+
+    @classmethod
+    def of(cls, zone: ZoneInfo) -> ZoneOffsets:
+        """Return the table of this machine's rules. It takes a tenth of a second or more."""
+        first, end = _TABLE_SPAN
+        return cls(zone.key, tuple(_offset_changes(zone, first, end - 1)))
+
+    def between(self, first: int, last: int) -> list[tuple[int, int]]:
+        """Return the offset at first, and each change until last."""
+        begin = bisect_right(self.changes, (first, DAY_NS), lo=1)
+        end = bisect_right(self.changes, (last, DAY_NS), lo=1)
+        return [(first, self.changes[begin - 1][1]), *self.changes[begin:end]]
+
+    def with_rules(self, zone: ZoneInfo, first: int, end: int) -> ZoneOffsets:
+        """Return a table that has this machine's rules from first until end, and is the same at other times."""
+        local = ZoneOffsets(self.key, tuple(_offset_changes(zone, first, end)))
+        before = self.between(min(self.changes[0][0], first - NANO), first - 1)
+        changes = [*before, *local.between(first, end - 1), *self.between(end, TIME_MAX)]
+        return ZoneOffsets(
+            self.key, tuple(next(same) for _, same in groupby(changes, key=lambda one: one[1]))
+        )
+
+
+@dataclass(frozen=True, slots=True)
 class Step:
     """The width of windows: a duration on the wall clock or a number of months. The other field is 0."""
 
@@ -74,7 +109,9 @@ class Step:
         """Return the text that parse_step reads."""
         if self.months:
             return f"{self.months}mo" if self.months % 12 else f"{self.months // 12}y"
-        return f"{self.nano // WEEK_NS}w" if self.is_weekly else format_duration(self.nano)
+        if self.is_weekly:
+            return f"{self.nano // WEEK_NS}w"
+        return format_duration(self.nano) if self.nano % DAY_NS else f"{self.nano // DAY_NS}d"
 
 
 def parse_step(text: str) -> Step:
@@ -114,7 +151,7 @@ class CalendarWindows:
     """
 
     step: Step
-    zone: ZoneInfo
+    zone: ZoneInfo | ZoneOffsets
 
     def runs(self, first: int, last: int) -> list[Run]:
         """Return the windows that hold the times from first to last, as runs in ascending order.
@@ -204,8 +241,10 @@ def _begin_of_month(month: int, changes: list[tuple[int, int]]) -> int:
     return max(wall - offset, since)
 
 
-def _offset_changes(zone: ZoneInfo, first: int, last: int) -> list[tuple[int, int]]:
+def _offset_changes(zone: ZoneInfo | ZoneOffsets, first: int, last: int) -> list[tuple[int, int]]:
     """Return (since when, offset from UTC) in nanoseconds, from an instant at or before first until last."""
+    if isinstance(zone, ZoneOffsets):
+        return zone.between(first, last)
     years = range(_year_of(first), _year_of(last) + 1)
     changes: list[tuple[int, int]] = []
     for year in years:

@@ -31,8 +31,8 @@ NUMBERED_SERIES: Final = 5
 SEGMENTS: Final = 6
 """Checkpoints write readings of many series together: see state/segments.py. Spans of readings can be deleted."""
 
-SLICED_CHECKPOINTS: Final = 7
-"""A checkpoint of many records takes several transactions: see state/DESIGN.md."""
+CALENDAR_ROLL_UPS: Final = 7
+"""Roll-ups may follow the calendar of a time zone: see state/zones.py."""
 
 ROLL_UP_ALLOWANCE: Final = 7
 """Roll-ups of one width do not count towards the limit on series: see state/series_limit.py."""
@@ -44,6 +44,7 @@ REQUIRED: Final[Mapping[str, int]] = {
     "write_listed": NUMBERED_SERIES,
     "write_one": NUMBERED_SERIES,
     "delete_readings": SEGMENTS,
+    "set_zone": CALENDAR_ROLL_UPS,
     "set_alarm": ALARMS,
     "delete_alarm": ALARMS,
     "set_alarm_target": ALARMS,

@@ -34,7 +34,11 @@ KEY_VALUE_BYTES_MAX: Final = 64 * MIB
 """The total size of keys and values, which are kept in memory."""
 
 SERIES_MAX: Final = 100_000
-"""Each series keeps some 1.5 KiB in memory."""
+"""All series are kept in memory."""
+
+EXEMPT_SERIES_PER_SERIES: Final = 4
+SERIES_WITH_ROLL_UPS_MAX: Final = (1 + EXEMPT_SERIES_PER_SERIES) * SERIES_MAX
+"""The roll-ups of all series to one width do not count towards SERIES_MAX: see state/series_limit.py."""
 
 POLICIES_MAX: Final = 1_000
 """Every policy is compared with each series."""
@@ -113,7 +117,7 @@ WATCHERS_MAX: Final = 2_000
 SCANS_MAX: Final = 32
 """The number of open queries, besides a backup. Each keeps a read transaction open and some chunks in memory."""
 
-LISTED_SERIES_MAX: Final = 4 * SERIES_MAX
+LISTED_SERIES_MAX: Final = SERIES_WITH_ROLL_UPS_MAX
 """The number of series in all reads of latest readings and lists together. Each takes some 200 bytes, from before the
 first is sent until the client has received it."""
 
@@ -175,4 +179,4 @@ assert STREAM_IN_FLIGHT_MAX * 2 <= PRODUCER_WINDOW
 assert MESSAGE_BYTES_MAX + BATCH_BYTES_TARGET <= ENTRY_BYTES_MAX
 assert LOG_SLICE_BYTES_MAX < PEER_IN_FLIGHT_BYTES_MAX
 assert SNAPSHOT_CHUNK_BYTES < PEER_IN_FLIGHT_BYTES_MAX
-assert SERIES_MAX <= LISTED_SERIES_MAX, "a read of all series must find room"
+assert SERIES_WITH_ROLL_UPS_MAX <= LISTED_SERIES_MAX, "a read of all series must find room"

@@ -26,7 +26,7 @@ def size(size_bytes: int) -> str:
 
 
 ROWS: Final = (
-    ("Series", f"{limits.SERIES_MAX:,}"),
+    ("Series", f"{limits.SERIES_MAX:,}; {limits.SERIES_WITH_ROLL_UPS_MAX:,} with their roll-ups"),
     ("Readings", "as many as the disk holds: 3.5 bytes each for real sensors"),
     ("Name of a sensor, metric, key or producer", f"{limits.NAME_BYTES_MAX} bytes"),
     ("Unit of a series", f"{limits.UNIT_BYTES_MAX} bytes"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from itertools import product
 from typing import Final
 
@@ -9,9 +10,14 @@ from appliance.api import validate
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
 from appliance.api.port import Node
 from appliance.api.spelled_globs import stored_globs
+from appliance.calendar_windows import ZoneOffsets, find_zone
+from appliance.errors import InvalidArgument
 from appliance.model import Position
 from appliance.spelling import spellings
-from appliance.state.retention import Policy, RollUp, delete_policy, set_policy
+from appliance.state.retention import Policy, RollUp, check_policy, delete_policy, set_policy
+from appliance.state.roll_up_forecast import RollUpForecast
+from appliance.state.roll_up_names import CalendarWidth, Width
+from appliance.state.zones import set_zone
 from raftberry.v1 import policy_pb2, reading_pb2
 
 SERVICE: Final = policy_pb2.DESCRIPTOR.services_by_name["PolicyService"].full_name
@@ -26,6 +32,7 @@ class PolicyService:
     def handlers(self) -> Handlers:
         return {
             "SetPolicy": unary(self.SetPolicy, policy_pb2.SetPolicyRequest),
+            "GetPolicyForecast": unary(self.GetPolicyForecast, policy_pb2.GetPolicyForecastRequest),
             "ListPolicies": unary(self.ListPolicies, policy_pb2.ListPoliciesRequest),
             "DeletePolicy": unary(self.DeletePolicy, policy_pb2.DeletePolicyRequest),
         }
@@ -33,17 +40,29 @@ class PolicyService:
     async def SetPolicy(
         self, request: policy_pb2.SetPolicyRequest, context: Context
     ) -> policy_pb2.SetPolicyResponse:
-        wanted = request.policy
-        roll_ups = sorted((one.width_nano, one.keep_nano) for one in wanted.roll_ups)
-        sensor = validate.required_pattern("policy.sensor", wanted.sensor)
-        metric = validate.required_pattern("policy.metric", wanted.metric)
-        kept = tuple(RollUp(width_ns, keep_ns) for width_ns, keep_ns in roll_ups)
         response = policy_pb2.SetPolicyResponse()
-        for globs in await stored_globs(self._node, sensor, metric):
-            policy = Policy(*globs, wanted.keep_nano, kept)
+        for policy in await self._spelled(request.policy):
+            await self._set_zone(policy, context)
             outcome = await self._node.write(set_policy(policy), deadline_ns=deadline_ns(context))
             response.index, response.term = outcome.index, outcome.term
         return response
+
+    async def GetPolicyForecast(
+        self, request: policy_pb2.GetPolicyForecastRequest, context: Context
+    ) -> policy_pb2.GetPolicyForecastResponse:
+        await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
+        wanted = await self._spelled(request.policy)
+        with await self._node.room_to_list("*", "*"):
+            forecast = RollUpForecast(self._node.state.retention, wanted)
+            while not forecast.look_at_some():
+                await asyncio.sleep(0)
+        return policy_pb2.GetPolicyForecastResponse(
+            series_count=forecast.series_count,
+            new_series_count=forecast.new_series_count,
+            free_series_count=forecast.free_series_count,
+            refused_count=forecast.refused_count,
+            first_refusal=forecast.first_refusal,
+        )
 
     async def ListPolicies(
         self, request: policy_pb2.ListPoliciesRequest, context: Context
@@ -72,9 +91,45 @@ class PolicyService:
             response.index, response.term = outcome.index, outcome.term
         return response
 
+    async def _spelled(self, wanted: policy_pb2.Policy) -> list[Policy]:
+        """Return the policy in each spelling of its globs that is needed. Raises InvalidArgument."""
+        sensor = validate.required_pattern("policy.sensor", wanted.sensor)
+        metric = validate.required_pattern("policy.metric", wanted.metric)
+        if wanted.time_zone and not any(one.step for one in wanted.roll_ups):
+            raise InvalidArgument("time_zone", "set without a roll-up that has a step; give one, as in 1d")
+        roll_ups = tuple(RollUp(_width(one, wanted.time_zone), one.keep_nano) for one in wanted.roll_ups)
+        spelled = await stored_globs(self._node, sensor, metric)
+        return [Policy(*globs, wanted.keep_nano, roll_ups) for globs in spelled]
+
+    async def _set_zone(self, policy: Policy, context: Context) -> None:
+        """Give the cluster this machine's rules for the zone of a valid policy, unless it has some."""
+        name = _zone_name(policy)
+        if name and name not in self._node.state.retention.policies.zones.offsets:
+            check_policy(policy)
+            zone = await asyncio.to_thread(ZoneOffsets.of, find_zone(name))
+            await self._node.write(set_zone(zone), deadline_ns=deadline_ns(context))
+
+
+def _width(roll_up: policy_pb2.RollUp, time_zone: str) -> Width:
+    calendar = validate.step(roll_up.step, time_zone) if roll_up.step else None
+    if calendar is None:
+        return roll_up.width_nano
+    if roll_up.width_nano:
+        raise InvalidArgument("width_nano", "set beside step; give one of them")
+    return CalendarWidth(calendar.step, calendar.zone.key)
+
+
+def _zone_name(policy: Policy) -> str:
+    return next((one.width.zone for one in policy.roll_ups if isinstance(one.width, CalendarWidth)), "")
+
 
 def _message(policy: Policy) -> policy_pb2.Policy:
-    roll_ups = [policy_pb2.RollUp(width_nano=one.width_ns, keep_nano=one.keep_ns) for one in policy.roll_ups]
-    return policy_pb2.Policy(
-        sensor=policy.sensor, metric=policy.metric, keep_nano=policy.keep_ns, roll_ups=roll_ups
+    message = policy_pb2.Policy(
+        sensor=policy.sensor, metric=policy.metric, keep_nano=policy.keep_ns, time_zone=_zone_name(policy)
     )
+    for one in policy.roll_ups:
+        if isinstance(one.width, int):
+            message.roll_ups.add(width_nano=one.width, keep_nano=one.keep_ns)
+        else:
+            message.roll_ups.add(step=str(one.width.step), keep_nano=one.keep_ns)
+    return message

@@ -20,7 +20,7 @@ from appliance.model import Position
 from appliance.state import Aggregation, QueryChunk, QuerySpec, SeriesInfo
 from appliance.state.chunks import TIME_MAX, TIME_MIN, Span
 from appliance.state.names import matcher
-from appliance.state.retention import rolled_from
+from appliance.state.roll_up_windows import RollUpWindows, first_whole
 from raftberry.internal.v1 import command_pb2
 
 TRIES_MAX: Final = 8
@@ -53,15 +53,16 @@ async def _spans(node: Node, sensor: str, metric: str, span: Span) -> list[tuple
 
     Of roll-ups the windows go that lie wholly in the span; the others are computed again. All series are listed once.
     """
+    policies = node.state.retention.policies
     is_wanted = matcher(metric)
     matching: list[SeriesInfo] = []
-    roll_ups: defaultdict[tuple[str, str], list[tuple[SeriesInfo, int]]] = defaultdict(list)
+    roll_ups: defaultdict[tuple[str, str], list[tuple[SeriesInfo, RollUpWindows]]] = defaultdict(list)
     with await node.room_to_list(sensor, "*") as share:
         async for group in in_slices(node.state.begin_series(sensor, "*"), _unchanged, share):
             for info in group:
-                name, width = rolled_from(info.metric)
-                if width is not None:
-                    roll_ups[info.sensor, name].append((info, width))
+                name, width = policies.rolled_from(info.metric)
+                if width:
+                    roll_ups[info.sensor, name].append((info, policies.zones.windows_of(width)))
                 if info.first_time is None or info.last_time is None:
                     continue
                 if is_wanted(info.metric) and span.meets(info.first_time, info.last_time):
@@ -70,8 +71,8 @@ async def _spans(node: Node, sensor: str, metric: str, span: Span) -> list[tuple
     found: list[tuple[SeriesInfo, Span, bool]] = []
     for info in matching:
         found.append((info, span, True))
-        for rolled, width in roll_ups.get((info.sensor, info.metric), ()):
-            inner = Span(-(-span.first // width) * width, (span.last + 1) // width * width - 1)
+        for rolled, windows in roll_ups.get((info.sensor, info.metric), ()):
+            inner = Span(first_whole(windows, span.first), windows.begin_of(span.last + 1) - 1)
             if inner.first <= inner.last:
                 found.append((rolled, inner, False))
     return found

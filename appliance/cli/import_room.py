@@ -34,10 +34,9 @@ def check_room(
     except PermissionDenied:
         return
     new_count = sum((series.sensor, series.metric) not in known for series in collected.present())
-    if new_count and status.series_count + new_count > SERIES_MAX:
-        raise FileRefused(
-            f"there are {status.series_count} series, and this would add {new_count}: {SERIES_MAX} at most"
-        )
+    counted = status.series_count - status.exempt_series_count
+    if new_count and counted + new_count > SERIES_MAX:
+        raise FileRefused(f"there are {counted} series, and this would add {new_count}: {SERIES_MAX} at most")
     if not status.store_limit_bytes:
         return
     room_bytes = status.store_limit_bytes - status.store_size_bytes

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from typing import Final
+from zoneinfo import ZoneInfo
 
 import click
 
+from appliance.calendar_windows import parse_step
 from appliance.cli.common import (
     DurationType,
     connect,
@@ -15,11 +17,19 @@ from appliance.cli.common import (
     parse_bounded_duration,
 )
 from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.time_options import present_zone, zone_option
 from appliance.client.connection import Connection
-from appliance.client.methods import DELETE_POLICY, LIST_POLICIES, LIST_SERIES, SET_POLICY
-from appliance.errors import RaftberryError
+from appliance.client.failures import NotServed, Unanswered
+from appliance.client.methods import (
+    DELETE_POLICY,
+    GET_POLICY_FORECAST,
+    LIST_POLICIES,
+    LIST_SERIES,
+    SET_POLICY,
+)
+from appliance.errors import Overloaded, RaftberryError
 from appliance.state.names import is_pattern
-from appliance.state.retention import rolled_from
+from appliance.state.roll_up_names import ROLL_UP_FIGURES, is_roll_up
 from appliance.units import Duration, format_duration
 from raftberry.v1 import policy_pb2, reading_pb2
 
@@ -27,17 +37,23 @@ COLUMNS: Final = ("sensor", "metric", "keep", "roll_ups")
 FOR_EVER: Final = "for ever"
 
 
-class RollUpType(click.ParamType[tuple[int, int]]):
-    """A window and how long its roll-ups are kept: `1m:2y`, or `1m` for ever."""
+class RollUpType(click.ParamType[policy_pb2.RollUp]):
+    """A window and how long its roll-ups are kept: `1m:2y`, or `1m` for ever.
+
+    With --timezone all windows are those of the calendar. Without it only weeks and months are: `1y` is 365 days.
+    """
 
     name = "WIDTH:KEEP"
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
-    ) -> tuple[int, int]:
+    ) -> policy_pb2.RollUp:
         width, _, keep = str(value).partition(":")
         try:
-            return parse_bounded_duration(width), parse_bounded_duration(keep) if keep else 0
+            keep_ns = parse_bounded_duration(keep) if keep else 0
+            if present_zone() or width.strip().endswith(("w", "mo")):
+                return policy_pb2.RollUp(step=str(parse_step(width)), keep_nano=keep_ns)
+            return policy_pb2.RollUp(width_nano=parse_bounded_duration(width), keep_nano=keep_ns)
         except ValueError as error:
             self.fail(f"{value!r} is not a roll-up like 1m:2y, or 1m for ever: {error}", param, ctx)
 
@@ -63,35 +79,48 @@ def policy() -> None:
     multiple=True,
     help="Keep windows of this width for that long, as in 1m:2y, or 1m for ever; repeatable.",
 )
+@zone_option(
+    "Roll up by the days, weeks (1w), months (1mo) and years of this zone. Without it: UTC, and 1y is 365d."
+)
+@click.option("--dry-run", "is_dry_run", is_flag=True, help="Say what would not fit, and change nothing.")
 @connection_options
 @output_option
 def set_policy(
     series: str,
     keep: Duration | None,
-    roll_ups: tuple[tuple[int, int], ...],
+    roll_ups: tuple[policy_pb2.RollUp, ...],
+    zone: ZoneInfo | None,
+    is_dry_run: bool,
     endpoints: tuple[str, ...],
     timeout: Duration,
     output: str,
 ) -> None:
     """Set or replace the policy of a glob. A window is read as METRIC@1m.mean, .min, .max and .count.
 
+    Windows of a calendar have its zone in their name: METRIC@1d-Europe.Rome.mean, METRIC@1mo-UTC.mean.
+
     \b
     Examples:
       raftberry policy set 'greenhouse/*' --keep 90d --rollup 1m:2y
+      raftberry policy set meter --rollup 1d --rollup 1mo --timezone Europe/Rome
       raftberry policy set '*' --keep 2y
     """
     if keep is None and not roll_ups:
         raise click.UsageError(
             "Give --keep, --rollup or both; what ends a policy is raftberry policy delete."
         )
+    if zone and not roll_ups:
+        raise click.UsageError("--timezone is the zone of roll-ups: give --rollup too, as in --rollup 1d.")
     sensor, metric = split_globs(series)
-    wanted = policy_pb2.Policy(
-        sensor=sensor,
-        metric=metric,
-        keep_nano=keep or 0,
-        roll_ups=[policy_pb2.RollUp(width_nano=width, keep_nano=kept) for width, kept in roll_ups],
-    )
+    wanted = policy_pb2.Policy(sensor=sensor, metric=metric, keep_nano=keep or 0, roll_ups=roll_ups)
+    if any(one.step for one in roll_ups):
+        wanted.time_zone = zone.key if zone else "UTC"
     with connect(endpoints, timeout) as connection:
+        if is_dry_run:
+            emit_one(_row(wanted) | _forecast(connection, wanted), output)
+            return
+        if roll_ups:
+            _warn(connection, wanted)
         response = connection.call(SET_POLICY, policy_pb2.SetPolicyRequest(policy=wanted), is_repeatable=True)
         emit_one(_row(wanted) | {"index": response.index, "term": response.term}, output)
         _note_matching(connection, sensor, metric)
@@ -108,7 +137,8 @@ def list_policies(endpoints: tuple[str, ...], timeout: Duration, output: str) ->
     """
     with connect(endpoints, timeout) as connection:
         response = connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest())
-    emit([_row(one) for one in response.policies], COLUMNS, output)
+    columns = (*COLUMNS, "time_zone") if any(one.time_zone for one in response.policies) else COLUMNS
+    emit([_row(one) for one in response.policies], columns, output)
     if response.held:
         note(f"retention is held: {response.held}")
 
@@ -147,6 +177,42 @@ def split_globs(series: str) -> tuple[str, str]:
     return (sensor, metric or "*") if sensor else (series.rstrip("/"), "*")
 
 
+def _forecast(connection: Connection, wanted: policy_pb2.Policy) -> Row:
+    """Say which roll-ups will not fit, and return the counts."""
+    found = connection.call(GET_POLICY_FORECAST, policy_pb2.GetPolicyForecastRequest(policy=wanted))
+    lacking = found.new_series_count - found.free_series_count
+    if lacking > 0:
+        note(
+            f"warning: {-(-lacking // len(ROLL_UP_FIGURES))} of the roll-ups will not fit: {found.new_series_count} "
+            f"more series are needed, there is room for {found.free_series_count}; take fewer widths or a narrower glob"
+        )
+    if found.refused_count:
+        note(
+            f"warning: {found.refused_count} of the roll-ups cannot be written, such as {found.first_refusal}"
+        )
+    if lacking > 0 or found.refused_count:
+        note("readings are kept until their roll-ups can be written, whatever the policy says")
+    return {
+        "series_count": found.series_count,
+        "new_series_count": found.new_series_count,
+        "free_series_count": found.free_series_count,
+        "refused_count": found.refused_count,
+    }
+
+
+def _warn(connection: Connection, wanted: policy_pb2.Policy) -> None:
+    """Say which roll-ups will not fit.
+
+    A node that is too slow to tell may still set the policy. So may an older one, unless the policy has a zone.
+    """
+    try:
+        _forecast(connection, wanted)
+    except (NotServed, Overloaded, Unanswered) as error:
+        if wanted.time_zone and isinstance(error, NotServed):
+            raise
+        note(f"whether all roll-ups will fit is not known: {error}")
+
+
 def _note_matching(connection: Connection, sensor: str, metric: str) -> None:
     """Say how many series the globs match. A policy that matches none looks like any other."""
     request = reading_pb2.ListSeriesRequest(sensor=sensor, metric=metric)
@@ -155,7 +221,7 @@ def _note_matching(connection: Connection, sensor: str, metric: str) -> None:
     except RaftberryError as error:
         note(f"the policy is set; how many series it matches is not known: {error}")
         return
-    count = sum(rolled_from(one.metric)[1] is None for response in responses for one in response.series)
+    count = sum(not is_roll_up(one.metric) for response in responses for one in response.series)
     if count:
         note(f"it matches {count} series now")
         return
@@ -179,7 +245,11 @@ def _row(one: policy_pb2.Policy) -> Row:
         "sensor": one.sensor,
         "metric": one.metric,
         "keep": _time(one.keep_nano),
-        "roll_ups": [f"{format_duration(each.width_nano)}:{_time(each.keep_nano)}" for each in one.roll_ups],
+        "roll_ups": [
+            f"{each.step or format_duration(each.width_nano)}:{_time(each.keep_nano)}"
+            for each in one.roll_ups
+        ],
+        "time_zone": one.time_zone,
     }
 
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from appliance import limits
+from appliance.calendar_windows import ZoneOffsets, parse_step
 from appliance.cli.common import note
 from appliance.client.connection import Connection
 from appliance.client.methods import LIST_POLICIES
 from appliance.errors import RaftberryError
-from appliance.state.retention import Policy, PolicyTable, RollUp, rolled_from
+from appliance.state.retention import Policy, PolicyTable, RollUp
+from appliance.state.roll_up_names import CalendarWidth, Width
 from raftberry.v1 import policy_pb2, reading_pb2
 
 
@@ -39,15 +41,21 @@ def count_dropped_of_one(
 
 
 def read_policies(connection: Connection) -> PolicyTable:
-    """Return the policies of the cluster."""
+    """Return the policies of the cluster. Their zones have names only, which is enough to match series."""
     policies = PolicyTable()
     for one in connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest()).policies:
-        roll_ups = tuple(RollUp(each.width_nano, each.keep_nano) for each in one.roll_ups)
+        if one.time_zone:
+            policies.set_zone(ZoneOffsets(one.time_zone))
+        roll_ups = tuple(RollUp(_width(each, one.time_zone), each.keep_nano) for each in one.roll_ups)
         policies.set(Policy(one.sensor, one.metric, one.keep_nano, roll_ups))
     return policies
+
+
+def _width(roll_up: policy_pb2.RollUp, time_zone: str) -> Width:
+    return CalendarWidth(parse_step(roll_up.step), time_zone) if roll_up.step else roll_up.width_nano
 
 
 def keep_ns_of(policies: PolicyTable, sensor: str, metric: str) -> int:
     """Return how long readings of the series are kept; 0: for ever."""
     policy = policies.find(sensor, metric)
-    return policy.keep_ns_of(rolled_from(metric)[1]) if policy else 0
+    return policy.keep_ns_of(policies.rolled_from(metric)[1]) if policy else 0

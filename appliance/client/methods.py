@@ -157,6 +157,11 @@ GET_AUTHORITY: Final = Method(
 SET_POLICY: Final = Method(
     "PolicyService/SetPolicy", policy_pb2.SetPolicyRequest, policy_pb2.SetPolicyResponse
 )
+GET_POLICY_FORECAST: Final = Method(
+    "PolicyService/GetPolicyForecast",
+    policy_pb2.GetPolicyForecastRequest,
+    policy_pb2.GetPolicyForecastResponse,
+)
 LIST_POLICIES: Final = Method(
     "PolicyService/ListPolicies", policy_pb2.ListPoliciesRequest, policy_pb2.ListPoliciesResponse
 )

@@ -13,7 +13,7 @@ from typing import Final
 from appliance import limits
 from appliance.errors import InvalidArgument
 from appliance.state.names import check_name, check_pattern, is_pattern
-from appliance.state.retention import rolled_from
+from appliance.state.roll_up_names import is_roll_up
 from raftberry.internal.v1 import command_pb2
 
 END_AFTER_MIN_NS: Final = 60 * 1_000_000_000
@@ -79,7 +79,7 @@ class Rule:
 
         Only a glob that holds an @ watches roll-ups.
         """
-        return "@" in self.metric or rolled_from(metric)[1] is None
+        return "@" in self.metric or not is_roll_up(metric)
 
 
 @dataclass(frozen=True, slots=True)

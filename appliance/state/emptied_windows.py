@@ -12,6 +12,7 @@ import numpy as np
 
 from appliance.state.columns import Columns, Times
 from appliance.state.results import Aggregation
+from appliance.state.roll_up_windows import RollUpWindows
 from appliance.state.series_view import SeriesView
 from appliance.state.stored_readings import StoredReadings
 from appliance.state.sweep import read_ascending
@@ -27,7 +28,7 @@ def emptied_windows(
     *,
     start: int,
     end: int,
-    width_ns: int,
+    windows: RollUpWindows,
     windows_max: int,
 ) -> tuple[Times, int]:
     """Return when the emptied windows begin, in ascending order, and the time up to which was searched.
@@ -42,17 +43,17 @@ def emptied_windows(
         parts.append(times[values > 0])
         count += len(times)
         if count >= windows_max:
-            end = min(end, int(times[-1]) + width_ns)
+            end = min(end, windows.end_of(int(times[-1])))
             break
     written = _joined(parts)
     found = computed.get(Aggregation.COUNT)
     missing = written if found is None else np.setdiff1d(written, found.times)
     if not len(missing):
         return missing, end
-    last = min(int(missing[-1]) + width_ns, end) - 1
+    last = min(windows.end_of(int(missing[-1])), end) - 1
     readings = read_ascending(raw, store, first=int(missing[0]), last=last)
-    windows = _joined(np.unique(piece.times // width_ns) * width_ns for piece in readings)
-    emptied: Times = np.intersect1d(missing, windows)
+    grid = windows.grid()
+    emptied: Times = np.intersect1d(missing, _joined(grid.split(piece.times)[0] for piece in readings))
     return emptied, end
 
 

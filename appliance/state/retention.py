@@ -5,7 +5,7 @@ policy rolls up a series, a reading is never dropped before its window is rolled
 
 A roll-up of `kitchen/temperature` to minutes creates four series: `kitchen/temperature@1m.mean`, `.min`, `.max`,
 `.count`. They are read like any other series. Policies match them by the name of the original series, and keep them
-for the time that the roll-up sets.
+for the time that the roll-up sets. Windows may also follow the calendar of a time zone (zones.py).
 
 The leader marks a series, computes its windows from the state after the mark, and writes them. Readings written
 between mark and result count as new, so late readings cause their windows to be computed again. Loop thread only.
@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from appliance import features, limits
+from appliance.calendar_windows import ZoneOffsets, parse_step
 from appliance.errors import (
     ConditionFailed,
     CorruptData,
@@ -34,16 +35,34 @@ from appliance.state.aggregate import has_integer_results
 from appliance.state.facts import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
 from appliance.state.names import check_pattern, literal_prefix, matcher
 from appliance.state.results import Aggregation
-from appliance.state.roll_up_names import ROLL_UP_FIGURES as ROLL_UP_FIGURES
-from appliance.state.roll_up_names import roll_up_metric as roll_up_metric
+from appliance.state.roll_up_names import (
+    ROLL_UP_FIGURES,
+    CalendarWidth,
+    Width,
+    roll_up_metric,
+    usual_ns,
+    width_key,
+)
 from appliance.state.roll_up_names import rolled_from as rolled_from
+from appliance.state.roll_up_windows import first_whole
 from appliance.state.series import Series
-from appliance.state.series_table import SeriesTable, decode_columns_of
+from appliance.state.series_table import SeriesTable, decode_columns_of, is_lone
+from appliance.state.zones import ZoneTable, zone_message, zone_of
 from raftberry.internal.v1 import command_pb2
 
-RETENTION_KINDS: Final = ("set_policy", "delete_policy", "drop_readings", "mark_roll_ups", "roll_up")
+RETENTION_KINDS: Final = (
+    "set_policy",
+    "delete_policy",
+    "drop_readings",
+    "mark_roll_ups",
+    "roll_up",
+    "set_zone",
+)
 
 _FORMAT: Final = b"\x01"
+_ZONE: Final = ""
+"""The sensor in the key of a zone. No policy has it."""
+
 _TIME_MIN: Final = -(1 << 63)
 
 
@@ -51,7 +70,7 @@ _TIME_MIN: Final = -(1 << 63)
 class RollUp:
     """keep_ns 0: for ever."""
 
-    width_ns: int
+    width: Width
     keep_ns: int
 
 
@@ -64,11 +83,11 @@ class Policy:
     keep_ns: int = 0
     roll_ups: tuple[RollUp, ...] = ()
 
-    def keep_ns_of(self, width_ns: int | None) -> int:
+    def keep_ns_of(self, width: Width | None) -> int:
         """Return how long readings (None) or a roll-up of this width are kept. 0: for ever."""
-        if width_ns is None:
+        if width is None:
             return self.keep_ns
-        return next((one.keep_ns for one in self.roll_ups if one.width_ns == width_ns), 0)
+        return next((one.keep_ns for one in self.roll_ups if one.width == width), 0)
 
 
 class _Compiled(NamedTuple):
@@ -90,7 +109,7 @@ class _Compiled(NamedTuple):
 
 
 class PolicyTable:
-    """policies is read-only outside.
+    """policies and zones are read-only outside.
 
     Sought among those that begin as the name does: to try a thousand globs takes 2 ms. That index is made anew when one
     is sought, not with each change: a thousand are loaded at a start, one by one.
@@ -98,15 +117,31 @@ class PolicyTable:
 
     def __init__(self) -> None:
         self.policies: dict[tuple[str, str], Policy] = {}
+        self.zones = ZoneTable()
         self._found: dict[tuple[str, str], Policy | None] = {}
         self._dirty: set[tuple[str, str]] = set()
         self._compiled: dict[tuple[str, str], _Compiled] = {}
         self._by_begin: dict[tuple[str, str], list[_Compiled]] | None = None
         self._begin_lengths: set[tuple[int, int]] = set()
 
+    def copy(self) -> PolicyTable:
+        """Return a table with the same policies, to try changes on."""
+        table = PolicyTable()
+        table.policies = dict(self.policies)
+        table._compiled = dict(self._compiled)
+        return table
+
+    def rolled_from(self, metric: str) -> tuple[str, Width | None]:
+        """Return the source and the width of a roll-up, or (metric, None).
+
+        A name with a zone that no policy ever had is that of an ordinary series, as at lower feature levels.
+        """
+        source, width = rolled_from(metric)
+        return (source, width) if width is None or self.zones.knows(width) else (metric, None)
+
     def find(self, sensor: str, metric: str) -> Policy | None:
         """Return the policy of the longest pattern that matches. A roll-up has the policy of its source."""
-        name = sensor, rolled_from(metric)[0]
+        name = sensor, self.rolled_from(metric)[0]
         if name not in self._found:
             if len(self._found) >= limits.SERIES_MAX:
                 self._found.clear()
@@ -119,12 +154,16 @@ class PolicyTable:
 
     def set(self, policy: Policy) -> None:
         """Set a policy. Raises NotApplied, with nothing changed."""
-        _check(policy)
+        check_policy(policy)
         key = policy.sensor, policy.metric
         if key not in self.policies and len(self.policies) >= limits.POLICIES_MAX:
             raise Overloaded(f"there are {limits.POLICIES_MAX} policies, the limit: delete one first")
         self._put(policy)
         self._dirty.add(key)
+
+    def set_zone(self, zone: ZoneOffsets) -> None:
+        self.zones.put(zone)
+        self._dirty.add((_ZONE, zone.key))
 
     def delete(self, sensor: str, metric: str) -> None:
         if self.policies.pop((sensor, metric), None) is None:
@@ -134,29 +173,47 @@ class PolicyTable:
         self._forget_found()
 
     def load(self, key: bytes, value: bytes) -> None:
-        """Load a record of a checkpoint. Raises CorruptData, WrittenByNewer."""
+        """Load a record of a checkpoint, in order of keys: zones come first. Raises CorruptData, WrittenByNewer."""
         if value[:1] != _FORMAT:
             raise WrittenByNewer(
                 f"store policies {key!r}: format {value[:1].hex()} is not known to this version; start the version "
                 "that wrote it, or a later one"
             )
         try:
-            self._put(policy_of(command_pb2.Policy.FromString(value[1:])))
-        except DecodeError as error:
+            if key.startswith(_key((_ZONE, ""))):
+                self.zones.put(zone_of(command_pb2.Zone.FromString(value[1:])))
+            else:
+                policy = policy_of(command_pb2.Policy.FromString(value[1:]))
+                self.check_zone(policy)
+                self._put(policy)
+        except (DecodeError, InvalidArgument) as error:
             raise CorruptData(
                 f"store policies {key!r}", f"{error}; rebuild this node from its peers"
             ) from error
 
+    def check_zone(self, policy: Policy) -> None:
+        """Raise InvalidArgument unless the zone of the policy was set."""
+        if not all(self.zones.knows(one.width) for one in policy.roll_ups):
+            raise InvalidArgument("time_zone", "the cluster does not know the zone of the policy")
+
     def records(self) -> list[tuple[bytes, bytes]]:
         """Return all records as they are stored, sorted by key."""
-        return [(_key(key), encode_policy(policy)) for key, policy in sorted(self.policies.items())]
+        keys = [*((_ZONE, name) for name in self.zones.offsets), *self.policies]
+        return [self._record(key) for key in sorted(keys)]
 
     def take_changes(self) -> tuple[list[tuple[bytes, bytes]], list[bytes]]:
         """Return the records to put and the keys to delete since the last call, for a checkpoint."""
-        dirty = sorted(self._dirty)
+        deleted = {key for key in self._dirty if key[0] != _ZONE and key not in self.policies}
+        puts = [self._record(key) for key in sorted(self._dirty - deleted)]
         self._dirty = set()
-        puts = [(_key(key), encode_policy(self.policies[key])) for key in dirty if key in self.policies]
-        return puts, [_key(key) for key in dirty if key not in self.policies]
+        return puts, [_key(key) for key in sorted(deleted)]
+
+    def _record(self, key: tuple[str, str]) -> tuple[bytes, bytes]:
+        if key[0] == _ZONE:
+            return _key(key), _FORMAT + zone_message(self.zones.offsets[key[1]]).SerializeToString(
+                deterministic=True
+            )
+        return _key(key), encode_policy(self.policies[key])
 
     def _put(self, policy: Policy) -> None:
         key = policy.sensor, policy.metric
@@ -191,7 +248,13 @@ class Retention:
         """Apply an operation. Raises NotApplied, with nothing changed. feature_level: that of the state."""
         match operation.WhichOneof("kind"):
             case "set_policy":
-                self.policies.set(policy_of(operation.set_policy.policy))
+                policy = policy_of(operation.set_policy.policy)
+                self.policies.check_zone(policy)
+                self.policies.set(policy)
+            case "set_zone":
+                zone = zone_of(operation.set_zone.zone)
+                if operation.set_zone.replaces or zone.key not in self.policies.zones.offsets:
+                    self.policies.set_zone(zone)
             case "delete_policy":
                 self.policies.delete(operation.delete_policy.sensor, operation.delete_policy.metric)
             case "drop_readings":
@@ -223,54 +286,88 @@ class Retention:
         """
         for width, counts in self._counts_of(series):
             self._series.begin_change(counts)
-            counts.roll_up = RollUpProgress(index, ((width, before),))
+            counts.roll_up = RollUpProgress(index, ((width_key(width), before),))
 
     def _dropped_with_an_earlier(self, series: Series) -> int:
         """Return the time before which an earlier series of this name was dropped, or NOTHING_DROPPED."""
         progress = [counts.roll_up for _, counts in self._counts_of(series) if counts.roll_up is not None]
         return max((before for one in progress for _, before in one.rolled_from), default=NOTHING_DROPPED)
 
-    def _counts_of(self, series: Series) -> Iterator[tuple[int, Series]]:
+    def _counts_of(self, series: Series) -> Iterator[tuple[Width, Series]]:
         """Yield each width of the series' policy with the series of its windows' counts."""
-        policy = self.policies.find(series.sensor, series.metric)
-        if policy is None or rolled_from(series.metric)[1] is not None:
+        sensor, metric = series.names
+        policy = self.policies.find(sensor, metric)
+        if policy is None or self.policies.rolled_from(metric)[1] is not None:
             return
         for one in policy.roll_ups:
-            metric = roll_up_metric(series.metric, one.width_ns, "count")
-            if counts := self._series.find(series.sensor, metric):
-                yield one.width_ns, counts
+            if counts := self._series.find(sensor, roll_up_metric(metric, one.width, "count")):
+                yield one.width, counts
 
     def droppable_before(self, series: Series) -> int:
         """Return the time from which on readings wait to be rolled up, or NOTHING_WRITTEN if none do."""
-        policy = self.policies.find(series.sensor, series.metric)
-        if policy is None or not policy.roll_ups or rolled_from(series.metric)[1] is not None:
+        sensor, metric = series.names
+        policy = self.policies.find(sensor, metric)
+        if policy is None or not policy.roll_ups or self.policies.rolled_from(metric)[1] is not None:
             return NOTHING_WRITTEN
-        return min(time for _, time in unrolled(series, policy))
+        return min(time for _, time in self.unrolled(series, policy))
 
-    def roll_up_obstacle(self, series: Series, width_ns: int) -> str:
+    def unrolled(self, series: Series, policy: Policy) -> Iterator[tuple[Width, int]]:
+        """Yield for each width the beginning of the first window to compute, or NOTHING_WRITTEN if there is none."""
+        known = dict(series.roll_up.rolled_from) if series.roll_up else {}
+        for one in policy.roll_ups:
+            earliest = min(known.get(width_key(one.width), series.first_time), series.written_from)
+            if earliest == NOTHING_WRITTEN:
+                yield one.width, NOTHING_WRITTEN
+                continue
+            windows = self.policies.zones.windows_of(one.width)
+            # A window whose readings were dropped in part must not be computed from what came late.
+            complete = max(windows.begin_of(earliest), first_whole(windows, series.dropped_before))
+            yield one.width, max(complete, _TIME_MIN)
+
+    def each_series(self) -> Iterator[Series | None]:
+        """Return the series that exist now. Each is looked up when it is taken, and is None if it was deleted."""
+        return map(self._series.by_key, list(self._series.rows))
+
+    @property
+    def roll_ups_left(self) -> int:
+        """The number of series that roll-ups may still create."""
+        return self._series.limit.roll_ups_left
+
+    @property
+    def exempt_series_count(self) -> int:
+        """The number of series that hold roll-ups and do not count towards the limit."""
+        return self._series.limit.exempt_count
+
+    def roll_up_obstacle(self, series: Series, width: Width) -> str:
         """Return the reason why windows of this width could not be written, or an empty text if they could."""
+        missing, obstacle = self.roll_up_needs(series, width)
+        if missing > (left := self.roll_ups_left):
+            return (
+                f"it needs {missing} more series, there is room for {left}: delete series that nobody needs"
+            )
+        return obstacle
+
+    def roll_up_needs(self, series: Series, width: Width) -> tuple[int, str]:
+        """Return how many series a roll-up has to create, or 0 and the reason why its names cannot be used."""
+        sensor, source = series.names
         missing = 0
         for figure in ROLL_UP_FIGURES:
-            metric = roll_up_metric(series.metric, width_ns, figure)
-            found = self._series.find(series.sensor, metric)
+            metric = roll_up_metric(source, width, figure)
+            found = self._series.find(sensor, metric)
             if found is None:
                 missing += 1
                 if (size := len(metric.encode())) > limits.NAME_BYTES_MAX:
-                    return (
+                    return 0, (
                         f"the name {metric} would have {size} bytes (limit {limits.NAME_BYTES_MAX}): write to a metric "
                         "with a shorter name"
                     )
             elif found.integer is not None and found.integer is not _is_integer(figure, series):
                 holds, now = ("integers", "floats") if found.integer else ("floats", "integers")
-                return (
+                return 0, (
                     f"{found.name} holds {holds} of an earlier series, the readings are {now} now: delete it "
-                    f"(raftberry series delete {series.sensor} '{series.metric}@*')"
+                    f"(raftberry series delete {sensor} '{source}@*')"
                 )
-        if missing > (left := self._series.limit.roll_ups_left):
-            return (
-                f"it needs {missing} more series, there is room for {left}: delete series that nobody needs"
-            )
-        return ""
+        return missing, ""
 
     def _mark(self, name: command_pb2.SeriesName, index: int) -> None:
         series = self._series.find(name.sensor, name.metric)
@@ -280,7 +377,8 @@ class Retention:
         self._series.begin_change(series)
         if series.roll_up is None:
             series.dropped_before = max(series.dropped_before, self._dropped_with_an_earlier(series))
-        series.roll_up = RollUpProgress(index, tuple(unrolled(series, policy)))
+        waiting = tuple((width_key(width), time) for width, time in self.unrolled(series, policy))
+        series.roll_up = RollUpProgress(index, waiting)
         series.written_from = NOTHING_WRITTEN
 
     def _roll_up(self, rolled: command_pb2.RollUpReadings) -> None:
@@ -289,7 +387,8 @@ class Retention:
             raise ConditionFailed(
                 "the series was marked again, or deleted, since these windows were computed"
             )
-        if rolled.columns:
+        is_written = is_lone(rolled) and self._series.write_lone(rolled.columns)
+        if rolled.columns and not is_written:
             self._series.write(decode_columns_of(rolled.columns))
         next_time = (
             rolled.rolled_to_unix_nano if series.last_time >= rolled.rolled_to_unix_nano else NOTHING_WRITTEN
@@ -301,20 +400,6 @@ class Retention:
 
 def _is_integer(figure: str, series: Series) -> bool:
     return has_integer_results(Aggregation[figure.upper()], integer=bool(series.integer))
-
-
-def unrolled(series: Series, policy: Policy) -> Iterable[tuple[int, int]]:
-    """Yield for each width the beginning of the first window to compute, or NOTHING_WRITTEN if there is none."""
-    known = dict(series.roll_up.rolled_from) if series.roll_up else {}
-    for one in policy.roll_ups:
-        width = one.width_ns
-        earliest = min(known.get(width, series.first_time), series.written_from)
-        if earliest == NOTHING_WRITTEN:
-            yield width, NOTHING_WRITTEN
-            continue
-        # A window whose readings were dropped in part must not be computed from what came late.
-        complete = max(earliest // width, -(-series.dropped_before // width)) * width
-        yield width, max(complete, _TIME_MIN)
 
 
 def set_policy(policy: Policy) -> command_pb2.Operation:
@@ -340,13 +425,29 @@ def mark_roll_ups(names: Iterable[tuple[str, str]]) -> command_pb2.Operation:
 
 
 def policy_of(message: command_pb2.Policy) -> Policy:
-    roll_ups = [RollUp(one.width_nano, one.keep_nano) for one in message.roll_ups]
-    roll_ups.sort(key=lambda one: one.width_ns)
+    """Return the policy of a message. Raises InvalidArgument."""
+    roll_ups = [RollUp(_width_of(one), one.keep_nano) for one in message.roll_ups]
+    roll_ups.sort(key=lambda one: usual_ns(one.width))
     return Policy(message.sensor, message.metric, message.keep_nano, tuple(roll_ups))
 
 
+def _width_of(message: command_pb2.RollUp) -> Width:
+    if not message.step:
+        return message.width_nano
+    try:
+        return CalendarWidth(parse_step(message.step), message.time_zone)
+    except ValueError as error:
+        raise InvalidArgument("roll_ups", str(error)) from error
+
+
+def _roll_up_message(one: RollUp) -> command_pb2.RollUp:
+    if isinstance(one.width, int):
+        return command_pb2.RollUp(width_nano=one.width, keep_nano=one.keep_ns)
+    return command_pb2.RollUp(step=str(one.width.step), time_zone=one.width.zone, keep_nano=one.keep_ns)
+
+
 def policy_message(policy: Policy) -> command_pb2.Policy:
-    roll_ups = [command_pb2.RollUp(width_nano=one.width_ns, keep_nano=one.keep_ns) for one in policy.roll_ups]
+    roll_ups = [_roll_up_message(one) for one in policy.roll_ups]
     return command_pb2.Policy(
         sensor=policy.sensor, metric=policy.metric, keep_nano=policy.keep_ns, roll_ups=roll_ups
     )
@@ -360,7 +461,8 @@ def _key(name: tuple[str, str]) -> bytes:
     return f"{name[0]}\0{name[1]}".encode()
 
 
-def _check(policy: Policy) -> None:
+def check_policy(policy: Policy) -> None:
+    """Raise InvalidArgument unless the policy is valid."""
     for field, pattern in (("sensor", policy.sensor), ("metric", policy.metric)):
         check_pattern(field, pattern)
         if not pattern:
@@ -368,8 +470,8 @@ def _check(policy: Policy) -> None:
     for keep_ns in (policy.keep_ns, *(one.keep_ns for one in policy.roll_ups)):
         if 0 < keep_ns < limits.KEEP_MIN_NS or keep_ns >= 1 << 63:
             raise InvalidArgument("keep_nano", "readings are kept for a minute to 292 years, or 0: for ever")
-    widths = [one.width_ns for one in policy.roll_ups]
-    if len(widths) > limits.ROLL_UPS_MAX or len(set(widths)) < len(widths):
+    widths = [usual_ns(one.width) for one in policy.roll_ups]
+    if len(widths) > limits.ROLL_UPS_MAX or len({one.width for one in policy.roll_ups}) < len(widths):
         raise InvalidArgument("roll_ups", f"at most {limits.ROLL_UPS_MAX} roll-ups, each of another width")
     if any(not limits.ROLL_UP_WIDTH_MIN_NS <= width <= limits.ROLL_UP_WIDTH_MAX_NS for width in widths):
         raise InvalidArgument("roll_ups", "a window is a second to 366 days wide")

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from appliance import features
+from appliance import features, limits
 from appliance.errors import SeriesLimitReached
-from appliance.state.roll_up_names import ROLL_UP_FIGURES, is_roll_up
+from appliance.state.roll_up_names import is_roll_up
 from appliance.state.series_keys import SeriesKey, names_of
 
 
@@ -24,7 +24,7 @@ class SeriesLimit:
 
     def set_feature_level(self, level: int) -> None:
         is_allowed = level >= features.ROLL_UP_ALLOWANCE
-        self._allowance = len(ROLL_UP_FIGURES) * self._series_max if is_allowed else 0
+        self._allowance = limits.EXEMPT_SERIES_PER_SERIES * self._series_max if is_allowed else 0
 
     @property
     def exempt_count(self) -> int:

@@ -467,7 +467,7 @@ def decode_columns_of(
     return [(columns, decode_columns(columns)) for columns in written]
 
 
-def is_lone(write: command_pb2.WriteReadings) -> bool:
+def is_lone(write: command_pb2.WriteReadings | command_pb2.RollUpReadings) -> bool:
     """Return whether each column has one raw reading of the right size, as single sensors and gateways send."""
     written = write.columns
     if len(written) == 1:

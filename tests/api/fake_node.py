@@ -90,6 +90,7 @@ class Status:
     checkpoint_index: int = 3
     earliest_index: int = 4
     series_count: int = 1
+    exempt_series_count: int = 35
     reading_count: int = 9
     readings_per_second: float = 1.5
     journal_size_bytes: int = 10

@@ -47,3 +47,24 @@ async def test_a_policy_names_its_globs(api: Api) -> None:
     assert caught.value.code() is StatusCode.INVALID_ARGUMENT
     assert "policy.metric" in str(caught.value.details())
     assert reason_of(caught.value)[0]
+
+
+@pytest.mark.parametrize(
+    ("roll_up", "zone", "words"),
+    [
+        (policy_pb2.RollUp(step="1d"), "Europe/Roma", "do you mean Europe/Rome"),
+        (policy_pb2.RollUp(step="daily"), "", "is not a width"),
+        (policy_pb2.RollUp(step="13mo"), "UTC", "a second to 366 days"),
+        (policy_pb2.RollUp(step="1d", width_nano=10**9), "", "give one of them"),
+        (policy_pb2.RollUp(width_nano=10**9), "Europe/Rome", "without a roll-up that has a step"),
+    ],
+)
+async def test_a_wrong_calendar_writes_nothing(
+    api: Api, roll_up: policy_pb2.RollUp, zone: str, words: str
+) -> None:
+    wanted = policy_pb2.Policy(sensor="a", metric="b", roll_ups=[roll_up], time_zone=zone)
+    with pytest.raises(aio.AioRpcError, match=words):
+        await api.call(
+            f"{SERVICE}/SetPolicy", policy_pb2.SetPolicyRequest(policy=wanted), policy_pb2.SetPolicyResponse
+        )
+    assert not api.node.operations

@@ -8,12 +8,14 @@ import pytest
 
 from appliance import features
 from appliance.api.span_deletes import TRIES_MAX, delete_span
+from appliance.calendar_windows import ZoneOffsets
 from appliance.errors import ConditionFailed
 from appliance.model import Position
 from appliance.node.reads.scan import ScanRoom, Share
 from appliance.state import OperationResult, QueryChunk, QuerySpec
 from appliance.state.chunks import Span
 from appliance.state.operations import raise_feature_level
+from appliance.state.zones import set_zone
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
 
@@ -136,3 +138,14 @@ async def test_all_series_are_listed_once_however_many_match(monkeypatch: pytest
     deleted = await delete_span(node, "*", "m", Span(5, 9), deadline_ns=None)  # type: ignore[arg-type]
     assert deleted.series_count == 30
     assert [names for names in listed if "*" in names] == [("*", "*")]
+
+
+async def test_a_day_of_a_zone_goes_if_it_lies_wholly_in_the_span() -> None:
+    node = Node()
+    node.cluster.apply(set_zone(ZoneOffsets("East", ((0, HOUR),))))
+    days = [-HOUR, 23 * HOUR, 47 * HOUR]
+    for metric in ("t", "t@1d-East.max", "t@0s.max"):
+        node.cluster.apply(write(days, [1.0] * 3, "s", metric))
+    await delete_span(node, "s", "t", Span(23 * HOUR, 70 * HOUR), deadline_ns=None)  # type: ignore[arg-type]
+    assert node.times("s", "t@1d-East.max") == [days[0], days[2]]
+    assert node.times("s", "t@0s.max") == days, "no roll-up has this width"

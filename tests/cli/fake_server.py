@@ -76,6 +76,8 @@ class Memory:
         self.policies: list[policy_pb2.Policy] = []
         self.store_limit_bytes = 0
         self.series_count = 0
+        self.exempt_series_count = 0
+        self.forecast: policy_pb2.GetPolicyForecastResponse | None = policy_pb2.GetPolicyForecastResponse()
 
     def write(self, request: reading_pb2.WriteRequest | reading_pb2.StreamWriteRequest) -> bool:
         """Store the readings. Return whether the write was a duplicate."""
@@ -242,6 +244,7 @@ class FakeNode(
             peers=peers,
             readings_per_second=12.5,
             store_size_bytes=3 << 20,
+            exempt_series_count=self.memory.exempt_series_count,
             store_limit_bytes=self.memory.store_limit_bytes,
             series_count=self.memory.series_count,
             written_bytes=5 << 30,
@@ -313,10 +316,21 @@ class _KeyValues(key_value_pb2_grpc.KeyValueServiceServicer):
 
 
 class _Policies(policy_pb2_grpc.PolicyServiceServicer):
-    """ListPolicies of one fake node."""
+    """The policies of one fake node."""
 
     def __init__(self, node: FakeNode) -> None:
         self.node = node
+
+    def SetPolicy(self, request: Any, context: grpc.ServicerContext) -> Any:
+        self.node.enter("SetPolicy", request, context)
+        self.node.memory.policies.append(request.policy)
+        return policy_pb2.SetPolicyResponse()
+
+    def GetPolicyForecast(self, request: Any, context: grpc.ServicerContext) -> Any:
+        self.node.enter("GetPolicyForecast", request, context)
+        if self.node.memory.forecast is None:
+            context.abort(grpc.StatusCode.UNIMPLEMENTED, "an older node")
+        return self.node.memory.forecast
 
     def ListPolicies(self, request: Any, context: grpc.ServicerContext) -> Any:
         self.node.enter("ListPolicies", request, context)

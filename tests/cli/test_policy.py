@@ -1,22 +1,44 @@
-"""How SENSOR/METRIC of a policy is understood."""
+"""The requests that `policy set` sends, and its warnings."""
 
 from __future__ import annotations
 
 import pytest
 
-from appliance.cli.policy import split_globs
+from appliance.calendar_windows import DAY_NS
+from raftberry.v1 import policy_pb2
+from tests.cli.conftest import Raftberry
+from tests.cli.fake_server import FakeNode
 
 
 @pytest.mark.parametrize(
-    ("text", "globs"),
+    ("words", "expected"),
     [
-        ("greenhouse", ("greenhouse", "*")),
-        ("greenhouse/", ("greenhouse", "*")),
-        ("greenhouse/*", ("greenhouse", "*")),
-        ("barn/east/*", ("barn/east", "*")),
-        ("barn/*/temperature", ("barn/*", "temperature")),
-        ("*", ("*", "*")),
+        ("1y", (365 * DAY_NS, "", "")),
+        ("1w", (0, "1w", "UTC")),
+        ("1y --timezone Europe/Rome", (0, "1y", "Europe/Rome")),
+        ("365d --timezone Europe/Rome", (0, "365d", "Europe/Rome")),
     ],
 )
-def test_the_last_slash_divides_sensor_from_metric(text: str, globs: tuple[str, str]) -> None:
-    assert split_globs(text) == globs
+def test_a_year_is_that_of_the_calendar_only_with_a_zone(
+    raftberry: Raftberry, nodes: list[FakeNode], words: str, expected: tuple[int, str, str]
+) -> None:
+    assert raftberry("policy", "set", "a", "--rollup", *words.split()).status == 0
+    (policy,) = nodes[0].memory.policies
+    assert (policy.roll_ups[0].width_nano, policy.roll_ups[0].step, policy.time_zone) == expected
+
+
+def test_roll_ups_that_will_not_fit_are_counted(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
+    nodes[0].memory.forecast = policy_pb2.GetPolicyForecastResponse(new_series_count=12, free_series_count=12)
+    assert "warning" not in raftberry("policy", "set", "a", "--rollup", "1m").err
+    nodes[0].memory.forecast.free_series_count = 7
+    assert "2 of the roll-ups will not fit" in raftberry("policy", "set", "a", "--rollup", "1m").err
+
+
+def test_an_older_node_sets_a_policy_unless_it_has_a_zone(
+    raftberry: Raftberry, nodes: list[FakeNode]
+) -> None:
+    nodes[0].memory.forecast = None
+    assert "older version" in raftberry("policy", "set", "a", "--rollup", "1mo").err
+    assert not nodes[0].memory.policies
+    assert raftberry("policy", "set", "a", "--rollup", "1m").status == 0
+    assert nodes[0].memory.policies

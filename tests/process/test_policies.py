@@ -45,3 +45,15 @@ def test_a_policy_is_set_through_one_node_and_seen_through_another(cluster: Clus
     policies.SetPolicy(policy_pb2.SetPolicyRequest(policy=odd), timeout=30)
     raftberry("policy", "delete", "barn/east/*", "-e", one, "-o", "json")
     cluster.wait_equal_state()
+
+
+def test_a_policy_keeps_its_zone_and_warns_before_it_is_set(shared_cluster: Cluster) -> None:
+    endpoint = ("-e", shared_cluster.endpoints[0], "-o", "jsonl")
+    run_command("write", "zoned", "e" * 185, "1", *endpoint, status=0)
+    command = ("policy", "set", "zoned", "--rollup", "1mo:9y", "--timezone", "europe/rome", *endpoint)
+    assert raftberry(*command, "--dry-run")["refused_count"] == 1
+    assert "zoned" not in run_command("policy", "list", *endpoint, status=0).stdout
+    assert "warning: 1 of the roll-ups cannot be written" in run_command(*command, status=0).stderr
+    listed = raftberry("policy", "list", *endpoint)
+    assert (listed["roll_ups"], listed["time_zone"]) == (["1mo:9y"], "Europe/Rome")
+    run_command("policy", "delete", "zoned", *endpoint, status=0)

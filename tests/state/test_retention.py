@@ -27,7 +27,6 @@ from appliance.state.retention import (
     roll_up_metric,
     rolled_from,
     set_policy,
-    unrolled,
 )
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns, write
@@ -77,7 +76,7 @@ def rolled(node: Cluster, mark_index: int, rolled_to: int, means: dict[int, floa
 def waiting_from(node: Cluster) -> int:
     series = node.state.find_series("greenhouse", "t")
     assert series is not None
-    ((_, time),) = unrolled(series, POLICY)
+    ((_, time),) = node.state.retention.unrolled(series, POLICY)
     return time
 
 

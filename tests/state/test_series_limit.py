@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from appliance import features
-from appliance.state import StateOptions
+from appliance.state import StateOptions, roll_up_forecast
 from appliance.state.operations import delete_series, raise_feature_level, set_series, write_readings
+from appliance.state.retention import Policy, RollUp, set_policy
 from appliance.state.roll_up_names import ROLL_UP_FIGURES
 from tests.state.fakes import Cluster, columns
 
@@ -59,3 +60,19 @@ def test_roll_ups_count_until_all_members_know_the_allowance() -> None:
     node.apply(raise_feature_level(features.ROLL_UP_ALLOWANCE))
     assert not refusal(node, "b", "c", "d", "e", "a@1h.min")
     assert refusal(node, "f")
+
+
+def test_a_forecast_counts_what_a_policy_needs_and_what_others_leave(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(roll_up_forecast, "SERIES_AT_ONCE", 2)
+    minutes, hours = RollUp(60 * 10**9, 0), RollUp(3_600 * 10**9, 0)
+    node = make_node(4)
+    assert not refusal(node, "a", "a@1m.mean", "b", "other", "x" * 195)
+    node.apply(set_policy(Policy("s", "other", 0, (minutes,))))
+    before = node.hash()
+    found = roll_up_forecast.RollUpForecast(node.state.retention, [Policy("*", "*", 0, (minutes, hours))])
+    while not found.look_at_some():
+        pass
+    assert (found.series_count, found.new_series_count, found.free_series_count) == (3, 15, 20 - 5 - 4)
+    assert found.refused_count == 2
+    assert "(limit 200)" in found.first_refusal
+    assert node.hash() == before

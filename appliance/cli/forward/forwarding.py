@@ -23,7 +23,7 @@ from appliance.cli.forward.log_tail import LogTail
 from appliance.cli.forward.position import HOUR_NS, Position, PositionStore
 from appliance.client.connection import Connection
 from appliance.client.methods import GET_STATUS, LIST_SERIES, QUERY
-from appliance.state.retention import rolled_from
+from appliance.state.roll_up_names import is_roll_up
 from raftberry.v1 import cluster_pb2, reading_pb2
 
 OVERLAP_NS: Final = 24 * HOUR_NS
@@ -51,7 +51,7 @@ class Selection:
 
     def has(self, metric: str) -> bool:
         """Return whether a matching series is sent. Roll-ups are if the pattern names them."""
-        return "@" in self.metric or rolled_from(metric)[1] is None
+        return "@" in self.metric or not is_roll_up(metric)
 
 
 class ReceiverRestarted(Exception):

@@ -26,6 +26,7 @@ from appliance.intake.operations import Columns
 from appliance.intake.storing import SetAside, store
 from appliance.retry_delay import RetryDelay
 from appliance.spelling import kept_name
+from appliance.state.retention import Retention
 
 log = logging.getLogger(__name__)
 
@@ -46,6 +47,8 @@ all."""
 class State(port.State, Protocol):
     @property
     def series_count(self) -> int: ...
+    @property
+    def retention(self) -> Retention: ...
 
 
 class Node(port.Node, Protocol):
@@ -216,7 +219,8 @@ class Subscriber:
     def _columns(self, timed: list[tuple[Arrival, int]]) -> Columns:
         """Return the values of messages by series. Count those that cannot be stored."""
         columns: Columns = {}
-        series_left = self._series_max - self._series_max // RESERVED_SHARE - self._node.state.series_count
+        counted = self._node.state.series_count - self._node.state.retention.exempt_series_count
+        series_left = self._series_max - self._series_max // RESERVED_SHARE - counted
         for arrival, time_ns in timed:
             if arrival.is_retained or not self._is_read(arrival.topic) or self._is_own(arrival):
                 continue

@@ -49,6 +49,7 @@ class NodeStatus:
     checkpoint_index: int = 0
     earliest_index: int = 0
     series_count: int = 0
+    exempt_series_count: int = 0
     reading_count: int = 0
     readings_per_second: float = 0.0
     journal_size_bytes: int = 0

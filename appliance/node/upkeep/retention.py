@@ -20,11 +20,14 @@ from appliance.node.space import Space
 from appliance.node.upkeep.clocks import Clocks
 from appliance.node.upkeep.roll_up_refusals import RollUpName, RollUpRefusals
 from appliance.node.upkeep.roll_ups import RollUpJob, RollUpPhase, compute, prepare
+from appliance.node.upkeep.zone_rules import amended
 from appliance.retry_delay import RetryDelay
 from appliance.state import Applied
 from appliance.state.oldest_readings import Oldest, Survey, choose_oldest
-from appliance.state.retention import Policy, drop_readings, mark_roll_ups, rolled_from, unrolled
+from appliance.state.retention import Policy, drop_readings, mark_roll_ups
+from appliance.state.roll_up_names import format_width
 from appliance.state.series import Series
+from appliance.state.zones import set_zone
 from raftberry.internal.v1 import command_pb2
 
 SERIES_AT_ONCE: Final = 200
@@ -77,6 +80,9 @@ class RetentionKeeper:
         self._node, self._clocks, self._space = node, clocks, space
         self._next_look_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
         self._names: Iterator[Name] | None = None
+        self._zones: list[str] = []
+        """Zones that the running search has yet to compare with this machine's rules."""
+
         self._drops: list[Drop] = []
         """Drops because of age."""
 
@@ -122,10 +128,18 @@ class RetentionKeeper:
             self._look_on()
         elif node.clock.monotonic_ns() >= self._next_look_ns:
             self._next_look_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
-            self.refusals.keep(self._is_to_be_rolled_up)
-            if node.state.retention.policies.policies:
-                self._names = node.state.series_names()
+            policies = node.state.retention.policies
+            if policies.policies:
+                self._zones = sorted(policies.zones.offsets)
+                self._names = self._search()
                 node.request_wake()
+            else:
+                self.refusals.clear()
+
+    def _search(self) -> Iterator[Name]:
+        self.refusals.begin_search()
+        yield from self._node.state.series_names()
+        self.refusals.end_search()
 
     def _forget(self) -> None:
         """Forget all work, because this node does not lead or transfers its leadership.
@@ -139,7 +153,7 @@ class RetentionKeeper:
             self._freeing = FreeingPhase.IDLE
         self._proposed_at = 0
         self._generation += 1
-        self.refusals.keep(lambda _: False)
+        self.refusals.clear()
 
     @property
     def is_waiting(self) -> bool:
@@ -154,6 +168,9 @@ class RetentionKeeper:
             self._forget()
             return
         now = self._node.clock.wall_ns()
+        if self._zones:
+            self._look_at_zone(self._zones.pop(), now)
+            return
         for _ in range(SERIES_AT_ONCE):
             name = next(self._names, None)
             if name is None:
@@ -169,20 +186,26 @@ class RetentionKeeper:
             return
         self._node.request_wake()
 
+    def _look_at_zone(self, name: str, now: int) -> None:
+        zone = amended(self._node.state.retention.policies.zones.offsets[name], now)
+        if zone is not None:
+            self._propose([set_zone(zone, replaces=True)])
+        self._node.request_wake()
+
     def _look_at(self, name: Name, now: int) -> None:
         state = self._node.state
         series, policy = state.find_series(*name), state.retention.policies.find(*name)
         if series is None or policy is None or series.integer is None:
             return
-        width_ns = rolled_from(series.metric)[1]
-        if width_ns is None and self._can_roll_up(series, policy, now - ROLL_UP_DELAY_NS):
+        width = state.retention.policies.rolled_from(name[1])[1]
+        if width is None and self._can_roll_up(series, policy, now - ROLL_UP_DELAY_NS):
             self._rolling.append(name)
-        keep_ns = policy.keep_ns_of(width_ns)
+        keep_ns = policy.keep_ns_of(width)
         if keep_ns:
             step_ns = max(keep_ns // STEPS, 1)
             before = (now - keep_ns) // step_ns * step_ns
             if series.first_time < before and (
-                width_ns is not None or series.first_time < state.retention.droppable_before(series)
+                width is not None or series.first_time < state.retention.droppable_before(series)
             ):
                 self._drops.append((*name, before))
 
@@ -191,18 +214,13 @@ class RetentionKeeper:
     def _can_roll_up(self, series: Series, policy: Policy, limit: int) -> bool:
         """Return whether a window has ended whose roll-up is not known to be refused."""
         is_due = False
-        for width, start in unrolled(series, policy):
-            if start + width <= limit:
-                name = RollUpName(series.sensor, series.metric, width)
-                self.refusals.foresee(name, self._node.state.retention.roll_up_obstacle(series, width))
+        retention = self._node.state.retention
+        for width, start in retention.unrolled(series, policy):
+            if start < retention.policies.zones.windows_of(width).begin_of(limit):
+                name = RollUpName(*series.names, format_width(width))
+                self.refusals.foresee(name, retention.roll_up_obstacle(series, width))
                 is_due |= not self.refusals.holds(name)
         return is_due
-
-    def _is_to_be_rolled_up(self, name: RollUpName) -> bool:
-        state = self._node.state
-        policy = state.retention.policies.find(name.sensor, name.metric)
-        is_wanted = policy is not None and any(one.width_ns == name.width_ns for one in policy.roll_ups)
-        return is_wanted and state.find_series(name.sensor, name.metric) is not None
 
     def applied(self, applied: Applied) -> None:
         """Note which of the leader's own roll-ups were refused."""
@@ -212,10 +230,7 @@ class RetentionKeeper:
             if operation.HasField("roll_up") and result.verdict is Verdict.REFUSED:
                 self._job.give_up(operation.roll_up)
                 if self._is_marked_still(operation.roll_up):
-                    rolled = operation.roll_up
-                    self.refusals.add(
-                        RollUpName(rolled.sensor, rolled.metric, rolled.width_nano), str(result.error)
-                    )
+                    self.refusals.add(self._job.name_of(operation.roll_up), str(result.error))
 
     def _is_marked_still(self, rolled: command_pb2.RollUpReadings) -> bool:
         """Return whether the mark is still valid. If not, it caused the refusal, and the next search corrects it."""

@@ -5,24 +5,23 @@ Invariant: a roll-up that the log refused is not proposed again before REST_NS h
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from appliance.clock import Clock
-from appliance.units import format_duration
 
 REST_NS: Final = 3_600_000_000_000
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class RollUpName:
+class RollUpName(NamedTuple):
+    """width: as it stands in the names of the roll-up's series."""
+
     sensor: str
     metric: str
-    width_ns: int
+    width: str
 
     def __str__(self) -> str:
-        return f"{self.sensor}/{self.metric} to {format_duration(self.width_ns)}"
+        return f"{self.sensor}/{self.metric} to {self.width}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +34,8 @@ class RollUpRefusals:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._refusals: dict[RollUpName, _Refusal] = {}
+        self._confirmed: dict[RollUpName, _Refusal] = {}
+        """The refusals that the running search has met."""
 
     def foresee(self, name: RollUpName, obstacle: str) -> None:
         """Note whether a roll-up would be refused now. obstacle: the reason, or empty."""
@@ -42,10 +43,13 @@ class RollUpRefusals:
             self._refusals[name] = _Refusal(obstacle, 0)
         elif not self.is_resting(name):
             self._refusals.pop(name, None)
+            return
+        self._confirmed[name] = self._refusals[name]
 
     def add(self, name: RollUpName, reason: str) -> None:
         """Note that a proposed roll-up was refused."""
         self._refusals[name] = _Refusal(reason, self._clock.monotonic_ns() + REST_NS)
+        self._confirmed[name] = self._refusals[name]
 
     def is_resting(self, name: RollUpName) -> bool:
         refusal = self._refusals.get(name)
@@ -54,9 +58,15 @@ class RollUpRefusals:
     def holds(self, name: RollUpName) -> bool:
         return name in self._refusals
 
-    def keep(self, is_wanted: Callable[[RollUpName], bool]) -> None:
-        """Keep only the roll-ups that are still wanted. Their series or policies may be deleted."""
-        self._refusals = {name: refusal for name, refusal in self._refusals.items() if is_wanted(name)}
+    def begin_search(self) -> None:
+        self._confirmed = {}
+
+    def end_search(self) -> None:
+        """Forget the refusals that the search did not meet. Their series or policies were deleted."""
+        self._refusals = self._confirmed
+
+    def clear(self) -> None:
+        self._refusals = {}
 
     def alarm(self) -> str:
         """Return the text of the alarm, or an empty text if nothing is refused."""

@@ -10,22 +10,28 @@ whose values were all corrected to NaN gets count 0 and NaN if it was written be
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
 from appliance.limits import KIB
 from appliance.node.upkeep.roll_up_refusals import RollUpName, RollUpRefusals
-from appliance.state import Aggregation, QuerySpec, StateMachine
+from appliance.state import Aggregation, StateMachine
+from appliance.state.aggregate import Aggregator
 from appliance.state.changed_windows import changed_windows, only_windows
 from appliance.state.chunks import TIME_MIN
 from appliance.state.columns import Columns, concatenate
-from appliance.state.emptied_windows import emptied_windows, windows_before, with_emptied
+from appliance.state.emptied_windows import Windows, emptied_windows, windows_before, with_emptied
 from appliance.state.operations import encode_columns
-from appliance.state.query import PreparedQuery
-from appliance.state.retention import ROLL_UP_FIGURES, roll_up_metric
+from appliance.state.query import QUERY_CHUNK_READINGS
+from appliance.state.retention import RollUp
+from appliance.state.roll_up_names import ROLL_UP_FIGURES, Width, format_width, roll_up_metric, width_key
+from appliance.state.roll_up_windows import RollUpWindows, first_whole
+from appliance.state.series import Series
 from appliance.state.series_view import SeriesView, view_series
 from appliance.state.stored_readings import StoredReadings
+from appliance.state.sweep import read_ascending, rechunk
 from appliance.storage.store import Store, StoreReader
 from raftberry.internal.v1 import command_pb2
 
@@ -69,7 +75,12 @@ class RollUpJob:
     again: list[tuple[str, str]] = field(default_factory=list)
     """Series with more windows than one round computes, whose computed windows were all written."""
     reader: StoreReader | None = None
-    """Reader for the series views of `prepare`. Its queries have their own readers."""
+    """Reader for the series views of `prepare`."""
+    widths: dict[int, Width] = field(default_factory=dict)
+    """The widths of the results, by their keys."""
+
+    def name_of(self, result: command_pb2.RollUpReadings) -> RollUpName:
+        return RollUpName(result.sensor, result.metric, format_width(self.widths[result.width_nano]))
 
     def take(self) -> list[command_pb2.Operation]:
         """Return the results for one entry."""
@@ -92,73 +103,85 @@ class RollUpJob:
 class Prepared:
     """One width of one series.
 
-    raw: the series, if windows may have to be emptied. written: the windows that were written before.
+    written: the series of the roll-up that have windows from `start` on. ahead: the time of the first reading at or
+    after `end`, once it is found.
     """
 
     rolled: command_pb2.RollUpReadings
-    query: PreparedQuery
-    ahead: PreparedQuery | None
-    """Query for the first reading at or after `end`, if there is one."""
-
+    width: Width
+    windows: RollUpWindows
     start: int
     end: int
-    raw: SeriesView | None = None
+    raw: SeriesView
     written: dict[Aggregation, SeriesView] = field(default_factory=dict)
-    columns: dict[Aggregation, Columns] = field(default_factory=dict)
+    emptiable: tuple[SeriesView, SeriesView] | None = None
+    """The series and its counts, if windows may have to be emptied. A view that is read twice sorts the readings of all
+    series in memory, so these are views of their own."""
+
+    ahead: int | None = None
 
     @property
     def name(self) -> tuple[str, str]:
         return self.rolled.sensor, self.rolled.metric
 
+    def end_with(self, window: int) -> None:
+        """End the round with this window. Later ones follow in the next round."""
+        self.rolled.rolled_to_unix_nano = self.windows.end_of(window)
+
 
 def prepare(job: RollUpJob, state: StateMachine, store: Store, refusals: RollUpRefusals) -> list[Prepared]:
-    """Prepare the queries. Series that were deleted or lost their policy meanwhile are left out."""
+    """Capture the series. Those that were deleted or lost their policy meanwhile are left out."""
     prepared: list[Prepared] = []
     job.reader = store.snapshot()
-    for sensor, metric in job.names:
-        series = state.find_series(sensor, metric)
-        if series is None or series.roll_up is None:
+    for name in job.names:
+        series = state.find_series(*name)
+        policy = state.retention.policies.find(*name)
+        if series is None or policy is None:
             continue
-        for width, start in series.roll_up.rolled_from:
-            end = job.limit_ns // width * width
-            start = max(start, _kept_from(state, sensor, metric, width, end) // width * width)
-            if start >= end or refusals.holds(RollUpName(sensor, metric, width)):
-                continue
-            rolled = command_pb2.RollUpReadings(
-                sensor=sensor,
-                metric=metric,
-                width_nano=width,
-                mark_index=series.roll_up.marked_index,
-                rolled_to_unix_nano=end,
-            )
-            spec = QuerySpec(
-                sensor, metric, start, end, WINDOWS_READ_MAX, aggregations=_AGGREGATIONS, step_ns=width
-            )
-            query = state.prepare_query(spec, store.snapshot())
-            ahead = None
-            if series.last_time >= end:
-                first = QuerySpec(sensor, metric, end, limit=1)
-                ahead = state.prepare_query(first, store.snapshot())
-            one = Prepared(rolled, query, ahead, start, end)
-            for figure, aggregation in zip(ROLL_UP_FIGURES, _AGGREGATIONS, strict=True):
-                windows = state.find_series(sensor, roll_up_metric(metric, width, figure))
-                if windows is not None:
-                    one.written[aggregation] = view_series(windows)
-            if not series.integer:
-                one.raw = view_series(series)
-            prepared.append(one)
+        for roll_up in policy.roll_ups:
+            job.widths[width_key(roll_up.width)] = roll_up.width
+            is_refused = refusals.holds(RollUpName(*name, format_width(roll_up.width)))
+            if not is_refused and (one := _prepare(state, series, roll_up, job.limit_ns)):
+                prepared.append(one)
     return prepared
 
 
-def _kept_from(state: StateMachine, sensor: str, metric: str, width: int, end: int) -> int:
-    """Return the time before which new windows would be dropped at once. The last window is always later."""
-    policy = state.retention.policies.find(sensor, metric)
-    keep_ns = policy.keep_ns_of(width) if policy is not None else 0
-    if not keep_ns:
-        return TIME_MIN
-    written = state.find_series(sensor, roll_up_metric(metric, width, "count"))
-    dropped_before = written.dropped_before if written is not None else TIME_MIN
-    return min(max(end - keep_ns, -(-dropped_before // width) * width), end - width)
+def _prepare(state: StateMachine, series: Series, roll_up: RollUp, limit_ns: int) -> Prepared | None:
+    """Capture one width of a series. Return None if it is not marked, or no window is due."""
+    sensor, metric = series.names
+    width = roll_up.width
+    progress = series.roll_up
+    if progress is None or (start := dict(progress.rolled_from).get(width_key(width))) is None:
+        return None
+    written = {
+        aggregation: found
+        for figure, aggregation in zip(ROLL_UP_FIGURES, _AGGREGATIONS, strict=True)
+        if (found := state.find_series(sensor, roll_up_metric(metric, width, figure)))
+    }
+    windows = state.retention.policies.zones.windows_of(width)
+    end = windows.begin_of(limit_ns)
+    if roll_up.keep_ns:
+        start = max(start, _kept_from(windows, written.get(Aggregation.COUNT), roll_up.keep_ns, end))
+    if start >= end:
+        return None
+    rolled = command_pb2.RollUpReadings(
+        sensor=sensor,
+        metric=metric,
+        width_nano=width_key(width),
+        mark_index=progress.marked_index,
+        rolled_to_unix_nano=end,
+    )
+    one = Prepared(rolled, width, windows, start, end, view_series(series))
+    one.written = {kind: view_series(found) for kind, found in written.items() if found.last_time >= start}
+    if not series.integer and Aggregation.COUNT in one.written:
+        one.emptiable = view_series(series), view_series(written[Aggregation.COUNT])
+    return one
+
+
+def _kept_from(windows: RollUpWindows, counts: Series | None, keep_ns: int, end: int) -> int:
+    """Return the window before which new ones would be dropped at once. It is the last window at the latest."""
+    dropped_before = counts.dropped_before if counts is not None else TIME_MIN
+    return windows.begin_of(min(max(end - keep_ns, first_whole(windows, dropped_before)), end - 1))
 
 
 def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operation]:
@@ -166,77 +189,87 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
     assert job.reader is not None
     operations: list[command_pb2.Operation] = []
     with job.reader as reader:
-        store = StoredReadings(reader)
+        # Each keeps the records that it decoded last. Series and their roll-ups lie in different ones.
+        raw_store = StoredReadings(reader)
+        written_store = StoredReadings(reader)
         for one in prepared:
-            _compute_windows(one)
-            _empty_windows(one, store)
-            _leave_unchanged(one, store)
+            computed = _with_emptied(one, _compute_windows(one, raw_store), written_store)
+            changed = _only_changed(one, computed, written_store)
             for figure, aggregation in zip(ROLL_UP_FIGURES, _AGGREGATIONS, strict=True):
-                if aggregation in one.columns:
-                    one.rolled.columns.append(_encoded(one.rolled, figure, one.columns[aggregation]))
-            if one.rolled.rolled_to_unix_nano == one.end:
-                one.rolled.rolled_to_unix_nano = _next_window(one)
-            elif one.name not in job.again:
-                job.again.append(one.name)
+                if aggregation in changed:
+                    one.rolled.columns.append(_encoded(one, figure, changed[aggregation]))
+            if one.rolled.rolled_to_unix_nano < one.end:
+                if one.name not in job.again:
+                    job.again.append(one.name)
+            elif one.ahead is not None:
+                one.rolled.rolled_to_unix_nano = one.windows.begin_of(one.ahead)
             operations.append(command_pb2.Operation(roll_up=one.rolled))
     return operations
 
 
-def _compute_windows(one: Prepared) -> None:
-    pieces: dict[Aggregation, list[Columns]] = {}
-    for chunk in one.query.run():
-        pieces.setdefault(chunk.aggregation, []).append(Columns(chunk.times, chunk.values))
-    one.columns = {aggregation: concatenate(parts) for aggregation, parts in pieces.items()}
-    for columns in one.columns.values():
-        if len(columns.times) >= WINDOWS_READ_MAX:
-            one.rolled.rolled_to_unix_nano = int(columns.times[-1]) + one.rolled.width_nano
+def _readings(one: Prepared, store: StoredReadings) -> Iterator[Columns]:
+    """Yield the readings from `start` until `end`, and note the first later one."""
+    raw = one.raw
+    for piece in read_ascending(raw, store, first=max(one.start, raw.first_time), last=raw.last_time):
+        cut = int(piece.times.searchsorted(one.end))
+        yield Columns(piece.times[:cut], piece.values[:cut])
+        if cut < len(piece.times):
+            one.ahead = int(piece.times[cut])
+            return
 
 
-def _empty_windows(one: Prepared, store: StoredReadings) -> None:
-    counts = one.written.get(Aggregation.COUNT)
-    if one.raw is None or counts is None:
-        return
-    rolled = one.rolled
-    width = one.rolled.width_nano
-    end = rolled.rolled_to_unix_nano
+def _compute_windows(one: Prepared, store: StoredReadings) -> Windows:
+    results: list[Windows] = []
+    count = 0
+    aggregator = Aggregator(_AGGREGATIONS, one.windows.grid())
+    for result in aggregator.run(rechunk(_readings(one, store), QUERY_CHUNK_READINGS)):
+        times = result[Aggregation.COUNT].times
+        if count + len(times) >= WINDOWS_READ_MAX:
+            one.end_with(int(times[WINDOWS_READ_MAX - count - 1]))
+            results.append(windows_before(result, one.rolled.rolled_to_unix_nano))
+            break
+        results.append(result)
+        count += len(times)
+    if not results:
+        return {}
+    return {kind: concatenate([result[kind] for result in results]) for kind in _AGGREGATIONS}
+
+
+def _with_emptied(one: Prepared, computed: Windows, store: StoredReadings) -> Windows:
+    if one.emptiable is None:
+        return computed
+    end = one.rolled.rolled_to_unix_nano
     emptied, looked_to = emptied_windows(
-        one.raw,
-        counts,
+        *one.emptiable,
         store,
-        one.columns,
+        computed,
         start=one.start,
         end=end,
-        width_ns=width,
+        windows=one.windows,
         windows_max=WINDOWS_READ_MAX,
     )
     if looked_to < end:
-        rolled.rolled_to_unix_nano = looked_to
-        one.columns = windows_before(one.columns, looked_to)
-    if len(emptied):
-        one.columns = with_emptied(one.columns, emptied, _AGGREGATIONS)
+        one.rolled.rolled_to_unix_nano = looked_to
+        computed = windows_before(computed, looked_to)
+    return with_emptied(computed, emptied, _AGGREGATIONS) if len(emptied) else computed
 
 
-def _leave_unchanged(one: Prepared, store: StoredReadings) -> None:
-    changed = changed_windows(one.columns, one.written, store)
+def _only_changed(one: Prepared, computed: Windows, store: StoredReadings) -> Windows:
+    if not one.written and all(len(columns.times) <= WINDOWS_MAX for columns in computed.values()):
+        return computed
+    changed = changed_windows(computed, one.written, store)
     if len(changed) > WINDOWS_MAX:
         changed = changed[:WINDOWS_MAX]
-        one.rolled.rolled_to_unix_nano = int(changed[-1]) + one.rolled.width_nano
-    one.columns = only_windows(one.columns, changed)
+        one.end_with(int(changed[-1]))
+    return only_windows(computed, changed)
 
 
-def _encoded(rolled: command_pb2.RollUpReadings, figure: str, columns: Columns) -> command_pb2.SeriesColumns:
-    metric = roll_up_metric(rolled.metric, rolled.width_nano, figure)
+def _encoded(one: Prepared, figure: str, columns: Columns) -> command_pb2.SeriesColumns:
+    sensor, metric = one.name
     return encode_columns(
-        rolled.sensor,
-        metric,
+        sensor,
+        roll_up_metric(metric, one.width, figure),
         columns.times,
         columns.values,
         integer=columns.values.dtype.kind == "i",
     )
-
-
-def _next_window(one: Prepared) -> int:
-    """Return the start of the next window with readings. It may be in the future, if a reading is."""
-    width = one.rolled.width_nano
-    chunks = one.ahead.run() if one.ahead is not None else ()
-    return max([one.end, *(int(chunk.times[0]) // width * width for chunk in chunks)])

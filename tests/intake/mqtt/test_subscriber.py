@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from appliance import features
 from appliance.errors import NoLeader
 from appliance.intake.left_out import LeftOut
 from appliance.intake.mqtt.broker import Broker
 from appliance.intake.mqtt.connection import Arrival, Connection
 from appliance.intake.mqtt.subscriber import ArrivalTimes, Subscriber
+from appliance.state.operations import encode_command, raise_feature_level, set_series
 from tests.cluster.proxy import Proxy
 from tests.intake.fake_node import FakeNode
 from tests.intake.mosquitto import Mosquitto
@@ -138,11 +140,13 @@ async def test_a_retained_message_is_not_stored(broker: Mosquitto) -> None:
 
 async def test_mqtt_does_not_create_the_last_tenth_of_the_series(broker: Mosquitto) -> None:
     node = FakeNode()
+    made = [raise_feature_level(features.ROLL_UP_ALLOWANCE), set_series("a", "b@1m.mean", unit="", labels={})]
+    node.state.apply(node.state.position.index + 1, 1, encode_command(made, time_unix_nano=0, elapsed_nano=0))
     leader = Leader(broker, node, series_max=10)
     await leader.connected()
     await asyncio.to_thread(broker.publish_all, [(f"home/hall/m{each}", "1") for each in range(12)])
     await until(lambda: leader.subscriber.message_count == 12)
-    assert node.state.series_count == 9
+    assert node.state.series_count == 9 + 1, "the roll-up does not count"
     assert leader.left_out.counts == {("mqtt", "refused"): 3}
     await leader.stop()
 
