@@ -15,7 +15,10 @@ from typing import Final
 from appliance.importing.opening import LINE_CHARACTERS_MAX, OpenText
 from appliance.importing.refusal import FileRefused
 
-BLOCK_CHARACTERS: Final = 1 << 21
+BLOCK_CHARACTERS: Final = 1 << 20
+COLUMN_CHARACTERS: Final = 1 << 17
+"""The size of a block per column, up to BLOCK_CHARACTERS. Small blocks stay in the processor's cache."""
+
 QUOTED_CHARACTERS_MAX: Final = 1 << 20
 """The greatest length of a cell in quotes. In a longer one the closing quote is missing."""
 
@@ -51,7 +54,7 @@ def read_blocks(text: OpenText, *, separator: str, width: int, skipped_lines: in
     for _ in range(skipped_lines):
         text.read_line()
     line = text.line_count
-    while content := text.read(BLOCK_CHARACTERS):
+    while content := text.read(min(BLOCK_CHARACTERS, width * COLUMN_CHARACTERS)):
         content = _with_closed_quotes(text, content, line)
         yield _cut(content, separator, width, line) or _parse(content, separator, width, line)
         line = text.line_count
@@ -92,12 +95,15 @@ def _cut(content: str, separator: str, width: int, line: int) -> Block | None:
     """Split text at its separators. Return None if it has quotes, or rows of another width."""
     if '"' in content:
         return None
-    rows = content.removesuffix("\n").split("\n")
-    if {row.count(separator) for row in rows} != {width - 1}:
+    content = content.removesuffix("\n")
+    row_count = content.count("\n") + 1
+    # Each end of a line becomes a cell. These cells form one column if all rows have the right width.
+    cells = content.replace("\n", f"{separator}\n{separator}").split(separator)
+    step = width + 1
+    if len(cells) != row_count * step - 1 or cells[width::step].count("\n") != row_count - 1:
         return None
-    cells = separator.join(rows).split(separator)
-    columns: list[Sequence[str]] = [cells[place::width] for place in range(width)]
-    return Block(columns, range(line + 1, line + 1 + len(rows)))
+    columns: list[Sequence[str]] = [cells[place::step] for place in range(width)]
+    return Block(columns, range(line + 1, line + 1 + row_count))
 
 
 def _parse(content: str, separator: str, width: int, line: int) -> Block:

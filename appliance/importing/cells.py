@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Sequence
+from itertools import count
 from typing import Final, Generic, NamedTuple, TypeVar
 
 import numpy as np
@@ -41,9 +42,9 @@ class Group(NamedTuple):
 
 def distinct_cells(column: Sequence[Cell]) -> Distinct[Cell]:
     """Return the distinct cells of a column."""
-    cells = list(dict.fromkeys(column))
-    number_of = dict(zip(cells, range(len(cells)), strict=True))
-    return Distinct(cells, np.fromiter(map(number_of.__getitem__, column), np.intp, len(column)))
+    number_of: defaultdict[Cell, int] = defaultdict(count().__next__)
+    rows = np.fromiter(map(number_of.__getitem__, column), np.intp, len(column))
+    return Distinct(list(number_of), rows)
 
 
 def shapes_of(cells: list[str]) -> list[str]:

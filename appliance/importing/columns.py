@@ -101,9 +101,7 @@ def plan_columns(
     keys = [
         place for place in free if place in sensors or _is_key(folded[place], naming, table.columns[place])
     ]
-    values = [
-        place for place in free if place not in keys and _is_value(folded[place], table, place, options)
-    ]
+    values = [place for place in free if place not in keys and _is_value(names[place], table, place, options)]
     if options.takes_plain_form(names):
         values = [place for place in values if folded[place] == "value"]
     if not values:
@@ -186,7 +184,7 @@ def _has_text(facts: ColumnFacts) -> bool:
 def _is_value(name: str, table: TableFacts, place: int, options: ImportOptions) -> bool:
     """Return whether a column holds readings. Raise FileRefused if only some of its cells are numbers."""
     facts = table.columns[place]
-    if name in ROW_NUMBERS or may_be_epoch(facts, now_unix_nano=table.now_unix_nano):
+    if name.casefold() in ROW_NUMBERS or may_be_epoch(facts, now_unix_nano=table.now_unix_nano):
         return False
     numbers = facts.shapes_of_kind(Kind.NUMBER)
     texts = facts.shapes_of_kind(Kind.TEXT)

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 import numpy as np
-from numpy.typing import NDArray
 
 from appliance.importing.bad_cells import BadCells
 from appliance.importing.blocks import Block
 from appliance.importing.cells import Distinct
 from appliance.importing.collected import Collected
+from appliance.importing.mixing import MixingGuard
 from appliance.importing.numbers import CellState, read_values
 from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused, quoted
+from appliance.importing.refusal import FileRefused
 from appliance.importing.row_sources import RowSources
 from appliance.importing.row_times import RowTimes
 from appliance.importing.survey import TablePlan
@@ -34,17 +32,18 @@ class Converter:
         self._options = options
         self._collected = collected
         self._sources = RowSources(plan.columns, options, file_sensor, collected, self.bad)
+        self._mixing = MixingGuard(plan, options)
         names = " + ".join(plan.layout.names[place] for place in plan.times.columns)
         self._times = RowTimes(plan.times, f"column {names or 'of times'}", self.bad)
 
     def add(self, block: Block, columns: list[Distinct[str]]) -> None:
         """Convert the rows of the next block."""
-        sources = self._sources.number(block)
+        sources = self._sources.number(block, columns)
         times, is_good = self._times.read(block, columns, sources)
         is_good &= self._sources.has_names(sources)
-        self._check_not_mixed(block, sources, times)
         self.row_count += int(is_good.sum())
         good = np.flatnonzero(is_good)
+        self._mixing.check(block, columns, good, sources, times)
         for number, column in enumerate(self.plan.columns.values):
             cells = columns[column.place]
             values = read_values(
@@ -73,26 +72,3 @@ class Converter:
             self.add(block, columns)
         except FileRefused as error:
             self.failure = error
-
-    def _check_not_mixed(self, block: Block, sources: NDArray[np.intp], times: NDArray[np.int64]) -> None:
-        """Refuse rows with the same time that differ in a column that is left out: it may name sensors."""
-        names = self.plan.layout.names
-        chosen = {name.casefold() for name in self._options.left_out}
-        texts = [place for place in self.plan.columns.left_out if names[place].casefold() not in chosen]
-        if not texts or len(times) < 2:
-            return
-        order = np.lexsort((times, sources))
-        same = np.flatnonzero((np.diff(sources[order]) == 0) & (np.diff(times[order]) == 0))
-        for place in texts:
-            column: Sequence[str] = block.columns[place]
-            if len(set(column)) > max(1, block.row_count // 2) and block.row_count > 2:
-                continue
-            for one in same.tolist():
-                first, second = (int(order[one]), int(order[one + 1]))
-                if column[first].strip() and column[second].strip() and column[first] != column[second]:
-                    name = quoted(names[place])
-                    raise FileRefused(
-                        f"lines {block.lines[first]} and {block.lines[second]} have the same time, and "
-                        f"{quoted(column[first])} and {quoted(column[second])} in column {name}: does it name sensors? "
-                        f"--sensor-column {name}, or --leave-out {name}"
-                    )

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from appliance.importing.blocks import Block
-from appliance.importing.cells import Distinct, distinct_cells, group_by_shape
+from appliance.importing.cells import Distinct, Group, distinct_cells, group_by_shape
 from appliance.importing.number_times import NUMBER_SHAPE, NumberRange
 from appliance.importing.numbers import COMMA, POINT, Kind, separator_in, value_shape
 from appliance.importing.written_times import first_parts, time_shape
@@ -48,7 +48,7 @@ class ColumnFacts:
             if group.shape not in self.shapes:
                 self.shapes[group.shape] = _example(column, block, int(group.places[0]))
                 self._note_decimals(group.shape, self.shapes[group.shape])
-            self._note_leading_zero(group.shape, group.cells, column, block)
+            self._note_leading_zero(group, column, block)
             if is_time and NUMBER_SHAPE.fullmatch(group.shape):
                 self.numbers.add(group.shape, group.cells, now_unix_nano=now_unix_nano)
             shape = time_shape(group.shape)
@@ -70,15 +70,15 @@ class ColumnFacts:
         if found.kind is Kind.NUMBER and len(found.decimals) == 1:
             self.decimals.setdefault(next(iter(found.decimals)), example)
 
-    def _note_leading_zero(self, shape: str, cells: list[str], column: Distinct[str], block: Block) -> None:
+    def _note_leading_zero(self, group: Group, column: Distinct[str], block: Block) -> None:
         """Record that the separator in `0.123` begins the decimals: groups of thousands do not begin with zero."""
-        separator = separator_in(shape)
+        separator = separator_in(group.shape)
         decimal = POINT if separator == "." else COMMA
-        if not separator or decimal in self.decimals or len(value_shape(shape).decimals) != 2:
+        if not separator or decimal in self.decimals or len(value_shape(group.shape).decimals) != 2:
             return
-        for cell in cells:
+        for place, cell in enumerate(group.cells):
             if cell.lstrip("+-−").startswith("0"):
-                self.decimals[decimal] = _example(column, block, column.cells.index(cell))
+                self.decimals[decimal] = _example(column, block, int(group.places[place]))
                 return
 
 

@@ -165,7 +165,10 @@ def _without_header(rows: Sequence[tuple[int, list[str]]], separator: str) -> La
             above.append((line, row))
     if not above:
         raise FileRefused("it holds no rows")
-    line, row = above[1] if len(above) > 1 and any(map(names_time, above[0][1])) else above[0]
+    has_header = any(map(names_time, above[0][1]))
+    if has_header and len(above) == 1:
+        raise FileRefused("it has a header and no readings")
+    line, row = above[1] if has_header else above[0]
     raise FileRefused(
         f"line {line}: {quoted(separator.join(row))} has no time that can be read. Times are like "
         "2026-01-31 12:00:00 or 31.01.2026 12:00, or seconds since 1970 below a column called timestamp"

@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from appliance.importing.bad_cells import BadCells
 from appliance.importing.blocks import Block
-from appliance.importing.cells import distinct_cells
+from appliance.importing.cells import Distinct, distinct_cells
 from appliance.importing.collected import Collected
 from appliance.importing.columns import ColumnPlan
 from appliance.importing.naming import name_series
@@ -40,15 +40,20 @@ class RowSources:
 
         self._source_of_series: dict[int, tuple[str, ...]] = {}
 
-    def number(self, block: Block) -> NDArray[np.intp]:
+    def number(self, block: Block, columns: list[Distinct[str]]) -> NDArray[np.intp]:
         """Return the number of the source of each row."""
         keys = [block.columns[place] for place in self._plan.keys]
         if not keys:
             if not self._series_of[self._number((), block.lines[0])]:
                 raise FileRefused("it names no sensor, and a pipe has no name: give --sensor")
             return np.zeros(block.row_count, np.intp)
-        found = distinct_cells(list(zip(*keys, strict=True)))
-        first_rows = np.unique(found.rows, return_index=True)[1].tolist()
+        if len(keys) == 1:
+            only = columns[self._plan.keys[0]]
+            found: Distinct[tuple[str, ...]] = Distinct([(cell,) for cell in only.cells], only.rows)
+        else:
+            found = distinct_cells(list(zip(*keys, strict=True)))
+        # Cells are numbered in the order of their first rows.
+        first_rows = np.searchsorted(np.maximum.accumulate(found.rows), np.arange(len(found.cells))).tolist()
         numbers = [
             self._number(cells, block.lines[row]) for cells, row in zip(found.cells, first_rows, strict=True)
         ]

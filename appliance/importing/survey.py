@@ -49,6 +49,8 @@ class Survey:
         cells = block.columns[self._time_columns[0]]
         name = self._layout.names[self._time_columns[0]]
         # Only cells that do not begin with a digit can be something else than a time.
+        if cells and min(cells) >= "0" and max(cells)[0] <= "9":
+            return block
         others = {
             cell
             for cell in set(cells)

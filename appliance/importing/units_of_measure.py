@@ -15,7 +15,7 @@ _UNITS_TEXT: Final = """
 """
 _UNITS: Final = frozenset(_UNITS_TEXT.split())
 
-_IN_BRACKETS: Final = re.compile(r"(.+?)\s*[(\[]\s*([^()\[\]]{1,10}(?:\(A\))?)\s*[)\]]")
+_IN_BRACKETS: Final = re.compile(r"(.+?)\s*[(\[\uff08]\s*([^()\[\]]{1,10}(?:\(A\))?)\s*[)\]\uff09]")
 _BEHIND_COMMA: Final = re.compile(r"(.+?),\s*([^\s,()]{1,10})(?:\s*\(.*\))?")
 """The column names of HOBO loggers: `Temp, °C (LGR S/N: 1, SEN S/N: 1)`."""
 
