@@ -16,7 +16,7 @@ from appliance.cli.common import connect, connection_options, note
 from appliance.cli.import_options import reading_options
 from appliance.cli.import_retention import find_dropped
 from appliance.cli.import_source import Source, SourceType, read_source, source_name
-from appliance.cli.import_summary import describe_series
+from appliance.cli.import_summary import describe_outcome, describe_series
 from appliance.cli.import_writing import ImportWriter
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType
@@ -102,28 +102,30 @@ def import_files(
                 give_up_s=timeout / 1e9,
                 on_trouble=note,
             )
-            will_lose = _warn_of_retention(connection, collected)
-            if (len(series) > 1 or will_lose) and not yes and sys.stdin and sys.stdin.isatty():
+            dropped_count = _warn_of_retention(connection, collected)
+            if (len(series) > 1 or dropped_count) and not yes and sys.stdin and sys.stdin.isatty():
                 confirm(f"Write {collected.reading_count} readings into {len(series)} series?")
             with click.progressbar(length=collected.reading_count, label=names, file=sys.stderr) as progress:
                 writer.write(progress.update)
+        for line in describe_outcome(collected, writer.counts.present_before, dropped_count):
+            click.echo(line, err=True)
         where = series[0].name if len(series) == 1 else f"{len(series)} series"
         rows = sum(summary.row_count for summary in summaries)
         click.echo(f"{names}: {rows} rows in {where}, {writer.counts.written} written now")
 
 
-def _warn_of_retention(connection: Connection, collected: Collected) -> bool:
-    """Name the series whose policy would drop readings at once. Return whether there are any."""
+def _warn_of_retention(connection: Connection, collected: Collected) -> int:
+    """Name the series whose policy would drop readings at once. Return the number of these readings."""
     try:
         dropped = find_dropped(connection, collected, time.time_ns())
     except RaftberryError as error:
         note(f"whether a retention policy will drop readings is not known: {error}")
-        return False
-    if dropped:
-        count = sum(count for _, count in dropped)
+        return 0
+    total = sum(count for _, count in dropped)
+    if total:
         note(
-            f"warning: {count} readings are older than their retention policy keeps them, and will be dropped:"
+            f"warning: {total} readings are older than their retention policy keeps them, and will be dropped:"
         )
     for series, count in dropped:
         click.echo(f"  {series.name}: {count} of {series.count}", err=True)
-    return bool(dropped)
+    return total

@@ -80,6 +80,19 @@ def describe_series(collected: Collected) -> Iterator[str]:
         unit = f" [{one.unit}]" if one.unit else ""
         span = f"{format_time(one.first_unix_nano)} to {format_time(one.last_unix_nano)}"
         yield f"  {one.name}{unit}: {one.count} readings, {span}"
+    yield from _describe_losses(collected)
+
+
+def describe_outcome(collected: Collected, present_count: int, dropped_count: int) -> Iterator[str]:
+    """Yield lines that say what is stored after an import, and what is not."""
+    before = f", {present_count} of them were before" if present_count else ""
+    yield f"{collected.reading_count} readings are there now{before}"
+    yield from _describe_losses(collected)
+    if dropped_count:
+        yield f"  {dropped_count} readings will be dropped by their retention policy"
+
+
+def _describe_losses(collected: Collected) -> Iterator[str]:
     if collected.gap_count:
         yield f"  {collected.gap_count} gaps: cells without a reading"
     if repeated := describe_repeated(collected):

@@ -132,6 +132,18 @@ def test_readings_that_retention_will_drop_are_counted(
     assert result.out == "cellar.csv: 3 rows in 2 series, 6 written now\n"
     assert "warning: 2 readings are older than their retention policy keeps them" in result.err
     assert "  cellar warmth: 2 of 3\n" in result.err
+    assert result.err.endswith("  2 readings will be dropped by their retention policy\n")
+
+
+def test_an_import_ends_with_what_is_stored_and_what_is_not(raftberry: Raftberry, tmp_path: Path) -> None:
+    path = tmp_path / "cellar.csv"
+    path.write_text("time,t\n2026-01-01,1\n")
+    raftberry("import", str(path))
+    path.write_text("time,t\n2026-01-01,1\n2026-01-02,\n2026-01-03,2\n2026-01-03,3\n")
+    stored, gaps, repeated = raftberry("import", str(path)).err.splitlines()[-3:]
+    assert stored == "2 readings are there now, 1 of them were before"
+    assert gaps.startswith("  1 gaps")
+    assert repeated.endswith("the first is cellar t at 2026-01-03T00:00:00Z")
 
 
 def test_readings_that_retention_will_drop_are_asked_about_before_writing(
