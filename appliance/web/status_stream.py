@@ -10,13 +10,15 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncGenerator, Callable
-from typing import Any, Final
+from dataclasses import replace
+from typing import Final
 
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.types import Receive, Scope, Send
 
-from appliance.node.status.observing import Observation, Observer
+from appliance.node.status.observing import Observer
+from appliance.web.parameters import whole
 from appliance.web.port import Facts, Node, Observing, describe
 from appliance.web.session import Sessions
 
@@ -32,10 +34,13 @@ async def get_cluster(request: Request) -> Response:
 
 
 async def get_live(request: Request) -> Response:
-    """Answer GET /api/v1/live. The stream ends when its token does. Then the page shows the login."""
+    """Answer GET /api/v1/live. The stream ends when its token does. Then the page shows the login.
+
+    With ?paced=1, events wait for the next status. That is a tenth of the work, for pages that show no events.
+    """
     observing: Observing = request.app.state.observing
     sessions: Sessions = request.app.state.sessions
-    observer = observing.observe()
+    observer = observing.observe(is_paced=whole(request, "paced", default=0, high=1) == 1)
     return _EventStream(_lines(observer, request.app.state.node.name, lambda: sessions.still_allows(request)))
 
 
@@ -83,38 +88,23 @@ async def _left(receive: Receive) -> None:
 async def _lines(
     observer: Observer, name: str, is_allowed: Callable[[], bool]
 ) -> AsyncGenerator[bytes, None]:
-    yield f"retry: {RETRY_MS}\n{_event('hello', {'node': name})}".encode()
-    observations = aiter(observer)
-    upcoming: asyncio.Task[Observation] | None = None
     try:
+        hello = json.dumps({"node": name}, separators=(",", ":"))
+        yield f"retry: {RETRY_MS}\nevent: hello\ndata: {hello}\n\n".encode()
         while is_allowed():
-            upcoming = upcoming or asyncio.ensure_future(anext(observations))
-            done, _ = await asyncio.wait({upcoming}, timeout=KEEP_ALIVE_S)
-            if not done:
+            try:
+                async with asyncio.timeout(KEEP_ALIVE_S):
+                    taken = await observer.take()
+            except TimeoutError:
                 yield b": still here\n\n"
                 continue
-            observation = upcoming.result()
-            upcoming = None
-            yield _event("observation", _object(observation, observer.missed_count)).encode()
-    except StopAsyncIteration:
-        # The node stops.
-        return
+            if not taken:
+                # The node stops.
+                return
+            if observer.missed_count:
+                taken[0] = replace(taken[0], missed_count=taken[0].missed_count + observer.missed_count)
+                observer.missed_count = 0
+            yield b"".join(b"event: observation\ndata: %b\n\n" % one.as_json for one in taken)
+            await asyncio.sleep(0)
     finally:
-        if upcoming is not None:
-            upcoming.cancel()
         await observer.aclose()
-
-
-def _object(observation: Observation, queue_missed_count: int) -> dict[str, Any]:
-    return {
-        "node": observation.node,
-        "sent_ms": observation.sent_unix_nano / 1e6,
-        "received_ms": observation.received_unix_nano / 1e6,
-        "status": observation.status,
-        "events": list(observation.events),
-        "missed_count": observation.missed_count + queue_missed_count,
-    }
-
-
-def _event(kind: str, data: dict[str, Any]) -> str:
-    return f"event: {kind}\ndata: {json.dumps(data, separators=(',', ':'))}\n\n"

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator
 from starlette.types import Message
 
 from appliance.consensus import EventLog
-from appliance.node.status.observing import Observing
+from appliance.node.status.observing import QUEUE_MAX, Observation, Observer, Observing
 from appliance.web.status_stream import _EventStream, _lines
 from tests.node.harness import FakeClock
 
@@ -37,6 +37,17 @@ async def test_a_page_gets_the_name_of_its_node_and_then_observations() -> None:
     kind, said = parse(await take(lines))
     assert (kind, said["node"], said["status"]) == ("observation", "node-1", {"term": 3, "past": []})
     hub.close()
+    await lines.aclose()
+
+
+async def test_a_slow_page_is_told_of_each_loss_once() -> None:
+    observer = Observer(lambda _: None)
+    for number in range(QUEUE_MAX + 3):
+        observer.put(Observation("node-1", number, number))
+    lines = _lines(observer, "node-1", lambda: True)
+    await take(lines)
+    events = (await take(lines) + await take(lines)).strip().split(b"\n\n")
+    assert [count for event in events if (count := parse(event)[1]["missed_count"])] == [3]
     await lines.aclose()
 
 

@@ -13,8 +13,9 @@ import asyncio
 import json
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any, Final, Protocol
 
 from appliance.clock import Clock
@@ -45,11 +46,14 @@ OBSERVERS_MAX: Final = 32
 QUEUE_MAX: Final = 512
 """The most observations that wait for one page: some ten seconds of five nodes."""
 
+TAKEN_MAX: Final = 32
+"""The most observations that are sent to a page at once."""
+
 STATUS_BYTES_MAX: Final = 256 * 1024
 """The limit for a status or a batch of events from a peer. A larger one is not shown."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Observation:
     """A node's report at one moment. received_unix_nano - sent_unix_nano estimates how far its clock is off."""
 
@@ -59,6 +63,19 @@ class Observation:
     status: Mapping[str, Any] | None = None
     events: Sequence[Mapping[str, Any]] = ()
     missed_count: int = 0
+
+    @cached_property
+    def as_json(self) -> bytes:
+        """The observation as pages get it. It is encoded once for all of them."""
+        fields = {
+            "node": self.node,
+            "sent_ms": self.sent_unix_nano / 1e6,
+            "received_ms": self.received_unix_nano / 1e6,
+            "status": self.status,
+            "events": self.events,
+            "missed_count": self.missed_count,
+        }
+        return json.dumps(fields, separators=(",", ":")).encode()
 
 
 class ObservingLinks(Protocol):
@@ -73,10 +90,14 @@ class ObservingLinks(Protocol):
 
 
 class Observer:
-    """An open page. Iterate over its observations, and call aclose() when the page is gone."""
+    """An open page. Take its observations, and call aclose() when the page is gone.
 
-    def __init__(self, leave: Callable[[Observer], None]) -> None:
+    A page that `is_paced` is woken only by a status, and then gets all that waits.
+    """
+
+    def __init__(self, leave: Callable[[Observer], None], *, is_paced: bool = False) -> None:
         self._leave = leave
+        self._is_paced = is_paced
         self._queue: deque[Observation] = deque()
         self._arrived = asyncio.Event()
         self._is_closed = False
@@ -87,22 +108,26 @@ class Observer:
             self._queue.popleft()
             self.missed_count += 1
         self._queue.append(observation)
-        self._arrived.set()
+        if observation.status is not None or not self._is_paced:
+            self._arrived.set()
 
     def close(self) -> None:
-        """End the iteration."""
+        """End the wait for observations."""
         self._is_closed = True
         self._arrived.set()
 
     async def aclose(self) -> None:
         self._leave(self)
 
-    async def __aiter__(self) -> AsyncIterator[Observation]:
-        while not self._is_closed:
-            await self._arrived.wait()
+    async def take(self) -> list[Observation]:
+        """Wait for observations and return them, oldest first. Empty after close()."""
+        await self._arrived.wait()
+        if self._is_closed:
+            return []
+        taken = [self._queue.popleft() for _ in range(min(len(self._queue), TAKEN_MAX))]
+        if not self._queue:
             self._arrived.clear()
-            while self._queue:
-                yield self._queue.popleft()
+        return taken
 
 
 class Observing:
@@ -134,13 +159,13 @@ class Observing:
 
     # observers here ----------------------------------------------------------------------------------------
 
-    def observe(self) -> Observer:
+    def observe(self, *, is_paced: bool = False) -> Observer:
         """Add an open page. Raises Overloaded when too many are open."""
         if len(self._observers) >= OBSERVERS_MAX:
             raise Overloaded(
                 f"{OBSERVERS_MAX} pages follow this node already; close one, or look at another node's"
             )
-        observer = Observer(self._observers.discard)
+        observer = Observer(self._observers.discard, is_paced=is_paced)
         self._observers.add(observer)
         observer.put(self._first_word())
         self._ask_peers(wants_past=True)
@@ -264,9 +289,10 @@ class Observing:
     def _observation(self, events: Sequence[ConsensusEvent], status: Mapping[str, Any] | None) -> Observation:
         now_ns = self._clock.wall_ns()
         names = {} if self._links is None else self._links.peers()
-        shown = [_event_object(event, names) for event in events]
-        if len(shown) > max(EVENTS_PER_TICK_MAX, EVENTS_AT_FIRST if status else 0):
-            shown = _folded(shown)
+        if len(events) > max(EVENTS_PER_TICK_MAX, EVENTS_AT_FIRST if status else 0):
+            shown = [{**_event_object(event, names), "count": count} for event, count in _folded(events)]
+        else:
+            shown = [_event_object(event, names) for event in events]
         return Observation(self._name, now_ns, now_ns, status, shown)
 
 
@@ -289,12 +315,12 @@ def _event_object(event: ConsensusEvent, names: Mapping[MemberId, str]) -> dict[
     return found
 
 
-def _folded(events: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+def _folded(events: Sequence[ConsensusEvent]) -> list[tuple[ConsensusEvent, int]]:
     """Return the last event of each kind and peer, with the number of events that it stands for, in order of time."""
-    folded: dict[tuple[str, str, str], dict[str, Any]] = {}
+    folded: dict[object, tuple[ConsensusEvent, int]] = {}
     for event in events:
-        reason = str(event.get("attributes", {}).get("reason", ""))
-        key = (event["kind"], event.get("peer", ""), reason)
-        count = folded.pop(key)["count"] + 1 if key in folded else 1
-        folded[key] = {**event, "count": count}
+        reason = dict(event.attributes).get("reason") if event.attributes else None
+        key = (event.kind, event.peer, reason)
+        _, count = folded.pop(key, (event, 0))
+        folded[key] = (event, count + 1)
     return list(folded.values())[-EVENTS_PER_TICK_MAX:]

@@ -38,6 +38,7 @@ function show() {
   if (location.hash === "#main") return;
   const [name, parameters] = route();
   leave();
+  live.setPaced(name !== "raft");
   if (session.required && !session.name) {
     leave = () => {};
     main.replaceChildren(loginForm());
@@ -122,8 +123,8 @@ function loginForm() {
 async function start() {
   session = await getJson("/api/v1/session").catch(() => session);
   document.getElementById("logout").hidden = !session.name;
-  if (!session.required || session.name) live.open();
   show();
+  if (!session.required || session.name) live.open();
 }
 
 function showState() {

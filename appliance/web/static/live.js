@@ -63,6 +63,7 @@ export class Live extends EventTarget {
     this.skew_ms = 0;
     this.missed = 0;
     this.source = null;
+    this.isPaced = true;
   }
 
   // The browser's clock may be off: all shown times are those of the node that serves the page.
@@ -72,7 +73,7 @@ export class Live extends EventTarget {
 
   open() {
     this.close();
-    this.source = new EventSource("/api/v1/live");
+    this.source = new EventSource(`/api/v1/live?paced=${Number(this.isPaced)}`);
     this.source.addEventListener("hello", (event) => {
       this.own = JSON.parse(event.data).node;
       this.setState("open");
@@ -81,13 +82,19 @@ export class Live extends EventTarget {
     this.source.addEventListener("error", () => this.setState("lost"));
   }
 
+  // Paced events come with the next status, up to a second late, and cost the node far less.
+  setPaced(isPaced) {
+    if (isPaced === this.isPaced) return;
+    this.isPaced = isPaced;
+    if (this.source) this.open();
+  }
+
   close() {
     this.source?.close();
     this.source = null;
   }
 
   setState(state) {
-    if (state === "open" && this.state !== "open") this.dispatchEvent(new Event("reopened"));
     this.state = state;
     this.dispatchEvent(new Event("state"));
   }

@@ -69,9 +69,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
 
 async def first(observer: Observer) -> Observation:
     async with asyncio.timeout(60):
-        async for observation in observer:
-            return observation
-    raise AssertionError("the observer ended")
+        return (await observer.take())[0]
 
 
 async def test_nothing_runs_while_no_page_is_open(world: World) -> None:
@@ -154,6 +152,20 @@ async def test_a_slow_page_loses_the_oldest_and_is_told_how_many(world: World) -
         observer.put(Observation("node-1", number, number))
     assert observer.missed_count == 3
     assert (await first(observer)).sent_unix_nano == 3
+
+
+async def test_a_paced_page_gets_all_events_with_the_next_status() -> None:
+    observer = Observer(lambda _: None, is_paced=True)
+    taking = asyncio.create_task(observer.take())
+    events = [Observation("node-1", number, number) for number in range(module.TAKEN_MAX)]
+    for observation in events:
+        observer.put(observation)
+        await asyncio.sleep(0)
+    assert not taking.done()
+    status = Observation("node-1", 0, 0, {"term": 3})
+    observer.put(status)
+    assert await taking == events
+    assert await observer.take() == [status]
 
 
 async def test_pages_are_bounded(world: World) -> None:
