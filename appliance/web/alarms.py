@@ -1,7 +1,7 @@
 """Lists the alarms that ring, for the first page, and lets operators mute them.
 
 Invariant: all watches are examined at most once per LOOK_AGAIN_S, however many pages ask. The event loop can run
-other work after each SLICE of them. The answer comes from this node's own state, so it needs no majority.
+other work after each slice of them. The answer comes from this node's own state, so it needs no majority.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from appliance.state.names import matcher
 from appliance.web.names import Name
 from appliance.web.port import Node
 from appliance.web.session import BODY_BYTES_MAX, Sessions
+from appliance.web.sliced import ROWS_AT_ONCE, in_order, slices
 from appliance.web.values import NS_PER_MS, newest_reading
 
 SHOWN_MAX: Final = 100
-SLICE: Final = 1_000
 LOOK_AGAIN_S: Final = 1.0
 MUTE_WITHIN_NS: Final = 10_000_000_000
 SECOND_NS: Final = 1_000_000_000
@@ -68,8 +68,8 @@ class Alarms:
         by_series: dict[Name, str] = {}
         silences: dict[str, list[Rule]] = {}
         limits: dict[Name, list[Watch]] = {}
-        for begin in range(0, len(watches), SLICE):
-            for watch in watches[begin : begin + SLICE]:
+        async for part in slices(watches):
+            for watch in part:
                 _, sensor, metric = watch.key
                 if watch.rule.is_silence:
                     silences.setdefault(sensor, []).append(watch.rule)
@@ -80,9 +80,10 @@ class Alarms:
                     # An alarm that rings takes precedence over a muted one.
                     if by_series.get((sensor, metric)) != "ringing":
                         by_series[sensor, metric] = watch.state(elapsed_ns)
-            await asyncio.sleep(0)
-        ringing.sort(key=lambda watch: (-watch.since_ns, watch.key))
-        self._ringing, self._by_series, self._silences = ringing, by_series, silences
+        newest_first = in_order((-watch.since_ns, watch.key, watch) for watch in ringing)
+        self._ringing = [watch async for part in newest_first for _, _, watch in part]
+        self._by_series = by_series
+        self._silences = silences
         self._limits = limits
         self._looked_s = time.monotonic()
 
@@ -109,10 +110,14 @@ class Alarms:
             for watch in self._limits.get(name, ())
         ]
 
-    def shown(self) -> list[dict[str, Any]]:
+    async def shown(self) -> list[dict[str, Any]]:
         """Return the alarms that ring, the newest first."""
         elapsed_ns = self._node.elapsed_ns()
-        return [self._describe(watch, elapsed_ns) for watch in self._ringing[:SHOWN_MAX]]
+        return [
+            self._describe(watch, elapsed_ns)
+            async for part in slices(self._ringing[:SHOWN_MAX], ROWS_AT_ONCE)
+            for watch in part
+        ]
 
     def _describe(self, watch: Watch, elapsed_ns: int) -> dict[str, Any]:
         alarm, sensor, metric = watch.key

@@ -39,17 +39,18 @@ async def get_home(request: Request) -> Response:
     offset = whole(request, "offset", default=0, high=10_000_000)
     limit = whole(request, "limit", default=GROUPS_MAX, high=GROUPS_MAX)
     pinned = series_names(request)
-    found = await names.find_groups(request.query_params.get("q", "")[:NAME_BYTES_MAX])
+    groups = await names.by_group()
+    found = await groups.find(request.query_params.get("q", "")[:NAME_BYTES_MAX])
     alarms: Alarms = request.app.state.alarms
     await alarms.look()
     answer = {
         "now_ms": time.time() * 1_000,
         "group_count": found.group_count,
-        "series_count": len(found.names),
+        "series_count": len(found.places),
         "groups": await _groups(node, alarms, found, offset, limit),
         "pinned": _rows(node, alarms, pinned),
         "alarm_count": alarms.count,
-        "alarms": alarms.shown(),
+        "alarms": await alarms.shown(),
         "may_mute": request.app.state.sessions.is_operator(request),
     }
     return JSONResponse(answer)
@@ -60,12 +61,13 @@ async def _groups(
 ) -> list[dict[str, Any]]:
     groups = []
     for place in range(offset, min(offset + limit, found.group_count)):
-        names = found.group(place)
+        group = found.group(place)
+        names = list(group.part(0, ROWS_MAX))
         groups.append(
             {
                 "name": group_of(names[0][0]),
-                "more_count": max(len(names) - ROWS_MAX, 0),
-                "series": _rows(node, alarms, names[:ROWS_MAX]),
+                "more_count": len(group) - len(names),
+                "series": _rows(node, alarms, names),
             }
         )
         await asyncio.sleep(0)

@@ -1,54 +1,125 @@
 """Keeps the names of all series in two orders: sorted, for programs, and by group, for the first page.
 
-Invariant: one turn of the event loop never reads, sorts or frees more than NAMES_AT_ONCE names. A hundred thousand at
-once would take as long as an election timeout on a small machine.
+Invariant: one turn of the event loop never reads, sorts or frees more than a slice of names. So no object is kept per
+series: names are joined to texts, and each order or selection of them is an array of their places.
 """
 
 from __future__ import annotations
 
 import asyncio
-import heapq
 import math
 import time
-from collections.abc import AsyncIterator, Iterable, Sequence
+from array import array
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice
-from typing import Any, Final, TypeVar
+from itertools import groupby
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.moment import drain
 from appliance.state.retention import rolled_from
 from appliance.web.port import Node
+from appliance.web.sliced import AT_ONCE, in_order, slices
 
 Name = tuple[str, str]
 """Sensor and metric."""
 
-Held = NDArray[np.object_]
-"""Names that are only kept from being freed all at once."""
-
-Item = TypeVar("Item", Name, tuple[str, bool], tuple[Any, Name])
+Places = NDArray[np.uint32]
 
 NAMES_KEPT_S: Final = 5.0
-NAMES_AT_ONCE: Final = 500
-"""The number of names that are compared or sorted in one turn of the event loop. It takes a millisecond or two."""
+SEARCHED_TEXTS: Final = 4
+"""The number of texts that are searched in one turn of the event loop."""
+
+
+class SortedNames:
+    """Names in their order, as texts of AT_ONCE lines.
+
+    A line is a sensor, a tab and a metric. Names hold no control characters, so lines sort as names do.
+    """
+
+    def __init__(self, texts: Sequence[str] = ()) -> None:
+        self._texts = texts
+        self.count = (len(texts) - 1) * AT_ONCE + texts[-1].count("\n") + 1 if texts else 0
+
+    @classmethod
+    async def of(cls, names: Iterable[Name]) -> SortedNames:
+        """Return the names sorted."""
+        return cls(["\n".join(lines) async for lines in in_order(map("\t".join, names))])
+
+    def __iter__(self) -> Iterator[Name]:
+        return (_name_in(line) for text in self._texts for line in text.split("\n"))
+
+    def at(self, places: Places) -> Iterator[Name]:
+        """Yield the names at these places."""
+        for number, within in groupby(places.tolist(), lambda place: place // AT_ONCE):
+            lines = self._texts[number].split("\n")
+            yield from (_name_in(lines[place % AT_ONCE]) for place in within)
+
+    async def containing(self, wanted: str) -> NDArray[np.bool_]:
+        """Return which names contain each word of `wanted`. Case does not matter."""
+        words = set(wanted.casefold().split())
+        found = np.ones(self.count, np.bool_)
+        for word in words:
+            begin = 0
+            async for texts in slices(self._texts, SEARCHED_TEXTS):
+                part = found[begin : begin + len(texts) * AT_ONCE]
+                begin += len(part)
+                if part.any():
+                    text = "\n".join(texts).casefold()
+                    part &= [word in line for line in text.split("\n")] if word in text else False
+        return found
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """Some of the names, in any order."""
+
+    names: SortedNames
+    places: Places
+
+    def __len__(self) -> int:
+        return len(self.places)
+
+    def part(self, offset: int, limit: int) -> Iterator[Name]:
+        """Return up to `limit` names, from `offset` on."""
+        return self.names.at(self.places[offset : offset + limit])
+
+    async def find(self, text: str) -> Selection:
+        """Return those that contain each word of the text."""
+        if not text:
+            return self
+        return Selection(self.names, self.places[(await self.names.containing(text))[self.places]])
 
 
 @dataclass(frozen=True, slots=True)
 class GroupedNames:
     """Names, ordered by group. `begins` holds the index at which each group begins, and the end of the last one."""
 
-    names: Sequence[Name]
-    begins: Sequence[int]
+    names: SortedNames
+    places: Places
+    begins: Places
 
     @property
     def group_count(self) -> int:
         return len(self.begins) - 1
 
-    def group(self, place: int) -> Sequence[Name]:
+    def group(self, number: int) -> Selection:
         """Return the names of one group."""
-        return self.names[self.begins[place] : self.begins[place + 1]]
+        return Selection(self.names, self.places[self.begins[number] : self.begins[number + 1]])
+
+    async def find(self, text: str) -> GroupedNames:
+        """Return those that contain each word of the text."""
+        if not text:
+            return self
+        is_found = (await self.names.containing(text))[self.places]
+        places = self.places[is_found]
+        await asyncio.sleep(0)
+        found_before = np.zeros(len(is_found) + 1, np.uint32)
+        np.cumsum(is_found, out=found_before[1:])
+        await asyncio.sleep(0)
+        begins = found_before[self.begins]
+        return GroupedNames(self.names, places, begins[np.append(begins[:-1] != begins[1:], True)])
 
 
 class Names:
@@ -59,37 +130,32 @@ class Names:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._names: Sequence[Name] = ()
-        self._grouped = GroupedNames((), (0,))
+        self._all = Selection(SortedNames(), np.empty(0, np.uint32))
+        self._grouped: GroupedNames | None = None
         self._made_s = -math.inf
         self._version = (-1, -1)
-        self._making = asyncio.Lock()
+        self._sorting = asyncio.Lock()
+        self._grouping = asyncio.Lock()
 
-    async def find(self, text: str) -> Sequence[Name]:
-        """Return the sorted names that contain each word of the text. Case does not matter."""
-        await self._refresh()
-        return await holding(self._names, text) if text else self._names
-
-    async def find_groups(self, text: str) -> GroupedNames:
-        """Return the names that contain each word of the text, by group and without roll-ups."""
-        await self._refresh()
-        return await _grouped(await holding(self._names, text)) if text else self._grouped
-
-    async def _refresh(self) -> None:
-        async with self._making:
+    async def by_name(self) -> Selection:
+        """Return all names, sorted."""
+        async with self._sorting:
             now_s = time.monotonic()
             version = self._node.state.series_version
-            if version == self._version or now_s - self._made_s < NAMES_KEPT_S:
-                return
-            names: list[Name] = []
-            async for part in in_order(self._node.state.series_names()):
-                names += part
-            grouped = await _grouped(names)
-            former = hold(self._names)
-            self._names, self._grouped = names, grouped
-            self._made_s = now_s
-            self._version = version
-            await forget(former)
+            if version != self._version and now_s - self._made_s >= NAMES_KEPT_S:
+                names = await SortedNames.of(self._node.state.series_names())
+                self._all = Selection(names, np.arange(names.count, dtype=np.uint32))
+                self._made_s = now_s
+                self._version = version
+            return self._all
+
+    async def by_group(self) -> GroupedNames:
+        """Return the names by group, without roll-ups. In each group, counters come after measurements."""
+        async with self._grouping:
+            names = (await self.by_name()).names
+            if self._grouped is None or self._grouped.names is not names:
+                self._grouped = await _grouped(names)
+            return self._grouped
 
 
 def group_of(sensor: str) -> str:
@@ -97,69 +163,29 @@ def group_of(sensor: str) -> str:
     return sensor.partition("/")[0]
 
 
-async def holding(names: Sequence[Name], text: str) -> Sequence[Name]:
-    """Return the names that contain each word of the text, in their present order."""
-    words = text.casefold().split()
-    found: list[Name] = []
-    async for part in slices(names):
-        found += [name for name in part if _holds(name, words)]
-    return found
+def is_rollup(metric: str) -> bool:
+    """Return whether a retention policy has made this metric from another."""
+    return rolled_from(metric)[1] is not None
 
 
-def _holds(name: Name, words: Sequence[str]) -> bool:
-    text = " ".join(name).casefold()
-    return all(word in text for word in words)
+def _name_in(line: str) -> Name:
+    sensor, _, metric = line.partition("\t")
+    return sensor, metric
 
 
-async def _grouped(names: Sequence[Name]) -> GroupedNames:
-    """Return sorted names by group, without roll-ups. In each group, counters come after measurements."""
-    parts: dict[tuple[str, bool], list[Name]] = {}
-    async for some in slices(names):
-        for name in some:
-            sensor, metric = name
-            if rolled_from(metric)[1] is None:
-                parts.setdefault((group_of(sensor), metric.endswith("_total")), []).append(name)
-    found: list[Name] = []
-    begins: list[int] = []
-    last_group: str | None = None
-    async for keys in in_order(parts):
-        for key in keys:
-            if key[0] != last_group:
-                last_group = key[0]
-                begins.append(len(found))
-            # Remove the lists one by one: to free a hundred thousand at once would block the event loop.
-            found += parts.pop(key)
-    return GroupedNames(found, (*begins, len(found)))
-
-
-async def in_order(items: Iterable[Item]) -> AsyncIterator[Sequence[Item]]:
-    """Yield the items in order, one slice per turn of the event loop. Free each item once it was yielded."""
-    pieces = [drain(sorted(part)) async for part in slices(items)]
-    async for part in slices(heapq.merge(*pieces)):
-        yield part
-
-
-async def slices(items: Iterable[Item], size: int = NAMES_AT_ONCE) -> AsyncIterator[Sequence[Item]]:
-    """Yield `size` items per turn of the event loop."""
-    rest = iter(items)
-    while part := list(islice(rest, size)):
-        yield part
-        await asyncio.sleep(0)
-
-
-def hold(names: Sequence[Name]) -> Held:
-    """Return an array that refers to the names, for `forget`.
-
-    The garbage collector doesn't look into an array. It would visit all names of a new list in one pass: up to 5 ms.
-    """
-    return np.fromiter(names, object, len(names))
-
-
-async def forget(held: Held) -> None:
-    """Clear an array of names, one slice per turn of the event loop.
-
-    It may hold the last references, and to free many takes long.
-    """
-    for begin in range(0, len(held), NAMES_AT_ONCE):
-        held[begin : begin + NAMES_AT_ONCE] = None
-        await asyncio.sleep(0)
+async def _grouped(names: SortedNames) -> GroupedNames:
+    keys = (
+        None if is_rollup(metric) else (group_of(sensor), metric.endswith("_total"), place)
+        for place, (sensor, metric) in enumerate(names)
+    )
+    places = array("I")
+    begins = array("I")
+    last_group = None
+    async for part in in_order(keys):
+        for group, _, place in part:
+            if group != last_group:
+                last_group = group
+                begins.append(len(places))
+            places.append(place)
+    begins.append(len(places))
+    return GroupedNames(names, np.frombuffer(places, np.uint32), np.frombuffer(begins, np.uint32))

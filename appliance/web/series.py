@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
 from typing import Any, Final
 
 from starlette.requests import Request
@@ -16,6 +15,7 @@ from appliance.web.names import Name
 from appliance.web.parameters import series_names, whole
 from appliance.web.port import Node
 from appliance.web.series_sorting import COLUMNS, Order, Orders
+from appliance.web.sliced import ROWS_AT_ONCE, slices
 from appliance.web.values import NS_PER_MS, newest_reading
 
 PAGE_MAX: Final = 200
@@ -33,16 +33,21 @@ async def list_series(request: Request) -> Response:
     offset = whole(request, "offset", default=0, high=10_000_000)
     limit = whole(request, "limit", default=50, high=PAGE_MAX)
     order = _order(request)
-    found: Sequence[Name] = series_names(request)
-    if not found:
+    if named := series_names(request):
+        total = len(named)
+        page = iter(named[offset : offset + limit])
+    else:
         found = await orders.find(request.query_params.get("q", "")[:NAME_BYTES_MAX], order)
+        total = len(found)
+        page = found.part(offset, limit)
     await alarms.look()
     rows = [
         {**row, **alarms.of_series(name)}
-        for name in found[offset : offset + limit]
+        async for part in slices(page, ROWS_AT_ONCE)
+        for name in part
         if (row := _row(node, name))
     ]
-    return JSONResponse({"total": len(found), "now_ms": time.time() * 1_000, "series": rows})
+    return JSONResponse({"total": total, "now_ms": time.time() * 1_000, "series": rows})
 
 
 def _order(request: Request) -> Order:

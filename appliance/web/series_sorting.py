@@ -2,7 +2,7 @@
 
 Invariant: sorting takes at most a twentieth of the node's time, however many pages ask, because the result is kept
 for long enough. One turn of the event loop never examines more than RANKED_AT_ONCE series. At most ORDERS_MAX orders
-are kept (2 MB).
+are kept.
 """
 
 from __future__ import annotations
@@ -10,20 +10,23 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from array import array
 from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from itertools import starmap
 from typing import Any, Final
 
-from appliance.state.moment import drain
-from appliance.state.retention import rolled_from
-from appliance.web.names import Held, Name, Names, forget, hold, holding, in_order, slices
+import numpy as np
+
+from appliance.web.names import Name, Names, Selection, is_rollup
 from appliance.web.port import Node, State
+from appliance.web.sliced import in_order
 
 KEPT_S_MIN: Final = 5.0
 KEPT_FOR_EACH_S: Final = 20.0
 ORDERS_MAX: Final = 3
-RANKED_AT_ONCE: Final = 200
+RANKED_AT_ONCE: Final = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +42,7 @@ class Order:
 class Sorted:
     """Sorted names, which are used until `end_s`."""
 
-    names: Sequence[Name]
+    names: Selection
     end_s: float
 
 
@@ -58,7 +61,7 @@ def _reading_count(state: State, name: Name) -> int | None:
 
 
 COLUMNS: Final[Mapping[str, Callable[[State, Name], Any]]] = {
-    "sensor": lambda _, name: name,
+    "sensor": lambda _, name: name[0],
     "metric": lambda _, name: name[1],
     "value": _value,
     "time": _time,
@@ -75,49 +78,39 @@ class Orders:
         self._kept: OrderedDict[Order, Sorted] = OrderedDict()
         self._sorting = asyncio.Lock()
 
-    async def find(self, text: str, order: Order) -> Sequence[Name]:
+    async def find(self, text: str, order: Order) -> Selection:
         """Return the names that contain each word of the text, in this order."""
-        if order == Order():
-            return await self._names.find(text)
-        names = await self._all(order)
-        return await holding(names, text) if text else names
+        names = await (self._names.by_name() if order == Order() else self._all(order))
+        return await names.find(text)
 
-    async def _all(self, order: Order) -> Sequence[Name]:
+    async def _all(self, order: Order) -> Selection:
         async with self._sorting:
             kept = self._kept.pop(order, None)
-            former: list[Held] = []
             if kept is None or time.monotonic() >= kept.end_s:
-                if kept is not None:
-                    former.append(hold(kept.names))
                 begun_s = time.monotonic()
                 names = await self._sort(order)
                 now_s = time.monotonic()
                 kept = Sorted(names, now_s + max(KEPT_S_MIN, KEPT_FOR_EACH_S * (now_s - begun_s)))
             self._kept[order] = kept
             if len(self._kept) > ORDERS_MAX:
-                former.append(hold(self._kept.popitem(last=False)[1].names))
-            for held in former:
-                await forget(held)
+                self._kept.popitem(last=False)
             return kept.names
 
-    async def _sort(self, order: Order) -> Sequence[Name]:
-        rank = COLUMNS[order.column]
-        ranked: list[tuple[Any, Name]] = []
-        last: list[Name] = []
-        async for part in slices(await self._names.find(""), RANKED_AT_ONCE):
-            for name in part:
-                if not order.with_rollups and rolled_from(name[1])[1] is not None:
-                    continue
-                found = rank(self._node.state, name)
-                if found is None:
-                    last.append(name)
-                else:
-                    ranked.append((found, name))
-        names: list[Name] = []
-        async for pairs in in_order(drain(ranked)):
-            names += [name for _, name in pairs]
-        if order.is_descending:
-            names.reverse()
-        # A new list of all names would be young, and the collector would visit each of them in its next passes.
-        names += last
-        return names
+    async def _sort(self, order: Order) -> Selection:
+        names = (await self._names.by_name()).names
+        places = array("I")
+        last = array("I")
+
+        def ranked(place: int, name: Name) -> tuple[Any, int] | None:
+            if not order.with_rollups and is_rollup(name[1]):
+                return None
+            rank = COLUMNS[order.column](self._node.state, name)
+            if rank is None:
+                last.append(place)
+                return None
+            return rank, place
+
+        async for pairs in in_order(starmap(ranked, enumerate(names)), RANKED_AT_ONCE):
+            places.extend(place for _, place in pairs)
+        direction = -1 if order.is_descending else 1
+        return Selection(names, np.concatenate((np.frombuffer(places, np.uint32)[::direction], last)))

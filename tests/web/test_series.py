@@ -34,12 +34,12 @@ async def test_a_series_that_takes_the_place_of_another_is_found(monkeypatch: py
     cluster = Cluster()
     cluster.apply(write([1], [1.0], "old", "m"))
     found = names.Names(FakeNode(state=cluster.state))  # type: ignore[arg-type]
-    assert await found.find("") == [("old", "m")]
+    assert list((await found.by_name()).names) == [("old", "m")]
     for number in range(2):
         cluster.apply(delete_series("*", "m"), write([1], [1.0], f"new{number}", "m"))
-        assert await found.find("") == [(f"new{number}", "m")]
+        assert list((await found.by_name()).names) == [(f"new{number}", "m")]
     cluster.apply(delete_series("*", "m"))
-    assert await found.find("") == []
+    assert list((await found.by_name()).names) == []
 
 
 async def test_a_page_of_series_is_bounded_and_says_how_many_there_are() -> None:

@@ -1,0 +1,54 @@
+"""Walks through and sorts many items, without a long turn of the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from collections.abc import AsyncIterator, Iterable, Iterator
+from itertools import islice
+from typing import Any, Final, TypeVar
+
+import numpy as np
+from numpy.typing import NDArray
+
+Item = TypeVar("Item")
+
+AT_ONCE: Final = 250
+"""The number of items in one turn of the event loop. They take about half a millisecond."""
+
+ROWS_AT_ONCE: Final = 10
+"""The number of rows of an answer that are made in one turn."""
+
+
+async def slices(items: Iterable[Item], size: int = AT_ONCE) -> AsyncIterator[list[Item]]:
+    """Yield `size` items per turn of the event loop."""
+    rest = iter(items)
+    while part := list(islice(rest, size)):
+        yield part
+        await asyncio.sleep(0)
+
+
+async def in_order(items: Iterable[Any], size: int = AT_ONCE) -> AsyncIterator[list[Any]]:
+    """Take `size` texts or tuples per turn of the event loop. Then yield them sorted, in slices of AT_ONCE.
+
+    None is left out. A source that skips items yields it in their place, so that they count for the turn.
+    """
+    # Arrays hold the items, because the garbage collector does not look into them.
+    runs: list[list[NDArray[np.object_]]] = []
+    async for taken in slices(items, size):
+        part = sorted(filter(None, taken))
+        if not part:
+            continue
+        if not runs or part[0] < runs[-1][-1][-1]:
+            runs.append([])
+        runs[-1].append(np.fromiter(part, object, len(part)))
+    async for part in slices(heapq.merge(*map(_taken, runs))):
+        yield part
+
+
+def _taken(run: list[NDArray[np.object_]]) -> Iterator[Any]:
+    """Yield the items and let go of each. All runs may end in the same turn."""
+    for part in run:
+        for place, item in enumerate(part):
+            part[place] = None
+            yield item
