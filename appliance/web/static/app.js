@@ -134,7 +134,8 @@ function showState() {
     lost: ["connection lost, trying again", "pill bad"],
     connecting: ["connecting", "pill"],
   };
-  const [text, look] = words[live.state];
+  const [text, look] =
+    live.state === "open" && live.isCutOff ? [`${live.own} does not answer`, "pill bad"] : words[live.state];
   setText(link, text);
   setClass(link, look);
 }
@@ -191,6 +192,7 @@ dark.addEventListener("change", applyTheme);
 addEventListener("hashchange", show);
 applyTheme();
 showState();
+setInterval(showState, 1000);
 start();
 // Whoever opens another page later does not wait for it, and gets it even if the node is away.
 setTimeout(() => Object.values(OTHERS).forEach((load) => load().catch(() => {})), OTHERS_AFTER_MS);

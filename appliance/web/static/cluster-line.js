@@ -8,21 +8,27 @@ const list = new Intl.ListFormat("en");
 // {text, look}: look is good, warn or bad.
 export function clusterLine(live) {
   const own = live.nodes.get(live.own)?.status;
-  if (live.state !== "open") {
-    if (!live.own) return { text: "Connecting …", look: "" };
+  if (!live.own) return { text: "Connecting …", look: "" };
+  if (live.isCutOff) {
     return {
       text: `${live.own} does not answer since ${format.since(live.heard_ms)}. Shown is what it had then.`,
       look: "bad",
     };
   }
-  if (!own) return { text: "Asking the nodes …", look: "" };
   const names = live.names();
   const silent = names.filter((name) => live.isSilent(name));
+  if (!own || (own.has_quorum && silent.length && live.isNew)) return { text: "Asking the nodes …", look: "" };
   const since = (name) => live.silentSince(name);
   if (!own.has_quorum) {
-    const begun = Math.min(...silent.map(since).filter(Boolean));
+    // The majority ended with the first voter that it could not spare.
+    const voters = own.peers.filter((peer) => peer.voter).map((peer) => peer.name);
+    const losses = voters
+      .filter((name) => silent.includes(name))
+      .map(since)
+      .sort((a, b) => a - b);
+    const begun = losses[Math.floor(voters.length / 2)];
     return {
-      text: `No majority${Number.isFinite(begun) ? ` since ${format.since(begun)}` : ""}: nothing is stored. Shown is what ${live.own} had then.`,
+      text: `No majority${begun ? ` since ${format.since(begun)}` : ""}: nothing is stored. Shown is what ${live.own} had then.`,
       look: "bad",
     };
   }

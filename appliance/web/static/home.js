@@ -26,6 +26,7 @@ class HomePage {
     this.live = live;
     this.offset = 0;
     this.asked = 0;
+    this.isAsking = false;
     this.rows = new SeriesRows();
     this.missing = [];
     this.alarms = new AlarmBox(() => this.load());
@@ -71,7 +72,8 @@ class HomePage {
     this.live.addEventListener("status", this.onStatus);
     this.live.addEventListener("state", this.onStatus);
     this.endKeys = searchKeys(this.search, () => this.renew(0));
-    this.timers = [setInterval(() => document.hidden || this.load(), REFRESH_MS), setInterval(this.onStatus, 1000)];
+    const refresh = () => document.hidden || this.isAsking || this.load();
+    this.timers = [setInterval(refresh, REFRESH_MS), setInterval(this.onStatus, 1000)];
     this.showLine();
     this.renew(0);
   }
@@ -100,6 +102,7 @@ class HomePage {
   async load() {
     this.asked += 1;
     const mine = this.asked;
+    this.isAsking = true;
     // Rows keep their places while others come: those that moved to another page are asked for by name.
     const { parameters } = firstOf([...new Set([...pins(), ...(this.isNew ? [] : this.missing)])]);
     for (const [name, value] of Object.entries({ q: this.search.value, offset: this.offset, limit: GROUPS }))
@@ -112,6 +115,8 @@ class HomePage {
     } catch (failure) {
       if (mine === this.asked && this.live.state === "open")
         setText(this.error, `The sensors could not be read: ${failure.message}`);
+    } finally {
+      if (mine === this.asked) this.isAsking = false;
     }
   }
 
@@ -221,6 +226,6 @@ class HomePage {
     const { text, look } = clusterLine(this.live);
     setText(this.line, text);
     setClass(this.line, `cluster-line ${look}`);
-    setClass(this.element, this.live.state === "lost" ? "home unheard" : "home");
+    setClass(this.element, this.live.isCutOff ? "home unheard" : "home");
   }
 }

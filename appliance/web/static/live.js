@@ -11,6 +11,9 @@ export const EVERYDAY = new Set(["appended", "matched", "committed"]);
 const OFFSETS_KEPT = 20;
 const DELAY_MS_MAX = 250;
 
+// Pages wait for one answer before they ask for the next, so a request that got lost has to end.
+const ANSWER_MS_MAX = 120000;
+
 export const SILENT_MS = 3500;
 
 // A node keeps a point each five seconds; one may be late.
@@ -60,6 +63,7 @@ export class Live extends EventTarget {
     this.events = [];
     this.own = "";
     this.state = "connecting";
+    this.opened_ms = 0;
     this.skew_ms = 0;
     this.missed = 0;
     this.source = null;
@@ -76,6 +80,7 @@ export class Live extends EventTarget {
     this.source = new EventSource(`/api/v1/live?paced=${Number(this.isPaced)}`);
     this.source.addEventListener("hello", (event) => {
       this.own = JSON.parse(event.data).node;
+      if (this.state !== "open") this.opened_ms = Date.now();
       this.setState("open");
     });
     this.source.addEventListener("observation", (event) => this.take(JSON.parse(event.data)));
@@ -109,6 +114,16 @@ export class Live extends EventTarget {
   isSilent(name, at_ms = this.now()) {
     const record = this.nodes.get(name);
     return !record || at_ms - record.heard_ms > SILENT_MS;
+  }
+
+  // The connection is so new that the first word of a node may still be on its way.
+  get isNew() {
+    return Date.now() - this.opened_ms < SILENT_MS;
+  }
+
+  // The node that serves the page is gone, or it hangs and leaves the connection open.
+  get isCutOff() {
+    return this.state === "lost" || (this.state === "open" && !this.isNew && this.isSilent(this.own));
   }
 
   get heard_ms() {
@@ -188,7 +203,8 @@ export class Live extends EventTarget {
 }
 
 export async function getJson(path) {
-  const answer = await fetch(path, { headers: { accept: "application/json" } });
+  const signal = AbortSignal.timeout?.(ANSWER_MS_MAX);
+  const answer = await fetch(path, { headers: { accept: "application/json" }, signal });
   const body = await answer.json().catch(() => ({}));
   if (answer.status === 401) document.dispatchEvent(new Event("login"));
   if (!answer.ok) throw new Error(body.error ?? `the node answered ${answer.status}`);

@@ -32,6 +32,7 @@ class SensorsPage {
   constructor(parameters) {
     this.offset = 0;
     this.asked = 0;
+    this.isAsking = false;
     this.sort = parameters.get("sort") ?? "sensor";
     this.rows = new SeriesRows();
     this.search = h("input", {
@@ -91,7 +92,7 @@ class SensorsPage {
       this.waiting = setTimeout(() => this.renew(), SEARCH_AFTER_MS);
     });
     this.endKeys = searchKeys(this.search, () => this.renew());
-    this.timer = setInterval(() => document.hidden || this.refresh(), REFRESH_MS);
+    this.timer = setInterval(() => document.hidden || this.isAsking || this.refresh(), REFRESH_MS);
     this.load();
   }
 
@@ -151,6 +152,7 @@ class SensorsPage {
   async ask(parameters, show) {
     this.asked += 1;
     const mine = this.asked;
+    this.isAsking = true;
     try {
       const answer = await getJson(`/api/v1/series?${parameters}`);
       if (mine !== this.asked) return false;
@@ -160,6 +162,8 @@ class SensorsPage {
     } catch (failure) {
       if (mine === this.asked) setText(this.error, `The sensors could not be read: ${failure.message}`);
       return false;
+    } finally {
+      if (mine === this.asked) this.isAsking = false;
     }
   }
 
