@@ -1,7 +1,7 @@
 """Sorts the list of series by one of its columns.
 
 Invariant: sorting takes at most a twentieth of the node's time, however many pages ask, because the result is kept
-for long enough. One turn of the event loop never examines more than RANKED_AT_ONCE series. At most ORDERS_MAX orders
+for long enough. One turn of the event loop never examines more than a slice of the series. At most ORDERS_MAX orders
 are kept.
 """
 
@@ -26,7 +26,6 @@ from appliance.web.sliced import in_order
 KEPT_S_MIN: Final = 5.0
 KEPT_FOR_EACH_S: Final = 20.0
 ORDERS_MAX: Final = 3
-RANKED_AT_ONCE: Final = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,17 +46,20 @@ class Sorted:
 
 
 def _value(state: State, name: Name) -> float | None:
-    value = next((latest.value for latest in state.latest(*name)), None)
+    series = state.find_series(*name)
+    value = None if series is None or series.integer is None else series.last_value
     # NaN cannot be compared, so it would leave the other values unsorted.
     return None if value is None or math.isnan(value) else value
 
 
 def _time(state: State, name: Name) -> int | None:
-    return next((latest.time for latest in state.latest(*name)), None)
+    series = state.find_series(*name)
+    return None if series is None or series.integer is None else series.last_time
 
 
 def _reading_count(state: State, name: Name) -> int | None:
-    return next((info.reading_count for info in state.series(*name)), None)
+    series = state.find_series(*name)
+    return None if series is None else series.reading_count
 
 
 COLUMNS: Final[Mapping[str, Callable[[State, Name], Any]]] = {
@@ -110,7 +112,7 @@ class Orders:
                 return None
             return rank, place
 
-        async for pairs in in_order(starmap(ranked, enumerate(names)), RANKED_AT_ONCE):
+        async for pairs in in_order(starmap(ranked, enumerate(names))):
             places.extend(place for _, place in pairs)
         direction = -1 if order.is_descending else 1
         return Selection(names, np.concatenate((np.frombuffer(places, np.uint32)[::direction], last)))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections.abc import AsyncIterator, Iterable, Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
 import numpy as np
@@ -15,6 +15,9 @@ Item = TypeVar("Item")
 
 AT_ONCE: Final = 250
 """The number of items in one turn of the event loop. They take about half a millisecond."""
+
+RUNS_AT_ONCE: Final = 50
+"""The number of sorted runs that are opened in one turn."""
 
 ROWS_AT_ONCE: Final = 10
 """The number of rows of an answer that are made in one turn."""
@@ -28,21 +31,25 @@ async def slices(items: Iterable[Item], size: int = AT_ONCE) -> AsyncIterator[li
         await asyncio.sleep(0)
 
 
-async def in_order(items: Iterable[Any], size: int = AT_ONCE) -> AsyncIterator[list[Any]]:
-    """Take `size` texts or tuples per turn of the event loop. Then yield them sorted, in slices of AT_ONCE.
+async def in_order(items: Iterable[Any]) -> AsyncIterator[list[Any]]:
+    """Yield texts or tuples sorted. One turn of the event loop takes or yields AT_ONCE of them.
 
     None is left out. A source that skips items yields it in their place, so that they count for the turn.
     """
     # Arrays hold the items, because the garbage collector does not look into them.
     runs: list[list[NDArray[np.object_]]] = []
-    async for taken in slices(items, size):
+    async for taken in slices(items):
         part = sorted(filter(None, taken))
         if not part:
             continue
         if not runs or part[0] < runs[-1][-1][-1]:
             runs.append([])
         runs[-1].append(np.fromiter(part, object, len(part)))
-    async for part in slices(heapq.merge(*map(_taken, runs))):
+    # A merge begins with the first item of every run, so these are fetched beforehand.
+    begun = [
+        chain([next(run)], run) async for some in slices(map(_taken, runs), RUNS_AT_ONCE) for run in some
+    ]
+    async for part in slices(heapq.merge(*begun)):
         yield part
 
 

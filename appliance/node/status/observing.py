@@ -66,7 +66,7 @@ class Observation:
 
     @cached_property
     def as_json(self) -> bytes:
-        """The observation as pages get it. It is encoded once for all of them."""
+        """Return the observation as pages get it. It is encoded once for all of them."""
         fields = {
             "node": self.node,
             "sent_ms": self.sent_unix_nano / 1e6,
