@@ -14,6 +14,7 @@ PROGRAMS: Final = {
     "etcd": (("etcd-server",), "usr/bin/etcd"),
     "nats": (("nats-server",), "usr/sbin/nats-server"),
     "influxdb": (("influxdb",), "usr/bin/influxd"),
+    "influx": (("influxdb-client",), "usr/bin/influx"),
     "victoriametrics": (("victoria-metrics",), "usr/bin/victoria-metrics"),
     "redis": (("redis-server", "redis-tools", "libjemalloc2", "liblzf1"), "usr/bin/redis-server"),
 }

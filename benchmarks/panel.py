@@ -20,7 +20,7 @@ import numpy as np
 
 from benchmarks import packages
 from benchmarks.systems.influxdb import Influxdb
-from benchmarks.timed_turns import LONG_MS, VARIABLE
+from benchmarks.timed_turns import LONG_MS, VARIABLE, turns_since
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.nodes import ROOT, Cluster, Node, Program
 from tests.system.influxql_answers import is_alike
@@ -103,10 +103,8 @@ def measure(http: httpx.Client, urls: list[str], asked: str, rounds: int) -> tup
 
 def longest_turn(path: Path, begun: float) -> str:
     """Return the longest turn since a time."""
-    turns = [line.split(" ", 2) for line in path.read_text().splitlines()]
-    late = [(float(took_ms), what) for at, took_ms, what in turns if float(at) >= begun]
-    took_ms, what = max(late, default=(0.0, ""))
-    return f"{took_ms:.1f} ms: {what}" if late else f"under {LONG_MS} ms"
+    turn = max(turns_since(path, begun), default=None)
+    return f"{turn.took_ms:.1f} ms: {turn.what}" if turn else f"under {LONG_MS} ms"
 
 
 def main() -> None:

@@ -11,6 +11,7 @@ import asyncio
 import os
 import time
 from asyncio import events
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,6 +24,27 @@ LONG_MS: Final = 0.5
 VARIABLE: Final = "RAFTBERRY_TURNS"
 
 
+@dataclass(frozen=True, order=True, slots=True)
+class Turn:
+    """A long turn of the loop."""
+
+    took_ms: float
+    what: str
+
+
+def turns_since(path: Path, begun: float) -> list[Turn]:
+    """Return the turns that a node has noted since a time of the monotonic clock."""
+    lines = (line.split(" ", 2) for line in path.read_text().splitlines())
+    return [Turn(float(took_ms), what) for at, took_ms, what in lines if float(at) >= begun]
+
+
+def what_runs(handle: Any) -> str:
+    """Return the name of a callback, or that of the coroutine if it is a step of a task."""
+    task = getattr(handle._callback, "__self__", None)
+    running = task.get_coro() if isinstance(task, asyncio.Task) else handle._callback
+    return getattr(running, "__qualname__", type(running).__name__)
+
+
 def note_turns(path: Path) -> None:
     """Note the long turns of every loop from now on."""
     run: Any = events.Handle._run
@@ -33,7 +55,7 @@ def note_turns(path: Path) -> None:
         run(handle)
         took_ms = 1_000 * (time.thread_time() - cpu_s)
         if took_ms > LONG_MS:
-            notes.write(f"{begun:.3f} {took_ms:.1f} {handle!r}\n")
+            notes.write(f"{begun:.3f} {took_ms:.1f} {what_runs(handle)}\n")
 
     setattr(events.Handle, "_run", timed)  # noqa: B010
 

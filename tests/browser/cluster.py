@@ -38,6 +38,17 @@ class Dev:
 
     base: int
     log: Path
+    supervisor_pid: int = 0
+
+    @contextmanager
+    def no_restarts(self) -> Iterator[None]:
+        """Hold `raftberry dev`, so that a killed node stays down."""
+        assert self.supervisor_pid
+        os.kill(self.supervisor_pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(self.supervisor_pid, signal.SIGCONT)
 
     def web(self, number: int) -> str:
         return f"http://127.0.0.1:{self.base + 10 * (number - 1) + 2}"
@@ -110,6 +121,7 @@ def dev_cluster(
 
     try:
         start("dev", "--nodes", "3", "--data", str(folder / "data"), "--base-port", str(base))
+        dev.supervisor_pid = processes[0].pid
         dev.leader()
         for file, sensor, metric in series:
             command = raftberry("import", str(DATA / file), "--sensor", sensor, "--metric", metric)

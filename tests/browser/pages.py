@@ -5,17 +5,21 @@ Run by script/test-web; a condition that does not come within WAIT_MS fails with
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+import time
+import traceback
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from playwright.sync_api import Browser, Page, Playwright, expect, sync_playwright
+from playwright.sync_api import Browser, Error, Locator, Page, Playwright, expect, sync_playwright
 
 from tests.browser import questions, readings, tokens
 from tests.browser.cluster import Dev, dev_cluster, raftberry
@@ -54,7 +58,35 @@ DRAWN_S: Final = """() => {
 }"""
 """How many seconds the lines of the first graph of Cluster span: more than the page is old."""
 
+ANNOUNCED: Final = """(region) => {
+  window.announced = [];
+  const note = () => region.textContent && announced.push(region.textContent);
+  new MutationObserver(note).observe(region, { childList: true, characterData: true, subtree: true });
+}"""
+"""Collects what a screen reader would say."""
+
+POST_FORM: Final = """([action, name]) => {
+  const form = Object.assign(document.createElement("form"), { action, method: "POST", enctype: "text/plain" });
+  form.append(Object.assign(document.createElement("input"), { name }));
+  document.body.appendChild(form).submit();
+}"""
+
 OFFICE: Final = "#/chart?s=office%0Atemperature"
+
+
+def top_of(element: Locator) -> float:
+    """Return the distance of an element from the top of the window."""
+    return float(element.evaluate("(element) => element.getBoundingClientRect().top"))
+
+
+def harm(pid: int, number: signal.Signals, line: Locator, text: str) -> None:
+    """Send a signal to a node, wait until the line has the text, and print how long that took."""
+    begin_s = time.monotonic()
+    os.kill(pid, number)
+    line.page.wait_for_function(
+        "([line, text]) => line.textContent.includes(text)", arg=[line.element_handle(), text]
+    )
+    print(f"  {time.monotonic() - begin_s:.1f} s after {number.name}: {text}", flush=True)
 
 
 class Tour:
@@ -71,9 +103,19 @@ class Tour:
         if not troubles_allowed:
             page.on("pageerror", lambda error: self.troubles.append(f"{url} {look}: {error}"))
             page.on("console", lambda message: self._console(f"{url} {look}", message))
-        page.goto(url)
-        yield page
-        context.close()
+        with context:
+            page.goto(url)
+            yield page
+
+    def attempt(self, name: str, visit: Callable[[], None]) -> None:
+        """Run a part of the tour. A failure is a trouble, and the tour goes on."""
+        try:
+            visit()
+        except (AssertionError, Error):
+            self.troubles.append(f"{name} failed")
+            traceback.print_exc()
+        else:
+            print(f"ok {name}", flush=True)
 
     def _console(self, where: str, message: Any) -> None:
         if message.type in ("error", "warning"):
@@ -115,7 +157,11 @@ class Tour:
             expect(page.locator("section.group tbody tr")).to_have_count(1)
             page.keyboard.press("Escape")
             expect(page.get_by_role("heading", name="office")).to_be_visible()
-            page.get_by_role("link", name="temperature").first.press("Enter")
+            link = page.get_by_role("link", name="temperature").first
+            if look == "phone":
+                link.tap()
+            else:
+                link.press("Enter")
             expect(page.locator(".chips li")).to_contain_text("temperature")
 
     def cluster(self, look: str) -> None:
@@ -230,14 +276,20 @@ class Tour:
         """Begins, is muted and ends while the keyboard is on a row."""
         with self.page(f"{self.dev.web(3)}/#/home") as page:
             held = page.get_by_role("link", name="travel_time")
+            page.set_viewport_size({"width": 700, "height": 400})
             held.focus()
+            assert page.evaluate("scrollY") > 0
+            top = top_of(held)
             said, box = page.locator(".home .sr[role=status]"), page.get_by_role("region", name="Alarms")
+            said.evaluate(ANNOUNCED)
             self.command("alarm", "set", "memory", MEMORY.replace(" ", "/"), "--above", "0")
             expect(said).to_have_text(f"Alarm: {MEMORY}.")
             expect(held).to_be_focused()
             expect(box).to_contain_text("above 0")
-            self.shoot(page, "home-alarm")
+            assert abs(top_of(held) - top) <= 1
+            self.shoot(page, "home-alarm", full=True)
             self.check_accessibility(page, "home with an alarm")
+            self.mute_from_another_origin()
             page.get_by_role("button", name=f"Mute {MEMORY}", exact=True).press("Enter")
             unmute = page.get_by_role("button", name=f"Unmute {MEMORY}", exact=True)
             expect(unmute).to_be_focused()
@@ -248,6 +300,20 @@ class Tour:
             expect(said).to_have_text(f"Alarm over: {MEMORY}.")
             expect(box).to_have_count(0)
             expect(held).to_be_focused()
+            assert page.evaluate("announced") == [f"Alarm: {MEMORY}.", f"Alarm over: {MEMORY}."]
+
+    def mute_from_another_origin(self) -> None:
+        """A page at another port sends a request to mute, and the node refuses it."""
+        url = f"{self.dev.web(3)}/api/v1/alarms/mute"
+        body = json.dumps(
+            {"alarm": "memory", "sensor": "pi-1", "metric": "memory_used_percent", "seconds": 0}
+        )
+        # The other page is one of another node. A foreign site would not have our policy.
+        with self.browser.new_page(bypass_csp=True) as page:
+            page.goto(f"{self.dev.web(1)}/healthz")
+            with page.expect_response(url) as answer:
+                page.evaluate(POST_FORM, [url, body])
+            assert answer.value.status == 403
 
     def command(self, *arguments: str) -> None:
         environment = {**os.environ, "RAFTBERRY_ENDPOINTS": self.dev.endpoints}
@@ -327,8 +393,7 @@ class Tour:
             expect(line).to_have_text("All 3 nodes work.")
             expect(caption).to_contain_text(f"node-{frozen} leads")
             try:
-                os.kill(pids[0], signal.SIGSTOP)
-                expect(line).to_contain_text(f"node-{frozen} is not heard since")
+                harm(pids[0], signal.SIGSTOP, line, f"node-{frozen} is not heard since")
                 expect(line).to_contain_text("Readings are still stored.")
                 expect(caption).to_contain_text(
                     re.compile(rf"node-{frozen} is not heard\. node-({watcher}|{other}) leads")
@@ -336,8 +401,7 @@ class Tour:
                 expect(raft.locator(".stage .lead")).to_have_count(1)
                 self.shoot(home, "home-leader-frozen")
                 self.shoot(raft, "raft-leader-frozen")
-                os.kill(pids[1], signal.SIGSTOP)
-                expect(line).to_contain_text("No majority since")
+                harm(pids[1], signal.SIGSTOP, line, "No majority since")
                 expect(line).to_contain_text(f"nothing is stored. Shown is what node-{watcher} had then.")
                 expect(caption).to_contain_text("No node leads")
                 expect(raft.locator(".stage .lead")).to_have_count(0)
@@ -355,14 +419,30 @@ class Tour:
             expect(line).to_have_text("All 3 nodes work.")
 
     def node_of_the_page_down(self) -> None:
-        """The page says that its node is gone, and is there again when the node is."""
+        """A node hangs, and then is killed. Its own page and that of another node say so, until it is back."""
         leader = self.dev.leader()
-        with self.page(f"{self.dev.web(leader)}/#/cluster", troubles_allowed=True) as page:
-            expect(page.locator("#link")).to_have_text(f"connected to node-{leader}")
-            os.kill(self.dev.pid(f"node-{leader}"), signal.SIGKILL)
-            expect(page.locator("#link")).to_contain_text("connection lost")
-            expect(page.locator("#link")).to_have_text(f"connected to node-{leader}")
-            expect(page.locator("li.node.away")).to_have_count(0)
+        name = f"node-{leader}"
+        with (
+            self.page(self.dev.web(leader), troubles_allowed=True) as own,
+            self.page(self.dev.web(leader % 3 + 1)) as other,
+        ):
+            line = own.locator(".cluster-line")
+            expect(line).to_have_text("All 3 nodes work.")
+            for number in (signal.SIGSTOP, signal.SIGKILL):
+                pid = self.dev.pid(name)
+                with self.dev.no_restarts():
+                    try:
+                        harm(pid, number, other.locator(".cluster-line"), f"{name} is not heard since")
+                        expect(line).to_contain_text(f"{name} does not answer since")
+                        expect(own.locator("#link.bad")).to_be_visible()
+                        expect(own.locator(".unheard .num").first).not_to_be_empty()
+                        self.shoot(own, f"home-own-node-{number.name}")
+                    finally:
+                        os.kill(pid, signal.SIGCONT)
+                expect(own.locator("#link")).to_have_text(f"connected to {name}")
+                for page in (own, other):
+                    expect(page.locator(".cluster-line")).to_have_text("All 3 nodes work.")
+                expect(own.locator(".unheard")).to_have_count(0)
 
 
 def main(build: Path) -> int:
@@ -429,17 +509,17 @@ def tour_without(build: Path, pictures: Path, axe: Path, wanted: list[str]) -> l
                     tour.nothing_there,
                     tour.raft,
                 ):
-                    visit(look)
-                    print(f"ok {visit.__name__} {look}", flush=True)
+                    tour.attempt(f"{visit.__name__} {look}", partial(visit, look))
+        if "readings" in wanted:
+            readings.visit_all(tour)
         for name, visit_once in {
-            "live": tour.live_chart, "readings": lambda: readings.visit_all(tour),
+            "live": tour.live_chart,
             "alarm": tour.alarm, "election": tour.election, "down": tour.node_down,
             "majority": tour.majority_lost,
             "lost": tour.node_of_the_page_down,
         }.items():  # fmt: skip
             if name in wanted:
-                visit_once()
-                print(f"ok {name}", flush=True)
+                tour.attempt(name, visit_once)
         browser.close()
         return tour.troubles
 

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import re
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, Route, expect
+
+from tests.browser.cluster import wait_for
 
 if TYPE_CHECKING:
     from tests.browser.pages import Tour
@@ -19,13 +22,19 @@ PEOPLE: Final = {
     "german": ("-7,2 °C", re.compile(r"since \d\d:\d\d(?! ?[AP]M)")),
     "american": ("-7.2 °C", re.compile(r"since \d{1,2}:\d\d\s[AP]M")),
 }
-SHOWN: Final = {"home": "section.group", "sensors": "tbody tr", "cluster": "li.node", "raft": ".stage svg"}
+SHOWN: Final = {
+    "home": "section.group",
+    "sensors": "tbody tr",
+    "chart": ".u-over",
+    "cluster": "li.node",
+    "raft": ".stage svg",
+}
 """What each page is there for."""
 
 
 def visit_all(tour: Tour) -> None:
-    for visit in (languages, strange_readings, zoomed):
-        visit(tour)
+    for visit in (languages, strange_readings, zoomed, slow_answers):
+        tour.attempt(visit.__name__, partial(visit, tour))
 
 
 def languages(tour: Tour) -> None:
@@ -37,7 +46,12 @@ def languages(tour: Tour) -> None:
             alarms = page.get_by_role("region", name="Alarms")
             expect(alarms).to_contain_text(value)
             expect(alarms).to_contain_text(since)
-            tour.shoot(page, f"home-{look}")
+            visit_pages(tour, page, look)
+    for look in ("phone", "dark"):
+        with tour.page(f"{tour.dev.web(2)}/", look) as page:
+            expect(page.get_by_role("region", name="Alarms")).to_be_visible()
+            tour.shoot(page, f"home-alarm-{look}")
+            tour.check_accessibility(page, f"home with an alarm {look}")
     tour.command("alarm", "delete", "freezer")
 
 
@@ -61,15 +75,45 @@ def strange_readings(tour: Tour) -> None:
             check_width(page)
 
 
+def slow_answers(tour: Tour) -> None:
+    """An answer is shown even if it comes after the page's next refresh was due."""
+    for name, path in (("home", "home"), ("sensors", "series")):
+        with tour.page("about:blank") as page:
+            held: list[Route] = []
+            page.clock.install()
+            page.route(f"**/api/v1/{path}?*", partial(hold, held))
+            page.goto(f"{tour.dev.web(2)}/#/{name}")
+            wait_for("the page's request", partial(count_held, page, held))
+            page.clock.fast_forward(6_000)
+            held[0].continue_()
+            expect(page.locator(SHOWN[name]).first).to_be_visible()
+            page.unroute_all(behavior="ignoreErrors")
+
+
+def hold(held: list[Route], route: Route) -> None:
+    held.append(route)
+
+
+def count_held(page: Page, held: list[Route]) -> int:
+    # Playwright calls its handlers only during a call.
+    page.title()
+    return len(held)
+
+
 def zoomed(tour: Tour) -> None:
     """At 400 % a desktop has 320 px: everything is there, and nothing scrolls sideways."""
     with tour.page(f"{tour.dev.web(2)}/") as page:
         page.set_viewport_size({"width": 320, "height": 256})
-        for path, shown in SHOWN.items():
-            page.goto(f"{tour.dev.web(2)}/#/{path}")
-            expect(page.locator(shown).first).to_be_visible()
-            check_width(page)
-            tour.shoot(page, f"{path}-zoomed")
+        visit_pages(tour, page, "zoomed")
+
+
+def visit_pages(tour: Tour, page: Page, look: str) -> None:
+    """Check the width of each page, and take its picture."""
+    for name, shown in SHOWN.items():
+        page.goto(f"{tour.dev.web(2)}/#/{name}?s=freezer%0Atemperature_celsius")
+        expect(page.locator(shown).first).to_be_visible()
+        check_width(page)
+        tour.shoot(page, f"{name}-{look}")
 
 
 WIDE_TABLES: Final = """() => [...document.querySelectorAll(".group table")]

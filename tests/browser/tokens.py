@@ -116,6 +116,13 @@ def read_only(desk: Desk) -> None:
     with desk.page() as page:
         desk.log_in(page, token)
         desk.shoot(page, "cluster-secured")
+        done = desk.node.command("alarm", "set", "warm", "*/temperature", "--above", "0")
+        assert done.returncode == 0, done.stderr
+        write(desk.node, NASTY, 22.5)
+        tab_to(page, "Home")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("region", name="Alarms")).to_contain_text(NASTY)
+        expect(page.get_by_role("button", name="Mute")).to_have_count(0)
         tab_to(page, "Sensors")
         page.keyboard.press("Enter")
         row = page.locator("tbody tr", has_text=NASTY)

@@ -1,79 +1,90 @@
-"""How long the dashboard's requests hold the loop of a node with 100,000 series: CPU of each turn, none above 5 ms.
+"""How long the dashboard's requests hold the loop of a node with 100,000 series, while sensors write to it.
 
-Run by script/test-web turns. The state machine and the web port are real and share one loop with the requests, so what
-the HTTP client itself needs is counted too. The garbage collector is set as in a node.
+Run by script/test-web turns. Each round starts the node anew, so that it has kept nothing. Figures are medians of the
+rounds. The command fails if the longest turn of a request takes more than 5 ms of CPU.
 """
 
 from __future__ import annotations
 
-import asyncio
+import tempfile
 import time
-from asyncio import events
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import Any, Final
+from collections import defaultdict
+from pathlib import Path
+from statistics import median
+from typing import Final
 
-from appliance.host.memory import bound_memory, settle
-from tests.state.fakes import Cluster, write
-from tests.web.fakes import StateNode, client
+import httpx
 
-SENSORS: Final = 10_000
-METRICS: Final = 10
+from benchmarks.timed_turns import LONG_MS, VARIABLE, turns_since
+from tests.browser import loads
+from tests.process.nodes import ROOT, Cluster, Program
+
+SERIES: Final = 100_000
+ROUNDS: Final = 3
 TURN_MS_MAX: Final = 5.0
+OF_PAGES: Final = ("run_asgi", "_EventStream", "Observing")
+"""Parts of the names of the tasks that work for pages."""
+
 REQUESTS: Final = (
-    "/api/v1/home",
-    "/api/v1/home?offset=9000",
-    "/api/v1/home?q=s09+m7",
-    "/api/v1/series",
-    "/api/v1/series?q=s09+m7",
-    "/api/v1/series?sort=-value",
-    "/api/v1/series?sort=time&rollups=0",
-    "/api/v1/curves?" + "&".join(f"s=s{number:05}%0Am1" for number in range(20)),
+    "series",
+    "series?offset=50",
+    "series?q=s09+m7",
+    "series?sort=-value&rollups=0&limit=200",
+    "home",
+    "home?offset=9000",
+    "home?q=m",
+    "curves?" + "&".join(f"s=s{number:05}%0Am1" for number in range(20)),
+    "chart?sensor=s00001&metric=m1",
 )
 
 
-@contextmanager
-def longest_turn() -> Iterator[Callable[[], float]]:
-    """Measure the CPU time of every callback of the loop. Yields what returns the longest in ms."""
-    run: Any = events.Handle._run
-    longest_ns = 0
-
-    def timed(handle: events.Handle) -> None:
-        nonlocal longest_ns
-        begin_ns = time.thread_time_ns()
-        run(handle)
-        longest_ns = max(longest_ns, time.thread_time_ns() - begin_ns)
-
-    setattr(events.Handle, "_run", timed)  # noqa: B010
-    try:
-        yield lambda: longest_ns / 1e6
-    finally:
-        setattr(events.Handle, "_run", run)  # noqa: B010
+def ask(http: httpx.Client, path: str, notes: Path) -> tuple[float, float]:
+    """Return the milliseconds of a request, and those of the longest turn for pages meanwhile."""
+    begin_s = time.monotonic()
+    http.get(path).raise_for_status()
+    took_ms = 1_000 * (time.monotonic() - begin_s)
+    # A turn is noted after it has sent its answer.
+    http.get("session")
+    turns = [turn for turn in turns_since(notes, begin_s) if any(part in turn.what for part in OF_PAGES)]
+    return took_ms, max((turn.took_ms for turn in turns), default=LONG_MS)
 
 
-async def measure() -> int:
-    bound_memory()
-    cluster = Cluster()
-    for sensor in range(SENSORS):
-        cluster.apply(
-            *(write([1_000_000], [1.5], f"s{sensor:05}", f"m{metric}") for metric in range(METRICS))
-        )
-    settle()
+def measure(folder: Path) -> dict[str, list[tuple[float, float]]]:
+    """Return the result of `ask` for each request and round."""
+    found = defaultdict(list)
+    notes = folder / "turns"
+    with Cluster(folder, size=1) as cluster:
+        (node,) = cluster
+        node.program = Program(command=(*Program().command[:-1], "benchmarks.timed_turns"))
+        node.settings[VARIABLE] = str(notes)
+        cluster.start()
+        loads.fill(node, loads.series(SERIES), minutes=1)
+        for _ in range(ROUNDS):
+            node.terminate()
+            cluster.start()
+            with (
+                loads.sensors(node),
+                httpx.Client(
+                    base_url=f"http://{node.web_address}/api/v1/", timeout=120, trust_env=False
+                ) as http,
+                http.stream("GET", "live?paced=1"),
+            ):
+                for path in REQUESTS:
+                    found[path].append(ask(http, path, notes))
+    assert OF_PAGES[0] in notes.read_text(), "the tasks of requests have another name now"
+    return found
+
+
+def main() -> int:
+    with tempfile.TemporaryDirectory(dir=ROOT / "build") as folder:
+        found = measure(Path(folder))
     slow_count = 0
-    async with client(StateNode(cluster)) as http:
-        for path in REQUESTS:
-            for visit in ("first", "again"):
-                with longest_turn() as longest_ms:
-                    begin_s = time.perf_counter()
-                    answer = await http.get(path)
-                    took_ms = (time.perf_counter() - begin_s) * 1e3
-                assert answer.status_code == 200, answer.text
-                slow_count += longest_ms() > TURN_MS_MAX
-                print(
-                    f"{path[:40]:40} {visit}: {took_ms:6.0f} ms, longest turn {longest_ms():5.1f} ms of CPU"
-                )
-    return slow_count
+    for path, rounds in found.items():
+        took_ms, turns_ms = zip(*rounds, strict=True)
+        print(f"{path[:40]:40} {median(took_ms):6.0f} ms, longest turn {median(turns_ms):4.1f} ms {turns_ms}")
+        slow_count += median(turns_ms) > TURN_MS_MAX
+    return 1 if slow_count else 0
 
 
 if __name__ == "__main__":
-    raise SystemExit(1 if asyncio.run(measure()) else 0)
+    raise SystemExit(main())

@@ -1,0 +1,122 @@
+"""How soon Home is shown, and what ten open pages cost the writers, on three nodes with a day of 1,000 series.
+
+Run by script/test-web speed. It only prints figures, because they depend on what else the machine does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import tempfile
+import time
+from pathlib import Path
+from statistics import median
+from typing import Final
+
+from playwright.sync_api import sync_playwright
+
+from appliance.node.status.observing import LEASE_NS
+from tests.browser import loads
+from tests.browser.pages import LOOKS, launch
+from tests.process.nodes import ROOT, Cluster, Node
+
+VISITS: Final = 6
+PAGES: Final = 10
+ROUNDS: Final = 7
+REFRESH_S: Final = 5.0
+"""The time between two requests of an open page, as in home.js."""
+
+SHOWN_MS: Final = """
+window.shown = (async () => {
+  const frame = () => new Promise(requestAnimationFrame);
+  async function painted(isThere) {
+    while (!isThere()) await frame();
+    await frame();
+    return performance.now();
+  }
+  const values = await painted(() => document.querySelector(".group .num")?.textContent);
+  const all = [...document.querySelectorAll(".curve")];
+  const inView = all.filter((one) => one.getBoundingClientRect().top < innerHeight);
+  const curves = await painted(() => inView.every((one) => one.querySelector("path").getAttribute("d")));
+  return [values, curves, inView.length];
+})();
+"""
+"""Notes when the values and all curves in view are painted, counted from the begin of the navigation."""
+
+
+def open_home(cluster: Cluster) -> None:
+    """Print the times of visits with an empty cache. At its first visit, a node has no curves ready."""
+    with sync_playwright() as playwright, loads.sensors(cluster.leader(), per_message=50) as sensors:
+        begin_s = time.monotonic()
+        browser = launch(playwright)
+        for visit in range(VISITS):
+            node = cluster.nodes[visit % len(cluster.nodes)]
+            page = browser.new_page(**LOOKS["desktop"])  # type: ignore[arg-type]
+            page.add_init_script(SHOWN_MS)
+            # The browser is still busy with its new window.
+            page.wait_for_timeout(1_500)
+            page.goto(f"http://{node.web_address}/", wait_until="commit")
+            values_ms, curves_ms, count = page.evaluate("shown")
+            print(f"{node.name}: values after {values_ms:.0f} ms, {count} curves after {curves_ms:.0f} ms")
+            page.close()
+        browser.close()
+        rate = 50 * len(sensors.waits_ms(begin_s, math.inf)) / (time.monotonic() - begin_s)
+    print(f"meanwhile {rate:.0f} readings per second", flush=True)
+
+
+async def fetch(node: Node, path: str, after_s: float = 0) -> None:
+    """Ask for a path and drop the answer, with little work: a real page runs on another machine."""
+    await asyncio.sleep(after_s)
+    reader, writer = await asyncio.open_connection(*node.web_address.split(":"))
+    try:
+        writer.write(f"GET /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
+        assert b" 200 " in await reader.readline()
+        while await reader.read(1 << 16):
+            pass
+    finally:
+        writer.close()
+
+
+async def keep_pages_open(node: Node) -> float:
+    """Ask what PAGES open pages ask within REFRESH_S. Return when that span began."""
+    async with asyncio.TaskGroup() as group:
+        streams = [group.create_task(fetch(node, "live?paced=1")) for _ in range(PAGES)]
+        await asyncio.sleep(0.5)
+        begin_s = time.monotonic()
+        for page in range(PAGES):
+            group.create_task(fetch(node, "home", page * REFRESH_S / PAGES))
+        await asyncio.sleep(REFRESH_S)
+        for stream in streams:
+            stream.cancel()
+    return begin_s
+
+
+def compare_writes(leader: Node) -> None:
+    """Print the rate of a client that writes as fast as it can, with pages open at the leader and without."""
+    ratios = []
+    with loads.sensors(leader, per_s=math.inf) as writer:
+        for _ in range(ROUNDS):
+            alone_s = time.monotonic()
+            time.sleep(REFRESH_S)
+            open_s = asyncio.run(keep_pages_open(leader))
+            alone, beside = (len(writer.waits_ms(at_s, at_s + REFRESH_S)) for at_s in (alone_s, open_s))
+            print(f"{alone} writes alone, {beside} beside {PAGES} pages", flush=True)
+            ratios.append(beside / alone)
+            # The other nodes go on to report for so long.
+            time.sleep(LEASE_NS / 1e9)
+    print(f"{PAGES} open pages slow writes by {1 - median(ratios):.1%}")
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory(dir=ROOT / "build") as folder, Cluster(Path(folder)) as cluster:
+        cluster.start()
+        loads.fill(cluster.leader(), loads.series(1_000), minutes=1_440)
+        for node in cluster:
+            node.request_checkpoint()
+        cluster.wait_equal_state()
+        open_home(cluster)
+        compare_writes(cluster.leader())
+
+
+if __name__ == "__main__":
+    main()
