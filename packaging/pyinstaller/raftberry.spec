@@ -1,7 +1,9 @@
 # PyInstaller's recipe for the one executable `raftberry`. Run by script/build inside a clean Debian bookworm root.
 # The alternatives that `script/build --measure` compares it with are made only when RAFTBERRY_SHAPES=all; the reasons
 # are in packaging/README.md.
+import math
 import os
+import sys
 import zipfile
 from pathlib import Path
 
@@ -10,17 +12,29 @@ from PyInstaller.utils.hooks import collect_data_files, collect_submodules, copy
 
 SITE = os.environ["RAFTBERRY_SITE"]
 
-# Swept in by the analysis and never imported by a node or a command. What is listed here was seen in a build.
+# Swept in by the analysis and never imported by a node or a command. tests/packaging/test_left_out.py checks that.
+# Only libraries are unpacked, so a module in plain Python costs no memory: leave it in if in doubt. numpy itself imports
+# numpy.ma, in `unique` and `percentile`.
 UNNEEDED = [
     "IPython", "PIL", "altgraph", "curses", "distutils", "doctest", "ensurepip", "grpc_tools", "hypothesis",
-    "idlelib", "lib2to3", "matplotlib", "numpy.distutils", "numpy.f2py", "numpy.fft", "numpy.ma",
-    "numpy.polynomial", "numpy.random", "numpy.testing", "pip", "pkg_resources", "pycparser", "pydoc_data", "pytest", "readline", "scipy", "setuptools", "sqlite3", "systemd.test", "tkinter", "turtle", "tzdata",
-    "wheel", "xmlrpc", "_codecs_cn", "_codecs_hk", "_codecs_iso2022", "_codecs_jp",
-    "_codecs_kr", "_codecs_tw",
+    "idlelib", "lib2to3", "matplotlib", "numpy.distutils", "numpy.f2py", "numpy.fft", "numpy.random",
+    "numpy.testing", "pip", "pkg_resources", "pycparser", "pydoc_data", "pytest", "readline", "scipy", "setuptools",
+    "systemd.test", "tkinter", "turtle", "tzdata", "wheel", "xmlrpc", "_codecs_cn", "_codecs_hk", "_codecs_iso2022",
+    "_codecs_jp", "_codecs_kr", "_codecs_tw",
 ]
 
+# Libraries that apt and systemd need too. The system's own are shared with other programs and get Debian's security
+# updates. packaging/debian/control depends on the first line; the second is needed only by libsystemd.
+OF_THE_SYSTEM = (
+    "libcrypto.so", "libgcc_s.so", "liblzma.so", "libssl.so", "libstdc++.so", "libsystemd.so", "libz.so",
+    "libcap.so", "libgcrypt.so", "libgpg-error.so", "liblz4.so", "libzstd.so",
+)
+
+UNPACKED_BYTES_MAX = 60_000_000
+PAGE_BYTES = 16_384  # of a Raspberry Pi 5
+
 # Chosen by name at run time, where the analysis cannot see them: our commands, the web server's loop, protocol and
-# asyncio backend, and the compiled half of the discovery of peers.
+# asyncio backend, and the discovery of peers.
 BY_NAME = [
     *collect_submodules("appliance"),
     *collect_submodules("uvicorn"),
@@ -57,6 +71,17 @@ analysis.datas = [
     # Licences are in THIRD-PARTY-LICENSES, all of them.
     and ".dist-info/licenses/" not in one[0]
 ]
+
+analysis.binaries = [one for one in analysis.binaries if not one[0].startswith(OF_THE_SYSTEM)]
+
+unpacked_bytes = PAGE_BYTES * sum(
+    math.ceil(os.path.getsize(path) / PAGE_BYTES)
+    for _, path, kind in analysis.binaries + analysis.datas
+    if kind != "SYMLINK"
+)
+print(f"build: unpacked, it takes {unpacked_bytes / 1e6:.1f} MB of memory", file=sys.stderr)
+if unpacked_bytes > UNPACKED_BYTES_MAX:
+    raise SystemExit(f"build: the limit is {UNPACKED_BYTES_MAX / 1e6:.0f} MB; take a library out")
 
 # Python's modules as they are, too: to inflate those that a node imports was a fifteenth of the work of its start.
 ZlibArchiveWriter._COMPRESSION_LEVEL = 0

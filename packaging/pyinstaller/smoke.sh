@@ -11,6 +11,8 @@ for attempt in {1..100}; do
 done
 "$program" latest --timeout 60s || { cat "$data/log"; exit 1; }
 "$program" query smoke temperature --aggregate mean --step 1h --timeout 60s >/dev/null
+"$program" export "$data/readings.csv" --timezone Europe/Rome --timeout 60s
+"$program" import "$data/readings.csv" --yes --timeout 60s
 python3 "$(dirname "$0")/terminal.py" "$program" 127.0.0.1:7440 || { cat "$data/log"; exit 1; }
 kill -TERM $node
 wait $node || { cat "$data/log"; exit 1; }

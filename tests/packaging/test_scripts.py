@@ -36,6 +36,12 @@ def test_an_unknown_option_is_refused_by_name(name: str) -> None:
     assert "unknown option --sign" in done.stderr
 
 
+def test_all_missing_tools_are_named_at_once() -> None:
+    done = run("require", "no-such-tool:its-package", "sh", "nor-this")
+    assert done.returncode == 1
+    assert done.stderr.endswith(" its-package nor-this\n")
+
+
 @pytest.mark.parametrize("name", ["build", "release"])
 def test_a_machine_of_32_bits_is_refused_before_anything_is_made(name: str) -> None:
     done = run(name, "--arch", "armhf")
