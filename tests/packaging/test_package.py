@@ -67,6 +67,14 @@ def test_the_manual_of_the_commands_names_each_command() -> None:
     assert [name for name in COMMANDS if f"raftberry {name}" not in page] == []
 
 
+def test_the_service_may_ask_for_the_state_of_the_clock_but_not_set_it() -> None:
+    """The last filter decides. script/test-system reads the metric under a real systemd."""
+    service = unit()["Service"]
+    assert {"adjtimex", "clock_adjtime"} <= set(service["SystemCallFilter"].split())
+    assert "ProtectClock" not in service
+    assert service["CapabilityBoundingSet"] == ""
+
+
 def test_the_service_starts_a_command_that_is_there() -> None:
     program, command = unit()["Service"]["ExecStart"].split()
     installed = dict(
