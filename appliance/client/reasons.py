@@ -18,7 +18,7 @@ _NO_TLS: Final = (
 _WEB_PORT: Final = "what listens there speaks no gRPC: a node's web port, or another program"
 _NO_PLAINTEXT: Final = (
     "what listens there does not speak to us in plaintext: a secured node (give --ca or a token), or another "
-    "program"
+    "program; on a node itself, use sudo"
 )
 _ENDED: Final = (
     "what listens there ended the encrypted connection: a node's peer port (clients have another, 7440), or another "

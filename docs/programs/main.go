@@ -25,7 +25,7 @@ func main() {
 	}
 	var clients []pb.ReadingServiceClient
 	for _, node := range nodes {
-		connection, err := grpc.Dial(node, grpc.WithTransportCredentials(tls))
+		connection, err := grpc.Dial(node, grpc.WithTransportCredentials(tls), grpc.WithNoProxy())
 		if err != nil {
 			log.Fatal(err)
 		}

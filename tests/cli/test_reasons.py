@@ -102,6 +102,7 @@ def test_plaintext_to_a_secured_node_asks_for_its_ca(raftberry: Raftberry) -> No
         result = raftberry("latest", "-e", address)
     assert result.status == 3
     assert "a secured node (give --ca or a token)" in result.err
+    assert "use sudo" in result.err
 
 
 def test_the_ca_of_another_cluster_is_named_as_the_cause(raftberry: Raftberry, tmp_path: Path) -> None:
