@@ -24,6 +24,7 @@ CLEAN_ENVIRONMENT: Final = (
 )  # fmt: skip
 
 # PID 1 of a container needs its own cgroup: without it all containers share /system.slice/raftberry.service.
+# nspawn forbids even to ask for the clock's state, which a real machine allows. The container still cannot set it.
 _BOOT: Final = """
 set -eu
 mkdir -p /run/systemd; mount -t tmpfs tmpfs /run/systemd
@@ -32,7 +33,7 @@ mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mkdir -p "/sys/fs/cgroup/$1"; echo $$ > "/sys/fs/cgroup/$1/cgroup.procs"
 exec systemd-nspawn --quiet --boot --directory="$2" --machine="$1" --register=no --keep-unit --console=pipe \
   --network-namespace-path="/run/netns/$1" --resolv-conf=off --timezone=off --link-journal=no \
-  --bind-ro="$3:/srv/repository" $4
+  --system-call-filter="adjtimex clock_adjtime" --bind-ro="$3:/srv/repository" $4
 """
 
 
@@ -177,6 +178,11 @@ class Machine:
         """Return the exit status of a shell command."""
         words = ("nsenter", "-t", str(self.leader), "-a", *CLEAN_ENVIRONMENT, "sh", "-c", command)
         return subprocess.run(words, capture_output=True, timeout=600, check=False).returncode
+
+    def get(self, path: str) -> str:
+        """Return the answer of the node's web port on the container's loopback."""
+        curl = ("curl", "--fail", "--silent", "--noproxy", "*", f"http://127.0.0.1:7442{path}")
+        return run("ip", "netns", "exec", self._namespace, *curl)
 
     def unit(self, *names: str) -> dict[str, str]:
         """Return properties of raftberry.service."""

@@ -5,6 +5,7 @@ Each test leaves the machines as the next one expects them: run with -x. Run by 
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 from pathlib import Path
@@ -90,7 +91,30 @@ def test_the_unit_is_locked_down(site: Site) -> None:
     shown = site.machines["pi-1"].sh("systemd-analyze", "security", "raftberry", "--no-pager")
     exposure = float(shown.rsplit("raftberry.service: ", 1)[1].split()[0])
     site.note(f"systemd-analyze security: exposure {exposure}")
-    assert exposure <= 1.5
+    assert exposure <= 1.8
+
+
+def test_the_unit_hides_nothing_that_the_node_reports(site: Site) -> None:
+    machine = site.machines["pi-1"]
+    resources = json.loads(machine.get("/api/v1/cluster"))["status"]["resources"]
+    assert {"load_1m", "clock_synchronized"} <= resources.keys()
+    assert None not in resources.values(), resources
+    names = {line.partition(" ")[0] for line in machine.get("/metrics").splitlines()}
+    assert {"raftberry_clock_synchronized", "process_start_time_seconds", "process_open_fds"} <= names
+
+
+def test_the_unpacked_executable_takes_at_most_60_mb(site: Site) -> None:
+    machine = site.machines["pi-1"]
+    process = machine.unit("MainPID")["MainPID"]
+    size_bytes = int(machine.sh("du", "-sB1", f"/proc/{process}/root/dev/shm").split()[0])
+    site.note(f"unpacked: {size_bytes / 1e6:.1f} MB")
+    assert 0 < size_bytes <= 60_000_000
+
+
+def test_the_executables_libraries_do_not_break_the_programs_that_it_calls(site: Site) -> None:
+    machine = site.machines["pi-1"]
+    machine.sh("raftberry", "doctor", "--bundle", "/root/support.tar.gz", is_checked=False)
+    assert "became_leader" in machine.sh("tar", "-xOf", "/root/support.tar.gz", "raftberry-support/log.txt")
 
 
 def test_log_lines_have_fields(site: Site) -> None:

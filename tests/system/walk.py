@@ -1,4 +1,4 @@
-"""docs/getting-started.md, sections 1 to 4, typed word for word on fresh machines, each command timed, up to the chart.
+"""docs/getting-started.md, typed word for word on fresh machines, each command timed, up to the chart and the alarm.
 
 Run by script/test-walk. Prints a table by step, and each line of output that is not as the page shows it: figures,
 times, ids and secrets may differ, words may not. Exit status 1 if there is any.
@@ -26,7 +26,7 @@ PAGE: Final = ROOT / "docs" / "getting-started.md"
 NAMES: Final = ("pi-1", "pi-2", "pi-3")
 PREFIX: Final = "walk-"
 LAST_STEP: Final = "4"
-"""The next one sends messages to the internet."""
+"""The next one names a receiver in the internet: `ring_the_phone` types it with another."""
 
 _PROMPT: Final = re.compile(r"^(?:pi@)?(pi-[1-3]|laptop):~ \$ (.*)$")
 _REPEATED: Final = re.compile(r"sudo raftberry (?P<kind>join|token create) (?P<name>\S+)")
@@ -141,6 +141,7 @@ class Site:
         self.folder, self.package = folder, package
         network = Network([*NAMES, "laptop"], prefix=PREFIX)
         ends.callback(network.close)
+        self.laptop_address = network.addresses["laptop"]
         self.machines = {name: self._boot(name, base, ends) for name in NAMES}
         self._laptop_hosts(network, ends)
         self.laptop = folder / "laptop"
@@ -158,6 +159,7 @@ class Site:
         machine.write("/etc/sudoers.d/pi", "pi ALL=(ALL) NOPASSWD: ALL\n")
         # Where `scp` puts it.
         machine.sh("cp", f"/srv/repository/{self.package.name}", "/home/pi/")
+        machine.sh("ln", "-s", "/srv/raftberry", "/home/pi/")
         return machine
 
     def _login(self, name: str) -> tuple[str, ...]:
@@ -181,8 +183,8 @@ class Site:
 
 def follow(site: Site, walk: Walk, command: Command) -> None:
     text = command.text
-    if text.endswith("script/install"):
-        # These machines have no internet for it; script/test-install types it elsewhere.
+    if text.endswith("script/install") and command.host != NAMES[0]:
+        # Nodes of both kinds must form a cluster.
         text = f"sudo apt install ./{site.package.name}"
     for kind, secret in walk.secrets.items():
         text = re.sub(rf"{kind}_…", secret, text)
@@ -198,6 +200,9 @@ def follow(site: Site, walk: Walk, command: Command) -> None:
     for line in lines:
         for found in re.findall(r"(rb[jt]1)_[\w.-]+", line):
             walk.secrets[found] = re.findall(rf"{found}_[\w.-]+", line)[0]
+    if text.endswith("script/install"):
+        assert "runs: a node on this machine" in lines[-1], lines
+        return
     if text.startswith(("sudo apt", "scp")):
         # What apt says is apt's.
         return
@@ -225,6 +230,23 @@ def look_at_the_chart(site: Site, walk: Walk, token: str, picture: Path) -> None
     walk.seconds["4. The chart"] = walk.seconds.get("4. The chart", 0.0) + time.monotonic() - began
 
 
+def ring_the_phone(site: Site, walk: Walk, page: str) -> None:
+    """Type the step about the alarm, with the laptop in place of ntfy.sh and ten seconds in place of ten minutes."""
+    began = time.monotonic()
+    words = ("ip", "netns", "exec", f"{PREFIX}laptop", sys.executable, "-m", "tests.system.phone", "2")
+    page = page.replace("https://ntfy.sh/", f"--as ntfy http://{site.laptop_address}/")
+    commands = re.findall(r"^    (sudo raftberry alarm .*)$", page.replace("10m", "10s"), re.MULTILINE)
+    with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as phone:
+        assert phone.stdout is not None
+        phone.stdout.readline()
+        for text in (*commands, "sudo raftberry write greenhouse temperature 35"):
+            print(f"pi-1: {text}", *site.shells["pi-1"].type(text), sep="\n  ", flush=True)
+        messages = phone.stdout.read()
+    print(f"phone:\n{messages}")
+    assert "greenhouse temperature is 35, above 30" in messages
+    walk.seconds["5. An alarm"] = time.monotonic() - began
+
+
 def main(base: Path, package: Path, picture: Path) -> int:
     page = PAGE.read_text("utf-8")
     walk = Walk()
@@ -235,6 +257,7 @@ def main(base: Path, package: Path, picture: Path) -> int:
             follow(site, walk, command)
         if not walk.differences:
             look_at_the_chart(site, walk, walk.secrets["rbt1"], picture)
+            ring_the_phone(site, walk, page)
     print("\n| step | the machines took |\n|---|--:|")
     for step, seconds in walk.seconds.items():
         print(f"| {step} | {seconds:.0f} s |")

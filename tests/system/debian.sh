@@ -1,0 +1,54 @@
+# Functions that make the machines of script/test-system, test-walk and test-install. Results stay in build/debian.
+
+# unpack_debian RELEASE KIND: sets $base to a Debian with systemd.
+#   bare   has no Python: the package must bring all that it needs
+#   pi     has sudo, mDNS and Python as Raspberry Pi OS does, and what script/install would fetch with apt
+#   others has the databases that script/test-system --compare measures
+unpack_debian() {
+  local packages=systemd,systemd-sysv,dbus,iproute2,procps,ca-certificates
+  case "$2" in
+    bare) packages+=,bash-completion,libfaketime ;;
+    pi) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd ;;
+    others) packages+=,etcd-server,nats-server,influxdb,mosquitto ;;
+  esac
+  base=$PWD/build/debian/$1-$2
+  [ "$(cat "$base.complete" 2>/dev/null)" != "$packages" ] || return 0
+  echo "unpacking Debian $1 ($2)" >&2
+  rm -rf "$base"
+  mkdir -p "${base%/*}"
+  mmdebstrap --quiet --variant=minbase --include="$packages" "$1" "$base"
+  echo "$packages" > "$base.complete"
+}
+
+# Puts this tree into /srv/raftberry of $base, and its libraries where pip finds them: the machines have no internet.
+provide_sources() {
+  rm -rf "$base/srv/raftberry"
+  mkdir -p "$base/srv/raftberry"
+  git ls-files -z --cached --others --exclude-standard | xargs -0 cp --parents -t "$base/srv/raftberry"
+  printf '[global]\nno-index = true\nfind-links = /srv/wheels\n' > "$base/etc/pip.conf"
+  fetch_wheels "$base/srv/wheels"
+}
+
+fetch_wheels() {
+  local wheels=$1 pins python platforms=() glibc
+  python=$(basename "$(realpath "$base/usr/bin/python3")")
+  cmp -s pyproject.toml "$wheels/pyproject.toml" && return 0
+  for glibc in 2_36 2_34 2_31 2_28 2_27 2_26 2_24 2_17 2_12 2_5; do
+    platforms+=(--platform "manylinux_${glibc}_$(uname -m)")
+  done
+  mapfile -t pins < <(.venv/bin/python - <<'PYTHON'
+import tomllib
+with open("pyproject.toml", "rb") as file:
+    read = tomllib.load(file)
+for pin in read["build-system"]["requires"] + read["project"]["dependencies"]:
+    if not pin.startswith("systemd-python"):
+        print(pin)
+PYTHON
+)
+  local pip=(.venv/bin/python -m pip --quiet)
+  # PyPI has only its source; it is Python alone, and fits every version.
+  "${pip[@]}" wheel --no-deps --wheel-dir "$wheels" "$(printf '%s\n' "${pins[@]}" | grep -i '^pysyncobj')"
+  "${pip[@]}" download --only-binary=:all: --find-links "$wheels" --python-version "${python#python}" \
+    "${platforms[@]}" --dest "$wheels" "${pins[@]}"
+  cp pyproject.toml "$wheels/"
+}
