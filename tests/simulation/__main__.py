@@ -36,6 +36,7 @@ def main() -> int:
             "--changing", action="store_true", help="the membership changes, whatever the seed draws"
         )
         command.add_argument("--alarms", action="store_true", help="with a household that has alarms")
+        command.add_argument("--upgrading", action="store_true", help="from an earlier version, node by node")
     arguments = parser.parse_args()
     handlers = {"run": _run, "replay": _replay, "shrink": _shrink}
     return handlers[arguments.command](arguments)
@@ -47,6 +48,7 @@ def _plan(arguments: argparse.Namespace, seed: int) -> Plan:
         size=arguments.size,
         fault_ns=arguments.seconds * SECOND_NS,
         has_alarms=arguments.alarms,
+        is_upgrading=arguments.upgrading,
         is_changing=arguments.changing,
     )
 

@@ -13,8 +13,11 @@ from appliance.consensus.reads import Reads
 from appliance.node.reads.barriers import Barriers
 from appliance.node.reads.watches import Watches
 from appliance.node.snapshots.receiver import SnapshotReceiver
+from appliance.state import StateMachine
 from appliance.state.producers import Producer, ProducerTable
+from appliance.state.series_checkpoint import SeriesCapture
 from appliance.storage import recovery
+from raftberry.internal.v1 import command_pb2
 from tests.simulation.mutation import Patch, mutate
 from tests.simulation.swarm import run_seed
 from tests.simulation.world import Plan
@@ -91,6 +94,41 @@ def read_round(patch: Patch) -> None:
     mutate(patch, Reads, "_join_round", "_Read(self._round,", "_Read(self.begun,")
 
 
+def uncommitted_number(patch: Patch) -> None:
+    """Write to a new series by the number that an entry on its way would give it."""
+    with_numbers = StateMachine.with_numbers
+
+    def guessing(state: StateMachine, operation: command_pb2.Operation) -> command_pb2.Operation:
+        numbered = with_numbers(state, operation)
+        columns = numbered.write.columns
+        if not state.takes_numbers or len(columns) != 1 or columns[0].count != 1:
+            return numbered
+        _, next_number = state.series_version
+        one = command_pb2.WriteOne(
+            series=2 * next_number + columns[0].integer,
+            time_unix_nano=int.from_bytes(columns[0].times, "little"),
+            value=int.from_bytes(columns[0].values, "little"),
+        )
+        return command_pb2.Operation(
+            producer_id=operation.producer_id, sequence=operation.sequence, write_one=one
+        )
+
+    patch.setattr(StateMachine, "with_numbers", guessing)
+
+
+def segment_record_first(patch: Patch) -> None:
+    """Write the record of a segment before its sheets."""
+    mutate(
+        patch,
+        SeriesCapture,
+        "slices",
+        "    yield from self._sheets()",
+        "    sheets = list(self._sheets())\n"
+        "    yield Slice([self._segment.record] if sheets else [], [])\n"
+        "    yield from sheets",
+    )
+
+
 BUGS = {
     plant.__name__: plant
     for plant in (
@@ -103,6 +141,8 @@ BUGS = {
         watch_resume,
         read_barrier,
         read_round,
+        uncommitted_number,
+        segment_record_first,
     )
 }
 
@@ -113,6 +153,8 @@ CHECKS = {
     "snapshot_install": {"state_hash", "content", "state_machine_safety", "no_bug", "amnesia"},
     "producer_window": {"exactly_once"},
     "producer_checkpoint": {"exactly_once", "state_machine_safety", "state_hash"},
+    "uncommitted_number": {"series_numbers"},
+    "segment_record_first": {"segments_are_whole"},
     "watch_resume": {"watch"},
     "read_barrier": {"linearizable_reads", "registers"},
 }

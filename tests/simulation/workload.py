@@ -198,7 +198,9 @@ class Client:
 
     def _readings(self, identity: int) -> command_pb2.Operation:
         columns = []
-        for series in self._rng.sample(SERIES, self._rng.randint(1, 2)):
+        meant = self._rng.sample(SERIES, self._rng.randint(1, 2))
+        self._history.reference.meant[identity] = meant
+        for series in meant:
             count = self._rng.choice((1, 1, 1, 3, 8))
             first = self._schedule.now_ns if self._rng.random() < 0.8 else self._rng.randint(0, 50)
             times = np.arange(first, first + count, dtype="<i8")

@@ -18,6 +18,7 @@ from appliance.consensus import ConsensusOptions
 from appliance.errors import CorruptData, StorageFailed
 from appliance.limits import PEER_IN_FLIGHT_BYTES_MAX
 from appliance.model import ClusterId, Configuration, Member, MemberId
+from appliance.node import core as node_core
 from appliance.node.options import NodeOptions
 from appliance.state import Applied, StateOptions
 from appliance.state.configuration import founding_configuration
@@ -37,6 +38,7 @@ from tests.simulation.checkers import (
 from tests.simulation.checkers.disks import DiskView
 from tests.simulation.checkers.reference import Reference
 from tests.simulation.checkers.registers import check_registers
+from tests.simulation.checkers.segments import check_segments
 from tests.simulation.disk import DiskSpeed, draw_speed
 from tests.simulation.failure import CheckFailed, require
 from tests.simulation.faults import Faults
@@ -47,6 +49,7 @@ from tests.simulation.members import MemberFaults
 from tests.simulation.network import Network
 from tests.simulation.node import WAKE_US_MAX, ClusterOptions, Machine, Process, active
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, MachineClock, Schedule
+from tests.simulation.upgrades import EitherStateMachine, Upgrades
 from tests.simulation.workload import Client
 
 SMALL_SEGMENTS = SegmentSizes(
@@ -97,6 +100,9 @@ class Plan:
 
     has_alarms: bool = False
     """A household sets alarms, and the times of alarms are short."""
+
+    is_upgrading: bool = False
+    """The machines begin with an earlier version, and are upgraded one by one."""
 
     is_changing: bool = False
     """The membership changes; False: drawn."""
@@ -163,6 +169,9 @@ class World:
             members=self.members,
             only=plan.kinds,
         )
+        self.upgrades = Upgrades(
+            self.machines, self.schedule, self._rng("upgrades"), self.restart, self.counts
+        )
         client_count = rng.randint(3, 9)
         burst_max = rng.choice((2, 4, 8, 16))
         self.clients = [
@@ -213,9 +222,13 @@ class World:
             sizes = ()
         if self.plan.has_alarms:
             sizes = (*sizes, *seams.ALARM_TIMES)
+        if self.plan.is_upgrading:
+            sizes = (*sizes, (node_core, "StateMachine", EitherStateMachine))
         return seams.applied(active.seconds, self._rng("pysyncobj"), sizes, self.counts)
 
     def start(self) -> None:
+        if self.plan.is_upgrading:
+            self.upgrades.begin()
         for machine in self.machines:
             self.restart(machine)
         for client in self.clients:
@@ -229,6 +242,7 @@ class World:
 
     def heal(self) -> None:
         """Mend all, let the clients finish, wait until everybody stands at the same index."""
+        self.upgrades.end()
         self.faults.end()
         for copy in self.copies:
             copy.crash()
@@ -372,6 +386,8 @@ class World:
 
     def passing_job(self, process: Process, name: str, phase: str) -> None:
         self.counts[f"job_{name}_{phase}"] += 1
+        if (name, phase) == ("store", "after"):
+            check_segments(process)
         self.on_job(process, name, phase)
 
     def crashing(self, process: Process, phase: str) -> None:

@@ -34,6 +34,9 @@ class Reference:
         self.by_sequence: dict[tuple[str, int], OperationId] = {}
         """Producer and sequence -> operation. The workload fills it."""
 
+        self.meant: dict[OperationId, list[tuple[str, str]]] = {}
+        """The series that the client named in a write. The workload fills it."""
+
         self.void: set[OperationId] = set()
         """Operations whose callers were told that they have no effect and never will have."""
 
@@ -96,6 +99,9 @@ class Reference:
             raise CheckFailed(
                 "not_applied_is_final", f"operation {identity} was refused, and applied at {index}"
             )
+        reached = [(columns.sensor, columns.metric) for columns in operation.write.columns]
+        if self.meant.get(identity, reached) != reached:
+            raise CheckFailed("series_numbers", f"a write to {self.meant[identity]} reached {reached}")
         self.applied_at[identity] = index
 
     def _change(self, operation: command_pb2.Operation, index: int) -> None:

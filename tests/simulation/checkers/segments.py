@@ -1,0 +1,24 @@
+"""The segments on a disk are whole, wherever a crash meets a checkpoint or a merge."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from appliance.errors import CorruptData
+from appliance.state.segments import read_segments
+from appliance.storage.store import prefix_stop
+from tests.simulation.failure import require
+from tests.simulation.node import Process
+
+
+def check_segments(process: Process) -> None:
+    """Check the store as a start would find it now. Damage that a fault planted is left for the node to find."""
+    with suppress(CorruptData), process.core.store.snapshot() as reader:
+        for segment in read_segments(reader):
+            sheets = reader.scan("sheets", segment.key, prefix_stop(segment.key))
+            size_bytes = sum(len(record) for _, record in sheets)
+            require(
+                segment.newest <= reader.position.index and size_bytes == segment.size_bytes,
+                "segments_are_whole",
+                f"{process.machine.name} at {reader.position.index} has {size_bytes} bytes of {segment}",
+            )
