@@ -9,6 +9,7 @@ from typing import Final
 import click
 
 from appliance import errors
+from appliance.addresses import split_address
 from appliance.cli.common import (
     DurationType,
     connect,
@@ -136,8 +137,11 @@ def join(
 def _advertise(host: str, made: access_pb2.CreateInviteResponse, ttl: Duration) -> None:
     """Announce the invite in the network until Ctrl-C or until it has expired."""
     fingerprint = parse_invite(made.invite).fingerprint
-    _, separator, port = made.host.rpartition(":")
-    own_port = int(port) if separator else DEFAULT_PORTS["client"]
+    try:
+        _, own_port = split_address(made.host, what="the node's address")
+    except errors.ConfigurationError:
+        # The node leaves out the default port.
+        own_port = DEFAULT_PORTS["client"]
     with discovery.advertised(host.partition(".")[0], [primary_address()], own_port, fingerprint):
         note("others in this network find this machine until ctrl-C")
         time.sleep(ttl / 1e9)
