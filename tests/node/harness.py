@@ -30,6 +30,13 @@ Result = TypeVar("Result")
 
 MILLISECOND_NS = 1_000_000
 
+RARE_HEARTBEATS = ConsensusOptions(
+    heartbeat_ns=3_000 * MILLISECOND_NS,
+    election_timeout_min_ns=10_000 * MILLISECOND_NS,
+    election_timeout_max_ns=20_000 * MILLISECOND_NS,
+)
+"""Options for tests in which minutes pass without a fault. Heartbeats are nearly all of their work."""
+
 
 @dataclass
 class FakeClock:
@@ -135,10 +142,15 @@ class Cluster:
     """The machines, their links and the clock. For frames that match `refuses`, `send` says that the lane is full."""
 
     def __init__(
-        self, size: int = 3, options: NodeOptions | None = None, levels: Mapping[int, int] | None = None
+        self,
+        size: int = 3,
+        options: NodeOptions | None = None,
+        levels: Mapping[int, int] | None = None,
+        consensus: ConsensusOptions | None = None,
     ) -> None:
         """Create the machines. `levels` gives members, by number, software of another feature level."""
         self._levels = dict(levels or {})
+        self._consensus = consensus or ConsensusOptions()
         self.clock = FakeClock()
         self.frames: deque[tuple[MemberId, MemberId, bytes]] = deque()
         self.sent: list[tuple[int, MemberId, MemberId, peer_pb2.Frame]] = []
@@ -195,7 +207,7 @@ class Cluster:
             clock=self.clock,
             rng=random.Random(me),
             options=options,
-            consensus_options=ConsensusOptions(),
+            consensus_options=self._consensus,
             state_options=StateOptions(feature_level_max=self._levels.get(me, features.LEVEL)),
         )
         return Machine(core, workers, member, disk, told)
@@ -313,9 +325,12 @@ class Cluster:
 
 @contextmanager
 def cluster(
-    size: int = 3, options: NodeOptions | None = None, levels: Mapping[int, int] | None = None
+    size: int = 3,
+    options: NodeOptions | None = None,
+    levels: Mapping[int, int] | None = None,
+    consensus: ConsensusOptions | None = None,
 ) -> Iterator[Cluster]:
-    made = Cluster(size, options, levels)
+    made = Cluster(size, options, levels, consensus)
     kept, syncobj.monotonicTime = syncobj.monotonicTime, lambda: made.clock.now_ns / 1e9
     try:
         yield made

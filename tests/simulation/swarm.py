@@ -165,7 +165,7 @@ def run_swarm(plans: Iterable[Plan], *, jobs: int) -> Iterator[tuple[Report, Sum
     summary = Summary()
     begun = time.monotonic()
     with multiprocessing.get_context("spawn").Pool(jobs, initializer=gc.disable) as pool:
-        for report in pool.imap(_run_seed, plans, chunksize=4):
+        for report in pool.imap(_run_seed, plans):
             summary.reports.append(report)
             summary.counts.update(report.counts)
             summary.simulated_s += report.simulated_s

@@ -18,12 +18,17 @@ SEED = 2
 SEED_WITH_TWO_WATCHES_OF_A_NODE = 0
 
 
-def test_a_second_run_has_the_same_trace() -> None:
-    assert run_seed(Plan(SEED)).trace_digest == run_seed(Plan(SEED)).trace_digest
+@pytest.fixture(scope="module")
+def digest() -> str:
+    return run_seed(Plan(SEED)).trace_digest
 
 
-def test_another_seed_has_another_trace() -> None:
-    assert run_seed(Plan(SEED)).trace_digest != run_seed(Plan(SEED + 1)).trace_digest
+def test_a_second_run_has_the_same_trace(digest: str) -> None:
+    assert run_seed(Plan(SEED)).trace_digest == digest
+
+
+def test_another_seed_has_another_trace(digest: str) -> None:
+    assert run_seed(Plan(SEED + 1)).trace_digest != digest
 
 
 def test_the_trace_does_not_depend_on_the_addresses_of_objects(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,10 +55,9 @@ def hash_by_age(direction: int) -> Callable[[object], int]:
     return age
 
 
-def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
-    last_lines = [_replay(hash_seed).splitlines()[-1] for hash_seed in ("1", "2")]
-    assert last_lines[0] == last_lines[1]
-    assert f"seed {SEED}" in last_lines[0]
+def test_the_trace_does_not_depend_on_the_hash_seed(digest: str) -> None:
+    other = "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"
+    assert _replay(other).endswith(f"trace {digest}\n")
 
 
 def _replay(hash_seed: str) -> str:

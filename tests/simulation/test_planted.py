@@ -15,7 +15,7 @@ from tests.simulation.world import Plan
 
 SEEDS = range(8)
 """More seeds than needed: each one finds every bug today. A change of the simulator then needs no other seeds
-here."""
+here. test_swarm.py shows that they pass without the bugs."""
 
 FOUND_AT_ONCE = tuple(name for name in BUGS if name in CHECKS)
 
@@ -49,7 +49,3 @@ def test_a_script_finds_what_seeds_seldom_reach(
     BUGS[name](monkeypatch)
     with pytest.raises(CheckFailed, match=check):
         script()
-
-
-def test_the_seed_that_finds_them_passes_without() -> None:
-    assert run_seed(Plan(SEEDS[0])).failure is None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from tests.simulation.schedule import SECOND_NS
@@ -9,8 +11,6 @@ from tests.simulation.swarm import Summary, run_seed, run_swarm
 from tests.simulation.world import Plan, World
 
 SAMPLE = range(40)
-PARTS = 2
-"""Tests among which the sample is divided, so that they run beside each other."""
 
 OFTEN = (
     "client_acknowledged",
@@ -29,16 +29,14 @@ OFTEN = (
 )
 
 
-@pytest.mark.parametrize("part", range(PARTS))
-def test_the_sample_of_seeds_passes_every_checker(part: int) -> None:
-    seeds = SAMPLE[part::PARTS]
+def test_the_sample_of_seeds_passes_every_checker() -> None:
     summary = Summary()
-    for _, summary in run_swarm(map(Plan, seeds), jobs=1):
+    for _, summary in run_swarm(map(Plan, SAMPLE), jobs=len(os.sched_getaffinity(0))):
         assert not summary.failures, [(report.seed, report.failure) for report in summary.failures]
-    assert len(summary.reports) == len(seeds)
+    assert len(summary.reports) == len(SAMPLE)
     assert [(report.seed, report.shortfall) for report in summary.short] == []
     assert [name for name in OFTEN if not summary.counts[name]] == []
-    assert summary.simulated_s > 30 * len(seeds)
+    assert summary.simulated_s > 30 * len(SAMPLE)
 
 
 def test_a_long_run_of_one_seed_passes_every_checker() -> None:

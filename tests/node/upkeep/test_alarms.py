@@ -16,7 +16,7 @@ from appliance.state.alarm_operations import delete_alarm, mute_alarm, set_alarm
 from appliance.state.alarm_rules import Condition, Rule, Target
 from appliance.state.operations import put_key
 from raftberry.internal.v1 import command_pb2
-from tests.node.harness import Cluster, Machine, cluster
+from tests.node.harness import RARE_HEARTBEATS, Cluster, Machine, cluster
 from tests.node.upkeep.test_retention import QUOTA, write
 
 SECOND_MS = 1_000
@@ -53,6 +53,14 @@ def home() -> Iterator[Cluster]:
         yield made
 
 
+@pytest.fixture
+def calm_home() -> Iterator[Cluster]:
+    with cluster(consensus=RARE_HEARTBEATS) as made:
+        made.elect(MINUTE_MS)
+        submit(made, set_alarm_target(PHONE))
+        yield made
+
+
 def test_an_alarm_rings_once_when_its_time_has_passed(home: Cluster) -> None:
     submit(home, set_alarm(FREEZER))
     read(home, -5.0)
@@ -67,13 +75,13 @@ def test_an_alarm_rings_once_when_its_time_has_passed(home: Cluster) -> None:
     assert [message.events[0].ringing for _, message in home.receiver.taken] == [True, False]
 
 
-def test_an_idle_cluster_with_alarms_writes_nothing(home: Cluster) -> None:
-    submit(home, set_alarm(FREEZER))
-    read(home, -20.0)
-    home.run_for(5 * SECOND_MS)
-    index = home.leader.core.state.position.index
-    home.run_for(10 * MINUTE_MS)
-    assert home.leader.core.state.position.index == index
+def test_an_idle_cluster_with_alarms_writes_nothing(calm_home: Cluster) -> None:
+    submit(calm_home, set_alarm(FREEZER))
+    read(calm_home, -20.0)
+    calm_home.run_for(5 * SECOND_MS)
+    index = calm_home.leader.core.state.position.index
+    calm_home.run_for(10 * MINUTE_MS)
+    assert calm_home.leader.core.state.position.index == index
 
 
 def test_a_new_leader_goes_on_with_the_time_that_runs(home: Cluster) -> None:
@@ -153,46 +161,46 @@ def test_a_report_in_time_keeps_a_new_leader_from_sending(home: Cluster) -> None
     assert not home.leader.core.state.alarms.events.open_count
 
 
-def test_a_receiver_that_is_down_has_everything_later_and_the_status_says_so(home: Cluster) -> None:
-    home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
-    submit(home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
-    read(home, -5.0)
-    home.run_for(11 * MINUTE_MS)
-    leader = home.leader
+def test_a_receiver_that_is_down_has_everything_later_and_the_status_says_so(calm_home: Cluster) -> None:
+    calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
+    submit(calm_home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
+    read(calm_home, -5.0)
+    calm_home.run_for(11 * MINUTE_MS)
+    leader = calm_home.leader
     assert [text for text in leader.core.notices.problems() if "phone" in text] == [
         "phone: not reached for 11 min (connection refused); 1 messages about alarms wait"
     ]
     index = leader.core.state.position.index
-    home.run_for(5 * MINUTE_MS)
+    calm_home.run_for(5 * MINUTE_MS)
     assert leader.core.state.position.index == index, "trying again writes nothing"
-    home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
-    home.run_for(6 * MINUTE_MS)
-    (_, message) = home.receiver.taken[0]
+    calm_home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    calm_home.run_for(6 * MINUTE_MS)
+    (_, message) = calm_home.receiver.taken[0]
     assert message.ages_ns[0] > 15 * 60 * SECOND_NS
     assert leader.core.notices.problems() == []
     assert leader.core.notices.counts["failed"] > 3
 
 
-def test_a_message_is_given_up_in_the_end(home: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_message_is_given_up_in_the_end(calm_home: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("appliance.node.upkeep.notices.GIVE_UP_AFTER_NS", 5 * 60 * SECOND_NS)
-    home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
-    submit(home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
-    read(home, -5.0)
-    home.run_for(4 * MINUTE_MS)
-    assert home.leader.core.state.alarms.events.open_count == 1
-    home.run_for(2 * MINUTE_MS)
-    events = home.leader.core.state.alarms.events
+    calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
+    submit(calm_home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
+    read(calm_home, -5.0)
+    calm_home.run_for(4 * MINUTE_MS)
+    assert calm_home.leader.core.state.alarms.events.open_count == 1
+    calm_home.run_for(2 * MINUTE_MS)
+    events = calm_home.leader.core.state.alarms.events
     assert not events.open_count
     assert events.by_id[1].notices[0].outcome == command_pb2.AlarmEvent.GIVEN_UP
-    assert home.leader.core.notices.counts["given_up"] == 1
+    assert calm_home.leader.core.notices.counts["given_up"] == 1
 
 
-def test_many_sensors_that_stop_share_few_messages(home: Cluster) -> None:
-    submit(home, set_alarm(Rule("all", "s*", "*", Condition.SILENT, for_ns=60 * SECOND_NS)))
+def test_many_sensors_that_stop_share_few_messages(calm_home: Cluster) -> None:
+    submit(calm_home, set_alarm(Rule("all", "s*", "*", Condition.SILENT, for_ns=60 * SECOND_NS)))
     for number in range(200):
-        submit(home, write([home.clock.wall_ns()], [1.0], f"s{number}"))
-    home.run_for(5 * MINUTE_MS)
-    messages = [message for _, message in home.receiver.taken]
+        submit(calm_home, write([calm_home.clock.wall_ns()], [1.0], f"s{number}"))
+    calm_home.run_for(5 * MINUTE_MS)
+    messages = [message for _, message in calm_home.receiver.taken]
     assert sum(len(message.events) for message in messages) == 200
     assert len(messages) <= 3
 

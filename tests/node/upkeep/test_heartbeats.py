@@ -10,7 +10,7 @@ from appliance.node.upkeep.heartbeats import RETRY_NS
 from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.state.alarm_operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarm_rules import Target
-from tests.node.harness import Cluster, cluster
+from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster
 from tests.node.upkeep.test_alarms import MINUTE_MS, SECOND_MS, SECOND_NS, isolate, submit
 
 WATCHDOG = Target("watchdog", "json", "http://watchdog.example/", 300 * SECOND_NS)
@@ -25,25 +25,32 @@ def home() -> Iterator[Cluster]:
         yield made
 
 
+@pytest.fixture
+def calm_home() -> Iterator[Cluster]:
+    with cluster(consensus=RARE_HEARTBEATS) as made:
+        made.elect(MINUTE_MS)
+        yield made
+
+
 def notes(made: Cluster) -> list[str]:
     return [message.note for _, message in made.receiver.taken]
 
 
-def test_a_target_hears_every_five_minutes_until_it_is_deleted(home: Cluster) -> None:
-    submit(home, set_alarm_target(WATCHDOG))
-    home.run_for(SECOND_MS)
-    assert notes(home) == ["The cluster works."]
-    home.run_for(10 * MINUTE_MS)
-    assert len(notes(home)) == 3
-    submit(home, delete_alarm_target("watchdog"))
-    home.run_for(10 * MINUTE_MS)
-    assert len(notes(home)) == 3
+def test_a_target_hears_every_five_minutes_until_it_is_deleted(calm_home: Cluster) -> None:
+    submit(calm_home, set_alarm_target(WATCHDOG))
+    calm_home.run_for(10 * SECOND_MS)
+    assert notes(calm_home) == ["The cluster works."]
+    calm_home.run_for(10 * MINUTE_MS)
+    assert len(notes(calm_home)) == 3
+    submit(calm_home, delete_alarm_target("watchdog"))
+    calm_home.run_for(10 * MINUTE_MS)
+    assert len(notes(calm_home)) == 3
 
 
-def test_ntfy_keeps_a_warning_back_that_each_heartbeat_replaces(home: Cluster) -> None:
-    submit(home, set_alarm_target(DARK))
-    home.run_for(6 * MINUTE_MS)
-    (_, first), (_, second) = home.receiver.taken
+def test_ntfy_keeps_a_warning_back_that_each_heartbeat_replaces(calm_home: Cluster) -> None:
+    submit(calm_home, set_alarm_target(DARK))
+    calm_home.run_for(6 * MINUTE_MS)
+    (_, first), (_, second) = calm_home.receiver.taken
     assert first.note == "The cluster has been silent for 15 min: look after it."
     assert (first.delay_s, first.sequence) == (900, second.sequence)
     assert first.sequence
