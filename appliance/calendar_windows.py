@@ -281,7 +281,8 @@ def _changes_of_year(zone: ZoneInfo, year: int) -> tuple[tuple[int, int], ...]:
 
 def _change_before(zone: ZoneInfo, later: datetime, offset: timedelta) -> datetime:
     """Return the second since when a time zone has had this offset, less than a day before later."""
-    low, high = 0, 86_400
+    low = 0
+    high = 86_400
     while high - low > 1:
         middle = (low + high) // 2
         if _offset(zone, later - timedelta(seconds=middle)) == offset:

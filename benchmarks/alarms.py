@@ -103,7 +103,8 @@ def look_ns() -> float:
 
 def compare(plain: Cluster, watching: Cluster, rounds: int) -> bool:
     """Print what each load costs; whether all of it is within the limits."""
-    number, is_within = 0, True
+    number = 0
+    is_within = True
     for title, (load, writes) in LOADS.items():
         pairs: list[tuple[int, int]] = []
         for turn in range(rounds + 1):

@@ -86,10 +86,8 @@ def measure_real(figures: Figures, folder: Path, *, readings: int) -> None:
     each = readings // SERIES
     series = [real_series(number, each, of=SERIES) for number in range(SERIES)]
     total = each * SERIES
-    key, title = (
-        f"real-{readings}",
-        f"{readings / 1e6:g} million real readings in {SERIES} series, their own times",
-    )
+    key = f"real-{readings}"
+    title = f"{readings / 1e6:g} million real readings in {SERIES} series, their own times"
     with Cluster(folder, size=1) as cluster:
         cluster.start()
         (node,) = cluster

@@ -105,11 +105,13 @@ class GrpcLink:
 
 class Bare:
     def __init__(self, me: int, folder: Path) -> None:
-        self._me, self._disk = me, Disk(folder)
+        self._me = me
+        self._disk = Disk(folder)
         self._links: dict[int, Link | GrpcLink] = {}
         self._queue: list[tuple[bytes, Then]] = []
         self._round: list[Then] = []
-        self._number = self._durable_count = 0
+        self._number = 0
+        self._durable_count = 0
         self._is_due = False
         self._forwarded: dict[int, list[Then]] = {}
         self._watchers: list[Outbox] = []
@@ -162,9 +164,11 @@ class Bare:
         self._is_due = False
         if not self._queue or self._round:
             return
-        taken, self._queue = self._queue, []
+        taken = self._queue
+        self._queue = []
         self._number += 1
-        data, waiting = b"".join(data for data, _ in taken), [then for _, then in taken]
+        data = b"".join(data for data, _ in taken)
+        waiting = [then for _, then in taken]
         if self._me:
             self._forwarded[self._number] = waiting
             self._send(0, b"F", self._number, data)
@@ -179,7 +183,8 @@ class Bare:
             return
         self._durable_count += 1
         if self._durable_count == 2:
-            waiting, self._round = self._round, []
+            waiting = self._round
+            self._round = []
             for place in self._watching_places:
                 self._send(place, b"C", number)
             for then in waiting:
@@ -223,7 +228,9 @@ class Stream:
     """StreamWrite: answers in the order of the requests."""
 
     def __init__(self, node: Bare, call: Call) -> None:
-        self._node, self._call, self._outbox = node, call, Outbox(call)
+        self._node = node
+        self._call = call
+        self._outbox = Outbox(call)
 
     @classmethod
     def begin(cls, node: Bare, call: Call) -> None:
@@ -271,7 +278,9 @@ def _service(name: str, handlers: dict[str, Any]) -> grpc.GenericRpcHandler:
 
 
 async def _serve(me: int, clients: str, peers: list[str], folder: Path, *, is_grpc: bool) -> None:
-    loop, node, tasks = asyncio.get_running_loop(), Bare(me, folder), set[asyncio.Task[None]]()
+    loop = asyncio.get_running_loop()
+    node = Bare(me, folder)
+    tasks = set[asyncio.Task[None]]()
     if is_grpc:
         exchange: dict[str, Any] = {
             "Exchange": grpc.stream_stream_rpc_method_handler(partial(_exchange, node))

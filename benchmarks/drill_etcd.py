@@ -115,7 +115,8 @@ class EtcdCluster:
         """Every sequence as often as its key was put. A linearizable read."""
         found: list[int] = []
         prefix = f"{sensor}/{writer}/".encode()
-        key, end = prefix, prefix[:-1] + b"0"
+        key = prefix
+        end = prefix[:-1] + b"0"
         with grpc.insecure_channel(self.endpoints[0]) as channel:
             read = _method(channel, "KV/Range", etcd_kv_pb2.RangeResponse)
             while True:

@@ -31,7 +31,8 @@ def measure_disk(figures: Figures, folder: Path) -> None:
     """write and fdatasync, one after the other, at the end of a growing file."""
     path = folder / "floor"
     for kib in (4, 16):
-        block, times = os.urandom(kib << 10), []
+        block = os.urandom(kib << 10)
+        times = []
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
         try:
             for _ in range(FLUSHES):

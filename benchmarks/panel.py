@@ -123,7 +123,8 @@ def main() -> None:
         Cluster(Path(name), size=1) as cluster,
         httpx.Client(timeout=120, trust_env=False) as http,
     ):
-        node, turns = cluster.nodes[0], Path(name) / "turns"
+        node = cluster.nodes[0]
+        turns = Path(name) / "turns"
         command = (*Program().command[:-1], "benchmarks.timed_turns")
         node.program = Program(command=command)
         node.settings[VARIABLE] = str(turns)

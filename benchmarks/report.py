@@ -136,7 +136,8 @@ def _title(figures: Figures, key: Key) -> str:
 
 
 def _ratio(figures: Figures, key: Key) -> str:
-    ours, theirs = figures.median(*key, OURS), figures.median(*key, OTHER)
+    ours = figures.median(*key, OURS)
+    theirs = figures.median(*key, OTHER)
     return f"{ours / theirs:.2f}" if ours is not None and theirs else ""
 
 

@@ -184,14 +184,13 @@ def main() -> int:
     if arguments.publish is not None:
         publish.publish(arguments.publish or sorted(RAW.glob("*.json")))
         return 0
-    peers, parts = _names(arguments.against, PEERS, parser), _names(arguments.only, tuple(PARTS), parser)
+    peers = _names(arguments.against, PEERS, parser)
+    parts = _names(arguments.only, tuple(PARTS), parser)
     for name in peers:
         packages.fetch(name)
     arguments.folder.mkdir(parents=True, exist_ok=True)
-    run, moment = (
-        Run(arguments.folder.resolve(), peers, QUICK if arguments.quick else FULL),
-        datetime.now(UTC),
-    )
+    run = Run(arguments.folder.resolve(), peers, QUICK if arguments.quick else FULL)
+    moment = datetime.now(UTC)
     load_average = os.getloadavg()[0]
     try:
         for part in parts:

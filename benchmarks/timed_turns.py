@@ -51,7 +51,8 @@ def note_turns(path: Path) -> None:
     notes = path.open("a", buffering=1)
 
     def timed(handle: events.Handle) -> None:
-        begun, cpu_s = time.monotonic(), time.thread_time()
+        begun = time.monotonic()
+        cpu_s = time.thread_time()
         run(handle)
         took_ms = 1_000 * (time.thread_time() - cpu_s)
         if took_ms > LONG_MS:

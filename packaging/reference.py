@@ -70,7 +70,9 @@ NaN and infinities are values like any other: accepted and kept. Aggregates skip
 _SCALARS: Final = {
     number: name.removeprefix("TYPE_").lower() for name, number in FieldDescriptorProto.Type.items()
 }
-_SERVICE, _MESSAGE, _ENUM = 6, 4, 5
+_SERVICE = 6
+_MESSAGE = 4
+_ENUM = 5
 """Field numbers of FileDescriptorProto, of which the paths of comments are made."""
 
 

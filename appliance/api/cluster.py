@@ -197,7 +197,8 @@ class MaintenanceService:
         members = [maintenance_pb2.MemberHash(name=name, hash=digest) for name, digest in compared.hashes]
         for member in members:
             if (told := compared.progress.get(member.name)) is not None:
-                member.readings_hashed, member.readings_total = told.readings_hashed, told.readings_total
+                member.readings_hashed = told.readings_hashed
+                member.readings_total = told.readings_total
         return maintenance_pb2.VerifyResponse(
             index=compared.position.index,
             term=compared.position.term,

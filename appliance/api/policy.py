@@ -44,7 +44,8 @@ class PolicyService:
         for policy in await self._spelled(request.policy):
             await self._set_zone(policy, context)
             outcome = await self._node.write(set_policy(policy), deadline_ns=deadline_ns(context))
-            response.index, response.term = outcome.index, outcome.term
+            response.index = outcome.index
+            response.term = outcome.term
         return response
 
     async def GetPolicyForecast(
@@ -88,7 +89,8 @@ class PolicyService:
         response = policy_pb2.DeletePolicyResponse()
         for globs in [globs for globs in (*others, last) if globs in policies] or [last]:
             outcome = await self._node.write(delete_policy(*globs), deadline_ns=deadline_ns(context))
-            response.index, response.term = outcome.index, outcome.term
+            response.index = outcome.index
+            response.term = outcome.term
         return response
 
     async def _spelled(self, wanted: policy_pb2.Policy) -> list[Policy]:

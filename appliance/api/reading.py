@@ -187,7 +187,8 @@ class ReadingService:
             outcome = await self._node.write(_delete_series(*globs), deadline_ns=deadline_ns(context))
             series_count += outcome.series_count
         operation = _delete_series(*last)
-        operation.producer_id, operation.sequence = producer_id, request.sequence
+        operation.producer_id = producer_id
+        operation.sequence = request.sequence
         outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
         return reading_pb2.DeleteSeriesResponse(
             index=outcome.index,
@@ -213,7 +214,8 @@ class ReadingService:
         response = reading_pb2.DeleteReadingsResponse()
         for globs in await stored_globs(self._node, sensor, metric):
             deleted = await delete_span(self._node, *globs, span, deadline_ns=deadline_ns(context))
-            response.index, response.term = deleted.position.index, deleted.position.term
+            response.index = deleted.position.index
+            response.term = deleted.position.term
             response.series_count += deleted.series_count
             response.reading_count += deleted.reading_count
         return response

@@ -39,7 +39,8 @@ async def delete_span(
     node: Node, sensor: str, metric: str, span: Span, *, deadline_ns: int | None
 ) -> Deleted:
     """Delete the readings of matching series and of their roll-ups. The caller has passed a read barrier."""
-    series_count = reading_count = 0
+    series_count = 0
+    reading_count = 0
     for info, its_span, is_matched in await _spans(node, sensor, metric, span):
         count = await _delete(node, info, its_span, deadline_ns=deadline_ns)
         if count and is_matched:

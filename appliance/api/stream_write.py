@@ -53,7 +53,10 @@ class StreamWriter:
         self._caller = present_caller()
         self._in_flight: deque[_InFlight] = deque()
         self._in_flight_bytes = 0
-        self._is_reading = self._is_sending = self._is_read = self._has_left = False
+        self._is_reading = False
+        self._is_sending = False
+        self._is_read = False
+        self._has_left = False
 
     def start(self) -> None:
         self._call.on_abandon = self._leave
@@ -139,7 +142,8 @@ class StreamWriter:
 
     def _leave(self) -> None:
         """End the call of a client that has left. The requests in flight go on, and their outcomes are dropped."""
-        self._is_read = self._has_left = True
+        self._is_read = True
+        self._has_left = True
         self._in_flight.clear()
         self._call.finish()
 

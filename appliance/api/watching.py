@@ -89,7 +89,8 @@ class _Outbox:
         self._caller = present_caller()
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
-        self._is_sending = self._is_gone = False
+        self._is_sending = False
+        self._is_gone = False
         self._emptied: asyncio.Future[None] | None = None
         self._told_index = self._seen_index = start_index
         self._tick_later()

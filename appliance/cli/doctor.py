@@ -177,7 +177,8 @@ def _cluster_id(connection: Connection) -> str:
 
 def check_shared_name(config: Config, cluster_id: str) -> Iterator[Finding]:
     """Yield a finding on whether another cluster in the network answers to the same name."""
-    name, address = config.node.shared_name, primary_address()
+    name = config.node.shared_name
+    address = primary_address()
     if not name or not address or not cluster_id:
         return
     try:

@@ -301,7 +301,10 @@ def _has_results(
     request = reading_pb2.QueryRequest()
     request.CopyFrom(asked)
     request.aggregations[:] = aggregations
-    request.step_nano, request.step, request.time_zone, request.limit = 0, "", "", 1
+    request.step_nano = 0
+    request.step = ""
+    request.time_zone = ""
+    request.limit = 1
     return any(response.readings for response in connection.stream(QUERY, request))
 
 

@@ -63,7 +63,8 @@ def _is_lost_on_unknown_host(endpoint: str, peer: cluster_pb2.Peer) -> bool:
 
     The name is not looked up: with the machine off, that takes seconds.
     """
-    host, other = _split(endpoint)[0], _split(peer.peer_address)[0]
+    host = _split(endpoint)[0]
+    other = _split(peer.peer_address)[0]
     return not peer.connected and bool(host and other) and _is_address(host) != _is_address(other)
 
 

@@ -34,7 +34,8 @@ class Patience:
     def is_over(self, response: maintenance_pb2.VerifyResponse, now_s: float) -> bool:
         seen = [(member.name, member.hash, member.readings_hashed) for member in response.members]
         if seen != self._seen:
-            self._seen, self._changed_s = seen, now_s
+            self._seen = seen
+            self._changed_s = now_s
         if self._limit_s is not None:
             return now_s - self._began_s >= self._limit_s
         return now_s - self._changed_s >= max(SILENCE_S, self._changed_s - self._began_s)

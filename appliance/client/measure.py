@@ -100,7 +100,8 @@ def measure_calls(call: Callable[[int, int], int], *, clients: int, seconds: flo
 
     def one(client: int) -> None:
         latencies_s: list[float] = []
-        items = number = 0
+        items = 0
+        number = 0
         try:
             while not run.is_over:
                 began_s = time.perf_counter()

@@ -85,7 +85,8 @@ class Flow:
             self._core.disconnect(member)
 
     def _resume(self, member: MemberId, window: _Window) -> None:
-        window.is_paused = window.is_refused = False
+        window.is_paused = False
+        window.is_refused = False
         self._core.connect(member)
 
     def acknowledged(self, member: MemberId, index: int) -> bool:

@@ -45,7 +45,9 @@ class Announcer:
         `make` creates an announcement of an address and may raise OSError.
         """
         self._name = name
-        self._is_leading, self._find, self._make = is_leading, find, make
+        self._is_leading = is_leading
+        self._find = find
+        self._make = make
         self._current: Announced | None = None
         self._problem = ""
 
@@ -73,7 +75,8 @@ class Announcer:
 
     async def withdraw(self) -> None:
         """Withdraw the name if it is announced."""
-        current, self._current = self._current, None
+        current = self._current
+        self._current = None
         if current is not None:
             await current.stop()
 

@@ -127,7 +127,9 @@ class Joiner:
     """Runs step 2, until the cluster has accepted or refused the node."""
 
     def __init__(self, config: Config, intent: Intent, rng: random.Random) -> None:
-        self._config, self._intent, self._rng = config.named(intent.name), intent, rng
+        self._config = config.named(intent.name)
+        self._intent = intent
+        self._rng = rng
         self._endpoint = intent.endpoint
         self._is_replaced = False
         self.progress = JoinProgress(is_active=True, state=f"joining through {self._endpoint}")

@@ -169,7 +169,8 @@ async def _one_life(life: Life, failpoints: Failpoints | None) -> None:
         try:
             await _run(life, serving, failpoints)
         finally:
-            life.serving = life.parts = None
+            life.serving = None
+            life.parts = None
             await serving.peer_server.stop()
 
 

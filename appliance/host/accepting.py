@@ -24,7 +24,8 @@ class Acceptor:
     def __init__(
         self, listeners: Sequence[socket.socket], take: Callable[[socket.socket, Any], None]
     ) -> None:
-        self._listeners, self._take = list(listeners), take
+        self._listeners = list(listeners)
+        self._take = take
         self._is_short = False
         """True while the system has no file descriptor for new connections."""
 

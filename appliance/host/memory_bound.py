@@ -26,7 +26,8 @@ class MemoryBound:
     """Watches the memory of one process. `total_bytes` is the machine's memory."""
 
     def __init__(self, total_bytes: int, *, score: Path = _SCORE) -> None:
-        self._total_bytes, self._score = total_bytes, score
+        self._total_bytes = total_bytes
+        self._score = score
         self._usual_score = ""
 
     def observe(self, memory_bytes: int) -> bool:

@@ -51,7 +51,8 @@ class Where:
 
     def time_range_ns(self, zone: ZoneInfo) -> tuple[int, int]:
         """Return the half-open range that all bounds leave."""
-        start_ns, end_ns = EARLIEST_NS, LATEST_NS
+        start_ns = EARLIEST_NS
+        end_ns = LATEST_NS
         for bound in self._bounds:
             moment_ns = _moment_ns(bound.moment, zone) + bound.shift_ns
             if bound.operator in {"=", ">=", ">"}:

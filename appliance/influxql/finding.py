@@ -65,12 +65,15 @@ class _Choice:
     def __init__(
         self, measurement: str | Pattern | None, condition: Condition | None, fields: frozenset[str] | None
     ) -> None:
-        self._measurement, self._fields = measurement, fields
-        self._is_measurement, self._has_tags = text_test(measurement), tags_test(condition)
+        self._measurement = measurement
+        self._fields = fields
+        self._is_measurement = text_test(measurement)
+        self._has_tags = tags_test(condition)
 
     def prefilter(self) -> Callable[[str, str], bool] | None:
         """Return a quick test that keeps most series out of the list. None: all are needed."""
-        name, fields = self._measurement, self._fields
+        name = self._measurement
+        fields = self._fields
         if not isinstance(name, str):
             return None
         sensor = sensor_name(name)

@@ -81,7 +81,8 @@ class Members:
 
         A sensor may have written NaN for long: more is read of the series that had nothing else.
         """
-        wanted, limit = self._series_of(fields), 1
+        wanted = self._series_of(fields)
+        limit = 1
         while wanted:
             wanted = await self._read_some(replace(spec, limit=limit), wanted, keep)
             limit *= 100

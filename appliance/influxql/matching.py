@@ -45,7 +45,8 @@ def tags_test(condition: Condition | None) -> TagsTest:
     if condition is None:
         return lambda _: True
     if isinstance(condition, TagCondition):
-        tag, test = condition.tag, text_test(condition.value)
+        tag = condition.tag
+        test = text_test(condition.value)
         is_wanted = condition.operator in {"=", "=~"}
         return lambda tags: test(tags.get(tag, "")) is is_wanted
     tests = [tags_test(each) for each in condition.conditions]

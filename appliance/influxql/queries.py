@@ -56,7 +56,9 @@ class Queries:
         wall_ns: Callable[[], int] = time.time_ns,
     ) -> None:
         """Create the endpoint. authorization_of: finds a request's token. headers: for every answer."""
-        self._node, self._access, self._authorization_of = node, access, authorization_of
+        self._node = node
+        self._access = access
+        self._authorization_of = authorization_of
         self._headers = headers
         self._wall_ns = wall_ns
         self._turns = asyncio.Semaphore(QUERIES_AT_ONCE)

@@ -83,7 +83,8 @@ def _check(items: list[Item], groups: _Groups) -> None:
 
 def _item(tokens: Tokens) -> Item:
     """Return one column."""
-    transform, unit_ns = None, None
+    transform = None
+    unit_ns = None
     first = tokens.next
     if first.kind is Kind.WORD and first.text.lower() in _TRANSFORMS:
         transform = _TRANSFORMS[tokens.take().text.lower()]

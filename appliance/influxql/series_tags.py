@@ -39,7 +39,8 @@ def tags_of(sensor: str) -> dict[str, str]:
     domain, dot, entity = pieces[-1].partition(".")
     if leading_count == len(pieces) and domain and dot and entity and "." not in entity:
         tags |= {"domain": domain, "entity_id": entity}
-    key, value = "", ""
+    key = ""
+    value = ""
     for piece in pieces[leading_count:]:
         if _is_tag(piece):
             key, _, value = piece.partition("=")

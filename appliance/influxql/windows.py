@@ -39,7 +39,8 @@ def merge(aggregation: Aggregation, parts: Sequence[tuple[Times, Column]]) -> tu
     times = np.concatenate([times for times, _ in parts])
     values = np.concatenate([values for _, values in parts])
     order = np.argsort(times, kind="stable")
-    times, values = times[order], values[order]
+    times = times[order]
+    values = values[order]
     starts = np.flatnonzero(np.concatenate(([True], times[1:] != times[:-1])))
     return times[starts], _MERGE.get(aggregation, np.add).reduceat(values, starts)
 

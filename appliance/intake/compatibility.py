@@ -45,7 +45,8 @@ async def query(request: Request) -> Response:
     database = request.query_params.get("db", "")
     if request.method == "POST" and not text:
         form = await _form(request)
-        text, database = form.get("q", ""), form.get("db", database)
+        text = form.get("q", "")
+        database = form.get("db", database)
     result: dict[str, object] = {"statement_id": 0}
     if _SHOW.fullmatch(text):
         names = sorted({_DATABASE, database or _DATABASE}, key=lambda name: name != _DATABASE)

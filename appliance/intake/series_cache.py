@@ -37,7 +37,9 @@ class Head(dict[bytes, Series]):
 
     def __init__(self, cache: SeriesCache, measurement: str, tags: dict[str, str]) -> None:
         super().__init__()
-        self._cache, self._measurement, self._tags = cache, measurement, tags
+        self._cache = cache
+        self._measurement = measurement
+        self._tags = tags
 
     def __missing__(self, key: bytes) -> Series:
         field = _text(_ESCAPED, key)

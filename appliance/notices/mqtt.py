@@ -54,7 +54,9 @@ class MqttSender:
         ringing: Callable[[], Collection[str]],
         timeout_s: float = TIMEOUT_S,
     ) -> None:
-        self._connect, self._ringing, self._timeout_s = connect, ringing, timeout_s
+        self._connect = connect
+        self._ringing = ringing
+        self._timeout_s = timeout_s
         self._tasks: set[asyncio.Task[None]] = set()
 
     def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:

@@ -37,7 +37,8 @@ class MessageStream(asyncio.Protocol):
         self._buffer = bytearray()
         self._messages: list[bytes] = []
         self._held_bytes = 0
-        self._is_held_back = self._has_ended = False
+        self._is_held_back = False
+        self._has_ended = False
         self._bad: BadFrame | None = None
         self._reader: asyncio.Future[None] | None = None
         self._tell_end: Callable[[], None] | None = None

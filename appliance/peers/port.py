@@ -46,12 +46,16 @@ class PeerPort:
         options: PeerOptions,
     ) -> None:
         """Create the port. `serve` serves a lane to its end; `grpc_socket` is gRPC's address, as connect takes it."""
-        self._address, self._serve, self._grpc_socket = address, serve, grpc_socket
-        self._credentials, self._options = credentials, options
+        self._address = address
+        self._serve = serve
+        self._grpc_socket = grpc_socket
+        self._credentials = credentials
+        self._options = options
         self._acceptor: Acceptor | None = None
         self._connections: set[asyncio.Task[None]] = set()
         self._relay_count = 0
-        self._budget, self._remarks = HandshakeBudget(time.monotonic), Remarks(time.monotonic)
+        self._budget = HandshakeBudget(time.monotonic)
+        self._remarks = Remarks(time.monotonic)
 
     def open(self) -> int:
         """Listen, and return the port number. Raises OSError or ValueError."""

@@ -67,7 +67,10 @@ class Call:
         self.method: str = event.call_details.method.decode("utf-8", "replace")
         self._loop = loop
         self._on_end = on_end
-        self._is_opened = self._is_over = self._is_cancelled = self._is_close_asked = False
+        self._is_opened = False
+        self._is_over = False
+        self._is_cancelled = False
+        self._is_close_asked = False
         self._code = grpc.StatusCode.OK
         self._details = ""
         self._initial: Metadata = ()
@@ -153,7 +156,9 @@ class Call:
         self, code: grpc.StatusCode, details: str = "", trailing_metadata: Metadata = ()
     ) -> NoReturn:
         """End the call with this status. Raises CallOver, and the server then sends the status."""
-        self._code, self._details, self._trailing = code, details, trailing_metadata
+        self._code = code
+        self._details = details
+        self._trailing = trailing_metadata
         raise CallOver
 
     async def abort_with_status(self, status: grpc.Status) -> NoReturn:
@@ -226,7 +231,8 @@ class Call:
         if self._is_cancelled:
             self._tell_end()
             return
-        self._code, self._details = code, details
+        self._code = code
+        self._details = details
         closing = () if self._is_close_asked else (core.ReceiveClose(core.NO_FLAGS),)
         last = () if message is None else (self._sending(message),)
         status = core.SendStatus(trailing or None, core.CODES[code], details.encode(), core.NO_FLAGS)
@@ -248,7 +254,8 @@ class Call:
         return (core.SendInitialMetadata(self._initial or None, core.NO_FLAGS),)
 
     def _sending(self, message: bytes) -> Any:
-        flags, self._write_flags = self._write_flags, core.NO_FLAGS
+        flags = self._write_flags
+        self._write_flags = core.NO_FLAGS
         return core.SendMessage(message, flags)
 
     def _closed(self, event: Any) -> None:

@@ -123,7 +123,9 @@ class Keyring:
 
     def load(self) -> None:
         """Read the files again. Values whose file is missing stay None. Raises DataDirectoryRefused."""
-        self.authority = self.certificate = self._material = None
+        self.authority = None
+        self.certificate = None
+        self._material = None
         try:
             authority_pem = _read(self.path / AUTHORITY_FILE)
             if authority_pem:
@@ -179,7 +181,8 @@ class Keyring:
         if self.authority is None or not self.authority.is_of(cluster_id):
             self.set_authority(Authority.create(cluster_id))
             remove(self.path / NODE_FILE)
-            self.certificate = self._material = None
+            self.certificate = None
+            self._material = None
             log.info(
                 "made the cluster's CA fingerprint=%s",
                 self.authority.fingerprint.hex() if self.authority else "",

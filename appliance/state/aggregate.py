@@ -157,7 +157,8 @@ class Aggregator:
 
     def _reduce(self, piece: Columns) -> tuple[Figures, Places]:
         """Return the figures of each window in the piece, and the place where each window begins."""
-        times, values = piece.times, piece.values
+        times = piece.times
+        values = piece.values
         labels, begins = self._grid.split(times)
         ends = np.append(begins[1:], len(times)) - 1
         needed = self._needed
@@ -185,7 +186,8 @@ class Aggregator:
 
     def _changes(self, piece: Columns, begins: Places) -> Figures:
         """Return the reading from which each window counts, and what its meter showed before it restarted."""
-        times, values = piece.times, piece.values
+        times = piece.times
+        values = piece.values
         earlier = self._previous or Columns(times[:1], values[:1])
         self._previous = Columns(times[-1:], values[-1:])
         figures = {
@@ -218,7 +220,8 @@ class Aggregator:
         place = self._quantile * (counts - 1)
         below = np.floor(place).astype(np.int64)
         above = np.minimum(below + 1, counts - 1)
-        low, high = column[begins + below], column[begins + above]
+        low = column[begins + below]
+        high = column[begins + above]
         share = place - below
         # The difference of two infinities is not a number.
         return np.where((share == 0) | (low == high), low, low + (high - low) * share)

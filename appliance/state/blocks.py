@@ -67,7 +67,9 @@ class BlockBuilder:
     """Builds the blocks of one series at one checkpoint."""
 
     def __init__(self, series_id: int, figures: HeadFigures, *, integer: bool, page_bytes: int) -> None:
-        self._series_id, self._figures, self._integer = series_id, figures, integer
+        self._series_id = series_id
+        self._figures = figures
+        self._integer = integer
         self._sequence = figures.next_sequence
         self._page_bytes = page_bytes
         self._target = block_target(page_bytes)
@@ -185,7 +187,8 @@ class BlockBuilder:
         """
         left = min(len(columns.times) - begin, limits.BLOCK_READINGS_MAX)
         found: Chunk | None = None
-        count, above = min(int(self._target / self._bytes_per_reading) + 1, left), left + 1
+        count = min(int(self._target / self._bytes_per_reading) + 1, left)
+        above = left + 1
         for _ in range(CUT_TRIES_MAX):
             if count < 1:
                 break

@@ -149,7 +149,10 @@ class CheckpointWork:
 
 def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
     """Begin a checkpoint of all dirty records, by reference or as small copies. Nothing is dirty afterwards."""
-    series, producers, keys, outcomes = tables.series, tables.producers, tables.keys, tables.outcomes
+    series = tables.series
+    producers = tables.producers
+    keys = tables.keys
+    outcomes = tables.outcomes
     puts: list[Record] = []
     deletes: list[tuple[str, bytes]] = [("outcomes", encode_id(index)) for index in outcomes.forgotten]
     gone, gone_forgotten = tables.gone.take_changes()

@@ -39,7 +39,8 @@ def emptied_windows(
     parts: list[Times] = []
     count = 0
     for piece in read_ascending(counts, store, first=start, last=end - 1):
-        times, values = piece.times[: windows_max - count], piece.values[: windows_max - count]
+        times = piece.times[: windows_max - count]
+        values = piece.values[: windows_max - count]
         parts.append(times[values > 0])
         count += len(times)
         if count >= windows_max:

@@ -57,7 +57,8 @@ class GoneSeries:
 
     def take_changes(self) -> tuple[dict[int, tuple[SeriesKey, int]], list[int]]:
         """Return the new series and the forgotten numbers since the last call, for a checkpoint."""
-        forgotten, self._forgotten = self._forgotten, []
+        forgotten = self._forgotten
+        self._forgotten = []
         return dict(self.fresh), forgotten
 
     def stored(self, written: dict[int, tuple[SeriesKey, int]]) -> None:

@@ -84,11 +84,13 @@ def add_to_head(record: bytes, figures: HeadFigures, chunk: Chunk, *, integer: b
         record = encode_head(figures, decode_head(b"", record).chunks)
     begin = 1 + _HEAD.size
     count: int = _CHUNK_COUNT.unpack_from(record, _CHUNK_COUNT_AT)[0]
-    end, last = begin, begin
+    end = begin
+    last = begin
     header = (CODEC_RAW, 0, 0, 0, 0, 0)
     for _ in range(count):
         header = CHUNK.unpack_from(record, end)
-        last, end = end, end + CHUNK.size + header[4] + header[5]
+        last = end
+        end = end + CHUNK.size + header[4] + header[5]
     if count and header[0] == chunk.codec == CODEC_RAW and header[1] < RAW_READINGS_MAX:
         middle = last + CHUNK.size + header[4]
         chunk = Chunk(
@@ -99,7 +101,8 @@ def add_to_head(record: bytes, figures: HeadFigures, chunk: Chunk, *, integer: b
             min(header[2], chunk.min_time),
             max(header[3], chunk.max_time),
         )
-        count, end = count - 1, last
+        count = count - 1
+        end = last
     if chunk.count >= RAW_READINGS_MAX:
         chunk = packed(chunk, integer=integer)
     parts = (
@@ -129,7 +132,8 @@ def decode_figures(key: bytes, record: bytes) -> tuple[HeadFigures, Waiting]:
 
     def read(cursor: Cursor) -> tuple[HeadFigures, Waiting]:
         *head, chunk_count = cursor.unpack(_HEAD)
-        waiting_bytes = waiting_count = 0
+        waiting_bytes = 0
+        waiting_count = 0
         for _ in range(chunk_count):
             codec, count, _, _, times_size, values_size = cursor.unpack(CHUNK)
             _check_count(count)
@@ -182,7 +186,8 @@ def _end(figures: HeadFigures) -> bytes:
 def _figures(cursor: Cursor, head: Sequence[int], record: bytes) -> HeadFigures:
     reading_count, first_time, last_time, last_bits, size_bytes, next_sequence, span_max = head
     check_countable(reading_count, size_bytes, next_sequence)
-    written_from, dropped_before = first_time if reading_count else NOTHING_WRITTEN, NOTHING_DROPPED
+    written_from = first_time if reading_count else NOTHING_WRITTEN
+    dropped_before = NOTHING_DROPPED
     roll_up = None
     if record[0] == HEAD_FORMAT:
         written_from, dropped_before, marked_index, width_count = cursor.unpack(_ROLL_UP)

@@ -112,7 +112,8 @@ class HeadWriter:
         )
         if series.dropped or self._is_full(waiting):
             return self._rebuild(series, fresh)
-        key, figures = encode_id(series.number), series.figures
+        key = encode_id(series.number)
+        figures = series.figures
         old = self._reader.get("heads", key) if series.waiting.reading_count else None
         if old is None:
             record = encode_head(figures, [packed(chunk, integer=series.integer) for chunk in fresh])
@@ -130,7 +131,9 @@ class HeadWriter:
 
     def _rebuild(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
         """Write a head that may fill a block, or that had readings dropped."""
-        key, figures, dropped = encode_id(series.number), series.figures, series.dropped
+        key = encode_id(series.number)
+        figures = series.figures
+        dropped = series.dropped
         old = self._reader.get("heads", key)
         chunks = list(decode_head(key, old).chunks) if old is not None else []
         if dropped:

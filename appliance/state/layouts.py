@@ -246,7 +246,9 @@ def encode_series(series: Series | NamedSeries) -> bytes:
 def decode_series(key: bytes, record: bytes) -> NamedSeries:
     def read(cursor: Cursor) -> NamedSeries:
         kind, has_attributes = cursor.unpack(_SERIES)
-        sensor, metric, unit = cursor.text(), cursor.text(), cursor.text()
+        sensor = cursor.text()
+        metric = cursor.text()
+        unit = cursor.text()
         labels = {cursor.text(): cursor.text() for _ in range(cursor.unpack(_COUNT)[0])}
         if kind not in _KINDS:
             raise ValueError(f"kind {kind}")

@@ -116,7 +116,9 @@ def listed_write(series: bytes, times: Times, bits: Bits) -> command_pb2.WriteLi
 
 def decode_readings(write: command_pb2.WriteListed) -> ListedReadings:
     """Decode the readings of a write. Raises InvalidArgument if the bytes are not what the message says."""
-    count, packed, values = write.count, write.times, write.values
+    count = write.count
+    packed = write.times
+    values = write.values
     _check_count(count)
     if packed[:1] == _EVEN and len(packed) == 1 + _ONE.size:
         times = np.full(count, _ONE.unpack_from(packed, 1)[0], np.int64)

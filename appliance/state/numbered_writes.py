@@ -57,7 +57,8 @@ def with_numbers(table: SeriesTable, operation: command_pb2.Operation) -> comman
         return operation
     numbered = command_pb2.Operation(producer_id=operation.producer_id, sequence=operation.sequence)
     if len(rows) == 1:
-        one, message = numbered.write_one, messages[0]
+        one = numbered.write_one
+        message = messages[0]
         one.series = table.facts.number[rows[0]] * 2 + message.integer
         one.time_unix_nano = int.from_bytes(message.times, "little", signed=True)
         one.value = int.from_bytes(message.values, "little")

@@ -57,7 +57,9 @@ class Survey:
         find: Callable[[SeriesKey], Series | None],
         droppable_before: Callable[[Series], int],
     ) -> None:
-        self._keys, self._find, self._droppable_before = keys, find, droppable_before
+        self._keys = keys
+        self._find = find
+        self._droppable_before = droppable_before
         self._place = 0
         self._found: list[SeriesBytes] = []
 

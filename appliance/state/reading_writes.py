@@ -57,7 +57,8 @@ class ReadingWrites:
     def _write_lone(
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
     ) -> OperationResult:
-        write, series = operation.write, self._tables.series
+        write = operation.write
+        series = self._tables.series
 
         def apply() -> None:
             if not series.write_lone(write.columns):
@@ -78,7 +79,8 @@ class ReadingWrites:
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
     ) -> OperationResult:
         """Write one reading of a series that is named by its number."""
-        one, series = operation.write_one, self._tables.series
+        one = operation.write_one
+        series = self._tables.series
         row = series.lists.row_of(one.series)
         key = series.facts.keys[row]
         value = _VALUE.pack(one.value)
@@ -104,7 +106,8 @@ class ReadingWrites:
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
     ) -> OperationResult:
         """Write one reading of each of a list of series, which are named by their numbers."""
-        write, series = operation.write_listed, self._tables.series
+        write = operation.write_listed
+        series = self._tables.series
         found = series.lists.find(write.series, write.count)
         readings = decode_readings(write)
 
@@ -137,11 +140,13 @@ class ReadingWrites:
 
         Return the result for a duplicate, or None if the write was applied now.
         """
-        producer_id, sequence = operation.producer_id, operation.sequence
+        producer_id = operation.producer_id
+        sequence = operation.sequence
         if not check_sequence(producer_id, sequence):
             apply()
             return None
-        producers, checksum = self._tables.producers, fingerprint()
+        producers = self._tables.producers
+        checksum = fingerprint()
         first_time = producers.find_first_time(producer_id, sequence, checksum, earlier_fingerprint)
         if first_time is not None:
             return OperationResult(Verdict.DUPLICATE, first_time.index, plain.term)

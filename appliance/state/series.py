@@ -78,7 +78,8 @@ class Series:
 
     @property
     def last_value(self) -> float | int:
-        facts, row = self.facts, self.row
+        facts = self.facts
+        row = self.row
         value: float | int = (facts.last_bits if facts.kind[row] == INTEGER else facts.last_float)[row]
         return value
 

@@ -58,16 +58,22 @@ class SeriesCapture:
     def __init__(self, table: SeriesTable, options: StateOptions, *, index: int, is_segmented: bool) -> None:
         """Begin the capture. index: of the checkpoint's last entry. is_segmented: all nodes read segments."""
         facts = table.facts
-        self._page_bytes, self._sizes = options.page_bytes, options.segments
-        self._index, self._is_segmented = index, is_segmented
+        self._page_bytes = options.page_bytes
+        self._sizes = options.segments
+        self._index = index
+        self._is_segmented = is_segmented
         self._facts = facts.begin_copy()
         self._head = facts.head.freeze()
         self._changed = np.flatnonzero(facts.changed[: facts.count])
         facts.changed[self._changed] = False
-        self._renamed, table.renamed = table.renamed, set()
-        self._dropped, table.dropped = table.dropped, []
-        self._cut_rows, table.cut_rows = table.cut_rows, set()
-        self._stored, self._next_id = table.stored, table.next_id
+        self._renamed = table.renamed
+        table.renamed = set()
+        self._dropped = table.dropped
+        table.dropped = []
+        self._cut_rows = table.cut_rows
+        table.cut_rows = set()
+        self._stored = table.stored
+        self._next_id = table.next_id
         self._segment: Segment | None = None
         self._is_released = False
         self.purged_bytes = 0
@@ -138,7 +144,8 @@ class SeriesCapture:
 
     def _sheets(self) -> Iterator[Slice]:
         """Yield the readings of all series that have no head of their own to write."""
-        found, array = self._head.sorted(), self._facts.array
+        found = self._head.sorted()
+        array = self._facts.array
         is_shared = np.zeros(self._facts.count, np.bool_)
         is_shared[self._changed] = True
         is_shared[self._own_heads] = False
@@ -149,7 +156,8 @@ class SeriesCapture:
             return
         array[SEGMENT_COUNT] += np.bincount(by_row.numbers, minlength=self._facts.count)
         readings = by_row._replace(numbers=array[NUMBER][by_row.numbers])
-        size_bytes = waiting_bytes = 0
+        size_bytes = 0
+        waiting_bytes = 0
         puts: list[Record] = []
         for place, (last, record) in enumerate(cut_sheets(readings, block_target(self._page_bytes))):
             puts.append(("sheets", sheet_key(0, self._index, last, place), record))
@@ -157,7 +165,8 @@ class SeriesCapture:
             if waiting_bytes >= self._sizes.slice_bytes:
                 yield Slice(puts, [])
                 size_bytes += waiting_bytes
-                puts, waiting_bytes = [], 0
+                puts = []
+                waiting_bytes = 0
         yield Slice(puts, [])
         self._segment = Segment(
             0,
@@ -194,11 +203,14 @@ class SeriesCapture:
             facts.array[SIZE_BYTES : SIZE_BYTES + len(placed), row] = np.array(placed, np.uint64).view(
                 np.int64
             )
-            facts.segment_count[row], facts.folded_index[row] = 0, self._index if self._is_segmented else 0
+            facts.segment_count[row] = 0
+            facts.folded_index[row] = self._index if self._is_segmented else 0
 
     def _fresh(self, changed: Rows) -> Iterator[tuple[int, list[Chunk]]]:
         """Yield each row with its readings in memory, in the order in which they were written."""
-        found, chunked, extras = self._head.sorted(), self._head.chunked_rows(), self._facts.extras
+        found = self._head.sorted()
+        chunked = self._head.chunked_rows()
+        extras = self._facts.extras
         begins = np.searchsorted(found.rows, changed)
         counts = np.searchsorted(found.rows, changed, side="right") - begins
         earliest, latest = _least_and_greatest(found.times, begins, counts)
@@ -220,7 +232,8 @@ class SeriesCapture:
 
     def _add_facts(self, puts: list[Record], deletes: list[tuple[str, bytes]]) -> None:
         """Write the figures of every group of series in which something changed."""
-        array, extras = self._facts.array, self._facts.extras
+        array = self._facts.array
+        extras = self._facts.extras
         alive = np.flatnonzero(array[KIND] != DELETED)
         numbers = array[NUMBER][alive]
         if self._stored.has_facts:
@@ -254,7 +267,8 @@ def _least_and_greatest(times: Times, begins: Rows, counts: Rows) -> tuple[Times
     """
     is_some = counts > 0
     bounds = np.stack([begins[is_some], begins[is_some] + counts[is_some]], axis=1).ravel()
-    least, greatest = np.zeros(len(begins), np.int64), np.zeros(len(begins), np.int64)
+    least = np.zeros(len(begins), np.int64)
+    greatest = np.zeros(len(begins), np.int64)
     if len(bounds):
         times = np.append(times, 0)
         least[is_some] = np.minimum.reduceat(times, bounds)[::2]

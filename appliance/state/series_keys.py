@@ -38,7 +38,8 @@ NO_SERIES: Final = b""
 
 
 def key_of(sensor: str, metric: str) -> SeriesKey:
-    first, second = sensor.encode(), metric.encode()
+    first = sensor.encode()
+    second = metric.encode()
     try:
         return _SENSOR[len(first)] + first + _METRIC[len(second)] + second
     except IndexError:
@@ -52,8 +53,10 @@ def names_of(key: SeriesKey) -> Names:
 
 def encoded_names_of(key: SeriesKey) -> tuple[bytes, bytes]:
     """Return the names in UTF-8."""
-    size, begin = key[1], 2
+    size = key[1]
+    begin = 2
     if size > 127:
-        size, begin = size - 128 | key[2] << 7, 3
+        size = size - 128 | key[2] << 7
+        begin = 3
     end = begin + size
     return key[begin:end], key[end + (2 if key[end + 1] < 128 else 3) :]

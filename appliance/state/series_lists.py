@@ -42,7 +42,8 @@ class SeriesList:
     def __init__(self, facts: Facts, rows: Rows, kinds: bytes, size_bytes: int) -> None:
         """Make a list. kinds: one byte for each series, 1 for integers."""
         self._facts = facts
-        self.rows, self.kinds = rows, kinds
+        self.rows = rows
+        self.kinds = kinds
         self.where: Rows | slice = slice(int(rows[0]), int(rows[-1]) + 1) if _is_run(rows) else rows
         """The same rows, for arrays: series that were made together are neighbours."""
 

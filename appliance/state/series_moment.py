@@ -28,7 +28,9 @@ class SeriesMoment(Generic[Taken]):
     def __init__(
         self, facts: FrozenFacts, is_wanted: Callable[[Names], object], take: Callable[[Series], Taken | None]
     ) -> None:
-        self._facts, self._is_wanted, self._take = facts, is_wanted, take
+        self._facts = facts
+        self._is_wanted = is_wanted
+        self._take = take
         self._next_row = 0
         self._runs: list[list[tuple[Names, int]]] = []
         self.is_over = False
@@ -40,7 +42,9 @@ class SeriesMoment(Generic[Taken]):
         if not self._facts.is_over:
             self._facts.copy_some()
             return False
-        keys, kinds, first = self._facts.keys, self._facts.kind, self._next_row
+        keys = self._facts.keys
+        kinds = self._facts.kind
+        first = self._next_row
         self._next_row = min(first + count, self._facts.count)
         is_wanted = self._is_wanted
         run = [
@@ -70,7 +74,8 @@ class SeriesMoment(Generic[Taken]):
 
     def results(self) -> Iterator[Taken]:
         """Yield the results in order of (sensor, metric). Call it once. Each name is freed as it is yielded."""
-        runs, self._runs = self._runs, []
+        runs = self._runs
+        self._runs = []
         ordered = heapq.merge(*map(drain, runs))
         del runs
         for row in map(_ROW, ordered):
@@ -99,7 +104,8 @@ class FoundSeries(Generic[Taken]):
         return len(self._found)
 
     def results(self) -> Iterator[Taken]:
-        found, self._found = self._found, []
+        found = self._found
+        self._found = []
         return iter(found)
 
 

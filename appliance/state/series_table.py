@@ -155,7 +155,8 @@ class SeriesTable:
             found = self.find(sensor, metric)
             is_seen = found is not None and (is_visible is None or is_visible(sensor, metric))
             return FoundSeries(take(found) if found is not None and is_seen else None)
-        is_sensor, is_metric = matcher(sensor), matcher(metric)
+        is_sensor = matcher(sensor)
+        is_metric = matcher(metric)
 
         def is_wanted(names: Names) -> object:
             return is_sensor(names[0]) and is_metric(names[1]) and (is_visible is None or is_visible(*names))
@@ -200,7 +201,8 @@ class SeriesTable:
                 return False
             for row, message in zip(found, written, strict=True):
                 assert row is not None
-                time, bits = _BITS.unpack(message.times)[0], _BITS.unpack(message.values)[0]
+                time = _BITS.unpack(message.times)[0]
+                bits = _BITS.unpack(message.values)[0]
                 self.write_one(row, time, bits)
             return True
         messages = list(written)
@@ -280,7 +282,8 @@ class SeriesTable:
         facts.changed[row] = True
         facts.reading_count[row] += 1
         if time >= facts.last_time[row]:
-            facts.last_time[row], facts.last_bits[row] = time, bits
+            facts.last_time[row] = time
+            facts.last_bits[row] = bits
         elif time < facts.first_time[row]:
             facts.first_time[row] = time
         if time < facts.written_from[row]:
@@ -289,15 +292,18 @@ class SeriesTable:
 
     def _note_written(self, row: int, times: Times, bits: Bits) -> None:
         """Update the figures of a row from `_writable`."""
-        facts, count = self.facts, len(times)
-        min_time, max_time = int(times.min()), int(times.max())
+        facts = self.facts
+        count = len(times)
+        min_time = int(times.min())
+        max_time = int(times.max())
         place = count - 1
         if times[place] != max_time:
             place -= int(np.argmax(times[::-1]))
         if not facts.reading_count[row] or min_time < facts.first_time[row]:
             facts.first_time[row] = min_time
         if not facts.reading_count[row] or max_time >= facts.last_time[row]:
-            facts.last_time[row], facts.last_bits[row] = max_time, int(bits[place])
+            facts.last_time[row] = max_time
+            facts.last_bits[row] = int(bits[place])
         facts.reading_count[row] += count
         if min_time < facts.written_from[row]:
             facts.written_from[row] = min_time
@@ -315,20 +321,24 @@ class SeriesTable:
     def drop_before(self, series: Series, before: int) -> None:
         """Drop all readings written so far that are older."""
         self._cut(series, Span(TIME_MIN, before - 1))
-        facts, row = self.facts, series.row
+        facts = self.facts
+        row = series.row
         facts.first_time[row] = max(facts.first_time[row], before)
         facts.dropped_before[row] = max(facts.dropped_before[row], before)
 
     def drop_span(self, series: Series, span: Span, ends: Ends) -> None:
         """Drop the readings written so far of a span of time, but not all. ends: of those that stay."""
         self._cut(series, span)
-        facts, row = self.facts, series.row
+        facts = self.facts
+        row = series.row
         facts.first_time[row], facts.last_time[row], facts.last_bits[row] = ends
         facts.written_from[row] = min(facts.written_from[row], span.first)
 
     def _cut(self, series: Series, span: Span) -> None:
         self.begin_change(series)
-        facts, row, extra = self.facts, series.row, series.extra
+        facts = self.facts
+        row = series.row
+        extra = series.extra
         cuts = [cut for cut in series.cuts if not span.covers(cut.span)]
         facts.extras[row] = extra._replace(cuts=(*cuts, facts.head.cut(span)))
         self.cut_rows.add(row)

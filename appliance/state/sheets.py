@@ -135,8 +135,10 @@ def decode_sheet(key: bytes, record: bytes) -> Readings:
         series_count, count = cursor.unpack(_COUNTS)
         if not 0 < series_count <= count <= SHEET_READINGS_MAX:
             raise ValueError(f"{count} readings of {series_count} series")
-        starting, counts = _unpack(cursor, series_count), _unpack(cursor, series_count)
-        steps, values = _unpack(cursor, count), _unpack(cursor, count, _FLOATS)
+        starting = _unpack(cursor, series_count)
+        counts = _unpack(cursor, series_count)
+        steps = _unpack(cursor, count)
+        values = _unpack(cursor, count, _FLOATS)
         if (counts <= 0).any() or int(counts.sum()) != count or (starting[1:] <= starting[:-1]).any():
             raise ValueError("its series make no sense")
         starts = counts.cumsum() - counts

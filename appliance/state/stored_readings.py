@@ -104,7 +104,8 @@ class StoredReadings:
             if count >= GATHERED_READINGS_MAX or len(waiting) >= GATHERED_SERIES_MAX:
                 self._gather(map(view_of, waiting), first, last)
                 yield from waiting
-                waiting, count = [], 0
+                waiting = []
+                count = 0
         if len(waiting) > 1:
             self._gather(map(view_of, waiting), first, last)
         yield from waiting
@@ -128,7 +129,8 @@ class StoredReadings:
         return join_readings(found)
 
     def _gather(self, views: Iterable[SeriesView], first: int, last: int) -> None:
-        self._gathered, self._gathered_span = {}, (first, last)
+        self._gathered = {}
+        self._gathered_span = (first, last)
         for number in sorted(view.series_id for view in views if view.segment_count):
             placement = self._placement(number)
             if placement is not None and placement.segment_count:

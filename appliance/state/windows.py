@@ -44,7 +44,8 @@ class WindowGrid:
         """Return (begins of the windows that hold some of the times, place of the first time in each)."""
         if not self.step_ns and self.calendar is None:
             return np.zeros(1, np.int64), np.zeros(1, np.intp)
-        first, last = int(times[0]), int(times[-1])
+        first = int(times[0])
+        last = int(times[-1])
         runs = self._runs_between(first, last)
         if len(self._begins):
             low, high = np.searchsorted(self._begins, (first, last), side="right").tolist()
@@ -73,12 +74,15 @@ class WindowGrid:
             return [Run(first // self.step_ns * self.step_ns, self.step_ns)]
         if not self._first <= first <= last <= self._last:
             if self._runs:
-                first_known, last_known = min(first, self._first), max(last, self._last)
+                first_known = min(first, self._first)
+                last_known = max(last, self._last)
                 # Times come in ascending order: to double the range makes this rare.
                 ahead = last_known - first_known if last > self._last else 0
-                self._first, self._last = first_known, min(last_known + ahead, TIME_MAX)
+                self._first = first_known
+                self._last = min(last_known + ahead, TIME_MAX)
             else:
-                self._first, self._last = first, last
+                self._first = first
+                self._last = last
             self._runs = self.calendar.runs(self._first, self._last)
             self._begins = _begins_of(self._runs, self._first, self._last)
         begin = bisect_right(self._runs, first, key=_begin) - 1
@@ -92,7 +96,8 @@ def _begin(run: Run) -> int:
 def _split_run(times: Times, run: Run) -> tuple[Times, Places]:
     """Return what split does, where all the times lie in windows of one length."""
     width = run.width_ns
-    first, last = int(times[0]), int(times[-1])
+    first = int(times[0])
+    last = int(times[-1])
     begin = first - (first - run.begin) % width
     count = (last - begin) // width + 1
     if count == 1:

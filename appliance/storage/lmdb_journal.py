@@ -171,7 +171,8 @@ def _delete_from(transaction: _Transaction, index: int) -> None:
 def _sweep(transaction: _Transaction, state: JournalState) -> bool:
     """Delete some of the entries at or below the anchor. Return False if there were none."""
     stop = layout.entry_key(state.anchor.index + 1)
-    count = size_bytes = 0
+    count = 0
+    size_bytes = 0
     with transaction.cursor() as cursor:
         found = cursor.set_range(layout.ENTRIES_START)
         while found and bytes(cursor.key()) < stop:

@@ -70,12 +70,17 @@ def make_app(
         ],
         exception_handlers={HTTPException: _http_error, RaftberryError: _our_error, Exception: _our_error},
     )
-    app.state.node, app.state.observing, app.state.facts = node, observing, facts
+    app.state.node = node
+    app.state.observing = observing
+    app.state.facts = facts
     sessions = Sessions(access)
-    app.state.sessions, app.state.names = sessions, Names(node)
+    app.state.sessions = sessions
+    app.state.names = Names(node)
     app.state.orders = Orders(node, app.state.names)
-    app.state.charts, app.state.static = Turns(), load_static()
-    app.state.curves, app.state.alarms = Curves(node, app.state.charts), Alarms(node)
+    app.state.charts = Turns()
+    app.state.static = load_static()
+    app.state.curves = Curves(node, app.state.charts)
+    app.state.alarms = Alarms(node)
     open_paths = {
         "/api/v1/session",
         "/api/v1/readings",

@@ -121,7 +121,8 @@ async def _rows(
                 cost += len(made) + SERIES_COST
                 if cost >= ROWS_AT_ONCE:
                     yield rows
-                    rows, cost = [], 0
+                    rows = []
+                    cost = 0
                     await asyncio.sleep(0)
         chunks = await anext(batches, None)
     if rows:

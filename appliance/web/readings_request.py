@@ -43,9 +43,11 @@ def readings_spec(request: Request, find: Find) -> tuple[QuerySpec, str]:
             raise InvalidArgument(name[:40], f"no such parameter; there are {', '.join(PARAMETERS)}")
         if len(asked.getlist(name)) > 1:
             raise InvalidArgument(name, "given twice; ask once for each")
-    sensor, metric = _pattern(request, "sensor"), _pattern(request, "metric")
+    sensor = _pattern(request, "sensor")
+    metric = _pattern(request, "metric")
     zone = time_zone(request, "timezone")
-    start, end = _moment(request, "start", zone), _moment(request, "end", zone)
+    start = _moment(request, "start", zone)
+    end = _moment(request, "end", zone)
     if start is not None and end is not None and end < start:
         raise InvalidArgument("end", f"{asked['end'][:40]!r} lies before the start, {asked['start'][:40]!r}")
     aggregate = _choice(request, "aggregate", AGGREGATES)

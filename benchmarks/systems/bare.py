@@ -18,7 +18,8 @@ class Bare(Processes):
     protocol = "raftberry"
 
     def __init__(self, folder: Path, *, is_grpc: bool = False) -> None:
-        self.name, self._is_grpc = "bare-grpc" if is_grpc else "bare", is_grpc
+        self.name = "bare-grpc" if is_grpc else "bare"
+        self._is_grpc = is_grpc
         shutil.rmtree(folder, ignore_errors=True)
         super().__init__(folder, ["n0", "n1", "n2"])
         self.endpoints = [f"127.0.0.1:{free_port()}" for _ in self.names]

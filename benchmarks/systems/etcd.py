@@ -44,7 +44,8 @@ class Etcd(Processes):
         name = f"n{position}"
         members = ",".join(f"n{number}=http://{peer}" for number, peer in enumerate(self.known_peers))
         client = f"http://{self.endpoints[position]}"
-        peer, known_peer = f"http://{self.peers[position]}", f"http://{self.known_peers[position]}"
+        peer = f"http://{self.peers[position]}"
+        known_peer = f"http://{self.known_peers[position]}"
         command = [
             *(str(packages.program("etcd")), "--name", name, "--data-dir", str(self.folder / name)),
             *("--listen-client-urls", client, "--advertise-client-urls", client),

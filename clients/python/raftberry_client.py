@@ -402,7 +402,8 @@ class _Node:
         raise _Unreachable(f"{status} {text}")
 
     def close(self) -> None:
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is not None:
             connection.close()
 

@@ -105,7 +105,8 @@ def longest_gap_s(times_s: Sequence[float], from_s: float, to_s: float) -> float
 
 def elections(looks: Iterable[Look], from_s: float, to_s: float) -> int:
     """Return how many terms began in the window. It begins with the highest term that was seen until then."""
-    before = after = 0
+    before = 0
+    after = 0
     for look in looks:
         if look.at_s < from_s:
             before = max(before, look.term)
@@ -173,7 +174,8 @@ def tally(
     promised: dict[str, set[int]] = {}
     for ack in acks:
         promised.setdefault(ack.writer, set()).add(ack.sequence)
-    lost = duplicated = 0
+    lost = 0
+    duplicated = 0
     for writer in sorted({*promised, *found}):
         counts = Counter(found.get(writer, ()))
         lost += len(promised.get(writer, set()) - counts.keys())

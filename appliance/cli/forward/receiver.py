@@ -117,7 +117,8 @@ class Connection:
 
     def close(self) -> None:
         """End the connection. The next request makes a new one."""
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is not None:
             connection.close()
 
@@ -159,7 +160,8 @@ class Connection:
         raise AssertionError("the loop ends with an answer or an error")
 
     def _connect(self) -> http.client.HTTPConnection:
-        host, port = self._receiver.host, self._receiver.port
+        host = self._receiver.host
+        port = self._receiver.port
         if self._trusted is None:
             return http.client.HTTPConnection(host, port, timeout=ANSWER_TIMEOUT_S)
         return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=self._trusted)

@@ -39,7 +39,8 @@ def parse_broker(url: str, ca: str = "") -> Broker:
     """Parse the URL of a broker. Raise ValueError, whose text never quotes the URL."""
     try:
         parts = urlsplit(url.strip())
-        port, host = parts.port, parts.hostname or ""
+        port = parts.port
+        host = parts.hostname or ""
     except ValueError:
         # The host ends too early if the password has an unescaped slash or hash.
         raise ValueError(

@@ -60,8 +60,11 @@ class Connection:
         self._loop = asyncio.get_running_loop()
         self.connected = asyncio.Event()
         self.ended: asyncio.Future[str] = self._loop.create_future()
-        self._broker, self._topics, self._keepalive_s = broker, topics, keepalive_s
-        self._has_first, self._is_batch_full = asyncio.Event(), asyncio.Event()
+        self._broker = broker
+        self._topics = topics
+        self._keepalive_s = keepalive_s
+        self._has_first = asyncio.Event()
+        self._is_batch_full = asyncio.Event()
         self._waiting: list[Arrival] = []
         self._waiting_changed = threading.Condition()
         self._is_closed = False
@@ -92,7 +95,8 @@ class Connection:
                 async with asyncio.timeout(BATCH_DELAY_S):
                     await self._is_batch_full.wait()
             with self._waiting_changed:
-                taken, self._waiting = self._waiting, []
+                taken = self._waiting
+                self._waiting = []
                 if not self.ended.done():
                     self._has_first.clear()
                     self._is_batch_full.clear()
@@ -130,7 +134,8 @@ class Connection:
     # Threads of paho ---------------------------------------------------------------------------------
 
     def _connect(self) -> None:
-        client, broker = self._client, self._broker
+        client = self._client
+        broker = self._broker
         try:
             if broker.is_encrypted:
                 client.tls_set_context(_trusting(broker.ca))
@@ -206,7 +211,8 @@ class Connection:
         self.ended.set_result(reason)
         self._has_first.set()
         self._is_batch_full.set()
-        unsent, self._published = self._published, {}
+        unsent = self._published
+        self._published = {}
         for done in unsent.values():
             done(reason)
 

@@ -58,7 +58,8 @@ def read_message(topic: str, payload: bytes, now_ns: int) -> Found:
     sensor, metric = _split(topic)
     content = _parsed(text)
     if isinstance(content, dict):
-        sensor, metric = topic, ""
+        sensor = topic
+        metric = ""
         found.time_ns = _take_time(content, now_ns)
     elif match := _COLLECTD.fullmatch(text):
         time_ns = int(match[1]) * 1_000_000_000 + int((match[2] or "0").ljust(9, "0"))

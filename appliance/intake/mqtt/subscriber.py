@@ -103,8 +103,12 @@ class Subscriber:
         configured filters. `is_own` returns whether the cluster itself published a message, which then holds no
         readings.
         """
-        self._node, self._left_out, self._host = node, left_out, host
-        self._connect, self._is_leading, self._confirm = connect, is_leading, confirm
+        self._node = node
+        self._left_out = left_out
+        self._host = host
+        self._connect = connect
+        self._is_leading = is_leading
+        self._confirm = confirm
         self._topics = tuple(topics)
         self._is_own = is_own
         self._series_max = series_max
@@ -162,7 +166,8 @@ class Subscriber:
                 await asyncio.wait([storing], timeout=LOOK_EVERY_S)
                 if connection.connected.is_set() and not was_connected:
                     was_connected = True
-                    self._cut_since_s, self._problem = None, ""
+                    self._cut_since_s = None
+                    self._problem = ""
                     log.info("reading from the MQTT broker host=%s", self._host)
             if storing.done() and (error := storing.exception()):
                 self._note_problem(str(error) or repr(error))

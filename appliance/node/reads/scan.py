@@ -122,7 +122,8 @@ class RunningScan(Generic[Item]):
         being computed in another thread. on_close: called once, on the loop.
         """
         self.position = position
-        self.is_closed = self._is_read = False
+        self.is_closed = False
+        self._is_read = False
         self._items = items
         self._reader = reader
         self._workers = workers

@@ -69,7 +69,8 @@ class Merges:
         self.is_busy = True
         node = self._node
         if self._strip is None:
-            read, bytes_max = node.store.snapshot, self._space.segment_bytes_max()
+            read = node.store.snapshot
+            bytes_max = self._space.segment_bytes_max()
             node.workers.read(
                 lambda: node.state.merge_some(read, bytes_max=bytes_max), partial(self._encoded, self._life)
             )

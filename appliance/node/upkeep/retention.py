@@ -77,7 +77,9 @@ class RetentionKeeper:
     """Search for readings to drop or to roll up. The next checkpoint removes dropped readings from the store."""
 
     def __init__(self, node: NodeParts, clocks: Clocks, space: Space) -> None:
-        self._node, self._clocks, self._space = node, clocks, space
+        self._node = node
+        self._clocks = clocks
+        self._space = space
         self._next_look_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
         self._names: Iterator[Name] | None = None
         self._zones: list[str] = []
@@ -146,8 +148,11 @@ class RetentionKeeper:
 
         The new leader searches again.
         """
-        self._names, self._job, self._rolling = None, None, []
-        self._drops, self._oldest = [], []
+        self._names = None
+        self._job = None
+        self._rolling = []
+        self._drops = []
+        self._oldest = []
         self._survey = None
         if self._freeing is not FreeingPhase.DROPPING:
             self._freeing = FreeingPhase.IDLE
@@ -180,7 +185,8 @@ class RetentionKeeper:
             if len(self._drops) >= DROPS_PER_ENTRY or len(self._rolling) >= ROLL_UPS_AT_ONCE:
                 break
         if self._rolling and (self._names is None or len(self._rolling) >= ROLL_UPS_AT_ONCE):
-            names, self._rolling = self._rolling, []
+            names = self._rolling
+            self._rolling = []
             self._job = RollUpJob(names, now - ROLL_UP_DELAY_NS)
             self._propose([mark_roll_ups(names)])
             return
@@ -194,7 +200,8 @@ class RetentionKeeper:
 
     def _look_at(self, name: Name, now: int) -> None:
         state = self._node.state
-        series, policy = state.find_series(*name), state.retention.policies.find(*name)
+        series = state.find_series(*name)
+        policy = state.retention.policies.find(*name)
         if series is None or policy is None or series.integer is None:
             return
         width = state.retention.policies.rolled_from(name[1])[1]
@@ -243,7 +250,8 @@ class RetentionKeeper:
 
     def _go_on_rolling(self) -> None:
         """Compute the roll-ups after their mark was applied, or propose the results."""
-        job, node = self._job, self._node
+        job = self._job
+        node = self._node
         assert job is not None
         if job.phase is RollUpPhase.MARKING:
             self._compute_roll_ups(job)
@@ -297,7 +305,8 @@ class RetentionKeeper:
         if not self._survey.capture_some():
             self._node.request_wake()
             return
-        survey, self._survey = self._survey.results(), None
+        survey = self._survey.results()
+        self._survey = None
         self._freeing = FreeingPhase.CHOOSING
         generation = self._generation
 
@@ -306,7 +315,8 @@ class RetentionKeeper:
                 self._freeing = FreeingPhase.IDLE
                 self._drop(oldest)
 
-        reader, now = self._node.store.snapshot(), self._node.clock.wall_ns()
+        reader = self._node.store.snapshot()
+        now = self._node.clock.wall_ns()
         self._node.workers.read(lambda: choose_oldest(survey, reader, share=FREED_PER_STEP, now=now), chosen)
 
     def _drop(self, oldest: Oldest) -> None:

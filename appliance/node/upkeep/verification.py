@@ -126,7 +126,9 @@ class Verification:
     def _computed(self, digest: bytes | None) -> None:
         assert self._current is not None
         index = self._current.index
-        self._current, self._waiting, self._is_computing = self._waiting, None, False
+        self._current = self._waiting
+        self._waiting = None
+        self._is_computing = False
         self._node.request_wake()
         if digest is not None:
             self._hashed(index, digest)
