@@ -20,8 +20,9 @@ class ConsensusOptions:
     news_hold_ns: int = 5 * MILLISECOND_NS
     """How long a commit index waits for entries to go with, unless the follower has watchers."""
 
-    hot_bytes_max: int = 16 << 20
-    """Bytes of log entries held in memory. Older entries are read from the journal."""
+    hot_bytes_max: int = 4 << 20
+    """Bytes of log entries held in memory: as much as may be on its way to a follower. Older ones are read from the
+    journal."""
 
     def __post_init__(self) -> None:
         assert self.election_timeout_min_ns > 3 * self.heartbeat_ns, "PySyncObj needs more than 3 heartbeats"

@@ -164,7 +164,7 @@ class NodeCore:
             self._send,
             feature_level=lambda: self.state.feature_level,
             no_room=lambda: self.housekeeping.no_room(),  # noqa: PLW0108 - there is no housekeeping yet
-            pace_ns=lambda: self.housekeeping.budget.pace_ns(),  # noqa: PLW0108 - nor its budget
+            pace_ns=lambda: self.housekeeping.pace_ns(),  # noqa: PLW0108 - the same
             with_names=self._with_names,
         )
 

@@ -164,7 +164,7 @@ class Facts(FactColumns):
         begin = self.count
         end = begin + len(keys)
         if end > self.array.shape[1]:
-            self._grow(max(2 * begin, end))
+            self._grow(end + end // 8)
         self.array[:, begin:end] = _NEW_ROW
         self.array[NUMBER, begin:end] = np.arange(first_number, first_number + len(keys))
         self.changed[begin:end] = True

@@ -93,7 +93,12 @@ class Head:
     @property
     def count(self) -> int:
         """The number of readings, including those in a running checkpoint."""
-        return self._earlier_count + self._part.count + self._chunked_count
+        return self.single_count + self._chunked_count
+
+    @property
+    def single_count(self) -> int:
+        """The number of readings that are not compressed."""
+        return self._earlier_count + self._part.count
 
     def append_one(self, row: int, time: int, bits: int) -> None:
         part = self._part

@@ -283,6 +283,13 @@ class StateMachine(StateReads):
         is_segmented = self.feature_level >= features.SEGMENTS
         return is_segmented and held >= self._options.segments.memory_readings_max
 
+    @property
+    def memory_fill(self) -> float:
+        """The single readings in memory, as a multiple of those that make a checkpoint due. 0 if none does."""
+        if self.feature_level < features.SEGMENTS:
+            return 0.0
+        return self._tables.series.facts.head.single_count / self._options.segments.memory_readings_max
+
     def checkpoint_cost(self) -> int:
         """Return the estimated size in bytes of a checkpoint made now."""
         return capture_cost(self._tables)

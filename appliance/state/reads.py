@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import compress
 from typing import Final
 
 import numpy as np
@@ -11,7 +12,7 @@ from appliance import features
 from appliance.model import Configuration, Member, Position
 from appliance.state.access import AccessTable
 from appliance.state.alarms import AlarmTable
-from appliance.state.facts import INTEGER, NO_KIND
+from appliance.state.facts import DELETED, INTEGER, KIND, NO_KIND
 from appliance.state.gone_series import read_gone
 from appliance.state.kept_spellings import keeps_spelling
 from appliance.state.keys import KeySlices
@@ -217,7 +218,10 @@ class StateReads:
 
         Each name is decoded when it is taken, so take some a turn.
         """
-        return map(names_of, list(self._tables.series.rows))
+        facts = self._tables.series.facts
+        is_there = (facts.array[KIND, : facts.count] != DELETED).tobytes()
+        # The list of keys only grows or is replaced, so it needs no copy.
+        return map(names_of, compress(facts.keys, is_there))
 
 
 def latest_of(series: Series) -> SeriesLatest | None:

@@ -47,7 +47,7 @@ class SegmentSizes:
     """Segments of one level that are merged into one of the next."""
 
     strip_readings_max: int = 1 << 17
-    """The readings in one transaction of a merge. Other writes wait for it."""
+    """The readings in one transaction of a merge."""
 
     slice_bytes: int = 512 * KIB
     """The size of one transaction of a checkpoint before the last, which makes them visible."""

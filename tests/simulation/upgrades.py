@@ -31,6 +31,7 @@ class EarlierStateMachine(ObjectMachine):
     """The earlier state machine, which tells today's node that it has no numbers, segments or alarms."""
 
     is_memory_full = False
+    memory_fill = 0.0
 
     @cached_property
     def alarms(self) -> AlarmTable:

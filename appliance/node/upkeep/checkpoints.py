@@ -26,6 +26,9 @@ LISTED_READING_BYTES: Final = 48
 """Bytes counted for a reading that was written by series number below feature level 6. There it costs a checkpoint as
 much as a reading written by name."""
 
+PACED_FROM_FILL: Final = 1.5
+PACE_NS_MAX: Final = 1_000_000_000
+"""The pause between two entries when memory holds one checkpoint's readings more than PACED_FROM_FILL."""
 
 Done = Callable[[Position], None]
 
@@ -76,6 +79,11 @@ class Checkpoints:
         self.applied_bytes += max(command_bytes(entry), LISTED_READING_BYTES * listed_count)
         if self._space.is_full and applied.command and any(map(frees_space, applied.command.operations)):
             self._deleted_index = applied.index
+
+    def pace_ns(self) -> int:
+        """Return the least time between two entries. It slows writers that fill memory faster than it is stored."""
+        excess = self._node.state.memory_fill - PACED_FROM_FILL
+        return int(min(excess, 1.0) ** 2 * PACE_NS_MAX) if excess > 0 else 0
 
     def installed(self, position: Position) -> None:
         """Abandon the running checkpoint, because a snapshot replaced store and state.

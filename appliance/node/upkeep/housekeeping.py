@@ -115,6 +115,10 @@ class Housekeeping:
             answer.correction_nano = self.clocks.correction_of(member, node.me.member_id, node.members)
             node.send_frame(member, lambda frame: frame.clock_sample.CopyFrom(answer))
 
+    def pace_ns(self) -> int:
+        """Return the least time between two entries that the write budget and the checkpoints allow."""
+        return max(self.budget.pace_ns(), self.checkpoints.pace_ns())
+
     def check_space(self, operation: command_pb2.Operation) -> None:
         """Raise Overloaded if an operation needs space and the store is full. Deletes are accepted."""
         reason = self.no_room()
