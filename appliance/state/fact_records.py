@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Final
 
 import numpy as np
@@ -61,7 +61,7 @@ def _pack_constant(figure: int, count: int) -> tuple[int, bytes]:
 
 
 class StoredFacts:
-    """The record of a group. A column is decoded when it is first asked for."""
+    """The record of a group. Columns and roll-ups are decoded when they are first asked for."""
 
     def __init__(self, key: bytes, record: bytes) -> None:
         """Read the record. Raises CorruptData, WrittenByNewer."""
@@ -69,12 +69,16 @@ class StoredFacts:
         self._record = record
         self._decoded: dict[int, NDArray[np.int64]] = {}
 
-        def read(cursor: Cursor) -> tuple[int, list[tuple[int, bytes]], RollUps]:
+        def read(cursor: Cursor) -> tuple[int, list[tuple[int, bytes]], bytes]:
             count = cursor.unpack(_COUNT)[0]
             headers = [cursor.unpack(_COLUMN) for _ in COLUMNS]
-            return count, [(codec, cursor.take(size)) for codec, size in headers], _read_roll_ups(cursor)
+            return count, [(codec, cursor.take(size)) for codec, size in headers], cursor.rest()
 
-        self.count, self._columns, self.roll_ups = decode("facts", key, record, read)
+        self.count, self._columns, self._rest = decode("facts", key, record, read)
+
+    @cached_property
+    def roll_ups(self) -> RollUps:
+        return decode("facts", self._key, bytes([FORMAT]) + self._rest, _read_roll_ups)
 
     def column(self, place: int) -> NDArray[np.int64]:
         if place not in self._decoded:

@@ -60,7 +60,7 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
         + "00 00000008" * len(COLUMNS)
         + "".join(f"{5 + place:02x}" + "00" * 7 for place in range(len(COLUMNS)))
         + "0001 0000000000000005 0000000000000009 0001 000000000000003c ffffffffffffffff",
-        lambda record: StoredFacts(bytes(8), record).columns(),
+        lambda record: ((facts := StoredFacts(bytes(8), record)).columns(), facts.roll_ups),
     ),
 }
 
