@@ -7,15 +7,18 @@ import signal
 from collections.abc import Generator
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
-settings.register_profile("checks", derandomize=True, deadline=None, database=None)
+settings.register_profile(
+    "checks", derandomize=True, deadline=None, database=None, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.load_profile("checks")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     """A shell starts what runs in its background with SIGINT ignored, and what a test interrupts would inherit that."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    config.addinivalue_line("markers", "slow: takes half a second or more; script/test --quick leaves it out")
 
 
 @pytest.hookimpl(wrapper=True)

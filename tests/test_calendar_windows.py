@@ -115,6 +115,7 @@ def expected_begins(step_minutes: int, zone: str, begin: int, end: int) -> list[
     ],
 )
 @pytest.mark.parametrize("step", ["15m", "30m", "1h", "2h", "3h", "5h", "12h", "1d", "36h"])
+@pytest.mark.slow
 def test_windows_are_those_of_the_wall_clock(zone: str, begin: str, end: str, step: str) -> None:
     expected = expected_begins(parse_step(step).nano // MINUTE, zone, at(begin), at(end))
     found = list(windows(step, zone).begins(at(begin), at(end) - 1))
@@ -128,6 +129,7 @@ def test_a_window_over_several_changes_of_the_clock_begins_where_its_first_day_d
     assert {day.hour for day in days} == {0}
 
 
+@pytest.mark.slow
 def test_every_instant_lies_in_one_window_up_to_the_ends_of_time() -> None:
     for step in ("1ns", "1d", "1w", "1mo", "1y", "292y"):
         found = windows(step, "Europe/Rome")
@@ -136,6 +138,7 @@ def test_every_instant_lies_in_one_window_up_to_the_ends_of_time() -> None:
             assert found.begin_of(found.end_of(time)) == found.end_of(time)
 
 
+@pytest.mark.slow
 def test_no_change_of_any_zone_is_missed() -> None:
     for name in zone_names():
         pure = pure_zoneinfo.ZoneInfo(name)

@@ -307,9 +307,10 @@ def _figure(windows: Figures, aggregation: Aggregation) -> Values:
             return windows["first"]
         case Aggregation.LAST:
             return windows["last"]
-        case _:
+        case Aggregation.STDDEV:
             deviations: Values = np.sqrt(windows["squares"] / windows["count"])
             return deviations
+    raise AssertionError(f"{aggregation.name} has no formula")
 
 
 def _sums(exact: Values, sizes: Values | None) -> Values:

@@ -157,6 +157,7 @@ def test_below_the_level_of_numbers_all_are_written_by_name() -> None:
     assert listed.operation(request(NAMES).SerializeToString(), EVERYONE) is None
 
 
+@pytest.mark.slow
 def test_the_remembered_requests_stay_below_their_limit() -> None:
     home = Home()
     names = [(f"sensor-{number:04}", "temperature") for number in range(4_000)]

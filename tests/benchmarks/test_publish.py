@@ -73,6 +73,7 @@ def test_a_quick_look_is_called_no_result() -> None:
     assert "**A quick look, one short round each: no result.**" in publish.setting([one])
 
 
+@pytest.mark.slow
 def test_charts_are_drawn_of_what_was_measured_and_are_the_same_each_time(tmp_path: Path) -> None:
     first = charts.draw(small_figures(), tmp_path / "one")
     second = charts.draw(small_figures(), tmp_path / "two")

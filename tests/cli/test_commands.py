@@ -261,6 +261,7 @@ def test_the_exit_status_tells_the_outcome_of_a_write(
     "command", [("query",), ("latest",), ("series",), ("members",), ("kv", "get", "key")]
 )
 @pytest.mark.parametrize("code", [grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED])
+@pytest.mark.slow
 def test_a_read_that_breaks_has_no_unknown_outcome(
     raftberry: Raftberry, nodes: list[FakeNode], command: tuple[str, ...], code: grpc.StatusCode
 ) -> None:

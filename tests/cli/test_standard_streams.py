@@ -10,6 +10,8 @@ import pytest
 
 from tests.cli.fake_server import FakeNode
 
+pytestmark = pytest.mark.slow
+
 FULL = "/dev/full"
 
 

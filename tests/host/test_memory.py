@@ -62,6 +62,7 @@ def test_a_frozen_cycle_that_became_garbage_is_freed_when_memory_in_use_has_doub
     assert gc.get_freeze_count() > 1_000
 
 
+@pytest.mark.slow
 def test_memory_that_a_query_needs_for_a_while_causes_no_pass_over_everything() -> None:
     now_s = 0.0
     survivors = Survivors(lambda: now_s)

@@ -147,6 +147,7 @@ ROW: Final = "2026-01-05 10:00,21.5\n"
         ),
     ],
 )  # fmt: skip
+@pytest.mark.slow
 def test_a_line_or_cell_above_the_limit_is_refused_with_its_line_number(
     tmp_path: Path, content: str, complaint: str
 ) -> None:

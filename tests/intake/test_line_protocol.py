@@ -209,6 +209,7 @@ TURN_S_MAX = 0.05
 
 
 @pytest.mark.parametrize("name", HOSTILE)
+@pytest.mark.slow
 def test_no_body_holds_the_loop(name: str) -> None:
     """A turn that is long is long each time. One that a busy machine made long is not."""
     turns_s = turns_of(HOSTILE[name])
@@ -227,6 +228,7 @@ def turns_of(body: bytes) -> list[float]:
     return [end - start for start, end in pairwise(stamps_s)]
 
 
+@pytest.mark.slow
 def test_every_value_is_finite() -> None:
     rng = random.Random(1)
     for _ in range(20_000):

@@ -63,6 +63,7 @@ def in_pieces(content: bytes) -> Callable[[socket.socket], None]:
         ({"id": "a", "sequence_id": "another"}, False),
     ],
 )
+@pytest.mark.slow
 def test_a_receiver_that_repeats_the_sequence_can_replace_messages(
     answered: dict[str, str], *, is_replaceable: bool
 ) -> None:

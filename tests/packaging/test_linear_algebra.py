@@ -49,6 +49,7 @@ def test_linear_algebra_is_recognised(source: str) -> None:
     assert linear_algebra(source) == [1]
 
 
+@pytest.mark.slow
 def test_the_program_calls_nothing_that_the_package_leaves_out() -> None:
     files = sorted(HOUSE.rglob("*.py"))
     assert files

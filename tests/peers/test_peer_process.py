@@ -8,9 +8,13 @@ import random
 import sys
 from pathlib import Path
 
+import pytest
+
 from appliance.model import MemberId
 from appliance.peers import PeerLinks
 from tests.peers.harness import RecordingNode, address, numbered, serve
+
+pytestmark = pytest.mark.slow
 
 TWO = MemberId(2)
 SCRIPT = Path(__file__).with_name("peer_process.py")

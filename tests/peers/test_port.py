@@ -108,6 +108,7 @@ async def test_both_lanes_carry_frames() -> None:
         assert sorted(linked.nodes[1].terms()) == [7, 8]
 
 
+@pytest.mark.slow
 async def test_certificates_of_one_ca_carry_frames_of_every_size() -> None:
     linked = await Secured().linked()
     await linked.up()

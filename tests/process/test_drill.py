@@ -55,12 +55,13 @@ def test_a_drill_of_two_faults_loses_no_write_and_reports_both(tmp_path: Path) -
 
 
 def test_an_interrupted_drill_leaves_nothing_behind(tmp_path: Path) -> None:
-    with start_drill(tmp_path, "--fault", "leader-frozen", "--hold", "120s", "--settle", "100ms") as process:
+    arguments = ["--fault", "leader-frozen", "--hold", "120s", "--settle", "100ms", "--rate", "20"]
+    with start_drill(tmp_path, *arguments) as process:
         assert process.stderr is not None
         for line in process.stderr:
             if "frozen" in line:
                 break
-        assert processes_below(tmp_path)
+        assert processes_below(tmp_path), line
         process.send_signal(signal.SIGINT)
         _, err = process.communicate(timeout=READY_TIMEOUT_S)
     assert process.returncode == 130, err

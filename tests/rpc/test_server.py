@@ -84,6 +84,7 @@ async def test_an_immediate_method_is_answered_later(serve: Serve) -> None:
     assert await answer == b"!"
 
 
+@pytest.mark.slow
 async def test_a_thousand_calls_at_once_each_get_their_own_answer(serve: Serve) -> None:
     served = await serve(call=Immediate(lambda request, call: call.finish(request)))
     requests = [str(number).encode() for number in range(1_000)]

@@ -45,6 +45,7 @@ def read_count(node: Cluster) -> int:
 
 
 @pytest.mark.parametrize("count", [AS_IS_READINGS_MIN - 1, AS_IS_READINGS_MIN, AS_IS_READINGS_MIN + 1])
+@pytest.mark.slow
 def test_bursts_with_long_gaps_become_blocks(count: int) -> None:
     node = Cluster(StateOptions(page_bytes=PAGE_BYTES))
     for number in range(120):
@@ -80,6 +81,7 @@ def test_blocks_of_regular_bursts_are_no_late_ones_and_those_of_scattered_bursts
     assert read_count(node) == 130 * 600
 
 
+@pytest.mark.slow
 def test_a_head_of_more_chunks_than_its_record_can_count_is_made_into_blocks() -> None:
     count = 1 << 16
     head = [chunk_of(number, size_bytes=40) for number in range(count)]

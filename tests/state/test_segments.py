@@ -115,6 +115,7 @@ def some_step(rng: random.Random, turn: int, twin: Node) -> list[command_pb2.Ope
 
 
 @pytest.mark.parametrize("seed", [0, 1, 3])
+@pytest.mark.slow
 def test_readings_stay_through_checkpoints_merges_drops_and_crashes(seed: int) -> None:
     rng = random.Random(seed)
     node, twin = Node(StateMachine), Node(StateMachine)

@@ -73,6 +73,7 @@ def send(node: Cluster, times: list[int], values: list[float], batch: int) -> No
 
 @pytest.mark.parametrize("is_corrected", [False, True])
 @pytest.mark.parametrize("batch", [100, 700])
+@pytest.mark.slow
 def test_repeated_readings_take_less_than_twice_the_space(batch: int, *, is_corrected: bool) -> None:
     node = Cluster(OPTIONS)
     times = list(range(0, 4_200 * SECOND, SECOND))
@@ -94,6 +95,7 @@ def test_repeated_readings_take_less_than_twice_the_space(batch: int, *, is_corr
 
 
 @pytest.mark.parametrize("batch", [100, 700])
+@pytest.mark.slow
 def test_a_gateway_that_sends_its_last_day_each_hour_fills_no_card(batch: int) -> None:
     again, once = Cluster(OPTIONS), Cluster(OPTIONS)
     times = [place * 20 * SECOND for place in range(3 * 24 * HOUR // 20)]
@@ -190,6 +192,7 @@ def merged(blocks: Iterable[Block]) -> dict[int, tuple[int, float]]:
     return found
 
 
+@pytest.mark.slow
 def test_every_time_is_read_as_before() -> None:
     removed = 0
     for seed in range(600):
@@ -433,6 +436,7 @@ def make_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[int]
     return make
 
 
+@pytest.mark.slow
 def test_whatever_is_written_dropped_and_checkpointed_is_read_as_a_dictionary_has_it(
     make_store: Callable[[int], Store], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -192,6 +192,7 @@ def test_errors_of_lmdb_are_translated_by_what_they_mean() -> None:
         ([100] * 25 + [650], (1_000, 1_000)),
     ],
 )
+@pytest.mark.slow
 def test_a_commit_writes_one_leaf_for_its_entry_and_the_state(
     tmp_path: Path, first: list[int], sizes: tuple[int, int]
 ) -> None:

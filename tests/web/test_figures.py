@@ -53,6 +53,7 @@ def said(folder: Path, expression: str, **environment: str) -> object:
         (None, "temperature", "°C", "–"),
     ],
 )
+@pytest.mark.slow
 def test_value_has_its_unit(tmp_path: Path, value: object, metric: str, unit: str, text: str) -> None:
     arguments = ", ".join(as_script(each) for each in (value, metric, unit))
     assert said(tmp_path, f"format.reading({arguments})") == text
@@ -77,6 +78,7 @@ def test_language_and_zone_are_the_browsers(tmp_path: Path) -> None:
         (-3 * MINUTE_MS, None, None, "in 3 min: wrong clock?"),
     ],
 )
+@pytest.mark.slow
 def test_silence_is_told_by_what_is_usual(
     tmp_path: Path, age_ms: int, silent_ms: int | None, usual_ms: int | None, text: str
 ) -> None:
@@ -112,6 +114,7 @@ def test_curve_of_a_door_has_steps(tmp_path: Path) -> None:
         ({"step_ms": 60_000, "min": [0, 0], "mean": [0.2, 0], "max": [1, 7]}, False),
     ],
 )
+@pytest.mark.slow
 def test_chart_of_a_door_has_steps(tmp_path: Path, chart: dict[str, object], is_switch: bool) -> None:
     assert said(tmp_path, f"isSwitch({as_script(chart)})") is is_switch
 

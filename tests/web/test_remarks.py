@@ -50,6 +50,7 @@ def remarks_on(*answers: dict[str, object]) -> list[str]:
         ),
     ],
 )
+@pytest.mark.slow
 def test_a_remark_says_what_a_chart_does_not_show(changes: dict[str, object], said: list[str]) -> None:
     assert remarks_on({**POINTS, **changes}) == said
 

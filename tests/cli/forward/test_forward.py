@@ -95,6 +95,7 @@ def test_a_restored_cluster_does_not_trust_the_index_of_the_old_one(nodes, raftb
     assert line("kitchen", "temperature", THEN + 1) in receiver.lines
 
 
+@pytest.mark.slow
 def test_a_receiver_that_restarted_gets_the_last_readings_again(nodes, raftberry: Raftberry, receiver):
     times = [THEN + number for number in range(25_000)]
     write(nodes, "kitchen", "temperature", *times)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from appliance.limits import OUTLIVED_AFTER_NS
 from appliance.model import ClusterId, MemberId, Role
 from raftberry.internal.v1 import peer_pb2
@@ -46,6 +48,7 @@ def test_a_majority_that_came_back_a_moment_ago_stands_by_too() -> None:
         assert [machine.core.role for machine in made.machines.values()].count(Role.REMOVED) == 1
 
 
+@pytest.mark.slow
 def test_a_majority_that_has_long_worked_continues_and_raises_an_alarm() -> None:
     with cluster() as made:
         made.connect((2, 3))

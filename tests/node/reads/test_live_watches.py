@@ -202,6 +202,7 @@ async def test_a_full_watcher_continues_alone_and_comes_back(alone: Alone) -> No
 
 
 @pytest.mark.parametrize("seed", range(10))
+@pytest.mark.slow
 async def test_watchers_that_join_lag_and_leave_take_each_entry_once_and_in_order(
     alone: Alone, seed: int
 ) -> None:

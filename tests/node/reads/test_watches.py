@@ -48,6 +48,7 @@ async def write(alone: Alone, count: int) -> list[int]:
     ]
 
 
+@pytest.mark.slow
 async def test_a_thousand_watchers_see_everything_and_the_slow_ones_hold_no_memory(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -109,6 +110,7 @@ def let_entries_leave_memory(alone: Alone) -> None:
 
 
 @pytest.mark.parametrize("value_bytes", [10, VALUE_BYTES])
+@pytest.mark.slow
 async def test_a_watcher_whose_client_takes_nothing_holds_a_few_kib(value_bytes: int) -> None:
     alone = Alone()
     first = (await alone.node.write(put(), deadline_ns=None)).index

@@ -61,6 +61,7 @@ def calm_home() -> Iterator[Cluster]:
         yield made
 
 
+@pytest.mark.slow
 def test_an_alarm_rings_once_when_its_time_has_passed(home: Cluster) -> None:
     submit(home, set_alarm(FREEZER))
     read(home, -5.0)
@@ -84,6 +85,7 @@ def test_an_idle_cluster_with_alarms_writes_nothing(calm_home: Cluster) -> None:
     assert calm_home.leader.core.state.position.index == index
 
 
+@pytest.mark.slow
 def test_a_new_leader_goes_on_with_the_time_that_runs(home: Cluster) -> None:
     submit(home, set_alarm(FREEZER))
     read(home, -5.0)
@@ -97,6 +99,7 @@ def test_a_new_leader_goes_on_with_the_time_that_runs(home: Cluster) -> None:
     assert home.receiver.taken[0][0] != first.member.member_id
 
 
+@pytest.mark.slow
 def test_silence_is_not_told_of_sensors_that_an_outage_kept_away(home: Cluster) -> None:
     submit(home, set_alarm(SILENT))
     read(home, 1.0, "greenhouse")
@@ -112,6 +115,7 @@ def test_silence_is_not_told_of_sensors_that_an_outage_kept_away(home: Cluster) 
     assert len(home.receiver.taken) == 1
 
 
+@pytest.mark.slow
 def test_a_leader_that_lost_its_majority_proposes_no_silence(home: Cluster) -> None:
     submit(home, set_alarm(SILENT))
     read(home, 1.0, "greenhouse")
@@ -145,6 +149,7 @@ def test_a_leader_that_is_cut_off_while_sending_has_its_message_sent_again(home:
     assert home.receiver.lines() == [1, 1]
 
 
+@pytest.mark.slow
 def test_a_report_in_time_keeps_a_new_leader_from_sending(home: Cluster) -> None:
     home.receiver.answer = lambda *_: None
     submit(home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
@@ -161,6 +166,7 @@ def test_a_report_in_time_keeps_a_new_leader_from_sending(home: Cluster) -> None
     assert not home.leader.core.state.alarms.events.open_count
 
 
+@pytest.mark.slow
 def test_a_receiver_that_is_down_has_everything_later_and_the_status_says_so(calm_home: Cluster) -> None:
     calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
     submit(calm_home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
@@ -195,6 +201,7 @@ def test_a_message_is_given_up_in_the_end(calm_home: Cluster, monkeypatch: pytes
     assert calm_home.leader.core.notices.counts["given_up"] == 1
 
 
+@pytest.mark.slow
 def test_many_sensors_that_stop_share_few_messages(calm_home: Cluster) -> None:
     submit(calm_home, set_alarm(Rule("all", "s*", "*", Condition.SILENT, for_ns=60 * SECOND_NS)))
     for number in range(200):
@@ -215,6 +222,7 @@ def test_the_status_names_series_that_no_alarm_watches(
     assert "does not watch two/t" in " ".join(home.leader.core.alarms.problems())
 
 
+@pytest.mark.slow
 def test_a_cluster_whose_clocks_jump_rings_no_earlier(home: Cluster) -> None:
     submit(home, set_alarm(SILENT))
     read(home, 1.0, "greenhouse")
@@ -277,6 +285,7 @@ def test_a_target_is_tested_once_in_ten_seconds(home: Cluster) -> None:
     assert len(told) == 3
 
 
+@pytest.mark.slow
 def test_the_figures_count_series_by_state_and_messages(home: Cluster) -> None:
     def shown() -> tuple[dict[str, int], dict[str, int], int]:
         found = figures(home.leader.core, Turns(home.clock.monotonic_ns), watch_count=0)

@@ -36,6 +36,7 @@ def notes(made: Cluster) -> list[str]:
     return [message.note for _, message in made.receiver.taken]
 
 
+@pytest.mark.slow
 def test_a_target_hears_every_five_minutes_until_it_is_deleted(calm_home: Cluster) -> None:
     submit(calm_home, set_alarm_target(WATCHDOG))
     calm_home.run_for(10 * SECOND_MS)
@@ -65,6 +66,7 @@ def test_a_new_leader_goes_on_at_once_and_the_old_one_is_silent(home: Cluster) -
     assert [sender == first.member.member_id for sender, _ in home.receiver.taken] == [True, False]
 
 
+@pytest.mark.slow
 def test_a_heartbeat_that_failed_is_tried_again_soon(home: Cluster) -> None:
     home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "down")
     submit(home, set_alarm_target(WATCHDOG))

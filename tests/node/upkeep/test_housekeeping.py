@@ -11,6 +11,7 @@ from tests.node.harness import cluster, put
 TINY = NodeOptions(journal_bytes_max=4_000, watch_keep_bytes=0, checkpoint_bytes_min=300)
 
 
+@pytest.mark.slow
 def test_a_transfer_that_takes_long_does_not_let_the_journal_grow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_sizes, "MARK_BYTES", 200)
     with cluster(options=TINY) as made:

@@ -15,6 +15,7 @@ from tests.node.upkeep.test_retention import submit, write
 
 
 @pytest.mark.parametrize("is_leader_full", [True, False])
+@pytest.mark.slow
 def test_a_majority_without_room_refuses_writes_wherever_they_are_asked(is_leader_full: bool) -> None:
     with cluster() as made:
         leader, (one, other) = made.elect(), made.followers

@@ -30,7 +30,7 @@ from appliance.state.operations import (
 from appliance.state.retention import Policy, Retention, RollUp, delete_policy, set_policy
 from appliance.state.series_limit import SeriesLimit
 from raftberry.internal.v1 import command_pb2
-from tests.node.harness import Cluster, Machine, cluster
+from tests.node.harness import RARE_HEARTBEATS, Cluster, Machine, cluster
 
 HOUR_NS = 3_600 * SECOND_NS
 OPTIONS = NodeOptions(retention_interval_ns=SECOND_NS)
@@ -197,6 +197,7 @@ def test_windows_that_the_roll_up_does_not_keep_are_not_written_again(
         assert leader.core.state.position.index == index
 
 
+@pytest.mark.slow
 def test_a_round_looks_at_so_many_windows_also_where_all_were_emptied(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -274,6 +275,7 @@ def test_roll_ups_of_readings_that_are_gone_stay_when_older_ones_come_late() -> 
 
 
 @pytest.mark.parametrize("widths", [(HOUR_NS,), (HOUR_NS // 60, HOUR_NS, 24 * HOUR_NS)])
+@pytest.mark.slow
 def test_a_late_reading_of_a_series_that_retention_took_leaves_its_roll_ups(widths: tuple[int, ...]) -> None:
     with cluster(size=3, options=OPTIONS) as made:
         leader = made.elect()
@@ -347,6 +349,7 @@ def test_a_full_store_drops_the_oldest_readings_of_all_series_before_writes_are_
 
 
 @pytest.mark.parametrize("outlier_ns", [365 * 24 * HOUR_NS, -50 * 365 * 24 * HOUR_NS], ids=["ahead", "1976"])
+@pytest.mark.slow
 def test_a_full_store_gives_up_little_at_a_time_whatever_one_wrong_clock_said(
     outlier_ns: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -380,6 +383,7 @@ def fill(made: Cluster, leader: Machine, turns: int = 140) -> None:
         submit(made, leader, write(times, rng.normal(size=1_000).tolist(), f"s{turn % 3}"))
 
 
+@pytest.mark.slow
 def test_a_full_store_that_waits_for_roll_ups_writes_nothing_and_says_so(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -417,9 +421,10 @@ def test_a_store_full_of_keys_does_not_say_that_readings_wait() -> None:
         )
 
 
+@pytest.mark.slow
 def test_readings_stay_when_without_them_keys_would_fill_the_store_still() -> None:
-    with cluster(size=1, options=QUOTA) as made:
-        leader = made.elect()
+    with cluster(size=1, options=QUOTA, consensus=RARE_HEARTBEATS) as made:
+        leader = made.elect(60_000)
         fill(made, leader, 10)
         before = sum(len(times_of(leader, "t", f"s{sensor}")) for sensor in range(3))
         with pytest.raises(Overloaded):
@@ -455,6 +460,7 @@ def test_deletes_make_room_in_a_full_store_that_refuses_writes() -> None:
         assert leader.core.state.key_count == held - 9
 
 
+@pytest.mark.slow
 def test_rounds_that_free_nothing_come_ever_more_rarely(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)
     with cluster(size=1, options=QUOTA) as made:
@@ -475,6 +481,7 @@ LOG_HEAVY = replace(QUOTA, watch_keep_bytes=MIB, journal_bytes_max=4 * MIB, chec
 
 
 @pytest.mark.parametrize("when_full", [REFUSE, DROP_OLDEST])
+@pytest.mark.slow
 def test_in_a_full_quota_the_log_makes_room_before_readings_go_or_writes_are_refused(
     when_full: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -528,6 +535,7 @@ def test_a_roll_up_whose_name_is_too_long_is_not_tried_and_raises_an_alarm() -> 
         assert alarms_of(leader, "roll-up") == []
 
 
+@pytest.mark.slow
 def test_a_roll_up_that_the_log_refuses_rests_however_many_windows_wait(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -570,6 +578,7 @@ def test_roll_ups_beyond_the_limit_of_series_wait_for_room_and_write_nothing() -
         assert alarms_of(leader, "roll-up") == []
 
 
+@pytest.mark.slow
 def test_a_reading_ahead_of_time_is_rolled_up_when_its_time_has_come_and_not_waited_for_in_the_log() -> None:
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()

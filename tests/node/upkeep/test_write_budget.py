@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from appliance.node.upkeep.write_budget import BURST_NS, DAY_NS, PACE_MAX_NS, SECOND_NS, WriteBudget
 from appliance.node.writes.window import Window
 from tests.node.harness import FakeClock
@@ -32,6 +34,7 @@ def test_without_a_budget_nothing_waits() -> None:
     assert 1_400 * MB < budget.per_day_bytes() < 1_500 * MB, "a minute is not a day: 60 MB of an hour"
 
 
+@pytest.mark.slow
 def test_a_budget_is_kept_by_fewer_commits() -> None:
     clock = FakeClock()
     budget = WriteBudget(clock, lambda: 8_640 * MB)

@@ -96,6 +96,7 @@ def lead_again(made: Cluster, old: Machine, *, for_ms: int) -> None:
 
 
 @pytest.mark.parametrize("seconds_before", [0.5, 1.2])
+@pytest.mark.slow
 def test_a_key_that_no_client_could_renew_outlives_an_outage(seconds_before: float) -> None:
     with cluster() as made:
         old = made.elect()
