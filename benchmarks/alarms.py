@@ -1,9 +1,9 @@
 """Measures the cost of alarms: `python -m benchmarks.alarms [--rounds N] [--idle SECONDS]`.
 
 Two nodes, each a cluster of one, are written to in turn: one without alarms, one that watches all 1,000 series.
-Compared is their CPU, each round with itself, since the machine's speed changes from minute to minute. Without alarms a
-write only looks whether there are any, so that look is measured by itself. Then the watching node is left alone: it
-must write nothing to the card. Exit status 1: a limit was passed.
+Their CPU times are compared within each round, since the machine's speed changes from minute to minute. Without
+alarms a write only checks whether any exist; that check is timed separately. Then the watching node is left alone:
+it must write nothing to the card. The exit status is 1 if a limit was exceeded.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ CALL_TIMEOUT_S: Final = 60.0
 
 NO_ALARMS_MAX: Final = 0.02
 WATCHED_MAX: Final = 0.10
-"""The greatest cost of a write above that without alarms, as a share of it."""
+"""The most that alarms may add to the cost of a write, as a share of its cost without alarms."""
 
 Messages = Iterator[reading_pb2.StreamWriteRequest]
 
 
 def single_readings(number: int) -> Messages:
-    """Yield messages of one reading; number: of the round, so that times rise."""
+    """Yield messages of one reading each. `number` counts the rounds, so that times rise."""
     for place in range(SINGLES):
         yield reading_pb2.StreamWriteRequest(
             readings=[_reading(place % SERIES, number * 100 + place // SERIES)]
@@ -67,11 +67,11 @@ LOADS: Final[dict[str, tuple[Callable[[int], Messages], int]]] = {
     "one reading a message": (single_readings, SINGLES),
     "one of each of 1,000 sensors a message": (lists_of_sensors, LISTS),
 }
-"""Each with the number of its messages."""
+"""The loads, each with its number of messages."""
 
 
 def write(cluster: Cluster, messages: Messages) -> int:
-    """Write through the leader until all is acknowledged; the CPU time of all nodes, in nanoseconds."""
+    """Write all messages through the leader. Return the CPU time that all nodes used, in nanoseconds."""
     stub = reading_pb2_grpc.ReadingServiceStub(cluster.leader().channel)
     before_ns = cpu_ns(cluster)
     for _ in stub.StreamWrite(messages, timeout=CALL_TIMEOUT_S):
@@ -80,7 +80,7 @@ def write(cluster: Cluster, messages: Messages) -> int:
 
 
 def cpu_ns(cluster: Cluster) -> int:
-    """Sum up the CPU clocks of the nodes: clock_getcpuclockid(3), which Python does not offer."""
+    """Return the sum of the nodes' CPU clocks. Imitates clock_getcpuclockid(3), which Python does not offer."""
     return sum(time.clock_gettime_ns(~node.pid << 3 | 2) for node in cluster)
 
 
@@ -91,7 +91,7 @@ def watch_all(cluster: Cluster) -> None:
 
 
 def look_ns() -> float:
-    """Return how long a write looks whether there are alarms: see state/reading_writes.py."""
+    """Return how long a write takes to check whether alarms exist (state/reading_writes.py)."""
     tables = Tables(StateOptions())
     count = 100_000
     return (
@@ -102,7 +102,7 @@ def look_ns() -> float:
 
 
 def compare(plain: Cluster, watching: Cluster, rounds: int) -> bool:
-    """Print what each load costs; whether all of it is within the limits."""
+    """Print the cost of each load. Return whether all costs are within the limits."""
     number = 0
     is_within = True
     for title, (load, writes) in LOADS.items():
@@ -129,7 +129,7 @@ def compare(plain: Cluster, watching: Cluster, rounds: int) -> bool:
 
 
 def written_while_idle(cluster: Cluster, seconds: float) -> int:
-    """Return the bytes that the nodes wrote to files while nobody called them."""
+    """Return the bytes that the nodes wrote to files while they were idle."""
     time.sleep(SETTLE_S)
     os.sync()
     before = _written_bytes(cluster)

@@ -1,8 +1,8 @@
-"""Bytes at rest: real sensors' readings through one node's API, then `data.mdb` as it lies, free pages included.
+"""Measures bytes at rest: writes real sensors' readings to one node, then takes the size of `data.mdb`.
 
-Each series repeats one of the files of tests/data/real-sensors, from another place in it, with the file's own
-distances of time; a file has as many series as its share of all the files' readings.
-Invariant: every reading is counted by a query before its bytes are.
+The size includes free pages. Each series repeats one file of tests/data/real-sensors, from its own offset and with
+the file's intervals. Files get series in proportion to their readings. Invariant: a query counts all readings
+before the size is taken.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ SERIES: Final = 96
 PER_MESSAGE: Final = 1_000
 AGAIN_SERIES: Final = 20
 AGAIN_READINGS: Final = 8_640
-"""Of each series: a day, ten seconds apart."""
+"""The readings per series that are sent again: one day at intervals of ten seconds."""
 
 AGAIN_TIMES: Final = 24
 Series = tuple[NDArray[np.int64], NDArray[np.float64]]
 
 
 def real_series(number: int, count: int, *, of: int) -> Series:
-    """count readings of the number-th of so many series."""
+    """Return `count` readings for the series `number`. `of` is the total number of series."""
     files = [_read(file) for file in sorted(REAL.glob("*.csv"))]
     ends = np.cumsum([len(times) for times, _ in files])
     times, values = files[int(np.searchsorted(ends, (number + 0.5) / of * ends[-1], side="right"))]
@@ -54,7 +54,7 @@ def _read(file: Path) -> Series:
 
 
 def requests(series: list[Series], per_message: int) -> Iterator[reading_pb2.StreamWriteRequest]:
-    """All series in turn, per_message readings of one in each request."""
+    """Yield requests for all series in turn, each with `per_message` readings of one series."""
     for begin in range(0, len(series[0][0]), per_message):
         for number, (times, values) in enumerate(series):
             request = reading_pb2.StreamWriteRequest()
@@ -82,7 +82,7 @@ def count(node: Node) -> int:
 
 
 def measure_real(figures: Figures, folder: Path, *, readings: int) -> None:
-    """One node: what it keeps is what each node of a cluster keeps."""
+    """Measure the bytes at rest on one node. Every node of a cluster stores the same."""
     each = readings // SERIES
     series = [real_series(number, each, of=SERIES) for number in range(SERIES)]
     total = each * SERIES
@@ -104,7 +104,7 @@ def measure_real(figures: Figures, folder: Path, *, readings: int) -> None:
 
 
 def measure_again(figures: Figures, folder: Path) -> None:
-    """A gateway that sends its last day again each hour; a checkpoint each time."""
+    """Measure a gateway that sends its last day again every hour, with a checkpoint after each time."""
     series = [real_series(number, AGAIN_READINGS, of=AGAIN_SERIES) for number in range(AGAIN_SERIES)]
     distinct = sum(len(np.unique(times)) for times, _ in series)
     with Cluster(folder, size=1) as cluster:

@@ -1,11 +1,11 @@
-"""A node of nothing but the parts that are given: gRPC's Python package, protobuf, LMDB, an interpreter on uvloop.
+"""A minimal node made only of our libraries: gRPC's Python package, protobuf, LMDB, and uvloop.
 
-It takes Write and StreamWrite from clients, forwards what comes to a follower, sends one batch at a time to the
-others, has it committed by LMDB on a thread of its own, counts a majority, answers, and tells who watches. No Raft, no
-state, no filters, no checks: what it cannot do on a machine nothing can that is made of these parts. Nodes speak over
-the product's own connections, or with --grpc through gRPC. For the benchmark only; node 0 leads.
+It takes Write and StreamWrite from clients. Followers forward to the leader, which replicates one batch at a time.
+LMDB commits on its own thread. When a majority has the batch, the node answers and notifies the watchers. It has no
+Raft, state, filters or checks, so no design with these libraries can be faster. Nodes speak over the product's own
+connections, or with --grpc through gRPC. For the benchmark only; node 0 leads.
 
-Invariant: an answer leaves after two of three nodes have the batch on disk, as in the real thing.
+Invariant: an answer leaves after two of three nodes have the batch on disk, as in the product.
 """
 
 from __future__ import annotations
@@ -35,14 +35,15 @@ from raftberry.v1 import reading_pb2
 
 EXCHANGE: Final = "/bare/Exchange"
 _HEAD: Final = struct.Struct("<cBQ")
-"""Kind, sender, number. A: append, K: on disk, F: forward, D: done, W: has watchers, C: committed."""
+"""The frame header: kind, sender, number. The kinds are A: append, K: on disk, F: forward, D: done, W: has
+watchers, C: committed."""
 
 Then = Callable[[int], None]
-"""Called with the index under which it is durable."""
+"""A callback that gets the index of a write once the write is durable."""
 
 
 class Disk:
-    """LMDB, written by one thread: an entry and a record of the state a commit."""
+    """An LMDB environment that one thread writes. Each commit stores one entry and one state record."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(parents=True)
@@ -65,7 +66,7 @@ class Disk:
 
 
 class Link:
-    """To one other node, dialled once."""
+    """A connection to one other node, dialled once."""
 
     async def open(self, address: str) -> None:
         host, _, port = address.rpartition(":")
@@ -80,7 +81,7 @@ class Link:
 
 
 class GrpcLink:
-    """The same through gRPC."""
+    """A link to one other node through gRPC."""
 
     def __init__(self) -> None:
         self._queue: deque[bytes] = deque()
@@ -155,7 +156,7 @@ class Bare:
                 then(int.from_bytes(data, "little"))
 
     def _wake(self) -> None:
-        """After all that arrived in this turn of the loop."""
+        """Schedule the next batch for the end of this turn of the loop, so that it includes all new requests."""
         if not self._is_due:
             self._is_due = True
             asyncio.get_running_loop().call_soon(self._go_on)
@@ -195,7 +196,7 @@ class Bare:
     def _tell(self, number: int) -> None:
         if not self._watchers or self._uncommitted[0] != number:
             return
-        # Requests one after the other are one request with the readings of all.
+        # Concatenated requests parse as one request with all their readings.
         readings = reading_pb2.WriteRequest.FromString(self._uncommitted[1]).readings
         message = reading_pb2.WatchResponse(index=number, readings=readings).SerializeToString()
         for watcher in self._watchers:
@@ -206,7 +207,7 @@ class Bare:
 
 
 class Outbox:
-    """Messages to one client, the next when the one before has left."""
+    """A queue of messages to one client. Each is sent when the previous one has left."""
 
     def __init__(self, call: Call) -> None:
         self._call = call
@@ -225,7 +226,7 @@ class Outbox:
 
 
 class Stream:
-    """StreamWrite: answers in the order of the requests."""
+    """One StreamWrite call. It answers in the order of the requests."""
 
     def __init__(self, node: Bare, call: Call) -> None:
         self._node = node
@@ -251,7 +252,7 @@ class Stream:
 
 
 def _watch(node: Bare, call: Call) -> None:
-    """Of all that is written, whatever is asked for."""
+    """Start a watch of all writes. The request's filters are ignored."""
     call.receive(lambda _request: node.watch(call))
 
 

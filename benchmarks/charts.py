@@ -30,11 +30,11 @@ NAMES: Final = {
     "influxdb": "influxdb (one node)",
     "redis": "redis (replicas not flushed)",
 }
-"""An acknowledgement of these means less, which the legend says."""
+"""The names in the legend. They point out the systems whose acknowledgement promises less."""
 
 STYLE: Final[dict[Any, Any]] = {
     "svg.hashsalt": "raftberry",
-    # Text stays text: a tenth of the size, and it can be searched.
+    # Keep text as text, not as outlines: the file is a tenth of the size and can be searched.
     "svg.fonttype": "none",
     "font.size": 9,
     "axes.spines.top": False,
@@ -55,7 +55,7 @@ class Chart:
     axis: str
     quantity: str
     loads: tuple[tuple[str, str], ...]
-    """(load, label)."""
+    """Pairs of load and label."""
 
     is_log: bool = False
 
@@ -137,7 +137,7 @@ CHARTS: Final = (
 
 
 def draw(figures: Figures, folder: Path) -> list[Path]:
-    """performance-NAME.svg of each chart that has figures; what it wrote."""
+    """Write performance-NAME.svg for each chart that has figures. Return the paths."""
     folder.mkdir(parents=True, exist_ok=True)
     written = []
     with mpl.rc_context(STYLE):

@@ -40,7 +40,7 @@ ROOT: Final = Path(__file__).resolve().parent.parent
 WRITERS: Final = 6
 WRITES_PER_SECOND: Final = 200
 UNDISTURBED_S: Final = 4.0
-"""At first, for the latencies to compare with; then each fault has Timing.settle_s around it."""
+"""The time without faults at the start, which gives the baseline latencies. Timing.settle_s surrounds each fault."""
 
 Record = dict[str, Any]
 ReadBack = Callable[[str, str], list[int]]
@@ -48,7 +48,7 @@ ReadBack = Callable[[str, str], list[int]]
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What one run of one system does."""
+    """The settings of one run of one system."""
 
     nodes: int
     faults: Sequence[str]
@@ -57,7 +57,7 @@ class Plan:
 
 
 class TracedCluster(DrillCluster):
-    """Its disk is slowed by the means that etcd's is slowed by, not by the product's own fail point."""
+    """A cluster whose disks are slowed with strace, like etcd's, and not by the product's fail point."""
 
     def __init__(self, count: int, *, parent: Path) -> None:
         super().__init__(count, parent=parent)
@@ -108,7 +108,7 @@ def _run(
     transfer: Callable[[str], None],
     read_back: ReadBack,
 ) -> Record:
-    """As `raftberry drill` does it."""
+    """Run the drill in the same way as `raftberry drill`."""
     sensor = f"drill-{secrets.token_hex(4)}"
     load = kind(
         cluster.endpoints, sensor=sensor, clients=WRITERS, streams=0, writes_per_second=WRITES_PER_SECOND
@@ -153,7 +153,7 @@ SYSTEMS: Final[dict[str, Callable[[Plan], Record]]] = {
     "etcd": lambda plan: run_etcd(plan, election_ms=1_000),
     "etcd-500ms": lambda plan: run_etcd(plan, election_ms=500),
 }
-"""etcd with its defaults; etcd-500ms with our election timeout."""
+"""The systems to compare. etcd has its defaults; etcd-500ms has our election timeout."""
 
 
 def main() -> int:

@@ -1,7 +1,7 @@
 """etcd under `raftberry drill`: the same load, the same faults, the same figures.
 
-Invariant: what is etcd's here is how a node is started, how one write is sent and what a node says of itself; when
-to write, when to go on to the next node, what to break and how to count are the product's own drill.
+Invariant: only starting a node, sending a write and reading a status are specific to etcd. The product's own drill
+decides when to write, when to change nodes, what to break and how to count.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ Answer = TypeVar("Answer", bound=Message)
 
 
 def etcd_version() -> str:
-    """As it says itself: `3.4.23`."""
+    """Return the version that etcd reports, such as `3.4.23`."""
     done = subprocess.run([packages.program("etcd"), "--version"], capture_output=True, text=True, check=True)
     return done.stdout.splitlines()[0].removeprefix("etcd Version: ")
 
 
 class EtcdCluster:
-    """Nodes n0, n1, ... with a relay between them: what faults do to a cluster."""
+    """An etcd cluster that faults act on: nodes n0, n1, ... with a relay between them."""
 
     def __init__(self, count: int, *, parent: Path, election_ms: int) -> None:
         self._folder = Path(tempfile.mkdtemp(prefix="etcd-drill-", dir=parent))
@@ -84,7 +84,7 @@ class EtcdCluster:
             self._stalls.pop(name).end()
 
     def check(self) -> None:
-        """Raises NodeEnded if a node ended by itself."""
+        """Raise NodeEnded if a node ended by itself."""
         for name in self.names:
             process = self._etcd.processes[self._position(name)]
             if name not in self._away and process is not None and process.poll() is not None:
@@ -98,7 +98,7 @@ class EtcdCluster:
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def transfer(self, _target: str) -> None:
-        """To the follower that comes first: etcd wants to be told to whom."""
+        """Transfer leadership to the first follower, because etcd requires a target."""
         leader = self._etcd.leader()
         follower = next(place for place in range(len(self.endpoints)) if place != leader)
         with ExitStack() as channels:
@@ -112,7 +112,7 @@ class EtcdCluster:
             move(request.SerializeToString(), timeout=10)
 
     def read_back(self, sensor: str, writer: str) -> list[int]:
-        """Every sequence as often as its key was put. A linearizable read."""
+        """Return each sequence as many times as its key was put. The read is linearizable."""
         found: list[int] = []
         prefix = f"{sensor}/{writer}/".encode()
         key = prefix
@@ -148,12 +148,12 @@ def _method(
 
 
 class EtcdLoad(SteadyLoad):
-    """The same writers; a write is a Put of its own key, so that one that is sent again overwrites itself."""
+    """The drill's writers for etcd. Each write is a Put of its own key, so a repeated write overwrites itself."""
 
     def __init__(self, endpoints: Sequence[str], **options: Any) -> None:
         super().__init__(endpoints, **options)
         self._names: dict[int, str] = {}
-        """By member id, as they told."""
+        """The names of the nodes, by the member id that each reported."""
 
     async def _is_written(self, writer, request: reading_pb2.WriteRequest) -> bool:  # type: ignore[no-untyped-def]
         put = self._channels[writer.position].unary_unary(

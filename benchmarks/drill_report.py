@@ -1,6 +1,6 @@
-"""What several drills of several systems say together: one plain object, and a table of it. Pure functions.
+"""Sums up the drills of several systems as one plain object and as a table. Pure functions.
 
-Invariant: a figure stands there with all its rounds, an unknown one as null.
+Invariant: each figure keeps the values of all rounds. An unknown value is null.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ Record = dict[str, Any]
 
 
 def summary(records: Mapping[str, Sequence[Record]], *, etcd: str) -> Record:
-    """records: of each system, one a round, as the product's drill makes them. etcd: its version."""
+    """Return the summary of all drills. `records` has one record per system and round; `etcd` is etcd's version."""
     first = next(iter(records.values()))[0]
     return {
         "form": FORM,
@@ -51,7 +51,7 @@ def summary(records: Mapping[str, Sequence[Record]], *, etcd: str) -> Record:
 
 
 def table(result: Record) -> str:
-    """Markdown: time without acknowledged writes, median and range, and the ratio of ours to each other's."""
+    """Return a Markdown table of the time without acknowledged writes: median, range, and our ratio to the others."""
     names = list(result["writes"])
     others = [name for name in names if name != OURS] if OURS in names else []
     heads = ["fault", *names, *(f"ratio to {name}" for name in others)]
@@ -74,7 +74,7 @@ def table(result: Record) -> str:
 
 
 def _spread(values: Sequence[float]) -> str:
-    """`76 ms (70 to 91)`."""
+    """Return median and range, such as `76 ms (70 to 91)`."""
     middle = _number(statistics.median(values))
     return (
         f"{middle} ms ({_number(min(values))} to {_number(max(values))})"

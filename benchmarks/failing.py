@@ -1,7 +1,7 @@
-"""How long nothing is acknowledged when the leader is killed, frozen or cut off from the others.
+"""Measures the gap in acknowledgements when the leader is killed, frozen or cut off from the others.
 
-Invariant: one writer for all systems, which gives an attempt a quarter of a second and then goes on to the next node;
-what it was acknowledged is read back after the fault has ended.
+Invariant: all systems have the same writer, which tries the next node after a quarter of a second. Acknowledged
+writes are read back after the fault has ended.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ FAULTS: Final = {
 BEFORE_S: Final = 1.0
 SERIES: Final = 80_000
 SLOW: Final = frozenset({"nats", "redis"})
-"""Their gaps are long: they are watched longer."""
+"""The systems with long gaps, which are observed for longer."""
 
 SHARES: Final = {"raftberry": 1, "etcd": 2, "etcd-500ms": 2}
-"""Ours is tried most often, because its worst case counts; of the others (3) one in so many."""
+"""The divisor of each system's number of trials (default: 3). Ours gets the most, because its worst case counts."""
 
 
 def measure_faults(figures: Figures, system: System, fault: str, *, trials: int) -> None:
-    """trials faults of one kind, the cluster being whole again before each."""
+    """Measure `trials` faults of one kind. The cluster recovers fully before each."""
     after_s = 12.0 if system.name in SLOW else 4.0
     for trial in range(max(1, trials // SHARES.get(system.name, 3))):
         leader = system.leader()
@@ -53,7 +53,7 @@ def measure_faults(figures: Figures, system: System, fault: str, *, trials: int)
 
 
 def leader_first_but_last(system: System, leader: int) -> list[str]:
-    """The writer begins at the leader; what is read back comes through the last, a node without the fault."""
+    """Return the endpoints, the leader first. The writer reads back through the last one, which has no fault."""
     return system.endpoints[leader:] + system.endpoints[:leader]
 
 

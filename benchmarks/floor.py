@@ -1,4 +1,4 @@
-"""What can be had without any system: flushes of the disk, calls to an empty echo, nodes of the given parts alone."""
+"""Measures the machine's limits without any database: disk flushes, calls to an echo server, and minimal nodes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PARTS_LOADS: Final = tuple(
 
 
 def measure_disk(figures: Figures, folder: Path) -> None:
-    """write and fdatasync, one after the other, at the end of a growing file."""
+    """Measure alternating calls of write and fdatasync at the end of a growing file."""
     path = folder / "floor"
     for kib in (4, 16):
         block = os.urandom(kib << 10)
@@ -56,7 +56,7 @@ def measure_disk(figures: Figures, folder: Path) -> None:
 
 
 def measure_echo(figures: Figures, *, seconds: float) -> None:
-    """The client's own limit: beyond its rates it measures itself."""
+    """Measure the load client against an echo server. It cannot measure higher rates than these."""
     endpoint = f"127.0.0.1:{free_port()}"
     server = subprocess.Popen([str(PROGRAM), "echo", "--endpoint", endpoint])
     try:
@@ -81,7 +81,7 @@ def measure_echo(figures: Figures, *, seconds: float) -> None:
 
 
 def measure_parts(figures: Figures, folder: Path, *, seconds: float, events: int) -> None:
-    """What no design can do better that is made of these parts (bare.py). Nothing can be read back."""
+    """Measure the minimal nodes of bare.py, the limit for any design with our libraries. Nothing is read back."""
     system = make(PARTS, folder / PARTS)
     system.start()
     try:

@@ -1,6 +1,6 @@
-"""What was to be reached, each goal held against the figures of the same run.
+"""The performance goals, each checked against figures from one run.
 
-Invariant: a goal without its figures is "not measured", never reached.
+Invariant: a goal without figures is "not measured", never reached.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ class Verdict:
     goal: str
     measured: str
     is_reached: bool | None
-    """None: not measured."""
+    """Whether the goal is reached. None if it was not measured."""
 
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """The limit is factor, or where rival is named, factor times its median of the same quantity."""
+    """A limit for one figure: `factor` itself, or with a `rival`, `factor` times the rival's median."""
 
     work: str
     goal: str
@@ -35,10 +35,10 @@ class Goal:
     factor: float
     rival: str = ""
     rival_load: str = ""
-    """Where it is not the same load."""
+    """The rival's load, if it differs from ours."""
 
     is_floor: bool = False
-    """The limit is the least there should be, not the most."""
+    """True if the limit is a minimum, not a maximum."""
 
     is_worst: bool = False
     """The worst value counts, not the median."""
@@ -55,7 +55,7 @@ class Goal:
         return Verdict(self.work, self.goal, measured, value >= limit if self.is_floor else value <= limit)
 
     def _limit(self, figures: Figures) -> float | None:
-        """None while what it depends on is not measured."""
+        """Return the limit, or None if it depends on a figure that was not measured."""
         if not self.rival:
             return self.factor
         median = figures.median(self.rival_load or self.load, self.quantity, self.rival)
@@ -96,5 +96,5 @@ def judge(figures: Figures) -> list[Verdict]:
 
 
 def number(value: float) -> str:
-    """Three digits that count, or all of a large one."""
+    """Format a number with three significant digits. A large number keeps all its digits."""
     return f"{value:,.0f}" if abs(value) >= 1_000 or value == int(value) else f"{value:.3g}"

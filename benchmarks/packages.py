@@ -1,4 +1,4 @@
-"""Peers from Debian's packages, unpacked below build/: installing them would start services."""
+"""The systems to compare with, from Debian's packages. They are unpacked in build/, so that no service starts."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ PROGRAMS: Final = {
 
 
 def folder(system: str) -> Path:
-    """Where its packages are unpacked."""
+    """Return the folder in which a system's packages are unpacked."""
     return ROOT / system
 
 
 def program(system: str) -> Path:
-    """Path of the program; its package must have been fetched."""
+    """Return the path of the program; its package must have been fetched."""
     return folder(system) / PROGRAMS[system][1]
 
 
 def fetch(system: str) -> None:
-    """Downloads and unpacks what is not there yet."""
+    """Download and unpack the packages that are missing."""
     if program(system).exists():
         return
     place = folder(system)
@@ -47,12 +47,12 @@ def fetch(system: str) -> None:
 
 
 def libraries(system: str) -> str:
-    """For LD_LIBRARY_PATH: shared libraries that came with the packages."""
+    """Return the LD_LIBRARY_PATH for the shared libraries that came with the packages."""
     return os.pathsep.join(sorted({str(path.parent) for path in folder(system).glob("usr/lib/**/*.so.*")}))
 
 
 def version(system: str) -> str:
-    """Debian's version of the package that has the program."""
+    """Return Debian's version of the package that has the program."""
     name = PROGRAMS[system][0][0]
     done = subprocess.run(["apt-cache", "policy", name], capture_output=True, text=True, check=True)
     return next(line.split()[1] for line in done.stdout.splitlines() if "Candidate:" in line)

@@ -1,8 +1,8 @@
 """The time of a large panel of Grafana, beside InfluxDB: `python -m benchmarks.panel [--days N] [--rounds N]`.
 
 A node and an `influxd` hold ten series with a reading every 10 s. Both are asked in turn for what a panel shows of
-them: a window for each pixel. Told are the median times until the whole answer is there, their ratio, and the longest
-turn of the node's event loop meanwhile, in CPU. The answers are compared.
+them: a window for each pixel. It prints the median times until the whole answer is there, their ratio, and the
+longest turn of the node's event loop meanwhile, in CPU. The answers are compared.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def statement(column: str, span_s: int) -> str:
 
 
 def measure(http: httpx.Client, urls: list[str], asked: str, rounds: int) -> tuple[float, float]:
-    """Return the median milliseconds of both. They are asked in turn, once before that counts."""
+    """Return the median milliseconds of both systems. They are queried in turn, after one query to warm up."""
     took_ms: list[list[float]] = [[], []]
     for number in range(rounds + 1):
         answers = []

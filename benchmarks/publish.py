@@ -1,4 +1,4 @@
-"""Slices of a run put together: the charts, and the figures of docs/performance.md and benchmarks/README.md."""
+"""Combines the slices of a run into the charts and figures of docs/performance.md and benchmarks/README.md."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from benchmarks.figures import Figures, merge
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 PAGE: Final = ROOT / "docs" / "performance.md"
-"""The figures that a user decides by."""
+"""The page with the figures that matter most to users."""
 
 FULL: Final = ROOT / "benchmarks" / "README.md"
-"""All of them, with their spread."""
+"""The page with all figures and their spread."""
 
 PICTURES: Final = ROOT / "docs" / "pictures"
 
 MARK: Final = re.compile(r"(<!-- begin (\w+) -->\n).*?(<!-- end \2 -->)", re.DOTALL)
-"""A part of a page that is made here: its text goes, the rest stays."""
+"""The pattern of a generated part of a page. Only the text between its marks is replaced."""
 
 
 def publish(paths: Sequence[Path]) -> None:
-    """paths: raw files, in the order of time."""
+    """Update pages and charts from the raw files in `paths`, given oldest first."""
     slices = [json.loads(path.read_text("utf-8")) for path in paths]
     figures = merge(Figures.from_json(one["figures"]) for one in slices)
     for path in charts.draw(figures, PICTURES):
@@ -37,7 +37,7 @@ def publish(paths: Sequence[Path]) -> None:
 
 
 def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, str]:
-    """What the pages show between their marks."""
+    """Return the text for each marked part of the pages."""
     return {
         "setting": setting(slices),
         "summary": report.summary(figures),
@@ -50,12 +50,12 @@ def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, st
 
 
 def fill(page: str, texts: Mapping[str, str]) -> str:
-    """The page with its marked parts replaced; a mark that nobody fills is an error (KeyError)."""
+    """Return the page with its marked parts replaced. Raise KeyError for a mark without a text."""
     return MARK.sub(lambda found: f"{found[1]}{texts[found[2]]}\n{found[3]}", page)
 
 
 def setting(slices: Sequence[Mapping[str, Any]]) -> str:
-    """Where it was measured, of what versions, and by what commands."""
+    """Describe the machine, the versions and the commands of the measurement."""
     versions = {name: version for one in slices for name, version in one["versions"].items()}
     commands = dict.fromkeys(one["command"] for one in slices)
     loads = [one["load_average"] for one in slices]

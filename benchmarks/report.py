@@ -12,7 +12,7 @@ from benchmarks.goals import OURS, Verdict, number
 
 OTHER: Final = "etcd"
 CLIENT_IS_LIMIT: Final = 80.0
-"""Percent of a core: beyond it a rate says as much of the client as of the system."""
+"""The client's CPU use, in percent of a core, above which the client may be what limits a rate."""
 
 NOT_SYSTEMS: Final = (DISK, ECHO, PARTS)
 
@@ -38,13 +38,13 @@ SUMMARY: Final[dict[Key, str]] = {
     ("kept-10000000", "rss"): "Memory of a node with 10 million readings, MiB",
     ("start-10000000", "seconds"): "- until it has started, s",
 }
-"""Figures that a user decides by, in plain words."""
+"""The figures that matter most to users, with plain titles."""
 
 SUMMARY_SYSTEMS: Final = (OURS, OTHER, "nats", "influxdb", "redis")
 
 
 def table(figures: Figures) -> str:
-    """A row for each figure: median (least to greatest), and ours to etcd's."""
+    """Return a table with a row per figure: median, range, and our ratio to etcd."""
     systems = [name for name in figures.systems() if name not in NOT_SYSTEMS]
     lines = [_row(["figure", *systems, f"ratio to {OTHER}"]), "|---" + "|--:" * (len(systems) + 1) + "|"]
     for key, values in figures.values.items():
@@ -55,7 +55,7 @@ def table(figures: Figures) -> str:
 
 
 def summary(figures: Figures) -> str:
-    """Medians of the figures in SUMMARY that were measured."""
+    """Return the medians of the figures in SUMMARY that were measured."""
     lines = [_row(["", *SUMMARY_SYSTEMS]), "|---" + "|--:" * len(SUMMARY_SYSTEMS) + "|"]
     for key, title in SUMMARY.items():
         medians = [figures.median(*key, name) for name in SUMMARY_SYSTEMS]
@@ -65,7 +65,7 @@ def summary(figures: Figures) -> str:
 
 
 def floor_table(figures: Figures) -> str:
-    """What can be had without any system."""
+    """Return the table of the machine's limits without any database."""
     lines = ["| floor | |", "|---|--:|"]
     for key, values in figures.values.items():
         for name in NOT_SYSTEMS:
@@ -82,7 +82,7 @@ def goal_table(verdicts: Sequence[Verdict]) -> str:
 
 
 def client_note(figures: Figures) -> str:
-    """Which rates the load client limited: it says so itself."""
+    """Return a note on the rates that the load client limited, judged by its own report."""
     shares = {
         (load, system): statistics.median(values)
         for (load, quantity), systems in figures.values.items()
@@ -108,7 +108,7 @@ def client_note(figures: Figures) -> str:
 
 
 def failures(figures: Figures) -> str:
-    """Why a cell is empty."""
+    """Return the reasons for the empty cells."""
     lines = [
         f"- {system}, {figures.titles[load]}: {_heart(reason)}"
         for load, systems in figures.failures.items()
@@ -118,7 +118,7 @@ def failures(figures: Figures) -> str:
 
 
 def cell(values: Sequence[float]) -> str:
-    """Median, and the range where there were several."""
+    """Return the median, with the range if there are several values."""
     if not values:
         return ""
     median = number(statistics.median(values))
@@ -126,7 +126,7 @@ def cell(values: Sequence[float]) -> str:
 
 
 def _heart(reason: str) -> str:
-    """What the client said, without the command that it was given."""
+    """Return the client's error message without its command line."""
     return reason.splitlines()[0].rpartition("benchmark-client: ")[2]
 
 

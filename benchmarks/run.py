@@ -1,7 +1,7 @@
-"""Measures raftberry and, in turn, the peers that are asked for; keeps the figures of each slice as JSON below build/.
+"""Measures raftberry and the chosen other systems in turn. Each run (a slice) saves its figures as JSON in build/.
 
-Each round starts a fresh cluster of each system in turn, so that what the machine does meanwhile hits all. Called by
-script/benchmark.
+Each round starts a fresh cluster of each system in turn, so that other load on the machine affects all alike.
+Called by script/benchmark.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ PEERS: Final = ("etcd", "nats", "influxdb", "redis")
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """How long and how often."""
+    """The durations, sizes and repetitions of a run."""
 
     rounds: int
     watch_rounds: int
@@ -48,7 +48,7 @@ QUICK: Final = Scale(1, 1, 2.0, 5.0, 100_000, 1_000_000, 100_000, 20, 1, 2)
 
 
 class Run:
-    """One slice: its figures, and the systems that take turns."""
+    """One invocation of the benchmark: its figures, and the systems that it measures in turn."""
 
     def __init__(self, folder: Path, peers: Sequence[str], scale: Scale) -> None:
         self.figures = Figures()
@@ -56,7 +56,7 @@ class Run:
         self.names = ["raftberry", *peers]
         self.scale = scale
         self.is_whole = True
-        """Nothing went wrong; what a system does not offer is no wrong."""
+        """True while no measurement has failed. An unsupported load is not a failure."""
 
     def write(self, loads: str) -> None:
         def measure(system: System) -> None:
@@ -90,7 +90,7 @@ class Run:
             return lambda system: keeping.measure_kept(self.figures, system, self.folder, readings=readings)
 
         self._in_turn("keep", self.names, measure(self.scale.kept_by_peers))
-        # The others would need minutes for so many.
+        # The other systems would need minutes for this many readings.
         quick_ones = [name for name in self.names if name in ("raftberry", "influxdb")]
         self._in_turn("keep", quick_ones, measure(self.scale.kept))
 
@@ -122,16 +122,16 @@ class Run:
     def _in_rounds(
         self, rounds: int, part: str, names: Sequence[str], measure: Callable[[System], None]
     ) -> None:
-        """Every other round the other way about."""
+        """Measure in several rounds. Every second round reverses the order of the systems."""
         for number in range(rounds):
             self._in_turn(part, names if number % 2 == 0 else names[::-1], measure)
 
     def _in_turn(
         self, part: str, names: Sequence[str], measure: Callable[[System], None], *, with_links: bool = False
     ) -> None:
-        """Fresh clusters, one after the other; each is gone before the next one begins.
+        """Measure a fresh cluster of each system. Each is removed before the next one starts.
 
-        What goes wrong with one does not keep the others from being measured: it is told, and the run ends with 1.
+        If one fails, the error is printed, the others are still measured, and the exit status is 1.
         """
         for name in names:
             system = make(name, self.folder / name)
@@ -209,7 +209,7 @@ def _names(text: str, known: Sequence[str], parser: argparse.ArgumentParser) -> 
 
 
 def _keep_raw(figures: Figures, peers: Sequence[str], moment: datetime, load_average: float) -> None:
-    """Also of a run that was ended: what was measured was measured."""
+    """Save the raw figures, even those of an interrupted run."""
     RAW.mkdir(parents=True, exist_ok=True)
     raw = {
         "command": " ".join(["script/benchmark", *sys.argv[1:]]),

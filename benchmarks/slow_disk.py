@@ -1,7 +1,6 @@
-"""A slow disk for one process, whatever it is written in: strace holds each fsync and fdatasync back when it returns.
+"""Slows the disk for any process: strace delays the return of each fsync and fdatasync.
 
-Invariant: only while a Stall stands; its end leaves the process as it was. All system calls pay for being traced
-meanwhile, some microseconds each.
+Invariant: the process is affected only while a Stall lasts. Tracing adds some microseconds to every system call.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ def is_available() -> bool:
 
 
 class Stall:
-    """From construction to end(): each flush of this process takes that much longer."""
+    """A delay of each flush of one process. It lasts from construction until `end`."""
 
     def __init__(self, pid: int, seconds: float) -> None:
         calls = "fsync,fdatasync,msync"
@@ -50,7 +49,7 @@ def _threads(pid: int) -> list[Path]:
 
 
 def _tracer_of(thread: Path) -> int:
-    """Its process id; 0: nobody; -1: the thread has just ended."""
+    """Return the process id of a thread's tracer: 0 if it has none, -1 if the thread has just ended."""
     try:
         lines = (thread / "status").read_text().splitlines()
     except (FileNotFoundError, ProcessLookupError):

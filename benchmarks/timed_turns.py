@@ -1,8 +1,8 @@
 """Runs a node that notes each long turn of its event loop: `python -m benchmarks.timed_turns serve ...`.
 
-The file that RAFTBERRY_TURNS names gets a line for each: its begin by the monotonic clock, the milliseconds of CPU
-that it took, and what ran. CPU and not time, since other threads and programs take turns with it. The loop is that of
-Python: the turns of uvloop, which nodes have, cannot be seen.
+The file that RAFTBERRY_TURNS names gets a line for each: its start on the monotonic clock, the milliseconds of CPU
+that it took, and what ran. It counts CPU time, because other threads and programs interrupt the loop. It uses
+Python's own loop, because the turns of uvloop, which nodes normally use, cannot be observed.
 """
 
 from __future__ import annotations

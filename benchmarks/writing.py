@@ -1,6 +1,6 @@
-"""The loads that write, each between two looks at the counters: rate, latency, CPU of the nodes, bytes to the device.
+"""The write loads. Each measures rate, latency, CPU of the nodes, and bytes written to the device.
 
-Invariant: what the client reads back afterwards is in none of the figures.
+Invariant: no figure includes the client's reading back afterwards.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class WriteLoad:
     in_flight: int = 1
     batch: int = 1
     series: int = 0
-    """0: one for each client."""
+    """The number of series. 0 means one per client."""
 
     series_per_message: int = 1
     is_stream: bool = False
@@ -82,13 +82,13 @@ BULK: Final = (
 )
 SETS: Final = {"unary": UNARY, "stream": STREAM, "bulk": BULK}
 SERIES_APART: Final = 10_000
-"""Each load of a cluster has series of its own from a multiple of this."""
+"""The distance between the first series numbers of two loads, so that each load has its own series."""
 
 
 def measure_set(
     figures: Figures, system: System, folder: Path, loads: Sequence[WriteLoad], seconds: float
 ) -> None:
-    """All loads of a set on one running cluster."""
+    """Measure all loads of a set on one running cluster."""
     for number, load in enumerate(loads):
         try:
             measure(figures, system, folder, load, ["--seconds", seconds], first_series=number * SERIES_APART)
@@ -105,7 +105,7 @@ def measure(
     *,
     first_series: int,
 ) -> Result:
-    """extent: how much, as options of the client. What the client itself took is told with the rest."""
+    """Measure one load, and the client's own CPU use. `extent` holds the client's options for the load's size."""
     endpoints = leader_first(system)[: 1 if load.is_at_leader else None]
     client = Load(system.protocol, "write", endpoints, *load.options(first_series), *extent, "--pause")
     client.wait_for("ready")
@@ -135,6 +135,6 @@ def measure(
 
 
 def leader_first(system: System) -> list[str]:
-    """Redis takes writes at its master only: the client opens all connections to the first endpoint there."""
+    """Return the endpoints, the leader first. With Redis the client uses only the first: replicas take no writes."""
     leader = system.leader()
     return system.endpoints[leader:] + system.endpoints[:leader]

@@ -17,7 +17,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
 def generate(root: Path) -> Path:
-    """Makes `generated/` from `proto/` anew; returns it."""
+    """Regenerate `generated/` from `proto/`, and return its path."""
     source = root / "proto"
     target = root / "generated"
     fresh = root / f"generated.{os.getpid()}.new"

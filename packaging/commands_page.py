@@ -22,14 +22,14 @@ Exit status: 0 ok, 1 error, 2 usage, 3 no quorum or no node reachable, 4 not fou
 """
 
 SHARED_BY_MIN: Final = 10
-"""An option of so many commands is described once."""
+"""The number of commands that must share an option for it to be described only once."""
 
 Record = tuple[str, str]
 """An option as it is typed, and its help."""
 
 
 def main() -> None:
-    """The page."""
+    """Print the page."""
     with click.Context(cli, info_name="raftberry") as context:
         found = [one for name in COMMANDS for one in walk(cli, name, name, context)]
     counts = Counter(record for _, _, records in found for record in records)
@@ -52,7 +52,7 @@ def main() -> None:
 def walk(
     group: click.Group, name: str, path: str, parent: click.Context
 ) -> Iterator[tuple[str, str, list[Record]]]:
-    """Path, text and options of a command, then of the commands below it."""
+    """Yield the path, text and options of a command, then of the commands below it."""
     command = group.get_command(parent, name)
     assert command is not None
     with click.Context(command, info_name=name, parent=parent) as context:
@@ -68,7 +68,7 @@ def walk(
 
 
 def describe(usage: str, text: str) -> Iterator[str]:
-    """Arguments and help. Paragraphs that click keeps as they are, marked by a backspace, hold examples."""
+    """Describe a command's arguments and help. Paragraphs with click's backspace mark are examples."""
     if usage:
         yield f"`{usage}`\n"
     for paragraph in text.strip().split("\n\n"):
@@ -81,7 +81,7 @@ def describe(usage: str, text: str) -> Iterator[str]:
 
 
 def table(records: list[Record]) -> Iterator[str]:
-    """A row for each option."""
+    """Build a table with a row for each option."""
     if records:
         yield "| option | |\n|---|---|"
         yield from (f"| {escape('`' + typed + '`')} | {escape(text)} |" for typed, text in records)
@@ -89,7 +89,7 @@ def table(records: list[Record]) -> Iterator[str]:
 
 
 def escape(text: str) -> str:
-    """Text that Markdown takes as it stands; what is between backticks is code already."""
+    """Escape text for Markdown. Code between backticks is left unchanged."""
     parts = text.replace("|", "\\|").split("`")
     parts[::2] = [part.replace("*", "\\*").replace("<", "\\<") for part in parts[::2]]
     return "`".join(parts)

@@ -39,7 +39,7 @@ _RELOADABLE: Final = " Reloadable."
 
 
 def main() -> None:
-    """The page."""
+    """Print the page."""
     texts = explained(MANUAL.read_text("utf-8"))
     print(LEAD)
     print("| key | default | |\n|---|---|---|")
@@ -52,7 +52,7 @@ def main() -> None:
 
 
 def explained(manual: str) -> dict[str, str]:
-    """Text of each key in the manual page, as Markdown."""
+    """Return the text of each key in the manual page, as Markdown."""
     options = manual.partition(".SH OPTIONS\n")[2].partition("\n.SH ")[0]
     found = {}
     for item in options.split(".TP\n")[1:]:
@@ -63,14 +63,14 @@ def explained(manual: str) -> dict[str, str]:
 
 
 def split_default(text: str) -> tuple[str, str]:
-    """The text without its default, and the default."""
+    """Return the text without its default, and the default."""
     found = _DEFAULT.search(text)
     assert found, f"no default: {text}"
     return text[: found.start()] + text[found.end() :], found[1]
 
 
 def plain(line: str) -> str:
-    """A line of man(7) as Markdown: what is bold there is code here."""
+    """Convert a line of man(7) to Markdown. Bold text becomes code."""
     if not line.startswith("."):
         return line.replace("\\-", "-")
     macro, *words = shlex.split(line[1:])

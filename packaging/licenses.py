@@ -1,7 +1,7 @@
 """Prints the licences of everything inside the frozen executable: libraries from PyPI, libraries from Debian.
 
-Invariant: a library without a licence text ends the build; nobody ships what nobody may ship.
-Called by script/build: licenses.py SITE ROOT.
+Invariant: a library without a licence text fails the build, because it may not be shipped. Called by script/build:
+licenses.py SITE ROOT.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from importlib import metadata
 from pathlib import Path
 
 BUILD_ONLY = frozenset({"altgraph", "packaging", "pyinstaller-hooks-contrib", "setuptools", "wheel"})
-"""They make the executable and are not in it. PyInstaller itself is: its bootloader."""
+"""Build tools that are not part of the executable. PyInstaller is not listed, because its bootloader is included."""
 
 NAMES = ("license", "licence", "copying", "notice")
 
@@ -46,13 +46,13 @@ def _from_pypi(site: Path) -> Iterator[tuple[str, str]]:
 
 
 def _vendored(site: Path) -> Iterator[tuple[str, str]]:
-    """What the dashboard brings along: NAME-LICENSE.txt beside NAME."""
+    """Collect the licences of the dashboard's vendored files: NAME-LICENSE.txt beside NAME."""
     for file in sorted((site / "appliance/web/static/vendor").glob("*-LICENSE.txt")):
         yield f"{file.name.removesuffix('-LICENSE.txt')} (in the dashboard)", file.read_text("utf-8")
 
 
 def _from_debian(root: Path) -> Iterator[tuple[str, str]]:
-    """All libraries of the root the executable was made in: more than what is inside, never less."""
+    """Collect the licences of all libraries in the build root, a superset of those in the executable."""
     for file in sorted((root / "usr/share/doc").glob("*/copyright")):
         package = file.parent.name
         if package.startswith(("lib", "python3", "zlib")) and file.exists():

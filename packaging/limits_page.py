@@ -18,7 +18,7 @@ _DEFAULTS: Final = Config()
 
 
 def size(size_bytes: int) -> str:
-    """In the largest unit that leaves a whole number."""
+    """Format a size in the largest unit that gives a whole number."""
     for unit, name in ((limits.GIB, "GiB"), (limits.MIB, "MiB"), (limits.KIB, "KiB")):
         if size_bytes % unit == 0:
             return f"{size_bytes // unit:,} {name}"
@@ -73,7 +73,7 @@ ROWS: Final = (
 
 
 def main() -> None:
-    """The page."""
+    """Print the page."""
     print(LEAD)
     print("| what | limit or default |\n|---|---|")
     for what, limit in ROWS:

@@ -42,7 +42,7 @@ journalctl RAFTBERRY_EVENT=became_leader   every key=value of a line is a field
 
 
 def main() -> None:
-    """The page, in man(7)."""
+    """Print the page in the format of man(7)."""
     print(f'.TH RAFTBERRY 1 "" "Raftberry {installed_version()}" "Raftberry"')
     print(".SH NAME\nraftberry \\- sensor readings on a small cluster")
     print(".SH SYNOPSIS\n.B raftberry\n.I COMMAND\n.RI [ OPTIONS ]")
@@ -60,7 +60,7 @@ def main() -> None:
 
 
 def describe(command: click.Command, path: str, parent: click.Context) -> None:
-    """One command with its options; a group's commands after it."""
+    """Describe a command with its options, then its subcommands."""
     with click.Context(command, info_name=path, parent=parent) as context:
         usage = " ".join(command.collect_usage_pieces(context))
         print(f".SS {quote(path)} {quote(usage)}")
@@ -77,7 +77,7 @@ def describe(command: click.Command, path: str, parent: click.Context) -> None:
 
 
 def print_help(text: str) -> None:
-    """Paragraphs; those after \\b keep their lines."""
+    """Print the paragraphs of a help text. A paragraph after \\b keeps its line breaks."""
     for paragraph in text.split("\n\n"):
         if paragraph.startswith("\b"):
             print(".PP\n.nf")
@@ -88,7 +88,7 @@ def print_help(text: str) -> None:
 
 
 def quote(text: str) -> str:
-    """Text that man(7) takes as it stands."""
+    """Escape text for man(7)."""
     escaped = text.replace("\\", "\\e").replace("-", "\\-")
     return f"\\&{escaped}" if escaped.startswith((".", "'")) else escaped
 

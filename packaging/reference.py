@@ -1,6 +1,6 @@
 """Prints docs/api.md from proto/, so that the page cannot say anything else. Called by script/generate-docs.
 
-What clients call, raftberry.v1; nodes' own messages are left out. Comments are those of the files.
+It covers raftberry.v1, which clients call, and not the messages between nodes. The texts are the files' comments.
 """
 
 from __future__ import annotations
@@ -81,12 +81,12 @@ def main() -> None:
 
 
 def render() -> str:
-    """The page."""
+    """Return the page."""
     return "\n".join([LEAD, *(line for file in read_files() for line in describe(file))])
 
 
 def read_files() -> list[FileDescriptorProto]:
-    """What protoc makes of the files, with their comments."""
+    """Return protoc's descriptors of the files, with their comments."""
     names = sorted(path.relative_to(PROTO).as_posix() for path in (PROTO / "raftberry/v1").glob("*.proto"))
     shared = Path(next(iter(google.rpc.__path__))).parents[1]
     well_known = Path(protoc.__file__).parent / "_proto"
@@ -101,7 +101,7 @@ def read_files() -> list[FileDescriptorProto]:
 
 
 def describe(file: FileDescriptorProto) -> Iterator[str]:
-    """Services, then messages, then enumerations of one file."""
+    """Describe the services, messages and enumerations of one file, in that order."""
     comments = {
         tuple(location.path): location.leading_comments.strip() or location.trailing_comments.strip()
         for location in file.source_code_info.location
@@ -170,7 +170,7 @@ def describe_enum(
 
 
 def linked(type_name: str) -> str:
-    """A link to the heading of one of ours; the name of another's."""
+    """Return a link to a type's heading, or only its name if the type is not ours."""
     if not type_name.startswith(PACKAGE):
         return f"`{type_name.removeprefix('.')}`"
     short = type_name.removeprefix(PACKAGE).rpartition(".")[2]
@@ -183,7 +183,7 @@ def paragraph(comment: str) -> Iterator[str]:
 
 
 def one_line(comment: str) -> str:
-    """Text that a cell of a table takes."""
+    """Return the text as one line that fits a table cell."""
     return " ".join(comment.split()).replace("|", "\\|").replace("*", "\\*").replace("<", "\\<")
 
 

@@ -27,9 +27,9 @@ MAKE: Final[dict[str, Callable[[Path], System]]] = {
     "influxdb": Influxdb,
     "redis": Redis,
 }
-"""etcd-500ms has our election timeout."""
+"""The constructor of each system. etcd-500ms has our election timeout."""
 
 
 def make(name: str, folder: Path) -> System:
-    """A fresh cluster."""
+    """Return a fresh cluster."""
     return MAKE[name](folder)

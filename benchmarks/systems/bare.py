@@ -1,4 +1,4 @@
-"""Three nodes of nothing but the parts that are given (benchmarks/bare.py)."""
+"""A cluster of three minimal nodes (benchmarks/bare.py)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.process.nodes import free_port, wait_for
 
 
 class Bare(Processes):
-    """It keeps nothing that can be read: writes only, which are not read back."""
+    """The minimal cluster. It serves no reads, so writes are not read back."""
 
     protocol = "raftberry"
 

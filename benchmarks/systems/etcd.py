@@ -16,7 +16,7 @@ from tests.process.nodes import free_port
 
 
 class Etcd(Processes):
-    """`etcd`, three or more; election_ms 1000 and heartbeat 100 are its defaults."""
+    """A cluster of three or more etcd nodes. By default, the election timeout is 1000 ms and the heartbeat 100 ms."""
 
     protocol = "etcd"
 
@@ -28,7 +28,7 @@ class Etcd(Processes):
         self.endpoints = [f"127.0.0.1:{free_port()}" for _ in range(nodes)]
         self.peers = [f"127.0.0.1:{free_port()}" for _ in range(nodes)]
         self.known_peers = self.peers
-        """Where the others look for each: a relay, if there is one between them."""
+        """The address at which its peers dial each node: that of the relay, if there is one."""
 
     def connect_by_links(self) -> None:
         self.links = Links(self.peers, self.pid_of)
@@ -40,7 +40,7 @@ class Etcd(Processes):
         self.leader()
 
     def start_one(self, position: int) -> None:
-        """Returns at once."""
+        """Start one node without waiting for it."""
         name = f"n{position}"
         members = ",".join(f"n{number}=http://{peer}" for number, peer in enumerate(self.known_peers))
         client = f"http://{self.endpoints[position]}"
@@ -76,7 +76,7 @@ class Etcd(Processes):
 
 
 def _call(endpoint: str, path: str) -> dict[str, Any]:
-    """By etcd's gateway from JSON."""
+    """Call etcd through its JSON gateway."""
     with urllib.request.urlopen(f"http://{endpoint}{path}", data=b"{}", timeout=1) as response:
         answer: dict[str, Any] = json.load(response)
     return answer

@@ -1,6 +1,6 @@
 """Links between the nodes of a cluster that can be cut: each node is reached by the others through a relay.
 
-Invariant: clients are not concerned; a cut link holds what it was given, like a cable that is out.
+Invariant: clients are not affected. A cut link holds back its bytes, like an unplugged cable.
 """
 
 from __future__ import annotations
@@ -11,10 +11,12 @@ from appliance.host.relay import Relay, holds_port
 
 
 class Links:
-    """Nodes are known by their position."""
+    """The links of one cluster. Nodes are identified by their position."""
 
     def __init__(self, peers: Sequence[str], pid_of: Callable[[int], int | None]) -> None:
-        """peers: where nodes listen for each other. pid_of: the process of a position, None while there is none."""
+        """Create relays to the addresses in `peers`. `pid_of` returns a node's process id, or None while it is
+        down.
+        """
         self._count = len(peers)
         self._pid_of = pid_of
         self._relay = Relay(self._find_dialler)
@@ -22,10 +24,10 @@ class Links:
             self._relay.listen(str(position), int(peer.rpartition(":")[2]))
             for position, peer in enumerate(peers)
         ]
-        """Where the others look for each."""
+        """The address at which its peers dial each node."""
 
     def cut(self, position: int) -> None:
-        """From every other node."""
+        """Cut a node off from all others."""
         self._relay.cut_off(str(position))
 
     def mend(self) -> None:

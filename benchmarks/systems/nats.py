@@ -21,7 +21,7 @@ STREAM: Final = "READINGS"
 
 
 class Nats(Processes):
-    """The leader is that of the stream."""
+    """A NATS cluster. The stream's leader counts as its leader."""
 
     name = "nats"
     protocol = "nats"
@@ -61,7 +61,10 @@ class Nats(Processes):
         return wait_for("the stream to have a leader", self._leader_or_none) - 1
 
     def _leader_or_none(self) -> int | None:
-        """Its position + 1: whom most servers name, itself among them. One that was deposed may still name itself."""
+        """Return the leader's position + 1, or None.
+
+        The leader and a majority must agree on it, because a deposed leader may still name itself.
+        """
         named = [self._leader_of(position) for position in range(3)]
         for place in range(3):
             if named[place] == place and named.count(place) >= 2:
@@ -69,7 +72,7 @@ class Nats(Processes):
         return None
 
     def _leader_of(self, position: int) -> int | None:
-        """The stream's leader as this server sees it."""
+        """Return the stream's leader as this server sees it."""
         if self.processes[position] is None:
             return None
         try:
@@ -95,7 +98,7 @@ class Nats(Processes):
 
 
 def _request(endpoint: str, subject: str, request: dict[str, Any]) -> bytes:
-    """The answer's first bytes; empty if there is none within three seconds."""
+    """Send a request. Return the first bytes of the answer, or no bytes after three seconds."""
     host, _, port = endpoint.rpartition(":")
     payload = json.dumps(request).encode()
     received = b""

@@ -1,4 +1,4 @@
-"""Nodes as processes: start, kill, freeze; what the peers have in common."""
+"""Starts, kills and freezes the node processes of the systems that we compare with."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Processes:
         folder.mkdir(parents=True, exist_ok=True)
 
     def run(self, position: int, command: Sequence[str], *, libraries: str = "") -> None:
-        """Returns at once."""
+        """Start a process without waiting for it."""
         environment = {**os.environ, **({"LD_LIBRARY_PATH": libraries} if libraries else {})}
         with (self.folder / f"{self.names[position]}.log").open("ab") as log:
             self.processes[position] = subprocess.Popen(

@@ -15,11 +15,11 @@ from benchmarks.systems.processes import Processes
 from tests.process.nodes import free_port, wait_for
 
 DOWN_AFTER_MS: Final = 500
-"""When Sentinels call a master down: as our election timeout; 30 s is their default."""
+"""The time after which Sentinels consider a master down. It equals our election timeout; their default is 30 s."""
 
 
 class Redis(Processes):
-    """The leader is the master; endpoints and pids are those of the three servers."""
+    """A Redis cluster. Its leader is the master; endpoints and pids are those of the three servers."""
 
     name = "redis"
     protocol = "redis"
@@ -47,7 +47,7 @@ class Redis(Processes):
             self.run(3 + place, command, libraries=packages.libraries("redis"))
 
     def start_one(self, position: int) -> None:
-        """Again, below the master that there is then."""
+        """Restart a server as a replica of the current master."""
         self._start_below(position, master=self.leader())
 
     def _start_below(self, position: int, *, master: int) -> None:
@@ -69,7 +69,7 @@ class Redis(Processes):
         return wait_for("redis to have a master", self._leader_or_none) - 1
 
     def _leader_or_none(self) -> int | None:
-        """Its position + 1."""
+        """Return the master's position + 1, or None."""
         masters = [
             place
             for place in range(3)

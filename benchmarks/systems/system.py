@@ -1,6 +1,6 @@
-"""What every system under measurement is to the benchmark.
+"""The interface of a system under measurement.
 
-Invariant: the same directory, addresses on loopback, and after stop() no process is left.
+Invariant: all systems use the same directory and loopback addresses. No process is left after `stop`.
 """
 
 from __future__ import annotations
@@ -12,40 +12,40 @@ from benchmarks.systems.links import Links
 
 
 class System(Protocol):
-    """Its nodes, by position."""
+    """A cluster of one system. Nodes are identified by their position."""
 
     @property
     def name(self) -> str: ...
 
     @property
     def protocol(self) -> str:
-        """What the load client calls it."""
+        """The load client's name for this system."""
 
     endpoints: list[str]
     links: Links | None
     """Set by connect_by_links."""
 
     def connect_by_links(self) -> None:
-        """Before start(): nodes reach each other by links that can be cut."""
+        """Connect the nodes by links that can be cut. Call it before `start`."""
 
     def start(self) -> None:
-        """All nodes; returns when they serve."""
+        """Start all nodes and wait until they serve."""
 
     def stop(self) -> None: ...
 
     def pids(self) -> list[int]: ...
 
     def leader(self) -> int:
-        """Position of the leader in endpoints; waits until there is one."""
+        """Wait for a leader and return its position in `endpoints`."""
 
     def kill(self, position: int) -> None: ...
 
     def start_one(self, position: int) -> None:
-        """Starts a node that was killed; returns at once."""
+        """Restart a killed node without waiting for it."""
 
     def freeze(self, position: int) -> None: ...
 
     def thaw(self, position: int) -> None: ...
 
     def data(self, position: int) -> Path:
-        """The directory of a node's data."""
+        """Return the directory of a node's data."""

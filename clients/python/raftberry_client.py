@@ -56,7 +56,7 @@ Number = Union[int, float, bool]
 
 
 class _Reading(NamedTuple):
-    """A line without its time, the time (0 while the clock is not set), and when it came by `_steady_ns`."""
+    """A line without its time, the time (0 while the clock is not set), and the `_steady_ns` of its arrival."""
 
     stem: bytes
     time_ns: int
@@ -85,7 +85,7 @@ class Writer:
     token: as `raftberry token create` prints it. Empty for a cluster without tokens.
     spool: a file for readings that the cluster has not confirmed within 5 s, and for those left at the end.
 
-    Thread-safe. A reading has one time for ever, so one that is sent twice counts once.
+    Thread-safe. A reading's time never changes, so a reading that is sent twice counts once.
     """
 
     def __init__(
@@ -113,8 +113,8 @@ class Writer:
     def write(self, sensor: str, metrics: Mapping[str, Number] | None = None, **more: Number) -> None:
         """Take readings of a sensor and return at once.
 
-        `write("pi", {"cpu load": 0.3})` is for metrics whose names are no Python names. A value of None or NaN is no
-        reading: it is left out.
+        `write("pi", {"cpu load": 0.3})` is for metrics whose names are not Python identifiers. A value of None or
+        NaN is left out.
         """
         steady_ns = _steady_ns()
         stems = [
@@ -127,7 +127,7 @@ class Writer:
                 raise ValueError("this writer is closed")
             now_ns = time.time_ns()
             if now_ns >= CLOCK_SET_NS:
-                # Two readings of a series at one time are one reading.
+                # Times must differ: a second reading of a series with the same time would replace the first.
                 now_ns = self._last_time_ns = max(now_ns, self._last_time_ns + 1)
             else:
                 now_ns = 0
@@ -159,12 +159,12 @@ class Writer:
         return True
 
     def close(self, timeout_s: float = 5.0) -> None:
-        """Send what waits for at most timeout_s. What is left goes to the spool, or is lost with a log line."""
+        """Send waiting readings for at most timeout_s. The rest goes to the spool, or is dropped with a log line."""
         with self._changed:
             self._is_closing = True
             self._give_up_s = min(self._give_up_s, time.monotonic() + timeout_s)
             self._changed.notify_all()
-        # A spool takes what is still under way: sent twice, it counts once. Without one the last answer decides.
+        # Readings in flight can go to the spool, as a repeat counts once. Without a spool, wait for their answer.
         self._thread.join(timeout_s + (0 if self._spool else ANSWER_TIMEOUT_S))
         self._keep_the_rest()
         for node in self._nodes:
@@ -205,7 +205,7 @@ class Writer:
                 delay_s = RETRY_DELAY_S
 
     def _wait_for_work(self) -> bool:
-        """Return False when the writer is closed and nothing is left to send in its time."""
+        """Wait for readings to send. Return False once the writer is closed and has no readings or no time left."""
         with self._changed:
             while True:
                 has_work = bool(self._waiting) or bool(self._spool and self._spool.count)
@@ -216,11 +216,11 @@ class Writer:
                 self._changed.wait(1.0 if has_work else None)
 
     def _is_datable(self) -> bool:
-        """Whether the first reading has a time, or can have one now."""
+        """Return whether the first reading has a time, or can have one now."""
         return not self._waiting or self._waiting[0].time_ns > 0 or time.time_ns() >= CLOCK_SET_NS
 
     def _send_next(self) -> None:
-        """Send the newest that wait in memory, then one batch of the spool."""
+        """Send one batch of the readings in memory, which are the newest, then one batch from the spool."""
         with self._changed:
             self._sending = self._take_batch()
         try:
@@ -355,7 +355,7 @@ def _close_on_terminate() -> None:
 def _terminate(number: int, _frame: FrameType | None) -> None:
     _terminated_by.append(number)
     for writer in list(_open_writers):
-        # One that is being closed already, further up in this thread, goes on and ends the process then.
+        # If the signal interrupted a writer's `close` in this thread, that call continues and ends the process.
         if not writer.is_closed:
             writer.close(timeout_s=0)
     _end_if_terminated()
@@ -398,7 +398,7 @@ class _Node:
             raise _Refused(text)
         if status == 413:
             raise _TooLarge(text)
-        # 401 and 403 too: a token can be made anew, and the readings are still there then.
+        # This includes 401 and 403: the readings are kept until the token is replaced.
         raise _Unreachable(f"{status} {text}")
 
     def close(self) -> None:
@@ -515,7 +515,7 @@ class _Spool:
             log.error("the spool is full: %d of the oldest readings are lost", lost)
 
     def first(self, count: int) -> tuple[int, list[bytes]]:
-        """The oldest lines and the id of the last of them."""
+        """Return the oldest lines and the id of the last of them."""
         with self._lock:
             rows = self._database.execute(
                 "SELECT id, line FROM readings ORDER BY id LIMIT ?", (count,)
@@ -533,7 +533,7 @@ class _Spool:
             self._bytes -= row[1]
 
     def _drop_oldest(self, too_many_bytes: int) -> tuple[int, int]:
-        """Remove the oldest lines until so many bytes are free. Return how many lines and bytes went."""
+        """Remove the oldest lines to free this many bytes. Return the numbers of lines and bytes removed."""
         lost = 0
         lost_bytes = 0
         if too_many_bytes > 0:
@@ -553,7 +553,7 @@ def _is_reading(value: Any) -> bool:
 
 
 def _stem(sensor: str, metric: str, value: Number) -> bytes:
-    """A line of InfluxDB's line protocol without its time."""
+    """Return a line of InfluxDB's line protocol without its time."""
     for what, name in (("sensor", sensor), ("metric", metric)):
         if not isinstance(name, str) or not name or _has_controls(name) or name.endswith("\\"):
             raise ValueError(f"a {what} cannot be called {name!r}")
@@ -562,7 +562,7 @@ def _stem(sensor: str, metric: str, value: Number) -> bytes:
     elif isinstance(value, int):
         text = f"{value}i"
     else:
-        # Numbers of other libraries, such as numpy's, have a float in them; text has none.
+        # Accept any number that converts to a float, such as numpy's, but no text.
         if isinstance(value, (str, bytes)) or not math.isfinite(value):
             raise ValueError(f"{value!r} is no number to store")
         text = repr(float(value))
@@ -583,7 +583,7 @@ def _escaped(name: str, special: str) -> str:
 
 
 def _fingerprint(token: str) -> bytes:
-    """The front of the SHA-256 of the CA that a token belongs to. Empty without encryption."""
+    """Return the prefix of the CA's SHA-256 that a token contains. It is empty for an unencrypted cluster."""
     if not token:
         return b""
     try:
@@ -605,7 +605,7 @@ def _reason(body: bytes) -> str:
 
 
 def _steady_ns() -> int:
-    """Nanoseconds on a clock that nobody sets, and that goes on while the machine sleeps."""
+    """Return the nanoseconds of a clock that cannot be set and keeps running while the machine sleeps."""
     return (
         time.clock_gettime_ns(time.CLOCK_BOOTTIME) if hasattr(time, "CLOCK_BOOTTIME") else time.monotonic_ns()
     )

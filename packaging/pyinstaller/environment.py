@@ -1,4 +1,4 @@
-"""Runs before any import of the frozen program: where libraries find what PyInstaller has moved."""
+"""Runs before the frozen program's imports. Tells libraries where to find the files that PyInstaller has moved."""
 
 import os
 import sys

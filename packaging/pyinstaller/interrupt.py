@@ -1,8 +1,8 @@
-"""Runs when the frozen program starts: makes one interrupt of one Ctrl-C.
+"""Runs when the frozen program starts: makes sure that one Ctrl-C interrupts it only once.
 
-The terminal sends SIGINT to PyInstaller's bootloader and to the program below it, and the bootloader passes its own on:
-the second one would break off what the first one has begun to clean up (`raftberry watch` then hung in gRPC).
-What asks asyncio for its signals, as the server does, hears both and does not mind.
+The terminal sends SIGINT to PyInstaller's bootloader and to the program below it, and the bootloader passes its own
+on. The second signal would abort the cleanup after the first (`raftberry watch` then hung in gRPC). Code that
+handles signals through asyncio, like the server, gets both without harm.
 """
 
 import os
@@ -17,7 +17,7 @@ _first: list[float] = []
 
 
 def interrupt(number: int, frame: object, *, now_s: float | None = None) -> None:
-    """Python's own handler for the first Ctrl-C; a person who presses again does not want to wait any longer."""
+    """Handle the first Ctrl-C as Python does. A second key press ends the program at once."""
     now_s = time.monotonic() if now_s is None else now_s
     if not _first:
         _first.append(now_s)

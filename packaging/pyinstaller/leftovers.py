@@ -13,16 +13,16 @@ import time
 from pathlib import Path
 
 YOUNG_S = 60.0
-"""An unpacking under way has no process to show for it yet; it takes seconds on the slowest machine."""
+"""The age below which a directory may still be unpacking, without a process yet. That takes seconds at most."""
 
 OURS = "raftberry-*.dist-info"
-"""Unpacked with every version of this program. One that was killed before it came to that stays."""
+"""The file pattern that identifies this program in any version. A directory without a match is never removed."""
 
 
 def remove_leftovers(
     folder: Path, *, processes: Path = Path("/proc"), now_s: float | None = None
 ) -> list[Path]:
-    """The directories in folder that were removed."""
+    """Remove the unused directories in `folder`, and return them."""
     now_s = time.time() if now_s is None else now_s
     candidates = [one for one in folder.glob("_MEI*") if _is_old_and_ours(one, now_s)]
     if not candidates:
@@ -50,14 +50,14 @@ def _is_old_and_ours(directory: Path, now_s: float) -> bool:
 
 
 def _directories_in_use(processes: Path) -> set[bytes]:
-    """What the bootloader says to each process where it has unpacked."""
+    """Return the directories in use. The bootloader puts the name into each process's environment."""
     name = b"_PYI_APPLICATION_HOME_DIR="
     used = set()
     for environment in processes.glob("[0-9]*/environ"):
         try:
             content = environment.read_bytes()
         except OSError:
-            # It ended, or it is another user's, and so is its directory.
+            # The process has ended, or it and its directory belong to another user.
             continue
         used.update(one.removeprefix(name) for one in content.split(b"\0") if one.startswith(name))
     return used

@@ -1,4 +1,4 @@
-"""What PyInstaller starts: the command line."""
+"""The entry point for PyInstaller, which runs the command line."""
 
 from appliance.__main__ import main
 

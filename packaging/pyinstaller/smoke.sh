@@ -1,4 +1,5 @@
-# smoke.sh EXECUTABLE: a frozen node serves, takes a reading, gives it back and stops when it is told to; a command ends by Ctrl-C.
+# smoke.sh EXECUTABLE: checks that the executable serves, stores and returns a reading, and stops on request. Also
+# checks that Ctrl-C ends a command.
 program=$1
 data=$(mktemp -d)
 "$program" version

@@ -1,4 +1,4 @@
-"""terminal.py EXECUTABLE ENDPOINT: Ctrl-C at a terminal ends `raftberry watch`, without a word."""
+"""Checks that Ctrl-C at a terminal ends `raftberry watch` silently. Usage: terminal.py EXECUTABLE ENDPOINT"""
 
 import os
 import pty
@@ -11,7 +11,7 @@ END_S = 120.0
 
 process, terminal = pty.fork()
 if process == 0:
-    # Ignored where the build runs in the background of a script, and inherited; at a terminal it is not.
+    # A build in the background of a script inherits an ignored SIGINT. Restore the default, as at a terminal.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     os.execv(sys.argv[1], [sys.argv[1], "watch", "*", "--endpoint", sys.argv[2]])
 time.sleep(START_S)

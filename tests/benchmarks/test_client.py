@@ -1,4 +1,4 @@
-"""What the benchmark says to its load client and takes from it, and from the kernel's counters."""
+"""How the benchmark controls its load client and reads the kernel's counters."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from benchmarks.writing import BULK, UNARY
 
 
 def fake_program(folder: Path, lines: str) -> Path:
-    """Stands for the client: its lines are Python."""
+    """Replace the load client by a program with these lines of Python."""
     path = folder / "client"
     path.write_text(f"#!{sys.executable}\nimport json, sys\n{lines}\n")
     path.chmod(0o755)
@@ -41,7 +41,7 @@ def test_the_client_waits_at_each_event_until_it_is_told_to_go_on(
     assert load.result() == {"readings": 2, "arguments": 13}
 
 
-def test_a_client_that_fails_says_what_and_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_client_is_reported_with_its_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "PROGRAM", fake_program(tmp_path, "sys.exit('the node refused')"))
     with pytest.raises(ClientFailed, match=r"etcd: write --clients 1 failed: .*the node refused"):
         Load("etcd", "write", [], "--clients", 1).wait_for("ready")
@@ -49,7 +49,7 @@ def test_a_client_that_fails_says_what_and_why(tmp_path: Path, monkeypatch: pyte
         Load("etcd", "write", []).result()
 
 
-def test_options_of_a_load() -> None:
+def test_a_load_becomes_options_of_the_client() -> None:
     assert UNARY[0].options(5)[:4] == ["--clients", 1, "--in-flight", 1]
     many = BULK[-1].options(0)
     assert many[many.index("--series-per-message") + 1] == 1000
@@ -81,7 +81,7 @@ def test_a_device_without_counters_has_no_bytes() -> None:
     assert machine.device_bytes_written(Path("/proc")) is None
 
 
-def test_an_unknown_part_is_refused_with_those_there_are(
+def test_an_unknown_part_is_refused_with_a_list_of_the_parts(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["script/benchmark", "--only", "unary,speed"])
@@ -90,7 +90,7 @@ def test_an_unknown_part_is_refused_with_those_there_are(
     assert "speed is none of floor, unary, stream" in capsys.readouterr().err
 
 
-def test_what_is_not_offered_is_kept_as_a_failure() -> None:
+def test_an_unsupported_load_is_recorded_as_a_failure() -> None:
     figures = Figures()
     figures.fail("range", "a range", "nats", "not offered")
     assert Figures.from_json(figures.as_json()).failures == {"range": {"nats": "not offered"}}

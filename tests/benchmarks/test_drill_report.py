@@ -1,4 +1,4 @@
-"""What several rounds of a drill beside another system say together."""
+"""The summary of several rounds of a drill, compared with another system."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from benchmarks.drill_report import summary, table
 
 
 def record(*, gap_ms: float, lost: int = 0, catch_up_ms: float | None = None) -> dict[str, Any]:
-    """As the product's drill makes one, as far as it is read."""
+    """Build a record like that of the product's drill, with only the fields that the report reads."""
     return {
         "setting": {"nodes": 3, "date": "2026-01-01"},
         "writes": {"acknowledged": 100, "lost": lost, "duplicated": 1, "unanswered": 0},
@@ -46,7 +46,7 @@ def test_lost_writes_of_any_round_are_named() -> None:
     assert "etcd: 300 acknowledged, 2 lost" in text
 
 
-def test_every_round_of_every_figure_is_kept_the_unknown_too() -> None:
+def test_every_round_of_a_figure_is_kept_even_if_unknown() -> None:
     result = summary(ROUNDS, etcd="3.4.23")
     (fault,) = result["faults"]
     assert fault["raftberry"]["catch_up_ms"] == [None, 900, None]

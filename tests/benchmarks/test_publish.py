@@ -41,7 +41,7 @@ def test_only_marked_parts_of_the_page_change() -> None:
     assert publish.fill(new, {"goals": "new"}) == new
 
 
-def test_a_mark_that_nobody_fills_is_an_error() -> None:
+def test_a_mark_without_a_text_is_an_error() -> None:
     with pytest.raises(KeyError, match="goles"):
         publish.fill("<!-- begin goles -->\n<!-- end goles -->", {"goals": "new"})
 
@@ -53,7 +53,7 @@ def test_every_mark_of_the_pages_is_filled() -> None:
     publish.fill(pages, texts)
 
 
-def test_the_setting_says_where_and_by_what_command() -> None:
+def test_the_setting_names_the_machine_and_the_command() -> None:
     text = publish.setting([slice_of(small_figures())])
     assert text.endswith("\n\n    script/benchmark --only unary")
     assert "on 2 x Card. Peers: etcd 3.4.23. Load average when slices began: 0.2 to 0.2." in text
@@ -67,7 +67,7 @@ def test_the_summary_has_the_medians_that_were_measured() -> None:
     assert len(rows) == 3
 
 
-def test_a_quick_look_is_called_no_result() -> None:
+def test_a_quick_run_is_marked_as_not_a_result() -> None:
     one = slice_of(small_figures())
     one["command"] = "script/benchmark --quick"
     assert "**A quick look, one short round each: no result.**" in publish.setting([one])

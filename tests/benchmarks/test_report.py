@@ -13,7 +13,7 @@ from benchmarks.goals import GOALS, judge
 
 
 def figures_of(**values: dict[str, list[float]]) -> Figures:
-    """rate_unary64={"etcd": [1, 2]} and the like."""
+    """Build figures from arguments such as rate_unary64={"etcd": [1, 2]}."""
     figures = Figures()
     for name, systems in values.items():
         quantity, _, load = name.partition("_")
@@ -31,7 +31,7 @@ def test_figures_survive_json(tmp_path: Path) -> None:
     assert read(path) == figures
 
 
-def test_a_later_slice_replaces_all_of_a_load_and_leaves_the_others() -> None:
+def test_a_later_run_replaces_only_the_loads_that_it_measured() -> None:
     early = figures_of(
         rate_bulk={"raftberry": [1.0], "etcd": [9.0]}, cpu_bulk={"raftberry": [3.0]}, gap_kill={"etcd": [2.0]}
     )
@@ -72,18 +72,18 @@ def test_the_floor_has_its_own_table() -> None:
 @pytest.mark.parametrize(
     ("share", "is_limit"), [(80.0, False), (80.1, True)], ids=["at the bound", "above the bound"]
 )
-def test_a_load_client_that_was_the_limit_says_so(share: float, is_limit: bool) -> None:
+def test_a_rate_that_the_load_client_limited_is_marked(share: float, is_limit: bool) -> None:
     note = report.client_note(figures_of(client_bulk={"etcd": [share]}))
     assert ("was itself the limit of: etcd, load bulk" in note) is is_limit
     assert ("never the limit" in note) is not is_limit
 
 
-def test_a_goal_without_figures_is_not_reached_but_not_measured() -> None:
+def test_a_goal_without_figures_counts_as_not_measured() -> None:
     assert {verdict.is_reached for verdict in judge(Figures())} == {None}
 
 
 @pytest.mark.parametrize(("rate", "is_reached"), [(70.0, True), (69.9, False)])
-def test_a_floor_follows_the_other_systems_rate(rate: float, is_reached: bool) -> None:
+def test_a_minimum_is_relative_to_the_other_systems_rate(rate: float, is_reached: bool) -> None:
     figures = figures_of(rate_unary_64={"raftberry": [rate], "etcd": [100.0]})
     (verdict,) = (one for one in judge(figures) if one.is_reached is not None)
     assert (verdict.work, verdict.is_reached) == ("unary, 64 clients", is_reached)
@@ -100,7 +100,7 @@ def test_goals_name_quantities_that_are_measured() -> None:
         figures.note(goal.load, goal.load, goal.quantity, "raftberry", 1.0)
 
 
-def test_failures_are_told_with_their_first_line() -> None:
+def test_failures_are_reported_with_their_first_line() -> None:
     figures = Figures()
     figures.fail("range", "a range", "nats", "not offered\nand more")
     figures.fail(

@@ -78,7 +78,7 @@ async def fetch(node: Node, path: str, after_s: float = 0) -> None:
 
 
 async def keep_pages_open(node: Node) -> float:
-    """Ask what PAGES open pages ask within REFRESH_S. Return when that span began."""
+    """Send the requests that PAGES open pages send within REFRESH_S. Return the start of that span."""
     async with asyncio.TaskGroup() as group:
         streams = [group.create_task(fetch(node, "live?paced=1")) for _ in range(PAGES)]
         await asyncio.sleep(0.5)
@@ -102,7 +102,7 @@ def compare_writes(leader: Node) -> None:
             alone, beside = (len(writer.waits_ms(at_s, at_s + REFRESH_S)) for at_s in (alone_s, open_s))
             print(f"{alone} writes alone, {beside} beside {PAGES} pages", flush=True)
             ratios.append(beside / alone)
-            # The other nodes go on to report for so long.
+            # The other nodes keep reporting until their lease ends.
             time.sleep(LEASE_NS / 1e9)
     print(f"{PAGES} open pages slow writes by {1 - median(ratios):.1%}")
 

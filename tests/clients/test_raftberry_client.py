@@ -34,7 +34,7 @@ def free_port() -> int:
 
 
 def stems(node) -> list[str]:
-    """The lines without their times."""
+    """Return the lines without their times."""
     return sorted(line.rpartition(" ")[0] for line in node.lines)
 
 
@@ -202,7 +202,7 @@ def test_readings_taken_before_the_clock_was_set_get_their_time_afterwards(monke
         ]
 
 
-def test_what_is_lost_without_a_spool_is_said(caplog):
+def test_readings_lost_without_a_spool_are_logged(caplog):
     writer = Writer(f"http://127.0.0.1:{free_port()}")
     writer.write("kitchen", temperature=1.0)
     writer.close(timeout_s=0)
@@ -234,7 +234,7 @@ with Writer(sys.argv[1], spool=sys.argv[2]) as writer:
 
 
 def test_a_program_that_is_terminated_in_an_outage_loses_nothing(tmp_path):
-    """As systemd does at a restart of the service or of the machine."""
+    """systemd terminates a program in this way when the service or the machine restarts."""
     port = free_port()
     written = []
     for _ in range(2):

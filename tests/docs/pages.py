@@ -1,4 +1,4 @@
-"""What the pages for users hold: their links, headings, code."""
+"""Extracts links, headings and code from the pages for users."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _HEADING: Final = re.compile(r"^#{1,6} (.+)$", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class Code:
-    """kind: `console`, `span`, another language of a fence, or "" for what is indented."""
+    """A piece of code on a page. `kind` is `span`, a fence's language such as `console`, or "" if it is indented."""
 
     kind: str
     text: str
@@ -40,7 +40,7 @@ def code_of(page: str) -> Iterator[Code]:
 
 
 def links_of(page: str) -> Iterator[str]:
-    """Targets within the repository."""
+    """Return the link targets within the repository."""
     prose = _SPAN.sub("", _FENCE.sub("", page))
     for target in _LINK.findall(prose):
         if not re.match(r"[a-z]+:", target):
@@ -48,7 +48,7 @@ def links_of(page: str) -> Iterator[str]:
 
 
 def anchors_of(page: str) -> set[str]:
-    """As the renderers of repositories make them of headings."""
+    """Return the anchors that Markdown renderers make from a page's headings."""
     found: set[str] = set()
     for heading in _HEADING.findall(_FENCE.sub("", page)):
         text = re.sub(r"\[([^\]]*)\]\([^)]*\)", r"\1", heading).strip().lower()

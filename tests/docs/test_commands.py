@@ -1,4 +1,4 @@
-"""Every `raftberry ...` that a page tells to type names a command and options that exist, and no argument too many."""
+"""Every `raftberry ...` on a page names a command and options that exist, and has no extra argument."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _END: Final = frozenset({"|", ">", ">>", "<", "&&", ";", "&"})
 
 
 def commands_of(page: str) -> Iterator[tuple[list[str], bool]]:
-    """(words behind `raftberry`, whether it is only spoken of)."""
+    """Yield the words after each `raftberry`, and whether the command is only mentioned within a sentence."""
     for code in code_of(page):
         for line in lines_of(code):
             match = _COMMAND.match(line)
@@ -45,7 +45,7 @@ def words_of(text: str) -> list[str]:
 
 
 def fault_of(words: list[str], *, is_spoken_of: bool) -> str:
-    """What is wrong with a command line, without running it; empty: nothing."""
+    """Return what is wrong with a command line, or an empty string. The command is not run."""
     command: click.Command = cli
     context = click.Context(cli, info_name="raftberry")
     try:

@@ -23,10 +23,10 @@ IN_WORDS = {
     "backup.folder": "empty",
     "cluster.initial_members": "this node alone",
 }
-"""Keys without a value of their own: the page says what holds then."""
+"""Keys without a fixed default value. The page describes their default in words."""
 
 
-def test_every_default_on_the_page_is_the_programs(tmp_path: Path) -> None:
+def test_every_default_on_the_page_matches_the_program(tmp_path: Path) -> None:
     rows = ROW.findall((ROOT / "docs/configuration.md").read_text("utf-8"))
     wrong, in_words = {}, {}
     for section, key, text in rows:

@@ -16,7 +16,7 @@ EXPLAINED: Final = ROOT / "appliance/web/static/explain.js"
 
 
 def missing_files(text: str, folder: Path) -> list[str]:
-    """Return the files that code in the text names, and that are neither in the folder nor in our two roots."""
+    """Return the files that the text's code spans name but that exist neither in the folder nor in our two roots."""
     named = [code.text for code in code_of(text) if FILE.fullmatch(code.text)]
     roots = (folder, ROOT / "appliance", ROOT)
     return [name for name in named if not any((root / name).is_file() for root in roots)]

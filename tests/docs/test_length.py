@@ -13,7 +13,7 @@ LOOKED_UP: Final = {"api.md", "http-api.md", "commands.md", "configuration.md", 
 
 
 def words_in(page: str) -> int:
-    """Count what stands between spaces and borders of tables and holds a letter or a digit."""
+    """Count the words: pieces between spaces or table borders that contain a letter or a digit."""
     return sum(re.search(r"\w", word) is not None for word in page.replace("|", " ").split())
 
 
@@ -27,5 +27,5 @@ def test_the_manual_has_at_most_9000_words() -> None:
     assert sum(words.values()) <= WORDS_MAX, words
 
 
-def test_borders_and_dashes_are_no_words() -> None:
+def test_borders_and_dashes_do_not_count_as_words() -> None:
     assert words_in("| a | b-c |\n|---|--:|\n- 1,000 `--for` …\n") == 4

@@ -27,7 +27,7 @@ def resolves(page: Path, target: str) -> bool:
     return not anchor or (file.suffix == ".md" and anchor in anchors_of(file.read_text("utf-8")))
 
 
-def test_a_link_to_what_is_not_there_is_noticed() -> None:
+def test_a_broken_link_is_noticed() -> None:
     page = ROOT / "README.md"
     assert resolves(page, "docs/operating.md#alarms")
     assert not resolves(page, "docs/operating.md#no-such-heading")

@@ -21,7 +21,7 @@ KEYS = {
 KEY = re.compile(rf"(?<![\w./-])({'|'.join(SECTIONS)})\.([a-z_]+)(?![\w(./])")
 VARIABLE = re.compile(r"\bRAFTBERRY_([A-Z]+)__([A-Z_]+)\b")
 FAILPOINT = "_commit"
-"""`journal.before_commit` and the like are places in the program."""
+"""The pattern of fail points such as `journal.before_commit`, which look like configuration keys."""
 
 FILES = {"py", "md", "proto", "toml", "service", "json", "js", "html", "tar", "backup", "txt", "new", "local"}
 
@@ -68,7 +68,7 @@ def test_every_alarm_is_explained(path: str, function: str) -> None:
 
 
 def texts_of(path: Path, function: str) -> list[list[str]]:
-    """Of each text that a function makes, the parts between what it fills in."""
+    """Return the literal parts of each string in a function, without the placeholders."""
     body = next(
         node
         for node in ast.walk(ast.parse(path.read_text("utf-8")))
@@ -87,7 +87,7 @@ def texts_of(path: Path, function: str) -> list[list[str]]:
 
 
 def test_every_finding_of_doctor_says_what_to_do() -> None:
-    """The page has no table of them."""
+    """The manual has no table of findings, so each must explain itself."""
     silent, count = [], 0
     for path in ("appliance/cli/doctor.py", "appliance/cli/doctor_files.py", "appliance/host/checkup.py"):
         for node in ast.walk(ast.parse((ROOT / path).read_text("utf-8"))):

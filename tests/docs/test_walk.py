@@ -1,4 +1,4 @@
-"""The walk through docs/getting-started.md holds each command against output, also where the page shows it once."""
+"""The walk through docs/getting-started.md checks each command's output, even where the page shows it only once."""
 
 from __future__ import annotations
 
@@ -15,6 +15,6 @@ def test_output_that_the_page_shows_once_is_expected_of_each_machine_and_token()
     assert second == ("name: display", *first[1:])
 
 
-def test_a_command_without_output_stays_without() -> None:
+def test_no_output_is_expected_of_a_command_that_never_shows_any() -> None:
     commands = with_output(commands_of(PAGE.read_text("utf-8")))
     assert [one.expected for one in commands if " token ca " in one.text] == [()]

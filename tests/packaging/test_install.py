@@ -12,7 +12,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = ROOT / "script/install"
-# Commands of a machine that suits. A test overrides one of them.
+# Fake commands that describe a suitable machine. A test overrides one of them.
 SUITABLE = """
 id() { echo 0; }
 apt-get() { false; }
@@ -51,7 +51,7 @@ def test_an_unknown_option_changes_nothing_and_is_named() -> None:
 
 
 @pytest.mark.parametrize("arguments", ["", " --remove"])
-def test_another_user_than_root_reads_the_command_to_type(tmp_path: Path, arguments: str) -> None:
+def test_a_user_other_than_root_is_told_the_command_to_type(tmp_path: Path, arguments: str) -> None:
     refused = call(f"id() {{ echo 1000; }}; main{arguments}", tmp_path)
     assert refused.returncode == 1
     assert refused.stderr == f"install: needs root: sudo script/install{arguments}\n"
@@ -69,7 +69,7 @@ def test_a_suitable_machine_is_accepted(tmp_path: Path) -> None:
         ("dpkg-query() { printf installed; }", "the package raftberry is installed"),
     ],
 )
-def test_an_unsuitable_machine_is_refused_with_the_way_out(tmp_path: Path, machine: str, reason: str) -> None:
+def test_an_unsuitable_machine_is_refused_with_advice(tmp_path: Path, machine: str, reason: str) -> None:
     refused = call(f"{machine}; check_machine", tmp_path)
     assert refused.returncode == 1
     assert reason in refused.stderr
@@ -88,9 +88,7 @@ def test_a_version_that_cannot_read_the_data_is_refused(tmp_path: Path, version:
     ("found", "kept"),
     [(None, "new"), ("installed", "new"), ("installed, then edited", "installed, then edited")],
 )
-def test_only_a_configuration_that_nobody_edited_is_replaced(
-    tmp_path: Path, found: str | None, kept: str
-) -> None:
+def test_only_an_unedited_configuration_is_replaced(tmp_path: Path, found: str | None, kept: str) -> None:
     write(tmp_path / "current/share/raftberry/raftberry.toml", "installed")
     write(tmp_path / "new/share/raftberry/raftberry.toml", "new")
     configuration = tmp_path / "etc/raftberry.toml"
@@ -102,7 +100,7 @@ def test_only_a_configuration_that_nobody_edited_is_replaced(
     assert ("was edited and stays" in placed.stderr) is (kept != "new")
 
 
-def test_there_must_be_something_to_remove(tmp_path: Path) -> None:
+def test_remove_is_refused_if_nothing_is_installed(tmp_path: Path) -> None:
     refused = call(f"home={tmp_path}/none; remove", tmp_path)
     assert refused.returncode == 1
     assert "sudo apt remove raftberry" in refused.stderr

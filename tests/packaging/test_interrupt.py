@@ -17,7 +17,7 @@ hook = importlib.util.module_from_spec(_found)
 _found.loader.exec_module(hook)
 
 
-def test_the_second_signal_of_one_key_is_not_heard_and_a_second_key_ends_at_once(
+def test_a_repeated_signal_is_ignored_and_a_second_key_press_ends_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     ended: list[int] = []

@@ -1,4 +1,4 @@
-"""What a killed run of the one executable leaves in memory is removed by the next, and nothing else is."""
+"""The executable removes the files that a killed run left in memory, and nothing else."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _found.loader.exec_module(leftovers)
 
 @pytest.fixture
 def memory(tmp_path: Path) -> Path:
-    """A directory with what one run has unpacked."""
+    """Return a directory with the files that one run has unpacked."""
     (tmp_path / "shm/_MEIkilled/raftberry-0.1.0.dist-info").mkdir(parents=True)
     (tmp_path / "shm/_MEIkilled/libpython3.11.so.1.0").write_bytes(b"\x7fELF")
     (tmp_path / "proc").mkdir()
@@ -36,32 +36,32 @@ def sweep(memory: Path, *, after_s: float = 2 * A_MINUTE_S) -> list[str]:
 
 
 def start(memory: Path, number: int, *variables: str) -> None:
-    """A process, as /proc shows it."""
+    """Add a process to the fake /proc."""
     process = memory.parent / "proc" / str(number)
     process.mkdir()
     (process / "environ").write_bytes(b"".join(os.fsencode(one) + b"\0" for one in variables))
 
 
-def test_what_no_process_uses_is_removed(memory: Path) -> None:
+def test_an_unused_directory_is_removed(memory: Path) -> None:
     start(memory, 1, "PATH=/usr/bin", "_PYI_APPLICATION_HOME_DIR=/dev/shm/_MEIother")
     assert sweep(memory) == ["_MEIkilled"]
 
 
-def test_what_a_process_uses_stays(memory: Path) -> None:
+def test_a_directory_in_use_stays(memory: Path) -> None:
     start(memory, 17, "PATH=/usr/bin", f"_PYI_APPLICATION_HOME_DIR={memory / '_MEIkilled'}")
     assert sweep(memory) == []
 
 
-def test_what_may_still_be_unpacking_stays(memory: Path) -> None:
+def test_a_directory_that_may_still_be_unpacking_stays(memory: Path) -> None:
     assert sweep(memory, after_s=A_MINUTE_S / 2) == []
 
 
-def test_what_another_program_unpacked_stays(memory: Path) -> None:
+def test_another_programs_directory_stays(memory: Path) -> None:
     (memory / "_MEIkilled/raftberry-0.1.0.dist-info").rename(memory / "_MEIkilled/other-1.0.dist-info")
     assert sweep(memory) == []
 
 
-def test_what_another_user_unpacked_stays(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_another_users_directory_stays(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
     assert sweep(memory) == []
 

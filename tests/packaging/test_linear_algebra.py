@@ -15,7 +15,7 @@ NEEDS_BLAS = {
     "linalg", "dot", "vdot", "inner", "matmul", "vecdot", "matvec", "vecmat", "tensordot", "einsum", "correlate",
     "convolve", "cov", "corrcoef", "polyfit",
 }  # fmt: skip
-"""What numpy hands to BLAS or LAPACK, as functions and as methods of arrays."""
+"""The functions and array methods that numpy implements with BLAS or LAPACK."""
 
 
 def linear_algebra(source: str) -> list[int]:

@@ -1,6 +1,6 @@
 """The parts of the Debian package that are text agree with the program and with each other.
 
-What needs a built package is in script/test-package and script/test-system.
+Checks that need a built package are in script/test-package and script/test-system.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def test_the_installed_configuration_is_accepted_and_changes_nothing() -> None:
     assert installed == load(path=None, environment={}, flags={})
 
 
-def test_what_the_installed_configuration_comments_out_is_a_known_key(tmp_path: Path) -> None:
+def test_the_examples_in_the_installed_configuration_are_known_keys(tmp_path: Path) -> None:
     text = (PACKAGING / "systemd/raftberry.toml").read_text()
     # `#key = value`: an example; `# text`: a sentence.
     examples = re.sub(r"^#(\w+ = )", r"\1", text, flags=re.MULTILINE)
@@ -85,7 +85,7 @@ def test_the_service_starts_a_command_that_is_there() -> None:
 
 
 def test_the_service_unpacks_the_executable_into_memory_of_its_own() -> None:
-    """The directory is compiled in; another one would be the machine's, where SIGKILL leaves what was unpacked."""
+    """The path is compiled in. In a directory shared with the machine, unpacked files would remain after SIGKILL."""
     [directory] = re.findall(
         r'runtime_tmpdir="(.*?)"', (PACKAGING / "pyinstaller/raftberry.spec").read_text()
     )
@@ -93,7 +93,7 @@ def test_the_service_unpacks_the_executable_into_memory_of_its_own() -> None:
 
 
 def test_a_wrong_configuration_is_not_tried_again_and_again() -> None:
-    """2 is what a refused configuration ends with (appliance/cli/main.py)."""
+    """A refused configuration ends with exit status 2 (appliance/cli/main.py)."""
     assert unit()["Service"]["RestartPreventExitStatus"] == "2"
 
 
@@ -103,7 +103,7 @@ def test_the_changelog_of_the_package_has_the_version_of_the_project() -> None:
 
 
 def prerm(tmp_path: Path, *, version: str, format_since: str, arguments: tuple[str, ...]) -> tuple[int, str]:
-    """The script as script/build-deb fills it in."""
+    """Run the prerm script, filled in as by script/build-deb. Return its status and output."""
     text = (PACKAGING / "debian/raftberry.prerm").read_text()
     script = tmp_path / "prerm"
     script.write_text(text.replace("@FORMAT_SINCE@", format_since).replace("@VERSION@", version))
@@ -126,7 +126,7 @@ def prerm(tmp_path: Path, *, version: str, format_since: str, arguments: tuple[s
 def test_a_version_that_cannot_read_the_data_is_refused(
     tmp_path: Path, arguments: tuple[str, ...], is_refused: bool
 ) -> None:
-    """From 0.5.0, whose data 0.3.0 and later can read."""
+    """The installed version is 0.5.0. Versions from 0.3.0 on can read its data."""
     status, said = prerm(tmp_path, version="0.5.0", format_since="0.3.0", arguments=arguments)
     assert (status != 0) is is_refused
     if arguments[0] == "upgrade" and is_refused:
@@ -135,7 +135,7 @@ def test_a_version_that_cannot_read_the_data_is_refused(
 
 
 def test_purge_empties_a_disk_that_is_mounted_for_the_readings() -> None:
-    """In mounts of its own: the script removes what lies at fixed places."""
+    """The script removes fixed paths, so it runs in its own mount namespace."""
     steps = """
         mount -t tmpfs none /etc
         mount -t tmpfs none /var/lib

@@ -15,7 +15,7 @@ EXPLAINED = sorted(
 
 
 def run(name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    """As typed in their own folder: they must find the project from anywhere."""
+    """Run a script from its own folder: scripts must find the project from anywhere."""
     command = [f"./{name}", *arguments]
     return subprocess.run(command, cwd=SCRIPTS, capture_output=True, text=True, timeout=60, check=False)
 

@@ -15,7 +15,7 @@ from tests.simulation.swarm import run_swarm, shrink
 from tests.simulation.world import Plan, World
 
 SWARM_MIN = 200
-"""The number of seeds from which on every kind of event must have happened."""
+"""The smallest number of seeds for which every kind of event must have happened."""
 
 
 def main() -> int:

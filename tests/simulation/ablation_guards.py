@@ -37,7 +37,7 @@ from tests.simulation.mutation import Patch, mutate
 
 
 def promise_at_once(patch: Patch) -> None:
-    """H1: acks, votes and vote requests leave before the journal is durable."""
+    """Send acks, votes and vote requests before the journal is durable (H1)."""
 
     def make(self: Promises, member: MemberId, frame: peer_pb2.Frame) -> bool:
         self._replica.send(member, frame)
@@ -47,11 +47,11 @@ def promise_at_once(patch: Patch) -> None:
 
 
 def commit_alone_before_durable(patch: Patch) -> None:
-    """H1: a cluster of one commits at once."""
+    """Commit at once in a cluster of one (H1)."""
     guarded = Core._SyncObj__getEntries
 
     def get_entries(core: Core, *arguments: Any, **named: Any) -> list[Entry]:
-        """As if it was asked for what is to be sent: then the guard lets all pass."""
+        """Return entries as if they were read for sending, which the guard does not restrict."""
         is_sending = core._is_sending
         core._is_sending = True
         try:
@@ -63,7 +63,7 @@ def commit_alone_before_durable(patch: Patch) -> None:
 
 
 def count_acks_beyond_own_disk(patch: Patch) -> None:
-    """H1: the leader commits by its followers' disks before its own."""
+    """Let the leader commit entries that are on its followers' disks but not yet on its own (H1)."""
     mutate(
         patch,
         Guard,
@@ -77,7 +77,7 @@ def count_acks_beyond_own_disk(patch: Patch) -> None:
 
 
 def truncate_always(patch: Patch) -> None:
-    """H2: every AppendEntries cuts off all that follows its previous entry."""
+    """Truncate the log after the previous entry of every AppendEntries (H2)."""
 
     def cut(
         log: ReadableLog, previous: Position, entries: list[Entry], commit_index: int
@@ -98,22 +98,22 @@ def truncate_always(patch: Patch) -> None:
 
 
 def move_next_index_back(patch: Patch) -> None:
-    """H3: an ack moves nextIndex back over what was sent since."""
+    """Let an ack move nextIndex back over the entries that were sent since (H3)."""
     patch.setattr(Core, "keep_next_index", lambda *_: None)
 
 
 def step_back_by_one(patch: Patch) -> None:
-    """H4: a rejection names the entry before the one that was asked for."""
+    """Let a rejection step back by only one entry (H4)."""
     patch.setattr(reconcile, "_first_of_term", lambda _log, index, _term, _commit: index)
 
 
 def believe_every_rejection(patch: Patch) -> None:
-    """H4: nextIndex goes wherever a follower says."""
+    """Set nextIndex to any index that a follower names (H4)."""
     mutate(patch, Guard, "_step_back", "max(matched + 1, min(following, next_index))", "next_index")
 
 
 def count_acks_of_older_terms(patch: Patch) -> None:
-    """H5: an ack carries no term, so that one for another log counts."""
+    """Ignore the term of an ack, so that an ack for another log counts (H5)."""
     mutate(
         patch,
         Guard,
@@ -126,12 +126,12 @@ def count_acks_of_older_terms(patch: Patch) -> None:
 
 
 def hear_strangers(patch: Patch) -> None:
-    """H5: answers of nodes that are no members reach PySyncObj."""
+    """Pass answers of non-members to PySyncObj (H5)."""
     mutate(patch, Guard, "receive", "kind in _COUNTED and member not in self._replica.members", "False")
 
 
 def commit_what_was_not_matched(patch: Patch) -> None:
-    """H6: the leader's commit index counts for entries that nobody compared."""
+    """Apply the leader's commit index to entries that were not matched (H6)."""
     mutate(
         patch,
         Guard,
@@ -145,14 +145,14 @@ def commit_what_was_not_matched(patch: Patch) -> None:
 
 
 def install_always(patch: Patch) -> None:
-    """H7: a snapshot clears a log that already holds its last entry."""
+    """Let a snapshot clear a log that already holds its last entry (H7)."""
 
     patch.setattr(NodeCore, "_is_snapshot_needed", lambda *_: True)
     mutate(patch, Engine, "install", "not self._replica.log.holds(position)", "True")
 
 
 def splice_transfers(patch: Patch) -> None:
-    """H8: a chunk goes to the transfer under way, whichever it belongs to."""
+    """Add every chunk to the current transfer, even a chunk of another one (H8)."""
     mutate(
         patch,
         SnapshotReceiver,
@@ -164,12 +164,12 @@ def splice_transfers(patch: Patch) -> None:
 
 
 def take_any_chunk(patch: Patch) -> None:
-    """H8: nobody looks at a chunk's checksum."""
+    """Ignore the checksums of chunks (H8)."""
     mutate(patch, SnapshotReceiver, "_take", "checksum(chunk.data) != chunk.checksum", "False")
 
 
 def acknowledge_a_failed_install(patch: Patch) -> None:
-    """H8: a load that failed is answered as if it had not."""
+    """Acknowledge a snapshot that failed to load (H8)."""
     mutate(
         patch,
         SnapshotReceiver,
@@ -185,12 +185,12 @@ def acknowledge_a_failed_install(patch: Patch) -> None:
 
 
 def take_answers_to_a_former_life(patch: Patch) -> None:
-    """H9: an operation's number alone says whose it is, and numbers begin again at a start."""
+    """Match answers by the operation's number alone, although numbers begin again at a restart (H9)."""
     mutate(patch, WritePath, "applied", " and operation.origin_boot == boot", "")
 
 
 def believe_every_refusal(patch: Patch) -> None:
-    """H9, H10: the refusal of a forward that was sent twice is taken for the outcome of both."""
+    """Treat the refusal of a repeated forward as the outcome of both attempts (H9, H10)."""
 
     def refused(self: Proposals, requests: list[int], *, is_overload: bool, text: str = "") -> None:
         self._requeue([request for request in requests if request in self._sent])
@@ -200,23 +200,23 @@ def believe_every_refusal(patch: Patch) -> None:
 
 
 def refuse_what_was_taken(patch: Patch) -> None:
-    """H34: a node that does not lead refuses what it may have proposed when it led."""
+    """Let a former leader refuse an operation that it may have proposed (H34)."""
     everything = "self._refuse(member, list(frame.forward.requests), is_overload"
     mutate(patch, WritePath, "on_forward", "self._refuse(member, refused, is_overload", everything)
 
 
 def wait_for_ever(patch: Patch) -> None:
-    """H10: a caller whose operation vanished with a deposed leader hears nothing."""
+    """Give no answer to a caller whose operation vanished with a deposed leader (H10)."""
     patch.setattr(Proposals, "expire", lambda *_: None)
 
 
 def raise_refusals(patch: Patch) -> None:
-    """H11: apply is not total: a refused operation raises."""
+    """Raise from apply when an operation is refused (H11)."""
     mutate(patch, StateMachine, "_apply_operation", "except NotApplied as", "except ZeroDivisionError as")
 
 
 def send_in_parts(patch: Patch) -> None:
-    """H12: an entry may be larger than PySyncObj's batch."""
+    """Allow an entry to be larger than PySyncObj's batch (H12)."""
     patch.setattr(core, "ENTRY_BYTES_MAX", 999)
 
 
@@ -224,13 +224,13 @@ def send_in_parts(patch: Patch) -> None:
 
 
 def change_while_another_change_waits(patch: Patch) -> None:
-    """H13: changes of membership overlap."""
+    """Allow membership changes to overlap (H13)."""
     mutate(patch, Changes, "_reason_to_wait", "node.engine.is_configuration_pending", "False")
     mutate(patch, Engine, "propose_configuration", "assert not self.is_configuration_pending", "pass")
 
 
 def start_with_the_checkpoints_members(patch: Patch) -> None:
-    """H13: a change in the log, not committed yet, is not in effect after a restart."""
+    """Ignore an uncommitted membership change in the log after a restart (H13)."""
     mutate(patch, opening, "_read_tail", "return entries, configurations", "return entries, []")
 
 
@@ -238,7 +238,7 @@ def start_with_the_checkpoints_members(patch: Patch) -> None:
 
 
 def apply_what_the_library_applies(patch: Patch) -> None:
-    """H14: entries of the library's own types are read as the pickles they are there."""
+    """Read entries of the library's own types as pickles, as the library does (H14)."""
     ours = Core._SyncObj__doApplyCommand
 
     def apply(self: Core, command: bytes) -> None:
@@ -250,17 +250,17 @@ def apply_what_the_library_applies(patch: Patch) -> None:
 
 
 def send_without_bound(patch: Patch) -> None:
-    """H15: all that a follower lacks is pushed at once."""
+    """Send a follower all its missing entries at once (H15)."""
     patch.setattr(Flow, "_pause", lambda *_: None)
 
 
 def push_the_whole_snapshot(patch: Patch) -> None:
-    """H15: no chunk waits for the answer to an earlier one."""
+    """Send all chunks without waiting for answers (H15)."""
     patch.setattr(sender, "WINDOW", 1 << 30)
 
 
 def spin_for_a_snapshot(patch: Patch) -> None:
-    """H15: a follower behind the log keeps the send loop busy until the clock ends it."""
+    """Let a follower that needs a snapshot keep the send loop busy until its time is up (H15)."""
     patch.setattr(Core, "_skip_entries", lambda *_: None)
 
 
@@ -268,22 +268,22 @@ def spin_for_a_snapshot(patch: Patch) -> None:
 
 
 def count_repeated_votes(patch: Patch) -> None:
-    """H16: a vote that comes twice counts twice."""
+    """Count a repeated vote twice (H16)."""
     mutate(patch, Guard, "_on_vote", "member in self._voters_for_me", "False")
 
 
 def ignore_older_terms(patch: Patch) -> None:
-    """H16: a leader of an older term is not told that there is a newer one."""
+    """Do not tell a leader of an older term about the newer one (H16)."""
     mutate(patch, Guard, "_answer_older_term", "kind in _FROM_BEHIND", "False")
 
 
 def lead_before_the_term_is_durable(patch: Patch) -> None:
-    """H37: a lone voter tells its learners of a term that a power cut may take back."""
+    """Let a lone voter tell its learners of a term that is not durable yet (H37)."""
     mutate(patch, Guard, "_send_entries", 'self._replica.log.durable_term < message["term"]', "False")
 
 
 def stand_without_a_pre_vote(patch: Patch) -> None:
-    """H16: the term rises whenever a timeout passes."""
+    """Raise the term at every election timeout (H16)."""
     mutate(
         patch,
         Election,
@@ -294,22 +294,22 @@ def stand_without_a_pre_vote(patch: Patch) -> None:
 
 
 def believe_in_a_broken_stream(patch: Patch) -> None:
-    """H16: a leader whose stream broke counts as heard until the timeout passes."""
+    """Treat a leader whose stream broke as alive until the timeout (H16)."""
     patch.setattr(Election, "lost_leader", lambda _: None)
 
 
 def lead_for_half_a_minute(patch: Patch) -> None:
-    """H17: a leader that hears no majority goes on for PySyncObj's 30 s."""
+    """Let a leader without a majority continue for PySyncObj's 30 s (H17)."""
     patch.setattr(ConsensusOptions, "leader_fallback_ns", property(lambda _: 30_000_000_000))
 
 
 def take_own_commits_for_signs_of_life(patch: Patch) -> None:
-    """H17: an old ack that is counted again when the own disk is done refreshes "heard from"."""
+    """Treat an old ack as a sign of life when it is counted again after the leader's own commit (H17)."""
     patch.setattr(Core, "receive_again", Core.receive)
 
 
 def read_without_a_round(patch: Patch) -> None:
-    """H18: a leader answers reads without asking whether it still leads."""
+    """Let a leader answer reads without confirming that it still leads (H18)."""
 
     def ask(self: Reads, done: ReadDone) -> None:
         done(self._core.raftCommitIndex if self._core.is_leader else None)
@@ -318,7 +318,7 @@ def read_without_a_round(patch: Patch) -> None:
 
 
 def read_before_the_terms_first_commit(patch: Patch) -> None:
-    """H18: a new leader takes its commit index for the cluster's before its NO_OP is committed."""
+    """Let a new leader trust its commit index before its NO_OP is committed (H18)."""
     mutate(patch, Reads, "ask", "self._core.raftCommitIndex < self._core.noop_index", "False")
 
 
@@ -326,7 +326,7 @@ def read_before_the_terms_first_commit(patch: Patch) -> None:
 
 
 def start_as_the_library_does(patch: Patch) -> None:
-    """H21: without a dump file PySyncObj believes that only the first entry was applied."""
+    """Start without a dump file, so that PySyncObj believes that only the first entry was applied (H21)."""
     construct = Core.__init__
 
     def init(self: Core, *args: object, **names: object) -> None:
@@ -337,17 +337,17 @@ def start_as_the_library_does(patch: Patch) -> None:
 
 
 def transfer_without_a_pause(patch: Patch) -> None:
-    """H22: the leader goes on proposing while it hands over."""
+    """Keep proposing during a transfer of leadership (H22)."""
     patch.setattr(WritePath, "hold", lambda *_: None)
 
 
 def pause_without_end(patch: Patch) -> None:
-    """H22: "sent" counts as done: nothing is proposed any more."""
+    """Treat a transfer as done once its request is sent, and never propose again (H22)."""
     mutate(patch, WritePath, "hold", "+ duration_ns", "+ (1 << 60)")
 
 
 def let_the_library_truncate(patch: Patch) -> None:
-    """H23: PySyncObj cuts the conflicting tail itself, as far as it sees it."""
+    """Let PySyncObj truncate a conflicting tail itself, as far as it sees the log (H23)."""
 
     def delete(self: LogImage, position: int) -> None:
         self.truncate_from(self.anchor.index + position)
@@ -357,5 +357,5 @@ def let_the_library_truncate(patch: Patch) -> None:
 
 
 def believe_every_disk(patch: Patch) -> None:
-    """Design, section 5: nobody compares a peer with what it acknowledged."""
+    """Skip the comparison of a peer's log with what it acknowledged earlier."""
     patch.setattr(Acquaintances, "_judge_memory", lambda *_: None)

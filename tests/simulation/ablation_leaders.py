@@ -1,7 +1,7 @@
 """Scripts for the guards of elections and of reads: who leads, and who may say so (H16, H17, H18).
 
-Each leads to the point where only the guard helps, passes with the guard on, and is judged by the checkers that
-always look, or by an expectation of its own.
+Each leads to the point where only the guard helps, and passes with the guard on. The usual checkers judge it, or an
+expectation of its own.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tests.simulation.script import (
 
 
 def a_vote_comes_twice() -> None:
-    """Two stand at once, of five: one has its own vote and b's, twice; the other has three."""
+    """Let two of five nodes stand at once. One gets its own vote and b's twice; the other gets three votes."""
     with stage(5) as s:
         a, b, c, d, e = s.nodes
         s.elect(a)
@@ -42,7 +42,7 @@ def a_vote_comes_twice() -> None:
 
 
 def a_candidate_is_left_behind() -> None:
-    """Its term is higher than the leader's, and nobody grants it a pre-vote: somebody must tell the leader."""
+    """Give a candidate a higher term than the leader's. It gets no pre-vote, so the leader must learn of the term."""
     with stage() as s:
         leader, candidate, _ = s.nodes
         s.elect(leader)
@@ -64,7 +64,7 @@ def a_candidate_is_left_behind() -> None:
 
 
 def a_lone_voter_loses_its_term() -> None:
-    """It asks nobody before it leads: its learner is the first that hears of the term, and may remember more of it."""
+    """Let a lone voter, which leads without asking for votes, lose a term that its learner may remember."""
     with calm_world(size=1) as world:
         lone = world.machines[0]
         learner = world.add_machine("learner")
@@ -96,7 +96,7 @@ def a_lone_voter_loses_its_term() -> None:
 
 
 def a_follower_returns_from_a_partition() -> None:
-    """Nobody missed it, and nobody shall notice its return."""
+    """Reconnect an isolated follower. Its return must not disturb the cluster."""
     with stage() as s:
         leader, other, follower = s.nodes
         s.elect(leader)
@@ -115,7 +115,7 @@ def a_follower_returns_from_a_partition() -> None:
 
 
 def the_leader_is_killed() -> None:
-    """Its broken streams say so: no election timeout need pass. In this seed the followers don't split their votes."""
+    """Kill the leader. Its broken streams start an election before any timeout. This seed has no split vote."""
     with calm_world(seed=2) as world:
         old = leader_of(world)
         old.crash()
@@ -125,7 +125,7 @@ def the_leader_is_killed() -> None:
 
 
 def the_leader_is_cut_off() -> None:
-    """It stops leading in two election timeouts, as long as it has something of its own to write."""
+    """Cut the leader off. It must step down within two election timeouts, although its own disk keeps committing."""
     with stage() as s:
         leader = s.nodes[0]
         s.elect(leader)
@@ -139,7 +139,7 @@ def the_leader_is_cut_off() -> None:
 
 
 def the_leader_that_was_deposed_is_asked() -> None:
-    """It doesn't know yet; what it says must not be older than what another leader acknowledged."""
+    """Read from a leader that does not know it is deposed. It must not miss what the new leader acknowledged."""
     with stage() as s:
         old, new, _ = s.nodes
         s.elect(old)
@@ -154,7 +154,7 @@ def the_leader_that_was_deposed_is_asked() -> None:
 
 
 def a_new_leader_is_asked_at_once() -> None:
-    """It holds all that is committed, and does not know yet how far that is."""
+    """Read from a new leader, which has all committed entries but does not know the commit index yet."""
     with stage() as s:
         old, new, _ = s.nodes
         s.elect(old)
@@ -171,7 +171,7 @@ def a_new_leader_is_asked_at_once() -> None:
 
 
 def a_voter_restarts_between_two_candidates() -> None:
-    """Of five, b has the votes of a and d; a forgets, or not, and is then asked by c, which stood in the same term."""
+    """Let b get the votes of a and d, of five nodes. Restart a, and let c ask for its vote in the same term."""
     with stage(5) as s:
         a, b, c, d, e = s.nodes
         s.elect(a)
@@ -199,7 +199,7 @@ def a_voter_restarts_between_two_candidates() -> None:
 
 
 def the_leader_is_asked_in_the_very_moment_of_its_fall() -> None:
-    """It was confirmed just before: what confirmed it then says nothing of the read that comes now."""
+    """Read from a leader just as it is deposed. Its confirmation a moment earlier must not count for this read."""
     with stage() as s:
         old, new, _ = s.nodes
         s.elect(old)

@@ -91,7 +91,7 @@ class SimWorkers:
 
     def read(self, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
         def run() -> None:
-            result = work()  # damage that it finds is heard of on the loop, as from the pool
+            result = work()  # damage is reported on the loop, as with the real pool
             self._schedule.after(
                 self._rng.randint(1, 100) * MICROSECOND_NS, lambda: self._host.call(lambda: done(result))
             )

@@ -45,7 +45,7 @@ class HandLinks:
         self.delay_ns = MILLISECOND_NS
         self.counts: Counter[str] = Counter()
 
-    # what the world asks ---------------------------------------------------------------------------------
+    # called by the world ---------------------------------------------------------------------------------
 
     def join(self, process: Endpoint, address: str, peers: Mapping[MemberId, str]) -> None:
         self._processes[process.member] = process
@@ -71,7 +71,7 @@ class HandLinks:
         self._schedule.after(self.delay_ns, partial(self._flow, (source, target), lane))
         return True
 
-    # what a script does ----------------------------------------------------------------------------------
+    # called by scripts -----------------------------------------------------------------------------------
 
     def hold(self, source: MemberId, target: MemberId) -> None:
         """Keep all frames of this direction in the queue."""

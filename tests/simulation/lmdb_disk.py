@@ -70,7 +70,7 @@ class LmdbDisk(MemoryDisk):
         self.cards = cards
         self.directory: Path | None = None
         self.opened: dict[str, lmdb.Environment] = {}
-        """"journal" and "store" of the life that has the directory open, or had it last."""
+        """The "journal" and "store" of the process that has the directory open, or had it last."""
 
         self.is_torn = False
         """True while commits do not reach the card."""

@@ -63,7 +63,7 @@ class MemberFaults:
         """The kinds of this seed. They have their own random source, so that they do not change the seed's other
         faults."""
 
-    # what an operator does -------------------------------------------------------------------------------
+    # actions of an operator ------------------------------------------------------------------------------
 
     def _add_member(self) -> bool:
         configuration = self._configuration()
@@ -184,7 +184,7 @@ class MemberFaults:
 
         again()
 
-    # what is ---------------------------------------------------------------------------------------------
+    # current state ---------------------------------------------------------------------------------------
 
     def _configuration(self) -> Configuration | None:
         leader = self._site.leader()

@@ -306,7 +306,7 @@ class Network:
             return
         refusal = end.process.check_hello(hello)
         if self._ends.get((end.process.station, end.peer)) is not end:
-            self.break_stream(stream)  # the hello changed the links: the next one finds the new one
+            self.break_stream(stream)  # the hello replaced the link; the next hello finds the new one
             return
         if refusal is None:
             older = end.claimed.get(stream.lane)

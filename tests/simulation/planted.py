@@ -24,7 +24,7 @@ from tests.simulation.world import Plan
 
 
 def journal_flush_order(patch: Patch) -> None:
-    """Send a promise after the batch before the one that contains it."""
+    """Send a promise one batch too early, before its own batch is durable."""
     mutate(
         patch,
         LogImage,

@@ -173,7 +173,7 @@ CASES = (
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
-def test_a_script_misses_the_guard_that_is_off(monkeypatch: pytest.MonkeyPatch, case: Case) -> None:
+def test_a_script_fails_when_its_guard_is_off(monkeypatch: pytest.MonkeyPatch, case: Case) -> None:
     case.script()
     with monkeypatch.context() as patch:
         case.ablate(patch)
@@ -191,7 +191,7 @@ def test_a_script_misses_the_guard_that_is_off(monkeypatch: pytest.MonkeyPatch, 
     ],
     ids=lambda value: value.__name__ if callable(value) else "",
 )
-def test_any_of_a_few_seeds_misses_the_rule_of_the_pipeline(
+def test_each_of_a_few_seeds_fails_without_the_rule_of_the_pipeline(
     monkeypatch: pytest.MonkeyPatch, ablate: Callable[[Patch], None], checks: set[str], size: int
 ) -> None:
     """The rule H1: promises wait for the disk."""

@@ -83,7 +83,7 @@ def test_a_write_in_a_snapshot_is_acknowledged_if_its_producer_is_known() -> Non
         s.finish()
 
 
-# what else goes on ----------------------------------------------------------------------------------------
+# other work during an install -----------------------------------------------------------------------------
 
 
 def many_series(count: int = 1_500) -> command_pb2.Operation:
@@ -175,7 +175,7 @@ def test_a_scrub_that_waits_during_an_install_reads_the_old_store() -> None:
         install.end()
 
 
-# no room --------------------------------------------------------------------------------------------------
+# no disk space --------------------------------------------------------------------------------------------
 
 
 def test_a_node_without_disk_space_for_a_snapshot_stays_up_and_retries_seldom(

@@ -1,4 +1,4 @@
-"""What an operator sees: a leader dies, a node is stopped and goes on, a cable is pulled, an old card is put back."""
+"""Everyday faults: a leader dies, a node is stopped and goes on, a cable is pulled, an old card is put back."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_leadership_is_handed_over_without_a_gap() -> None:
         finish(world)
 
 
-def test_a_node_whose_card_is_older_than_its_word_is_shut_out() -> None:
+def test_a_node_whose_card_lost_acknowledged_entries_is_excluded() -> None:
     with calm_world() as world:
         forgetful = follower_of(world)
         image = forgetful.disk.copy()
@@ -121,7 +121,7 @@ def test_an_idle_cluster_writes_nothing() -> None:
 
 @pytest.mark.parametrize("is_watched", [False, True])
 def test_a_follower_that_is_watched_hears_of_a_commit_at_once(*, is_watched: bool) -> None:
-    """Elsewhere the news wait for entries to go with."""
+    """Other followers get the commit index only with the next entries."""
     with stage() as s:
         leader, follower, _ = s.nodes
         s.elect(leader)
@@ -136,8 +136,8 @@ def test_a_follower_that_is_watched_hears_of_a_commit_at_once(*, is_watched: boo
         s.finish()
 
 
-def test_an_election_that_could_not_begin_does_not_wait_for_its_chance() -> None:
-    """A pre-vote is won in the moment in which the last link breaks; a healthy leader is not deposed for it later."""
+def test_an_election_that_could_not_begin_is_not_started_later() -> None:
+    """A node wins a pre-vote just as its last link breaks. That must not depose a healthy leader later."""
     with stage() as s:
         a, b, f = s.nodes
         s.elect(a)

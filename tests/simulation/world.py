@@ -60,7 +60,7 @@ SMALL_SEGMENTS = SegmentSizes(
     slice_bytes=600,
     names_per_slice=3,
 )
-"""Merges happen within minutes."""
+"""Segment sizes so small that merges happen within minutes."""
 
 HEAL_NS_MAX = 30 * SECOND_NS
 REST_NS_MAX = 15 * SECOND_NS
@@ -68,35 +68,36 @@ ACKNOWLEDGED_MIN = 1_000
 FAULTS_MIN = 5
 FAULT_KINDS_MIN = 3
 FAULT_NS_MAX = 150 * SECOND_NS
-"""A seed that lacks something goes on until then."""
+"""The longest time under faults. A seed that has not done enough work continues until then."""
 
 PROBE_NS_MAX = 5 * SECOND_NS
 REAL_LIMITS_EVERY = 10
-"""Seeds; one of them has the limits of production."""
+"""One seed in this many has the limits of production."""
 
 LMDB_EVERY = 50
-"""Seeds; one of them runs on real files."""
+"""One seed in this many runs on real files."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What is fixed before a seed draws the rest. size None: drawn. kinds None: drawn."""
+    """The fixed settings of a run. The seed draws all others, including `size` and `kinds` if they are None."""
 
     seed: int
     size: int | None = None
     fault_ns: int = 30 * SECOND_NS
     kinds: frozenset[str] | None = None
     is_tiny: bool | None = None
-    """None: drawn, and with it the sizes of batches and chunks, and how fast the machines are."""
+    """Whether sizes are tiny. If None, the seed draws this, the sizes of batches and chunks, and the machines'
+    speed."""
 
     has_real_limits: bool | None = None
-    """The limits are those of production, and so are the lanes between machines. None: one seed of ten."""
+    """Whether limits and lanes are those of production. If None, they are in one seed of ten."""
 
     operations_per_second: int = 90
-    """What all clients together begin, while they are answered soon."""
+    """The rate of all clients together, as long as they get answers quickly."""
 
     is_on_lmdb: bool | None = None
-    """None: one seed of fifty."""
+    """Whether the disks are real LMDB files. If None, they are in one seed of fifty."""
 
     has_alarms: bool = False
     """A household sets alarms, and the times of alarms are short."""
@@ -105,7 +106,7 @@ class Plan:
     """The machines begin with an earlier version, and are upgraded one by one."""
 
     is_changing: bool = False
-    """The membership changes; False: drawn."""
+    """True forces membership changes. If False, the seed decides."""
 
 
 @dataclass(slots=True)
@@ -117,7 +118,7 @@ class Report:
     trace_digest: str = ""
     failure: str | None = None
     shortfall: str = ""
-    """What it did less than a seed shall do."""
+    """The required work that this seed did not do."""
 
 
 class World:
@@ -199,10 +200,10 @@ class World:
         self.alarms = AlarmChecker(self.machines, self.phone, self.schedule)
         self.checkers = (*self.checkers, self.alarms)
 
-    # the course ------------------------------------------------------------------------------------------
+    # phases of a run -------------------------------------------------------------------------------------
 
     def run(self) -> Report:
-        """Raises CheckFailed."""
+        """Run the seed from start to end. Raise CheckFailed if a check fails."""
         with self.opened(), closing(self.cards):
             self.start()
             self.faults.start()
@@ -215,7 +216,7 @@ class World:
         return self.report()
 
     def opened(self) -> AbstractContextManager[None]:
-        """Within it PySyncObj reads simulated clocks: for scripts that drive a world by themselves."""
+        """Let PySyncObj read simulated clocks within the block. Scripts use this to drive a world themselves."""
         is_drawn = self.plan.is_tiny is None
         sizes = seams.draw_sizes(self._rng("sizes")) if is_drawn else seams.TINIEST
         if self.has_real_limits:
@@ -241,7 +242,7 @@ class World:
         self.schedule.run_until(self.schedule.now_ns + duration_ns)
 
     def heal(self) -> None:
-        """Mend all, let the clients finish, wait until everybody stands at the same index."""
+        """Repair all faults, let the clients finish, and wait until all nodes are at the same index."""
         self.upgrades.end()
         self.faults.end()
         for copy in self.copies:
@@ -255,7 +256,7 @@ class World:
         self._rest(REST_NS_MAX, with_watchers=True)
 
     def _settle_alarms(self, alarms: AlarmChecker) -> None:
-        """The sensor falls silent, the phone takes everything: soon nobody is to be told anything more."""
+        """Stop the sensor, let the phone take every message, and wait until none is left to send."""
         self.household.is_stopped = self.phone.is_well = True
         self.phone.hand_over_rate = 0.0
         deadline = self.schedule.now_ns + HEAL_NS_MAX
@@ -266,9 +267,9 @@ class World:
             self.run_for(SECOND_NS // 5)
 
     def _rest(self, bound_ns: int, *, with_watchers: bool = False) -> None:
-        """Until nobody waits and all stand at one index; keys may still expire, and be applied a moment later.
+        """Run until no client waits and all nodes are at one index. Keys may still expire a moment later.
 
-        with_watchers: one who moved to another node just now may have to read from its disk what it has not seen.
+        `with_watchers` also waits for watchers: one that just changed nodes may have to catch up from disk.
         """
         deadline = self.schedule.now_ns + bound_ns
         self.run_for(SECOND_NS)
@@ -301,7 +302,7 @@ class World:
             require(machine.is_shut_out, "amnesia", f"{machine.name} ({kind}) takes part")
 
     def _compare(self, process: Process) -> None:
-        """A spoiled block may be read here for the first time: then it must be noticed."""
+        """Check a process's state. If this is the first read of a damaged block, quarantine the node."""
         try:
             self.state.compare_hash(process)
             self.state.compare_content(process)
@@ -331,7 +332,7 @@ class World:
         return Report(self.plan.seed, len(self.machines), simulated_s, counts, digest, shortfall=shortfall)
 
     def shortfall(self) -> str:
-        """What a seed of the swarm still lacks; a seed that proves little shall not count as one that proved much."""
+        """Return the required work that this seed has not done yet. A seed with little work proves little."""
         acknowledged = self.history.counts["acknowledged"]
         faults = self.faults.struck()
         lacking = [
@@ -341,7 +342,7 @@ class World:
         ]
         return ", ".join(filter(None, lacking))
 
-    # what processes tell (Watcher) -----------------------------------------------------------------------
+    # events of processes (Watcher) -----------------------------------------------------------------------
 
     def started(self, process: Process) -> None:
         self.counts["starts"] += 1
@@ -406,7 +407,7 @@ class World:
         self._start_again(process.machine)
 
     def _start_again(self, machine: Machine) -> None:
-        """As the service manager does."""
+        """Restart a process that ended, as the service manager does."""
         delay_ns = machine.rng.randint(100, 2_000) * MILLISECOND_NS
         self.schedule.after(delay_ns, lambda: self.restart(machine))
 
@@ -418,7 +419,7 @@ class World:
     # helpers ---------------------------------------------------------------------------------------------
 
     def restart(self, machine: Machine) -> None:
-        """Does nothing if it runs, or must not."""
+        """Start the machine, unless it is running or must stay off."""
         if machine.process is not None or machine.is_shut_out or machine.is_removed or machine.is_gone:
             return
         self.traced(machine, "starts")
@@ -435,7 +436,7 @@ class World:
             raise CheckFailed("no_bug", f"{machine.name} does not start: {error}") from error
 
     def copy(self, machine: Machine, disk: MemoryDisk) -> None:
-        """A second holder of the machine's identity starts on a copy of its disk."""
+        """Start a second process with the machine's identity on a copy of its disk."""
         rng = self._rng(f"{machine.name}-copy")
         clock = MachineClock(self.schedule, boot_offset_ns=0, wall_offset_ns=0)
         copy = Machine(
@@ -453,7 +454,7 @@ class World:
         self.restart(copy)
 
     def add_machine(self, name: str) -> Machine:
-        """See members.Site."""
+        """Implement the method of members.Site."""
         number = len(self._by_id) + 1
         rng = self._rng(f"machine-{number}")
         member_id = MemberId(rng.getrandbits(63) + 1)
@@ -464,7 +465,7 @@ class World:
         return machine
 
     def connect_machine(self, machine: Machine, configuration: Configuration) -> None:
-        """See members.Site."""
+        """Implement the method of members.Site."""
         machine.known = configuration
         machine.phone = self.phone
         self.machines.append(machine)
@@ -485,7 +486,7 @@ class World:
         )
 
     def _probe(self) -> None:
-        """The cluster takes a new write within a few seconds."""
+        """Check that the cluster takes a new write within a few seconds."""
         probe = Client(
             999, self._voters(), self.history, self.schedule, self._rng("probe"), think_ns_max=SECOND_NS // 20
         )
@@ -503,7 +504,7 @@ class World:
         )
 
     def describe(self) -> str:
-        """Who stands where, for a message."""
+        """Describe the state of each machine, for a failure message."""
         parts = []
         for machine in self.machines:
             if machine.process is None:
@@ -526,14 +527,14 @@ class World:
         return is_member and not machine.is_shut_out and not machine.is_gone
 
     def _membership(self) -> Configuration:
-        """The latest that any process has applied."""
+        """Return the latest membership that any process has applied."""
         processes = [machine.process for machine in self.machines if machine.process is not None]
         known = [process.core.state.configuration for process in processes]
         founders = founding_configuration(self.machines[0].cluster.members)
         return max((founders, *known), key=lambda configuration: configuration.version)
 
     def _untold(self) -> list[str]:
-        """Names of those that were removed, still run, and do not know it."""
+        """Return the names of running nodes that do not know yet that they were removed."""
         removed = self._membership().removed
         return [
             machine.name
@@ -573,7 +574,7 @@ class World:
         return LmdbDisk(self.cards) if is_lmdb else MemoryDisk()
 
     def _rng(self, purpose: str) -> random.Random:
-        """Seeded by text, which Python hashes by SHA-512: independent of PYTHONHASHSEED."""
+        """Return a random source seeded by text. Python hashes it with SHA-512, independent of PYTHONHASHSEED."""
         return random.Random(f"{self.plan.seed}/{purpose}")
 
 

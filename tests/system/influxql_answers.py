@@ -64,7 +64,7 @@ def statement(rng: random.Random) -> str:
     )
     groups = [f"time({rng.choice(['5m', '10m', '1h', '6h', '1d'])})"] if has_windows else []
     each_series = ['"host"::tag', '"room"::tag']
-    # Changes in a merged table depend on the order of readings of one time, for which InfluxDB has no rule.
+    # The changes in a merged table depend on the order of simultaneous readings, which InfluxDB leaves undefined.
     is_merged = has_aggregates or not changes[0]
     tags = rng.choice([[], [], ['"room"::tag'], each_series]) if is_merged else each_series
     groups += tags
@@ -72,8 +72,8 @@ def statement(rng: random.Random) -> str:
         text += f" GROUP BY {', '.join(groups)}"
     if has_windows:
         text += rng.choice(["", *(f" fill({how})" for how in FILLS)])
-    # InfluxDB counts the rows of each column for itself, so that two may have more rows than LIMIT: those of changes,
-    # and those that are not filled.
+    # InfluxDB applies LIMIT to each column separately. Two columns may together exceed it if they hold changes or
+    # are not filled.
     has_even_rows = count == 1 or not (changes[0] or "fill(none)" in text)
     is_limited = has_even_rows and (has_aggregates or tags == each_series)
     for part in (" ORDER BY time DESC", f" LIMIT {rng.randint(1, 9)}", f" SLIMIT {rng.randint(1, 2)}"):
@@ -139,7 +139,7 @@ def is_alike(ours: object, theirs: object) -> bool:
 
 
 def ordered(answer: dict[str, Any]) -> dict[str, Any]:
-    """Return an answer whose rows of one time are in order of their values: InfluxDB has no rule for them."""
+    """Return the answer with simultaneous rows sorted by value, because InfluxDB leaves their order undefined."""
     for table in answer["results"][0].get("series", []):
         if table["columns"][0] == "time":
             groups = groupby(table["values"], key=lambda row: row[0])

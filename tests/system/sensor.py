@@ -47,7 +47,7 @@ def main() -> None:
         answer["acknowledged"] = sum(writer.acknowledged for writer in writers)
         answer["longest_gap_s"] = round(max(gaps, default=0.0), 2)
         for writer in writers:
-            # Gaps are told from one question to the next.
+            # Each answer reports only the gaps since the previous one.
             writer.ack_times = writer.ack_times[-1:]
         print(json.dumps(answer), flush=True)
 

@@ -26,7 +26,8 @@ PAGE: Final = ROOT / "docs" / "getting-started.md"
 NAMES: Final = ("pi-1", "pi-2", "pi-3")
 PREFIX: Final = "walk-"
 LAST_STEP: Final = "4"
-"""The next one names a receiver in the internet: `ring_the_phone` types it with another."""
+"""The last step that is typed unchanged. The next names a receiver on the internet, which `ring_the_phone`
+replaces."""
 
 _PROMPT: Final = re.compile(r"^(?:pi@)?(pi-[1-3]|laptop):~ \$ (.*)$")
 _REPEATED: Final = re.compile(r"sudo raftberry (?P<kind>join|token create) (?P<name>\S+)")
@@ -41,7 +42,7 @@ _VARIES: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """What a page tells to type, and what it says that comes."""
+    """A command on the page, with the output that the page shows."""
 
     step: str
     host: str
@@ -51,7 +52,7 @@ class Command:
 
 @dataclass(slots=True)
 class Walk:
-    """What was seen."""
+    """The results of a walk: times, secrets, and differences from the page."""
 
     seconds: dict[str, float] = field(default_factory=dict)
     secrets: dict[str, str] = field(default_factory=dict)
@@ -59,7 +60,7 @@ class Walk:
 
 
 def commands_of(page: str) -> Iterator[Command]:
-    """Of the numbered sections, in order."""
+    """Yield the commands of the numbered sections, in order."""
     step, is_console = "", False
     host, text, expected = "", "", []
     for line in [*page.splitlines(), "```"]:
@@ -79,7 +80,7 @@ def commands_of(page: str) -> Iterator[Command]:
 
 
 def with_output(commands: Iterable[Command]) -> Iterator[Command]:
-    """Give a command that the page shows without output what the first of its kind printed, with its own name in it.
+    """Fill in the output that the page omits for a command, from the first such command, with the name replaced.
 
     The page shows the output of `join` and `token create` once, not for each machine and token.
     """
@@ -97,14 +98,14 @@ def with_output(commands: Iterable[Command]) -> Iterator[Command]:
 
 
 def plain(line: str) -> str:
-    """Without what differs from one machine to the next."""
+    """Return the text without the parts that differ between machines."""
     for pattern, word in _VARIES:
         line = pattern.sub(word, line)
     return line.strip()
 
 
 class Shell:
-    """Somebody at a prompt."""
+    """A user's shell on one machine."""
 
     def __init__(self, *command: str, folder: Path | None = None) -> None:
         self._process = subprocess.Popen(
@@ -117,7 +118,7 @@ class Shell:
         )
 
     def type(self, text: str) -> list[str]:
-        """Lines of output."""
+        """Run a command and return its lines of output."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         mark = f"done-{os.urandom(8).hex()}"
@@ -135,7 +136,7 @@ class Shell:
 
 
 class Site:
-    """Three machines with nothing of ours, and a laptop."""
+    """Three machines without Raftberry, and a laptop."""
 
     def __init__(self, base: Path, package: Path, folder: Path, ends: ExitStack) -> None:
         self.folder, self.package = folder, package
@@ -163,11 +164,11 @@ class Site:
         return machine
 
     def _login(self, name: str) -> tuple[str, ...]:
-        # A container's console is not what is tried here: enter it as its pi.
+        # Enter the container directly as the user pi. Its console is not under test.
         return ("nsenter", "-t", str(self.machines[name].leader), "-a", *CLEAN_ENVIRONMENT, "su", "-", "pi")
 
     def _laptop_hosts(self, network: Network, ends: ExitStack) -> None:
-        """This host runs no mDNS: the laptop's `.local` is a file."""
+        """Write the laptop's `.local` names to a hosts file, because this host runs no mDNS."""
         folder = Path("/etc/netns") / f"{PREFIX}laptop"
         folder.mkdir(parents=True)
         ends.callback(shutil.rmtree, folder)
@@ -175,7 +176,7 @@ class Site:
         (folder / "hosts").write_text("\n".join(["127.0.0.1 localhost", *lines, ""]))
 
     def copy_to_laptop(self, text: str) -> None:
-        """`scp pi@HOST.local:FILE .`, without an ssh server in the containers."""
+        """Imitate `scp pi@HOST.local:FILE .`, without an ssh server in the containers."""
         found = re.fullmatch(r"scp pi@(pi-[1-3])\.local:(\S+) \.", text)
         assert found, text
         shutil.copy(self.machines[found[1]].root / "home/pi" / found[2], self.laptop)
@@ -204,7 +205,7 @@ def follow(site: Site, walk: Walk, command: Command) -> None:
         assert "runs: a node on this machine" in lines[-1], lines
         return
     if text.startswith(("sudo apt", "scp")):
-        # What apt says is apt's.
+        # The output of apt is not compared.
         return
     found, expected = [plain(line) for line in lines], [plain(line) for line in command.expected]
     if not is_as_told(found, expected, is_progress=" join " in command.text):
@@ -215,7 +216,7 @@ def follow(site: Site, walk: Walk, command: Command) -> None:
 
 
 def is_as_told(found: list[str], expected: list[str], *, is_progress: bool) -> bool:
-    """is_progress: a stage that was over before it was looked at may be missing; the last line may not."""
+    """Return whether the output matches the page. With `is_progress`, any line but the last may be missing."""
     if not is_progress or not found:
         return found == expected
     rest = iter(expected)
@@ -223,7 +224,7 @@ def is_as_told(found: list[str], expected: list[str], *, is_progress: bool) -> b
 
 
 def look_at_the_chart(site: Site, walk: Walk, token: str, picture: Path) -> None:
-    """In Chromium, on the laptop."""
+    """Open the chart in Chromium on the laptop."""
     began = time.monotonic()
     words = ("ip", "netns", "exec", f"{PREFIX}laptop", sys.executable, "-m", "tests.system.first_chart")
     print(run(*words, "https://pi-1.local:7442/", token, str(picture)), flush=True)

@@ -144,7 +144,7 @@ class AlarmChecker(Checker):
             self._outage_ended_ns = confirmed_ns
             self._logged_before_outage = self._logged
         self._majority_ns = max(self._majority_ns, confirmed_ns)
-        # A leader proposes turns for an election timeout after a majority confirmed it.
+        # A leader may propose alarm changes for one election timeout after a majority confirmed it.
         if age_ns <= core.consensus_options.election_timeout_min_ns + 2 * LOOK_EVERY_NS:
             self._logged = max(self._logged, (core.engine.term, core.log.last_index))
 
@@ -165,7 +165,8 @@ class AlarmChecker(Checker):
             self.counts[f"{name}_{'began' if is_ringing else 'ended'}"] += 1
             if name == QUIET.name and is_ringing and applied.term == process.core.engine.term:
                 self._look()
-                # What a leader proposed just before an outage may be committed after it, also by another leader.
+                # An entry that a leader proposed just before an outage may be committed after it, also by another
+                # leader.
                 if (applied.term, applied.index) <= self._logged_before_outage:
                     continue
                 heard_for_ns = self._schedule.now_ns - self._outage_ended_ns

@@ -91,7 +91,7 @@ class RaftChecker(Checker):
         if len(log.configuration.voters) == 1:
             if first[0] == process.station:
                 self.leaders[engine.term] = (
-                    who  # nobody was asked: what a crash took back, no other node knew of
+                    who  # a lone voter asks for no votes, so no other node knew of a term lost in a crash
                 )
             return
         if first != who:

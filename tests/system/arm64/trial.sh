@@ -3,7 +3,7 @@ export PATH=/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive LANG=C.
 say() { sed 's/^/trial: /' <<<"$*"; }
 finish() { say "$*"; sync; systemctl poweroff; exit; }
 show() { say "\$ $*"; "$@" 2>&1 | sed 's/^/trial: /'; }
-# Emulated, and beside other work: what takes seconds on a Pi takes minutes here.
+# The machine is emulated on a busy host: a step of seconds on a Pi takes minutes here.
 wait_for() {
   local what=$1; shift
   for ((n = 0; n < 1200; n++)); do "$@" >/dev/null 2>&1 && return; sleep 1; done
@@ -39,7 +39,7 @@ show raftberry latest --timeout 60s
 pid=$(systemctl show raftberry -p MainPID --value)
 show sh -c "nsenter -t $pid -m ls /dev/shm; nsenter -t $pid -m df -h /dev/shm | tail -n 1; ls /dev/shm | wc -l"
 
-# A limit that is too small, for real: containers have no memory controller.
+# Test a memory limit that is really too small. Containers cannot, as they have no memory controller.
 group=/sys/fs/cgroup$(systemctl show raftberry -p ControlGroup --value)
 say "memory: at rest $(($(cat "$group/memory.current") >> 20)) MB, of which programs and unpacked libraries \
 $(awk '/^(anon|shmem) / { sum += $2 } END { print int(sum / 1048576) }' "$group/memory.stat") MB; limits: high \

@@ -1,10 +1,9 @@
 """Cuts the power many times and says what was lost: python -m tests.system.power.campaign FOLDER
 
-A cut is counted under the phase that was under way when the disk stopped, as the console and the calls left
-unanswered show it, not under the one that was aimed at; and only when the machine has come back by itself and holds
-everything. Each cut is aimed at the phase that has the fewest so far.
-Invariant: the run fails at the first acknowledged reading that is missing on an honest disk.
-FOLDER/result.json is written after every check: a run that was ended goes on from there.
+A cut counts for the phase that it really hit, as the console and the unanswered calls show. It counts only after
+the machine has recovered by itself with all its data. Each cut is aimed at the phase that has the fewest so far.
+Invariant: the run fails at the first acknowledged reading that is missing on an honest disk. FOLDER/result.json is
+written after every check: a run that was interrupted continues from there.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ ALONE = ("append", "checkpoint", "trim")
 TOGETHER = ("election", "snapshot install")
 
 CUTS_OF_A_LIFE = 20
-"""Then a fresh disk: readings grow, and the emulated machine reads them all back after every cut."""
+"""The number of cuts before a fresh disk is used: the emulated machine reads all readings back after every cut."""
 
 ELECTION_S = 30.0
 """The machine's election timeout is two seconds of its own, emulated time."""
@@ -50,16 +49,16 @@ ELECTION_S = 30.0
 ELECTION_TRIES = 10
 
 MISSES = 5
-"""A cut that is aimed at a phase hits another one now and then: so many times the goal, then the run gives up."""
+"""The multiple of the goal after which the run gives up. Some cuts miss the phase that they aim at."""
 
 BACK_S = 600.0
-"""On a machine that does nothing else it takes four seconds; the test runs beside others too."""
+"""The longest wait for the machine to recover. It takes four seconds on an idle host, but the host may be busy."""
 
 ELECTION = ("started_pre_vote", "granted_vote", "became_candidate", "asked_to_take_over")
-"""What the console says when the machine begins to take part in an election."""
+"""The words on the console that show that the machine takes part in an election."""
 
 BALLAST_READINGS = 150_000
-"""They do not compress: two megabytes of snapshot, of which the install takes its time."""
+"""The number of incompressible readings for a snapshot of two megabytes, which takes a while to install."""
 
 
 class Campaign:
@@ -71,7 +70,7 @@ class Campaign:
             self.report |= json.loads(self._result.read_text())
         self.cuts: Counter[str] = Counter(self.report["cuts"])
         self.pages: Counter[str] = Counter(self.report.get("pages", {}))
-        # A run that goes on does not do the same again.
+        # A resumed run must not repeat the same random choices.
         self.rng = random.Random(f"{self.report['seed']} {self.report['lives']}")
         self._unchecked: list[str] = []
 
@@ -100,7 +99,7 @@ class Campaign:
         self.pages.update({"flushes": int(words[1]), "dirty": int(words[3]), "kept": int(words[5])})
 
     def count(self, phase: str, detail: str) -> None:
-        """The machine was cut; it counts once it is back."""
+        """Note a power cut. It counts once the machine has recovered."""
         self._unchecked.append(phase)
         print(f"{self.cuts.total() + len(self._unchecked):4} {phase:16} {detail}", flush=True)
 
@@ -112,12 +111,12 @@ class Campaign:
         self.save()
 
     def wanted(self, phases: Sequence[str], goal: int) -> str:
-        """The phase with the fewest cuts; empty: each has its goal."""
+        """Return the phase with the fewest cuts, or an empty string if all have reached the goal."""
         fewest = min(phases, key=lambda phase: self.cuts[phase])
         return fewest if self.cuts[fewest] < goal else ""
 
     def run(self, goal: int) -> None:
-        """Lives in turn, until each phase has had its goal."""
+        """Run one series of cuts after another, until each phase has reached the goal."""
         lives_max = MISSES * goal * len((*ALONE, *TOGETHER)) // CUTS_OF_A_LIFE + 2
         while self.wanted((*ALONE, *TOGETHER), goal):
             assert self.report["lives"] < lives_max, (
@@ -143,8 +142,8 @@ class Campaign:
                 machine = self.machine()
                 try:
                     found = self.come_back(machine, node, GUEST_ENVIRONMENT)
-                    # A leader knows that it leads before what it found in its journal is committed in its term and
-                    # applied; until then its own answers lack the last of it.
+                    # A new leader has yet to commit and apply the entries from its journal. Until then its local
+                    # reads lack the last of them.
                     self.wait_until_applied(node, found.last_index)
                     self.check(writers, node, counts)
                     aim = self.wanted(ALONE, goal)
@@ -240,8 +239,11 @@ class Campaign:
         self.wait_until_applied(node, max(one.commit_index for one in found if one is not None))
 
     def cut_election(self, machine: Machine, node: Node, others: Others) -> None:
-        """Another node leads. It stands still, so that the machine asks for votes or is asked for one, or it hands
-        over; the cut comes when the machine has said so, among the writes that make term and vote durable."""
+        """Cut the power during an election, among the writes that make term and vote durable.
+
+        Another node leads, and either freezes or transfers leadership. The cut comes when the machine's console
+        shows that it takes part.
+        """
         leader = self.leader_elsewhere(node, others)
         start = machine.line_count()
         way = self.rng.choices(("the leader stands still", "leadership is handed over"), (9, 1))[0]
@@ -251,7 +253,7 @@ class Campaign:
             has_begun = ""
             for _ in range(ELECTION_TRIES):
                 if way == "leadership is handed over":
-                    # Refused until the machine, slow as it is, has all that the leader has.
+                    # The transfer is refused until the slow machine has caught up with the leader.
                     others.nodes[leader].transfer(CUT)
                 if has_begun := machine.wait_for_any(ELECTION, start, ELECTION_S / ELECTION_TRIES):
                     break
@@ -264,7 +266,7 @@ class Campaign:
         self.count(phase, f"{way}; {has_begun or 'no election began'}; after {after} writes and flushes")
 
     def leader_elsewhere(self, node: Node, others: Others) -> str:
-        """The name of the one that leads; the machine hands over if it is the leader itself."""
+        """Return the leader's name. If the machine leads, make it transfer leadership first."""
         end = time.monotonic() + BACK_S
         while not (leader := others.leader()):
             assert time.monotonic() < end, "no other node becomes leader"
@@ -297,7 +299,7 @@ class Campaign:
     # a disk that lies ------------------------------------------------------------------------------------------
 
     def lie_to_one(self) -> str:
-        """A cluster of one on a card that lies must lose readings, else this test could not fail."""
+        """Check that a cluster of one loses readings on a disk that ignores flushes. This shows the test can fail."""
         copy_disk(self.folder / "data.img", self.disk)
         node = Node(CLIENT_PORT)
         writers = Writers([node.endpoint], 9_001)
@@ -330,7 +332,7 @@ class Campaign:
             machine.stop()
 
     def lie_to_three(self, folder: Path) -> str:
-        """In a cluster of three the others remember what the node acknowledged, and keep it out."""
+        """Check that in a cluster of three the peers remember what the node acknowledged, and exclude it."""
         copy_disk(self.folder / "data.img", self.disk)
         environment = {**GUEST_ENVIRONMENT, "RAFTBERRY_CLUSTER__INITIAL_MEMBERS": members()}
         others, node = self.others(folder), Node(CLIENT_PORT)
@@ -374,7 +376,7 @@ def main() -> None:
     parser.add_argument("--goal", type=int, default=40, help="cuts of each of the five phases")
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
-    # What was started is stopped.
+    # Exit through the cleanup, which stops all child processes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     campaign = Campaign(arguments.folder, arguments.seed)
     report = campaign.report

@@ -66,7 +66,7 @@ class Node:
         self.channel.close()
 
     def status(self, timeout_s: float = 2.0) -> cluster_pb2.GetStatusResponse | None:
-        """None: no answer."""
+        """Return the node's status, or None if it does not answer."""
         try:
             answer: cluster_pb2.GetStatusResponse = self.cluster.GetStatus(
                 cluster_pb2.GetStatusRequest(), timeout=timeout_s
@@ -84,7 +84,7 @@ class Node:
         )
 
     def serving(self, timeout_s: float) -> cluster_pb2.GetStatusResponse:
-        """Its status as soon as it has a leader; AssertionError when it is quarantined or late."""
+        """Return the node's status once it has a leader. Raise AssertionError if it is quarantined or late."""
         end = time.monotonic() + timeout_s
         found = None
         while time.monotonic() < end:
@@ -98,8 +98,10 @@ class Node:
 
 
 class Others:
-    """Two founders on loopback, beside the machine. program: the libraries and raftberry that the machine has; the
-    working tree may change under a run of an hour. Logs go on in FOLDER/NAME.log of the campaign."""
+    """Two founders on loopback, beside the machine. Their logs are appended to the campaign's FOLDER/NAME.log.
+
+    `program` is the machine's copy of raftberry and its libraries: the working tree may change during a long run.
+    """
 
     def __init__(self, folder: Path, program: Path, logs: Path) -> None:
         self._folder, self._program, self._logs = folder, program, logs
@@ -123,7 +125,7 @@ class Others:
             )  # fmt: skip
 
     def leader(self) -> str:
-        """Its name; empty while the machine leads or nobody does."""
+        """Return the leader's name, or an empty string if the machine leads or there is no leader."""
         for name, node in self.nodes.items():
             found = node.status()
             if found is not None and found.role == cluster_pb2.ROLE_LEADER:
@@ -137,7 +139,7 @@ class Others:
         self._processes[name].send_signal(signal.SIGCONT)
 
     def stop(self) -> None:
-        """At once: what they hold is not looked at any more."""
+        """Stop the nodes at once. Their data is no longer needed."""
         for process in self._processes.values():
             process.kill()
             process.wait()
@@ -146,8 +148,11 @@ class Others:
 
 
 def members() -> str:
-    """The founders by addresses that are the same on both sides: the machine's own in its network, and the one by
-    which its network knows this host. script/test-power-cut gives both to the loopback of a network of its own."""
+    """Return the founders, with addresses that work both inside the machine and on this host.
+
+    These are the machine's and the host's addresses in the machine's network. script/test-power-cut adds both to
+    the loopback of a separate network namespace.
+    """
     others = ",".join(f"{name}={HOST}:{peer}" for name, (_, peer, _) in OTHERS.items())
     return f"{others},{CUT}={GUEST}:{PEER_PORT}"
 
@@ -183,13 +188,13 @@ class Writers:
         return self._timed.acknowledged, self._untimed.acknowledged
 
     def abandon(self) -> None:
-        """The node they wrote to is gone for good."""
+        """Stop the writers, because their node is gone for good."""
         for writer in self.all:
             writer._stopping.set()
             writer._end = 0.0
 
     def missing(self, node: Node, counts: tuple[int, int]) -> list[str]:
-        """What was acknowledged up to counts and is not there, or is there twice. Empty: all is well."""
+        """Return the acknowledged writes, up to `counts`, that are missing or stored twice."""
         timed = dict(readings_of(node.channel, "faults", self._timed.name, is_local=True))
         untimed = Counter(
             value for _, value in readings_of(node.channel, "faults", self._untimed.name, is_local=True)
@@ -202,7 +207,7 @@ class Writers:
 
 
 def write_ballast(node: Node, rng: random.Random, *, number: int, readings: int) -> None:
-    """Readings that do not compress: a snapshot that takes a while."""
+    """Write incompressible readings, so that a snapshot takes a while."""
     first = FIRST_TIME + number * 10_000_000
     for part in range(0, readings, 20_000):
         count = min(20_000, readings - part)

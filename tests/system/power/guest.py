@@ -1,8 +1,8 @@
 """Process 1 of the machine that loses power: loads the program, waits for power, mounts the disk, runs the node.
 
 The machine's memory is saved where this waits, and every power-up begins from that copy: the operating system is
-running, the program is loaded, and neither has read a byte of the data disk. A power-up so takes seconds instead of
-half a minute of emulated boot. What must not be the same twice, time and randomness, the host hands in.
+running, the program is loaded, and neither has read a byte of the data disk. So a power-up takes seconds instead of
+half a minute of emulated boot. The host supplies the time and the randomness, which must differ each time.
 """
 
 import ctypes
@@ -35,7 +35,7 @@ def main() -> None:
         random.write(bytes.fromhex(words[2]))
         fcntl.ioctl(random, RNDRESEEDCRNG)
     with open(DISK, "rb") as disk:
-        # Nothing of the disk may come from the saved memory.
+        # Drop the disk's cached blocks, which would come from the saved memory.
         fcntl.ioctl(disk, BLKFLSBUF)
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.mount(DISK.encode(), DATA.encode(), b"ext4", 0, b"data=ordered") != 0:

@@ -19,7 +19,7 @@ HERE: Final = Path(__file__).resolve().parent
 CLIENT_PORT: Final = 7_440
 PEER_PORT: Final = 7_441
 BOOT_S: Final = 600.0
-"""Emulated, and beside other work; half a minute on a machine that does nothing else."""
+"""The longest wait for the emulated boot. It takes half a minute on an idle host, but the host may be busy."""
 
 
 class Machine:
@@ -98,7 +98,7 @@ class Machine:
     def _read(self) -> None:
         assert self.console is not None
         assert self.console.stdout is not None
-        # The last power-up's, for whoever looks for what went wrong.
+        # Keep the console output of the last power-up, for debugging.
         with (self._folder / "console").open("wb") as kept:
             for line in self.console.stdout:
                 kept.write(line)
@@ -116,7 +116,7 @@ class Machine:
             return len(self.lines)
 
     def wait_for_any(self, parts: Sequence[str], start: int, timeout_s: float) -> str:
-        """The first of parts that stands in a line of the console from start on; empty: none came."""
+        """Wait for one of `parts` on the console, from line `start` on. Return it, or an empty string if none came."""
         end = time.monotonic() + timeout_s
         with self._changed:
             while True:
@@ -133,7 +133,7 @@ class Machine:
                 self._changed.wait(0.5)
 
     def cut(self, *, after: int, keep_percent: int, seed: int) -> str:
-        """Cut the power after so many more writes and flushes; what the disk says of it."""
+        """Cut the power after a number of further writes and flushes. Return the disk's report."""
         with socket.socket(socket.AF_UNIX) as connection:
             connection.connect(str(self._command))
             connection.sendall(f"cut {after} {keep_percent} {seed}\n".encode())
@@ -157,6 +157,6 @@ def wait_until(is_so: Callable[[], object], timeout_s: float, complaint: str) ->
 
 
 def copy_disk(source: Path, target: Path) -> None:
-    """A fresh disk; holes stay holes."""
+    """Make a fresh disk as a sparse copy."""
     target.unlink(missing_ok=True)
     subprocess.run(["cp", "--sparse=always", os.fspath(source), os.fspath(target)], check=True)

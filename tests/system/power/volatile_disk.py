@@ -88,7 +88,7 @@ def flush(handle, flags):
 
 
 def pieces(size, offset):
-    """(start in the buffer, page, first byte in the page, bytes)."""
+    """Split a request by page into (start in the buffer, page, first byte in the page, bytes)."""
     start = 0
     while start < size:
         number, first = divmod(offset + start, PAGE)
@@ -105,7 +105,7 @@ def count_down():
 
 
 def cut_power(late):
-    """Called with the lock held; does not return."""
+    """Cut the power and end the process. The caller holds the lock."""
     connection, keep_percent, seed = state["cut"]
     rng = random.Random(seed)
     kept = [number for number in sorted(pages) if rng.random() * 100 < keep_percent]
