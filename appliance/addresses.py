@@ -10,8 +10,8 @@ from appliance.errors import ConfigurationError, InvalidArgument
 def read_address(address: str) -> tuple[str, int]:
     """Return the host and the port of `HOST:PORT` or `[IPV6]:PORT`. Raises ValueError.
 
-    Port 0 is read too: a socket that listens there gets any free port. So is an IPv6 address without brackets, which
-    a cluster may know of a member.
+    Port 0 is accepted, and means any free port. An IPv6 address without brackets is accepted too, because a cluster
+    may have stored one for a member.
     """
     host, separator, port = address.rpartition(":")
     if not separator or not host:
@@ -72,7 +72,7 @@ def is_loopback(host: str) -> bool:
 
 
 def parse_members(text: str) -> dict[str, str]:
-    """Return name to address of `NAME=HOST:PORT,NAME=HOST:PORT`, the form in flags and the environment."""
+    """Parse `NAME=HOST:PORT,NAME=HOST:PORT`, the form in flags and the environment. Return the addresses by name."""
     members: dict[str, str] = {}
     for part in filter(None, (piece.strip() for piece in text.split(","))):
         name, separator, address = part.partition("=")

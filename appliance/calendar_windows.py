@@ -66,9 +66,10 @@ def zone_names() -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class ZoneOffsets:
-    """A time zone as a table, which means the same on every machine. key: its name.
+    """A time zone as a table, which means the same on every machine. `key` is its name.
 
-    changes: (since when, offset from UTC) in nanoseconds, ascending. The first offset also holds before its time.
+    `changes` holds (start time, offset from UTC) in nanoseconds, ascending. The first offset also applies before its
+    start.
     """
 
     key: str
@@ -81,7 +82,7 @@ class ZoneOffsets:
         return cls(zone.key, tuple(_offset_changes(zone, first, end - 1)))
 
     def between(self, first: int, last: int) -> list[tuple[int, int]]:
-        """Return the offset at first, and each change until last."""
+        """Return the offset at the time `first`, and each change up to `last`."""
         begin = bisect_right(self.changes, (first, DAY_NS), lo=1)
         end = bisect_right(self.changes, (last, DAY_NS), lo=1)
         return [(first, self.changes[begin - 1][1]), *self.changes[begin:end]]
@@ -280,7 +281,7 @@ def _changes_of_year(zone: ZoneInfo, year: int) -> tuple[tuple[int, int], ...]:
 
 
 def _change_before(zone: ZoneInfo, later: datetime, offset: timedelta) -> datetime:
-    """Return the second since when a time zone has had this offset, less than a day before later."""
+    """Return the second at which the zone changed to this offset. It lies within the day before `later`."""
     low = 0
     high = 86_400
     while high - low > 1:

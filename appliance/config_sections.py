@@ -10,8 +10,7 @@ from appliance import limits
 from appliance.units import Duration, Size
 
 AUTO: Final = "auto"
-"""The value of an address that follows the cluster: loopback until `raftberry invite` opens it to other machines,
-then all."""
+"""The address value that means loopback until `raftberry invite` opens the cluster, and all interfaces afterwards."""
 
 _MS: Final = 1_000_000
 

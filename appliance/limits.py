@@ -44,7 +44,7 @@ POLICIES_MAX: Final = 1_000
 """Every policy is compared with each series."""
 
 ROLL_UPS_MAX: Final = 4
-"""The number of roll-up widths in a policy. Each makes four additional series of one."""
+"""The number of roll-up widths in a policy. Each width adds four series per original series."""
 
 ROLL_UP_WIDTH_MIN_NS: Final = 1_000_000_000
 ROLL_UP_WIDTH_MAX_NS: Final = 366 * 86_400 * 1_000_000_000

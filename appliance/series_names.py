@@ -77,7 +77,8 @@ def _sensor(tags: Mapping[str, str], entity: str) -> str:
         if key != leading
     ]
     if first and others:
-        # An equals sign in it would read as one more tag. Alone it stays: `sensor=NAME` means the series NAME.
+        # Before other tags, an equals sign would look like one more tag. A lone value is not escaped, so that
+        # `sensor=NAME` means the series NAME.
         first = _escaped(_IN_TAG_VALUE, first)
     return "/".join([first, *others] if first else others)
 

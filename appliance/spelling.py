@@ -16,7 +16,7 @@ from appliance.limits import NAME_BYTES_MAX
 _FORM: Final = "NFC"
 
 KeepsSpelling = Callable[[str, str], object]
-"""Returns a true value if the series of exactly this sensor and metric must not get composed names."""
+"""A function that says whether the series with exactly this sensor and metric keeps its uncomposed names."""
 
 
 def composed(text: str, bytes_max: int = NAME_BYTES_MAX) -> str:
@@ -31,7 +31,7 @@ def composed(text: str, bytes_max: int = NAME_BYTES_MAX) -> str:
 
 
 def spellings(text: str, bytes_max: int = NAME_BYTES_MAX) -> tuple[str, ...]:
-    """Return the text as it is spelled, and composed behind it if that differs."""
+    """Return the text as it is spelled, followed by its composed form if that differs."""
     other = composed(text, bytes_max)
     return (text,) if other == text else (text, other)
 

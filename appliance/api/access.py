@@ -70,9 +70,9 @@ def check_write(caller: Caller, operation: command_pb2.Operation) -> None:
 
 
 class GatedHandlers(grpc.GenericRpcHandler):
-    """The handlers of all services, behind one access check. access None: every caller may do everything.
+    """The handlers of all services, behind one access check.
 
-    The local socket has none.
+    If `access` is None, as on the local socket, every caller may do everything.
     """
 
     def __init__(self, services: Mapping[str, Handlers], access: Access | None) -> None:

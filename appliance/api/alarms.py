@@ -21,7 +21,7 @@ SERVICE: Final = alarm_pb2.DESCRIPTOR.services_by_name["AlarmService"].full_name
 
 
 class AlarmService:
-    """One instance serves all calls. Invalid alarms are refused where the change is applied."""
+    """The calls about alarms. One instance serves all calls. Invalid alarms are refused where the change is applied."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

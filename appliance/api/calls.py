@@ -65,7 +65,7 @@ def _status(error: BaseException) -> tuple[grpc.StatusCode, str, tuple[tuple[str
 
 
 def unary(behaviour: Callable[[Any, Context], Awaitable[Message]], request: type[Message] | None) -> Handler:
-    """Return a unary handler. request None: behaviour gets the bytes as they came."""
+    """Return a unary handler. If `request` is None, `behaviour` gets the raw bytes."""
     parse = _parser(request) if request else None
 
     async def call(raw: bytes, context: Context) -> Message:

@@ -39,7 +39,7 @@ EVENTS_PER_MESSAGE_MAX: Final = 512
 
 
 class ClusterService:
-    """One instance serves all calls."""
+    """A service for operators. One instance serves all calls."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
@@ -167,7 +167,7 @@ class ClusterService:
 
 
 class MaintenanceService:
-    """One instance serves all calls."""
+    """A service for operators. One instance serves all calls."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

@@ -52,7 +52,7 @@ class Admission(Protocol):
 
 
 class JoinService:
-    """One instance serves all calls."""
+    """The calls of a machine that joins. One instance serves all calls."""
 
     def __init__(self, admission: Admission) -> None:
         self._admission = admission

@@ -25,7 +25,7 @@ SERVICE = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"].full_name
 
 
 class KeyValueService:
-    """One instance serves all calls."""
+    """The calls about keys. One instance serves all calls."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

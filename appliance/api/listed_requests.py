@@ -53,7 +53,7 @@ Begins = NDArray[np.intp]
 class _Known:
     """A request that came before, up to its last Readings.
 
-    series: its series, as the log lists them. caller: may write all of them.
+    `series` holds its series, as the log lists them. `caller` is allowed to write all of them.
     """
 
     __slots__ = ("_begins", "_template", "_value_tags", "caller", "length", "series", "size_bytes")
@@ -164,7 +164,7 @@ class ListedRequests:
 
 
 def _begins_in(raw: bytes, parts: list[bytes]) -> Begins | None:
-    """Return where the readings begin. None unless the request begins with all its parts, with nothing between."""
+    """Return where the readings begin, or None unless they all stand at the start of the request without gaps."""
     sizes = np.fromiter(map(len, parts), np.intp, len(parts))
     is_long = sizes > 127
     ends = np.cumsum(sizes + 2 + is_long)

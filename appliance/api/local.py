@@ -43,7 +43,7 @@ class LocalDesk(Protocol):
 
 
 class LocalService:
-    """One instance serves all calls."""
+    """The calls of the machine's owner. One instance serves all calls."""
 
     def __init__(self, desk: LocalDesk, node: Node) -> None:
         self._desk = desk

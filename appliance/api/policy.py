@@ -24,7 +24,9 @@ SERVICE: Final = policy_pb2.DESCRIPTOR.services_by_name["PolicyService"].full_na
 
 
 class PolicyService:
-    """One instance serves all calls. Invalid policies are refused where the change is applied."""
+    """The calls about policies. One instance serves all calls. Invalid policies are refused where the change is
+    applied.
+    """
 
     def __init__(self, node: Node) -> None:
         self._node = node

@@ -121,7 +121,7 @@ class EventSubscription(Protocol):
 
 
 class PeerStatus(Protocol):
-    """A member as this node sees it; the fields of raftberry.v1.Peer. heard_ms_ago None: never heard."""
+    """A member as this node sees it, with the fields of raftberry.v1.Peer. `heard_ms_ago` is None if never heard."""
 
     @property
     def name(self) -> str: ...

@@ -47,7 +47,7 @@ SERVICE = reading_pb2.DESCRIPTOR.services_by_name["ReadingService"].full_name
 
 
 class ReadingService:
-    """One instance serves all calls."""
+    """The calls about readings. One instance serves all calls."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

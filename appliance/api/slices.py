@@ -1,4 +1,4 @@
-"""Answers about many series, captured and converted in slices, one per turn of the loop, which is never long busy."""
+"""Captures and converts answers about many series in slices, one per turn, so that the loop stays responsive."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Deletes of readings in a span of time: reads what of each series stays, then forms the operation.
+"""Deletes readings in a span of time: reads which readings of each series remain, then builds the operation.
 
-The state machine cannot look that up when it applies the operation: see state/span_deletes.py. Invariant: the number of
-readings of a series is taken before what stays is read, so that a write in between refuses the operation, which is then
-formed again.
+The state machine cannot look that up when it applies the operation: see state/span_deletes.py. Invariant: a series'
+readings are counted before the remaining ones are read. So after a write in between, the operation is refused and
+built again.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from appliance.state.roll_up_windows import RollUpWindows, first_whole
 from raftberry.internal.v1 import command_pb2
 
 TRIES_MAX: Final = 8
-"""A series that is written to all the time may refuse the first ones."""
+"""The most attempts of a delete. Concurrent writes to a series may make the first ones fail."""
 
 
 class Deleted(NamedTuple):
-    """A count of what was deleted. position: of the state without it."""
+    """The numbers of affected series and deleted readings, and the state's position after the delete."""
 
     position: Position
     series_count: int
@@ -52,7 +52,8 @@ async def delete_span(
 async def _spans(node: Node, sensor: str, metric: str, span: Span) -> list[tuple[SeriesInfo, Span, bool]]:
     """Return the matching series that have readings in the span (True), and their roll-ups (False).
 
-    Of roll-ups the windows go that lie wholly in the span; the others are computed again. All series are listed once.
+    Roll-up windows that lie wholly in the span are deleted; the others are computed again. All series are listed
+    once.
     """
     policies = node.state.retention.policies
     is_wanted = matcher(metric)
@@ -84,7 +85,7 @@ def _unchanged(info: SeriesInfo) -> SeriesInfo:
 
 
 async def _delete(node: Node, info: SeriesInfo, span: Span, *, deadline_ns: int | None) -> int:
-    """Return how many readings went."""
+    """Delete the readings and return their number."""
     for tries_left in reversed(range(TRIES_MAX)):
         found = next(iter(node.state.series(info.sensor, info.metric)), None)
         if found is None or found.first_time is None or found.last_time is None:

@@ -38,7 +38,10 @@ class Inviter(Protocol):
 
 
 class AccessService:
-    """One instance serves all calls. fingerprint: of the cluster's CA, zeros where there is none."""
+    """The calls about tokens. One instance serves all calls.
+
+    `fingerprint` is that of the cluster's CA, or zeros if there is none.
+    """
 
     def __init__(self, node: Node, fingerprint: bytes, inviter: Inviter | None = None) -> None:
         self._node = node

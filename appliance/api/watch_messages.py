@@ -38,7 +38,7 @@ Response = wire_pb2.WatchResponseColumns
 class WatchMessages:
     def __init__(self) -> None:
         self._judged: BoundedCache[Hashable, NDArray[np.intp]] = BoundedCache(JUDGED_BYTES_MAX)
-        """The wanted places by filter and list. A number never names another series, so none becomes wrong."""
+        """The positions that a filter wants, per filter and list. Series numbers are not reused, so they stay valid."""
 
     def of(self, applied: AppliedEffects, is_wanted: SeriesFilter, filter_key: Hashable) -> list[Response]:
         """Return the messages of one entry. Only the last has the index.

@@ -16,7 +16,7 @@ OF_DATA_DIRECTORY: Final = frozenset({"filesystem", "disk", "space", "permission
 
 
 class Scope(Enum):
-    """SERVICE: the node that is configured here. NEIGHBOUR: another one on this machine. REMOTE: one elsewhere."""
+    """The place of a node: configured here (SERVICE), also on this machine (NEIGHBOUR), or elsewhere (REMOTE)."""
 
     SERVICE = 0
     NEIGHBOUR = 1

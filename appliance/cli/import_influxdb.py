@@ -1,7 +1,7 @@
 """Readings of a running InfluxDB 1, asked for by measurement and day.
 
-Invariant: a piece of one answer is in memory, and numbers stay what they are: JSON writes 21.0 as 21, so the kind of
-each field is asked for.
+Invariant: only one piece of one answer is in memory, and numbers keep their type. JSON writes 21.0 as 21, so each
+field's type is queried.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ DAY_NS: Final = 86_400 * 10**9
 PORT: Final = 8086
 ROWS_AT_ONCE: Final = 10_000
 ANSWER_S_MAX: Final = 300
-"""An old Pi may look for long before it sends the first row of a day."""
+"""The longest wait for an answer. An old Pi may search for long before it sends the first row of a day."""
 
 LINE_BYTES_MAX: Final = 64 << 20
 FIRST_TIME: Final = -(1 << 63) + 2
-"""The earliest that InfluxDB takes."""
+"""The earliest time that InfluxDB accepts."""
 
 _INTEGER_END: Final = 1 << 63
 
@@ -184,7 +184,7 @@ class _Reader:
     def _read_measurement(self, name: str, start: int) -> None:
         kinds: dict[str, str] = {}
         for row in self._server.rows(f"SHOW FIELD KEYS ON {self._database} FROM {_identifier(name)}"):
-            # A field may have had several kinds: what is a whole number in one is none in another.
+            # A field that has had several types is read as float, because not all its values are integers.
             kinds[row["fieldKey"]] = row["fieldType"] if row["fieldKey"] not in kinds else "float"
         source = f"{self._database}.{_identifier(self.report.policy)}.{_identifier(name)}"
         while first := self._server.rows(

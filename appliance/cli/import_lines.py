@@ -22,13 +22,13 @@ from appliance.intake.operations import Columns
 from appliance.intake.series_cache import SeriesCache
 
 PIECE_BYTES: Final = 1 << 20
-"""Read at once, and up to the end of a line."""
+"""The bytes that are read at once, extended to the end of a line."""
 
 OPEN_TEXT_BYTES_MAX: Final = 1 << 20
-"""A text that is longer was never closed: InfluxDB keeps 64 KiB."""
+"""The length beyond which a quoted text counts as never closed. InfluxDB stores at most 64 KiB."""
 
 OWN_DATABASE: Final = "_internal"
-"""InfluxDB's statistics of itself. Every export has them that names no database."""
+"""The database of InfluxDB's own statistics. An export of all databases includes it."""
 
 _MARK: Final = re.compile(rb"^# (DDL|DML|CONTEXT-DATABASE:|CONTEXT-RETENTION-POLICY:)(.*)\n?", re.MULTILINE)
 _INTEGER_END: Final = 1 << 63
@@ -101,7 +101,7 @@ class _FileReader:
             raise FileRefused(f"it has no retention policy {quoted(self._policy)}; it names: {known}")
 
     def _take(self, piece: bytes, *, goes_on: bool) -> None:
-        """Read whole lines, but for a text that goes on behind them."""
+        """Read whole lines. Hold back a last line whose quoted text continues."""
         content = self._rest + piece.replace(b"\r\n", b"\n")
         start = 0
         for mark in _MARK.finditer(content):

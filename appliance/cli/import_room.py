@@ -1,6 +1,7 @@
 """Refuses an import that the cluster has no room for, before its first reading is written.
 
-Invariant: what would fit is never refused. Readings count as small as the store packs them, and stored ones not at all.
+Invariant: an import that would fit is never refused. New readings count with their packed size, and stored ones do
+not count.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from raftberry.v1 import cluster_pb2, reading_pb2
 
 CHUNK_READINGS: Final = 4_096
 READING_BYTES_MAX: Final = 20
-"""No reading takes more, so few of them need not be packed to know that they fit."""
+"""The largest size of a reading. If an import fits at this size, its packed size need not be computed."""
 
 
 def check_room(
@@ -51,7 +52,7 @@ def check_room(
 def _packed_bytes(
     collected: Collected, known: Mapping[tuple[str, str], reading_pb2.Series], room_bytes: int
 ) -> int:
-    """Return what the readings take that are not stored yet; 0 if they fit however large they are."""
+    """Return the packed size of the readings that are not stored yet, or 0 if they fit even at the largest size."""
     missing_shares = np.ones(len(collected.series))
     missing_count = 0
     for number, series in enumerate(collected.series):

@@ -127,7 +127,7 @@ def _read_file(file: Path, collected: Collected, options: ImportOptions, policy:
 
 
 def _read_history(path: Path, name: str, collected: Collected, options: ImportOptions) -> SourceSummary:
-    """Read Home Assistant's database. It says by itself what the options would."""
+    """Read Home Assistant's database. It describes its own content, so it needs no options."""
     if options != ImportOptions():
         raise FileRefused("a database names its series and times itself: leave out the options for tables")
     with click.progressbar(length=1000, label=f"reading {name}", file=sys.stderr) as progress:
@@ -141,7 +141,7 @@ def _read_history(path: Path, name: str, collected: Collected, options: ImportOp
 def _read_lines(
     path: Path, name: str, collected: Collected, options: ImportOptions, policy: str
 ) -> SourceSummary:
-    """Read line protocol. It says by itself what the options for tables would."""
+    """Read line protocol. It describes its own content, so it needs none of the options for tables."""
     if replace(options, skips_bad_cells=False, is_integer=False) != ImportOptions():
         raise FileRefused("its lines name series and times themselves: leave out the options for tables")
     size = path.stat().st_size

@@ -203,7 +203,8 @@ def _forecast(connection: Connection, wanted: policy_pb2.Policy) -> Row:
 def _warn(connection: Connection, wanted: policy_pb2.Policy) -> None:
     """Say which roll-ups will not fit.
 
-    A node that is too slow to tell may still set the policy. So may an older one, unless the policy has a zone.
+    The policy may still be set if the node is too slow to forecast. It may also be set on an older node without
+    forecasts, unless it has a zone.
     """
     try:
         _forecast(connection, wanted)

@@ -1,6 +1,6 @@
 """Finds out which node is behind an endpoint that does not answer, by its address for other nodes. Pure functions.
 
-Invariant: no endpoint and no node is taken twice, and none where two would fit.
+Invariant: no endpoint and no node is matched twice, and ambiguous ones are not matched.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def nodes_behind(endpoints: Sequence[str], peers: Sequence[cluster_pb2.Peer]) ->
 def _only_pairs(
     endpoints: Sequence[str], peers: Sequence[cluster_pb2.Peer], fits: Fits
 ) -> dict[str, cluster_pb2.Peer]:
-    """Return the pairs in which each is the only one that fits the other."""
+    """Return the pairs of endpoint and peer that match only each other."""
     pairs = [
         (endpoint, peer) for endpoint in dict.fromkeys(endpoints) for peer in peers if fits(endpoint, peer)
     ]

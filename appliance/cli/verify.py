@@ -21,9 +21,9 @@ SILENCE_S: Final = 60.0
 
 
 class Patience:
-    """Decides when to give up: after `limit_s`, or without it, when nodes make no progress any more.
+    """Decides when to give up: after `limit_s` if that is set, or else when the nodes stop making progress.
 
-    A node of an older version says nothing until it has its hash. So silence may last as long as the other nodes took.
+    An older node reports no progress until it has its hash. So it may stay silent as long as the other nodes took.
     """
 
     def __init__(self, now_s: float, limit_s: float | None) -> None:

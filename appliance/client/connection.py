@@ -36,7 +36,7 @@ _OPTIONS: Final[tuple[Option, ...]] = (
     ("grpc.max_receive_message_length", 2 * limits.MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", 2 * limits.MESSAGE_BYTES_MAX),
     ("grpc.initial_reconnect_backoff_ms", 100),
-    # The limit for one attempt, with its TLS handshake, and not a pause. A busy node needs some time.
+    # Despite its name, this is the timeout of one attempt, including TLS. A busy node needs some time.
     ("grpc.min_reconnect_backoff_ms", int(CONNECT_TIMEOUT_S * 1_000)),
     ("grpc.max_reconnect_backoff_ms", 1_000),
 )
@@ -212,9 +212,10 @@ def may_try_elsewhere(error: errors.RaftberryError, *, is_repeatable: bool) -> b
 
 
 def _silence(channel: grpc.Channel, timeout_s: float) -> str | None:
-    """Return gRPC's message if no process answers, or None if one answers with any other status.
+    """Probe a node. Return gRPC's error message if it does not answer, or None if it does, even with an error.
 
-    A stopped process still accepts connections. gRPC's own watch of a channel would cost a thread and 0.2 s.
+    A call is needed, because a stopped process still accepts connections. gRPC's own watch of a channel would cost a
+    thread and 0.2 s.
     """
     check: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_HEALTH_CHECK, bytes, bytes)
     try:

@@ -1,4 +1,4 @@
-"""The credentials of a client, a token, and of the cluster, its CA.
+"""A client's credentials: its token, and the CA by which it verifies the cluster.
 
 Invariant: a token that names a CA is sent only to nodes of that CA, and never in plain text. Without a CA file the CA
 is fetched from the node by the fingerprint in the token. A node's certificate is checked against the CA and one name

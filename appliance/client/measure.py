@@ -24,7 +24,7 @@ from raftberry.v1 import reading_pb2
 EVENT_TIMEOUT_S: Final = 30.0
 
 IS_LIMIT_SHARE: Final = 0.8
-"""The share of a core from which on the client is the bottleneck. Python threads share one core."""
+"""The share of a core above which the client is the bottleneck. Python threads share one core."""
 
 
 @dataclass(slots=True)

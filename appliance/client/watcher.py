@@ -62,7 +62,7 @@ def _watch(
 ) -> Iterator[list[WatchedResponse]]:
     is_from_now = not request.HasField("after_index")
     if is_from_now or request.after_index == 0:
-        # Fixed once, because entries that arrive while the watch changes nodes would be missed otherwise.
+        # Fix the start index once. Otherwise the watch would miss entries that arrive while it changes nodes.
         status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
         request.after_index = status.applied_index if is_from_now else status.earliest_index
     delay_s = RetryDelay(PAUSE_S_MIN, PAUSE_S_MAX)

@@ -1,6 +1,7 @@
-"""When majorities confirmed their leaders, as far as this node knows: of the latest term, and of all before it.
+"""The times at which a majority last confirmed a leader, in the latest term and in earlier ones.
 
-Invariant: a time never goes back, and what a new leader's majority confirms does not count for the leaders before.
+This node may not know of every confirmation. Invariant: the times never go back, and a new leader's confirmation
+does not count for earlier leaders.
 """
 
 from __future__ import annotations

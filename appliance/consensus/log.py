@@ -106,7 +106,7 @@ class LogImage:
         self.on_configuration: Callable[[], None] = lambda: None
         """Called when another configuration takes effect."""
 
-    # what the rest of consensus asks ---------------------------------------------------------------------
+    # queries from the rest of consensus ------------------------------------------------------------------
 
     @property
     def last(self) -> Position:

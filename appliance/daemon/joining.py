@@ -240,7 +240,7 @@ def _is_new_life(config: Config, intent: Intent, machine_id: str) -> bool:
         with _open(config, intent, machine_id) as directory:
             return directory.identity.member_id == intent.member_id
     except (DataDirectoryRefused, CorruptData):
-        # It is damaged, quarantined or has another name. It will be deleted anyway.
+        # The directory is damaged, quarantined or has another name. It will be deleted anyway.
         return False
 
 

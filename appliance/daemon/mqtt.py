@@ -38,7 +38,7 @@ def hash_settings(options: MqttOptions, cluster_id: ClusterId) -> dict[str, byte
 
 
 def make_subscriber(options: MqttOptions, core: NodeCore, node: Node, left_out: LeftOut) -> Subscriber | None:
-    """Return what reads the configured broker; None: there is none."""
+    """Return the subscriber for the configured broker, or None if there is no broker."""
     if not options.url:
         return None
     broker = parse_broker(options.url, options.ca)
@@ -57,11 +57,11 @@ def make_subscriber(options: MqttOptions, core: NodeCore, node: Node, left_out: 
 
 
 def make_alarm_sender(options: MqttOptions, ringing: Callable[[], Collection[str]]) -> MqttSender | None:
-    """Return what publishes alarms at the configured broker; None: there is none. ringing: see MqttSender."""
+    """Return the sender of alarms to the configured broker, or None without a broker. For `ringing` see MqttSender."""
     if not options.url:
         return None
     broker = parse_broker(options.url, options.ca)
-    # A name of its own each time: a broker cuts the connection of who comes twice.
+    # Use a new client id each time: a broker closes a connection when another one has the same id.
     return MqttSender(
         lambda: Connection(broker, f"raftberry-{secrets.token_hex(4)}", (), is_remembered=False), ringing
     )

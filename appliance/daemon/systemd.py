@@ -29,7 +29,7 @@ STATUS_PERIOD_S: Final = 2.0
 US_PER_S: Final = 1_000_000
 
 TICK_BOUND_NS: Final = 10 * SECOND_NS
-"""The longest time without a call of consensus. It asks for one at least once per election timeout (default: 1 s)."""
+"""The longest time between two ticks of consensus. Normally one comes per election timeout (default: 1 s) or sooner."""
 
 COMMIT_BOUND_NS: Final = 60 * SECOND_NS
 """The longest time for a commit. A worn card stalls for seconds, and a commit may wait for a checkpoint."""

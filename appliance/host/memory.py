@@ -63,8 +63,8 @@ def settle() -> None:
     """Run a full pass over the loaded data now, so that no later pass delays the first queries."""
     _survivors.begin_anew()
     gc.collect()
-    # Python delays the next full pass until new objects reach a quarter of those that the last pass left. After this
-    # second pass only young objects count as left.
+    # Python starts a full pass only when new objects number a quarter of the last pass's survivors. Collect again,
+    # now that those are frozen, so that they no longer count.
     gc.collect()
 
 

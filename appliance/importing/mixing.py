@@ -32,7 +32,7 @@ class MixingGuard:
         self._names = plan.layout.names
         chosen = {name.casefold() for name in options.left_out}
         self._sample = np.empty((3, 0), np.int64)
-        """The line, the source and the hash of the time of each row of the sample."""
+        """The sampled rows, each with its line number, its source and a hash of its time."""
 
         self._sample_cells = {
             place: np.empty(0, object)
@@ -66,7 +66,7 @@ class MixingGuard:
 
 
 def _describes_rows(name: str, cells: NDArray[np.object_], repeated_count: int) -> bool:
-    """Return whether a column holds row numbers or notes: its cells mostly differ, and so do the times of notes."""
+    """Return whether a column holds row numbers or notes. Most of its cells must differ; for notes, most times too."""
     is_varied = len(cells) > 2 and 2 * len(set(cells)) > len(cells)
     return is_varied and (name.casefold() in ROW_NUMBERS or 2 * repeated_count < len(cells))
 

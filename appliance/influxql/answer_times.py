@@ -15,9 +15,10 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def time_format(epoch: str, timezone: str) -> Callable[[int], int | str]:
-    """Return what writes a time. epoch: the unit of numbers since 1970; empty: text by RFC 3339, in the time zone.
+    """Return a function that formats a time for the answer.
 
-    Like InfluxDB, take nanoseconds for a unit that is not known.
+    `epoch` is the unit for numbers since 1970. If it is empty, times are RFC 3339 text in the time zone. As in
+    InfluxDB, an unknown unit means nanoseconds.
     """
     if epoch:
         unit_ns = UNITS_NS[epoch] if epoch in _EPOCH_UNITS else 1

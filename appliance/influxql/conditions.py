@@ -25,7 +25,7 @@ from appliance.influxql.tokens import Kind, StatementError, Tokens, duration_ns,
 from appliance.iso_times import parse_iso_time
 
 DEPTH_MAX: Final = 30
-"""The number of parentheses inside each other."""
+"""The deepest nesting of parentheses."""
 
 _TAG_OPERATORS: Final[dict[str, Operator]] = {"=": "=", "!=": "!=", "<>": "!=", "=~": "=~", "!~": "!~"}
 _TIME_OPERATORS: Final = frozenset({"=", ">", ">=", "<", "<="})
@@ -62,7 +62,7 @@ class Where:
         return min(start_ns, LATEST_NS), max(end_ns, EARLIEST_NS)
 
     def _any_of(self, depth_left: int) -> Condition | None:
-        """Return conditions joined by OR; None: they were about time alone."""
+        """Parse conditions joined by OR. Return None if they only restrict the time."""
         conditions = [self._all_of(depth_left)]
         while self._tokens.take_word("OR"):
             conditions.append(self._all_of(depth_left))
@@ -70,7 +70,7 @@ class Where:
         return AnyOf(about_tags) if len(about_tags) > 1 else next(iter(about_tags), None)
 
     def _all_of(self, depth_left: int) -> Condition | None:
-        """Return conditions joined by AND; None: they were about time alone."""
+        """Parse conditions joined by AND. Return None if they only restrict the time."""
         conditions = [self._comparison(depth_left)]
         while self._tokens.take_word("AND"):
             conditions.append(self._comparison(depth_left))
@@ -78,7 +78,7 @@ class Where:
         return AllOf(about_tags) if len(about_tags) > 1 else next(iter(about_tags), None)
 
     def _comparison(self, depth_left: int) -> Condition | None:
-        """Return a comparison or what stands in parentheses; None: it was about time alone."""
+        """Parse a comparison, or a condition in parentheses. Return None if it only restricts the time."""
         tokens = self._tokens
         if tokens.take_sign("("):
             if depth_left == 0:

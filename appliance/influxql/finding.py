@@ -60,7 +60,7 @@ async def find_sources(
 
 
 class _Choice:
-    """The series of a list that a statement means."""
+    """The series of a list that a statement selects."""
 
     def __init__(
         self, measurement: str | Pattern | None, condition: Condition | None, fields: frozenset[str] | None
@@ -113,7 +113,7 @@ class _Choice:
         return found or of_sensor
 
     def _names_of(self, metric: str) -> tuple[str, str] | None:
-        """Return measurement and field of a metric. None: the statement does not mean it."""
+        """Return the measurement and field of a metric, or None if the statement does not select it."""
         if isinstance(self._measurement, str) and self._fields is not None:
             for field in self._fields:
                 if metric in _spellings(metric_of(self._measurement, field)):
@@ -124,12 +124,12 @@ class _Choice:
         return (measurement, field) if is_meant else None
 
     def _own_field(self, metric: str) -> str | None:
-        """Return the field that means a metric of the sensor that the measurement names."""
+        """Return the field name of a metric, for a statement whose measurement is a sensor's name."""
         if self._fields is None:
             return metric
         return next((field for field in self._fields if metric in _spellings(field)), None)
 
 
 def _spellings(metric: str) -> tuple[str, str]:
-    """Return the names that a metric may have: by gRPC as it is, by line protocol escaped and shortened."""
+    """Return a metric's possible names: unchanged if written by gRPC, escaped and shortened if by line protocol."""
     return metric, metric_name(metric)

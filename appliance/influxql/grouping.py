@@ -41,7 +41,7 @@ class Member:
 
 
 class Members:
-    """The series of one SELECT, and the room for what is kept of them."""
+    """The series of one SELECT, with a limit on the values kept in memory."""
 
     def __init__(self, node: Node, statement: Select, sources: list[Source]) -> None:
         self._node = node
@@ -56,12 +56,12 @@ class Members:
             for source in sources
         }
         if statement.series_limit:
-            # Like InfluxDB, count groups without readings in the range too, and from the first in either order.
+            # As in InfluxDB, SLIMIT also counts groups without readings in the range, and ignores ORDER BY.
             kept = set(sorted({member.group for member in self.of_series.values()})[: statement.series_limit])
             self.of_series = {key: each for key, each in self.of_series.items() if each.group in kept}
         counts = Counter(self.of_series.values())
         self.merged_fields = frozenset(member.field for member, count in counts.items() if count > 1)
-        """Fields of which a group has several series."""
+        """The fields that have several series within one group."""
         self.whole_fields = frozenset(source.field for source in sources) - {
             source.field for source in sources if not source.is_integer
         }
@@ -77,9 +77,9 @@ class Members:
     async def read_ends(
         self, spec: QuerySpec, fields: frozenset[str], keep: Callable[[Member, QueryChunk], int]
     ) -> None:
-        """Give the first readings of each series to `keep`, in the order of the query, up to one that is a number.
+        """Pass each series' first readings to `keep`, in the query's order, up to the first that is not NaN.
 
-        A sensor may have written NaN for long: more is read of the series that had nothing else.
+        A sensor may have written NaN for a long time, so series that gave only NaN are read further.
         """
         wanted = self._series_of(fields)
         limit = 1
@@ -129,7 +129,7 @@ class Members:
 
 
 async def find_members(node: Node, is_visible: IsVisible | None, statement: Select) -> Members:
-    """Return the series that a statement means. Raises StatementError if they are too many."""
+    """Return the series that a statement selects. Raises StatementError if they are too many."""
     fields = frozenset(item.field for item in statement.items)
     sources = await find_sources(node, is_visible, statement.measurement, statement.condition, fields)
     if len(sources) > SERIES_MAX:

@@ -13,7 +13,7 @@ _RESERVED: Final = frozenset(
     {"AND", "AS", "ASC", "BY", "DESC", "FROM", "GROUP", "IN", "LIMIT", "ON", "OR", "ORDER"}
     | {"SELECT", "SHOW", "SLIMIT", "WHERE", "WITH"}
 )
-"""The keywords that end what stands before them. As names they need quotes."""
+"""The keywords that end the preceding clause. They need quotes to be used as names."""
 
 
 def take_name(tokens: Tokens, understood: str, role: Literal["tag", "field", ""] = "") -> str:

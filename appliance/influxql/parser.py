@@ -59,7 +59,7 @@ def _statement(tokens: Tokens, now_ns: int) -> Statement:
 
 
 def _show(tokens: Tokens, now_ns: int) -> Show:
-    """Return what follows the word SHOW. Bounds on time are read and mean nothing."""
+    """Parse the rest of a SHOW statement. Bounds on time are accepted and ignored."""
     if tokens.take_word("DATABASES"):
         return ShowDatabases()
     if tokens.take_word("RETENTION") and tokens.take_word("POLICIES"):

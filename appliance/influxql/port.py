@@ -27,7 +27,7 @@ class State(Protocol):
 
 
 class Share(Protocol):
-    """The room for one list of series. Leaving its context gives it back."""
+    """The memory reserved for one list of series. Leaving its context releases it."""
 
     def keep(self, count: int) -> None: ...
     def __enter__(self) -> Self: ...

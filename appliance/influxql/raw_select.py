@@ -26,7 +26,7 @@ async def select_readings(
 ) -> list[Table]:
     """Return a table for each group that has readings. Raises StatementError, NotApplied."""
     has_changes = any(item.transform for item in statement.items)
-    # A row has a reading of each field at most: the first rows are among the first readings.
+    # A row has at most one reading per field, so the first N readings of each series give the first N rows.
     limit = min(statement.row_limit or ROWS_MAX, ROWS_MAX) + 1
     found: dict[Group, list[tuple[Member, QueryChunk]]] = {}
 

@@ -1,4 +1,4 @@
-"""SELECT: from its words to what it asks for."""
+"""Parses SELECT statements."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class _Groups:
 
 
 def parse_select(tokens: Tokens, now_ns: int) -> Select:
-    """Return what follows the word SELECT."""
+    """Parse the rest of a statement after the word SELECT."""
     items = [_item(tokens)]
     while tokens.take_sign(","):
         items.append(_item(tokens))
@@ -68,7 +68,7 @@ def parse_select(tokens: Tokens, now_ns: int) -> Select:
 
 
 def _check(items: list[Item], groups: _Groups) -> None:
-    """Refuse what has no meaning, as InfluxDB does."""
+    """Refuse meaningless statements, as InfluxDB does."""
     aggregated = [item.aggregate is not None for item in items]
     if any(aggregated) and not all(aggregated):
         raise StatementError("SELECT mixes a field with an aggregate such as mean: take one or the other")
@@ -130,7 +130,7 @@ def _calculations(tokens: Tokens) -> tuple[Calculation, ...]:
 
 
 def _groups(tokens: Tokens) -> _Groups:
-    """Return what GROUP BY names."""
+    """Parse the GROUP BY clause."""
     groups = _Groups()
     if not tokens.take_word("GROUP"):
         return groups
@@ -153,7 +153,7 @@ def _groups(tokens: Tokens) -> _Groups:
 
 
 def _fill(tokens: Tokens) -> Fill | int | float:
-    """Return what windows without readings show."""
+    """Parse fill(), which gives the value of windows without readings."""
     if not tokens.take_word("FILL"):
         return "null"
     if not tokens.take_sign("("):

@@ -1,4 +1,4 @@
-"""Names of InfluxDB for the stored series: measurement, field and tags. Pure functions."""
+"""InfluxDB's names for the stored series: measurement, field and tags. Pure functions."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ VALUE_FIELD: Final = "value"
 
 
 def measurement_and_field(metric: str) -> tuple[str, str]:
-    """Return the measurement and the field of a metric. The last dot parts them."""
+    """Return the measurement and the field of a metric. The last dot separates them."""
     measurement, _, field = metric.rpartition(".")
     if not measurement or field in {"", VALUE_FIELD}:
         return metric, VALUE_FIELD
@@ -27,8 +27,8 @@ def metric_of(measurement: str, field: str) -> str:
 def tags_of(sensor: str) -> dict[str, str]:
     """Return the tags in a sensor's name.
 
-    What stands before the pieces KEY=VALUE is the value of each tag that may begin a name, as nobody knows any more
-    which of them did.
+    The text before the KEY=VALUE pieces becomes the value of every tag that can begin a name, because the name does
+    not record which tag it was.
     """
     pieces = sensor.split("/")
     leading_count = next((place for place, piece in enumerate(pieces) if _is_tag(piece)), len(pieces))

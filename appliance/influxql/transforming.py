@@ -45,7 +45,7 @@ def transform(points: Iterable[tuple[int, Value]], how: Transform, unit_ns: int)
 
 
 def calculate(column: Sequence[Value], calculations: Iterable[Calculation]) -> list[Value]:
-    """Return a column after its arithmetic. What has no value stays so, and what is too large has none."""
+    """Apply the arithmetic to a column. Missing values stay missing, and results that overflow become missing."""
     values = list(column)
     for step in calculations:
         apply = _OPERATIONS[step.operator]

@@ -38,7 +38,7 @@ async def select_aggregates(
     asked = _Windows(statement, now_ns, is_for_changes=False)
     if asked.is_empty:
         return []
-    # The windows before, which changes need, are not for the columns beside them.
+    # Columns of changes need one extra window. Read them separately, so that other columns do not show it.
     parts = []
     for is_change in (False, True):
         items = [item for item in statement.items if bool(item.transform) is is_change]
@@ -72,7 +72,7 @@ class _Windows:
             self.end_ns = now_ns + 1
         self.is_empty = statement.start_ns >= self.end_ns
         if is_for_changes:
-            # The first change of the answer is that from the window before.
+            # Read one extra window, from which the answer's first change is computed.
             if statement.newest_first:
                 self.end_ns = min(self.end_ns + self.width_ns, LATEST_NS)
             elif self.start_ns is not None:
@@ -99,7 +99,7 @@ class _Windows:
         return not self.width_ns or start_ns - self.width_ns < label < self.end_ns
 
     def labels(self, known: Sequence[int]) -> Sequence[int]:
-        """Return the begin of each window from the range's start, or else from the first one with readings."""
+        """Return the start of each window. A range without a start begins at the first window with readings."""
         if not self.width_ns:
             return known
         start_ns = known[0] if self.start_ns is None else self.start_ns
@@ -112,7 +112,8 @@ class _Windows:
 async def _read(members: Members, windows: _Windows, items: list[Item], *, keeps_time: bool) -> Found:
     """Return the aggregates of each group."""
     wanted = {(item.field, item.aggregate) for item in items if item.aggregate is not None}
-    # The figures of a window do not tell when its first reading was. Without windows they need every reading.
+    # Pick single readings where their time matters, because aggregates do not keep it. Also do so for first and last
+    # without windows, where an aggregate would scan every reading.
     picked = {
         (field, aggregate)
         for field, aggregate in wanted
@@ -129,7 +130,7 @@ async def _read(members: Members, windows: _Windows, items: list[Item], *, keeps
 
 
 def _batches(picked: set[Wanted], windows: _Windows) -> list[set[Wanted]]:
-    """Return what one query reads: without windows, the first readings and the last ones have their own."""
+    """Group the aggregates by query. Without windows, each kind of aggregate has its own query."""
     if windows.width_ns:
         return [picked] if picked else []
     aggregates = {aggregate for _, aggregate in picked}
@@ -242,7 +243,7 @@ def _tables(
         check_size(row_count, len(names))
         if not has_plain_item:
             ordered = [label for label in ordered if any(label in column for column in columns.values())]
-        # A change that is left out is filled too, where another column makes a row of its window.
+        # If another column gives a window a row, fill() also applies to a missing change in that row.
         is_refilled = statement.fill not in {"none", "linear"}
         calculated = [
             calculate(

@@ -64,8 +64,8 @@ def fill(
 ) -> list[Value]:
     """Return a value for each label.
 
-    labels: in the order of the answer, as "previous" goes by it.
-    is_whole: Like InfluxDB, fill with integers alone.
+    `labels` are in the answer's order, which fill(previous) follows. With `is_whole`, only integers are filled in,
+    as in InfluxDB.
     """
     column = [values.get(label) for label in labels]
     if how == "linear":

@@ -40,7 +40,7 @@ async def ready(_request: Request) -> Response:
 
 
 async def query(request: Request) -> Response:
-    """Answer the two statements that programs send before they write: there is one database, with every name."""
+    """Answer the two statements that programs send before they write. Every name refers to the same database."""
     text = request.query_params.get("q", "")
     database = request.query_params.get("db", "")
     if request.method == "POST" and not text:

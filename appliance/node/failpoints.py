@@ -26,7 +26,7 @@ POINTS = tuple(
 
 
 STALL_S_MAX: Final = 10.0
-"""Longest delay of one pass, so that a forgotten file does not stop a node for good."""
+"""The longest delay at a fail point, so that a forgotten stall file does not stop a node for good."""
 
 
 class Failpoints:

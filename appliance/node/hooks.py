@@ -11,7 +11,7 @@ from appliance.storage.store import Store
 from raftberry.internal.v1 import peer_pb2
 
 Send = Callable[[MemberId, peer_pb2.Frame, bool], bool]
-"""Function (peer, frame, is bulk) -> queued."""
+"""A function that takes (peer, frame, is_bulk) and returns whether the frame was queued."""
 
 
 def _ignore(*_: object) -> None:

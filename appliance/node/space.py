@@ -73,7 +73,8 @@ class Space:
     def quota_bytes(self) -> int:
         """Return the configured quota, or else the one that all disks of the cluster allow.
 
-        A disk that joined a store beyond its quota does not count: it must not make the others refuse or drop.
+        A disk that was too small for the store when it joined does not count: it must not make the others refuse or
+        drop.
         """
         options = self._options()
         if not options.is_quota_of_disk:

@@ -126,7 +126,7 @@ class ThreadWorkers:
     def _post(self, call: Callable[[], None]) -> None:
         try:
             self._loop.call_soon_threadsafe(lambda: self.guarded(call))
-        except RuntimeError:  # the loop is closed: nobody waits for the result any more
+        except RuntimeError:  # the loop is closed, so the result is no longer needed
             return
 
     def _end_if_it_fails(self, call: Callable[[], None]) -> None:

@@ -1,6 +1,6 @@
 """Messages about alarms at the user's MQTT broker: one topic for each alarm, which says whether it rings.
 
-The broker keeps the last message of each alarm, so that who connects later knows too. Loop thread only.
+The broker keeps the last message of each alarm, for clients that connect later. Loop thread only.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 TIMEOUT_S: Final = 10.0
 _FORBIDDEN: Final = str.maketrans({"%": "%25", "+": "%2B", "#": "%23"})
-"""MQTT wants no + and # in the topic of a message; names of alarms may hold them."""
+"""The characters that MQTT forbids in a message's topic: + and #. Names of alarms may contain them."""
 
 _MARKS: Final = (b'{"id": "', b'"ringing": ', b'"alarms": [')
 
@@ -46,7 +46,11 @@ class Publication:
 
 
 class MqttSender:
-    """connect: makes a connection for one request. ringing: names of the alarms that ring now, as far as told."""
+    """Publishes alarms at the broker.
+
+    `connect` makes a connection for one request. `ringing` gives the names of the ringing alarms that were
+    announced.
+    """
 
     def __init__(
         self,
@@ -93,9 +97,9 @@ class MqttSender:
 
 
 def publications_of(message: Message, ringing: Collection[str]) -> Iterator[Publication]:
-    """Yield what is published: a note to the topic of the target, alarms below it, each with its own events.
+    """Yield the messages to publish: a note at the target's topic, and each alarm with its events at a subtopic.
 
-    An alarm of several series rings until the last of them is over, so its events alone do not tell.
+    An alarm of several series rings until the last of them is over, so its events alone do not show its state.
     """
     topic = topic_of(message.target)
     if not message.events:
@@ -113,7 +117,7 @@ def topic_of(target: Target) -> str:
 
 
 def is_notice(topic: str, payload: bytes, targets: Iterable[Target]) -> bool:
-    """Tell a message about an alarm from those of devices, which may have topics beside it."""
+    """Return whether a message is about an alarm, and not from a device that uses a neighbouring topic."""
     return payload.startswith(_MARKS[0]) and any(
         target.kind == "mqtt"
         and f"{topic}/".startswith(f"{topic_of(target)}/")

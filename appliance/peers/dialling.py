@@ -88,7 +88,7 @@ async def _connected(connection: socket.socket, where: tuple[Any, ...]) -> None:
     if code:
         raise OSError(code, os.strerror(code))
     if connection.getsockname() == connection.getpeername():
-        # If no process listens on a port that the system also gives out, TCP may connect a socket to itself.
+        # TCP may connect a socket to itself when it dials a local ephemeral port on which nothing listens.
         raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
 
 

@@ -45,7 +45,7 @@ class MessageStream(asyncio.Protocol):
         self.end_reason = "the peer closed the connection"
         """The reason of the end, once `read` has returned None."""
 
-    # what a lane does with it ----------------------------------------------------------------------------
+    # called by a lane ------------------------------------------------------------------------------------
 
     async def read(self) -> Sequence[bytes] | None:
         """Return all messages that have come, at least one, or None after the end. Raises BadFrame."""
@@ -103,7 +103,7 @@ class MessageStream(asyncio.Protocol):
             "ssl_tls_version": [str(secured.version()).encode()],
         }
 
-    # what the loop calls ---------------------------------------------------------------------------------
+    # called by the loop ----------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)

@@ -80,7 +80,7 @@ class OutboundLane:
         if self._stream is None:
             return False
         fits = self._pending_bytes + len(frame) <= self._options.in_flight_bytes_max
-        # The peer may have taken up to credit_bytes without a report, so such a lane counts as empty.
+        # The peer reports only every credit_bytes, so a lane with no more than that pending may be empty.
         if not fits and self._pending_bytes > self._options.credit_bytes:
             return False
         self._pending_bytes += len(frame)

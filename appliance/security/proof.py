@@ -1,8 +1,8 @@
 """Proofs of a joining node: a certificate request signed by its own key, and the invite key's signature over it.
 
-Invariant: the invite's signature covers the cluster's CA, the member id, the name, the address and the request. It is
-worthless for another cluster, member or key. The invite's secret is never sent, and the cluster stores only its
-public key, so nobody can join with what the state contains.
+Invariant: the invite's signature covers the cluster's CA, the member id, the name, the address and the request. It
+is worthless for another cluster, member or key. The invite's secret is never sent, and the cluster stores only its
+public key, so the state's content is not enough to join.
 
     signed: b"raftberry join 1\\0", 16 bytes fingerprint of the CA, >Q member id, 32 bytes SHA-256 of the request,
             >H length and UTF-8 of the name, >H length and UTF-8 of the peer address

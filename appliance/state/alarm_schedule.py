@@ -1,4 +1,4 @@
-"""The time when the next alarm begins or ends, known without a look at every watch.
+"""The time when the next alarm begins or ends, known without checking every watch.
 
 Invariant: `next_ns` is never later than the earliest turn of any watch, or half of the time of any silence. New
 readings delay silences without an update here, so `next_ns` may be too early. `review` corrects it. Loop thread only.

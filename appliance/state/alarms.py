@@ -332,7 +332,7 @@ class AlarmTable:
         self._dirty_targets.add(name)
         self.events.give_up_target(name)
 
-    # What rings
+    # Ringing alarms
 
     def _mute(self, operation: command_pb2.Operation, now: Now) -> None:
         mute = operation.mute_alarm

@@ -11,7 +11,7 @@ Value = TypeVar("Value")
 
 
 class BoundedCache(Generic[Key, Value]):
-    """When the cache is full, the value that was put first is dropped. One thread at a time."""
+    """A cache with a size limit. When it is full, the value that was put first is dropped. One thread at a time."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max

@@ -1,7 +1,7 @@
 """A configuration's two durable forms: an entry of the log, and a record of the checkpoint.
 
-Invariant: what is encoded here is decoded here, the same; an entry is told from all others by its first byte.
-Pure functions.
+Invariant: decoding gives back the encoded configuration; its entry differs from all others by its first byte. Pure
+functions.
 
     entry   CONFIGURATION, then the message Configuration, format 1
     record  in table meta under 'configuration': 1 (format), >QQQ version, index, last number, >Q each removed id;

@@ -31,7 +31,7 @@ def emptied_windows(
     windows: RollUpWindows,
     windows_max: int,
 ) -> tuple[Times, int]:
-    """Return when the emptied windows begin, in ascending order, and the time up to which was searched.
+    """Return when the emptied windows begin, in ascending order, and the time at which the search ended.
 
     start and end are the beginnings of windows; end is not included. counts: the roll-up's counts as written before.
     At most windows_max of them are examined.

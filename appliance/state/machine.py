@@ -114,7 +114,7 @@ class StateMachine(StateReads):
         while rows:
             rows.popitem()
 
-    # What has been applied
+    # The applied state
 
     @property
     def feature_level(self) -> int:

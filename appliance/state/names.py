@@ -31,7 +31,7 @@ def matcher(pattern: str) -> Callable[[str], object]:
 
 
 def literal_prefix(pattern: str) -> str:
-    """Return the text with which every name begins that the pattern matches."""
+    """Return the literal prefix that all matching names share."""
     return next((pattern[:place] for place, one in enumerate(pattern) if one in _WILDCARDS), pattern)
 
 

@@ -48,7 +48,7 @@ class StateReads:
 
     @property
     def elapsed_ns(self) -> int:
-        """Sum of the commands' elapsed time: what ttl counts."""
+        """The sum of the commands' elapsed time. A ttl counts this time."""
         return self._tables.elapsed_ns
 
     @property

@@ -21,10 +21,10 @@ from raftberry.internal.v1 import command_pb2
 
 @dataclass(frozen=True, slots=True)
 class StateOptions:
-    """Bounds of the replicated state. They decide what is refused: the same on every member.
+    """Bounds of the replicated state. They decide what is refused, so they are the same on every member.
 
-    page_bytes: of a store that has none itself; blocks are cut to fill its pages. It may differ between members, as
-    segments may.
+    Blocks are cut to fill the store's pages; `page_bytes` is used for a store without a page size. This and the
+    sizes of segments may differ between members.
     """
 
     series_max: int = limits.SERIES_MAX
@@ -90,9 +90,9 @@ class EntryOutcome:
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """One applied entry. command is the decoded message, None of a NO_OP or a skipped entry.
+    """One applied entry. `command` is the decoded message, or None for a NO_OP or a skipped entry.
 
-    reading_count: what its writes added, those that overwrote another included.
+    `reading_count` is the number of readings that it wrote, including overwrites.
     """
 
     index: int
@@ -116,10 +116,10 @@ class SeriesLatest:
 
 @dataclass(frozen=True, slots=True)
 class SeriesInfo:
-    """reading_count counts readings written: one that overwrote another counts too.
+    """The figures of one series.
 
-    size_bytes: of blocks in the store as this node encoded them; may differ between nodes.
-    Times are None while there is no reading; integer is None as long.
+    `reading_count` counts all written readings, including overwrites. `size_bytes` is the size of its blocks on this
+    node, and may differ between nodes. The times and `integer` are None until the first reading.
     """
 
     sensor: str
@@ -135,7 +135,7 @@ class SeriesInfo:
 
 @dataclass(frozen=True, slots=True)
 class KeyRecord:
-    """deadline_ns: on the state's elapsed time; None: no ttl."""
+    """A key with its value and revisions. `deadline_ns` is in the state's elapsed time, or None without a ttl."""
 
     key: str
     value: bytes
@@ -192,11 +192,14 @@ class Aggregation(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class QuerySpec:
-    """sensor, metric: globs, '' means '*'. Half-open [start, end) in ns, None: open.
+    """The parameters of a query.
 
-    limit: readings or windows per series, 0: none. step_ns: width of windows counted from the epoch. calendar: windows
-    of a zone instead. Neither: one window over the range.
-    quantile: of PERCENTILE, 0 to 1. is_visible: which series the caller may see; None: all.
+    `sensor` and `metric` are globs; '' means '*'. The range [start, end) is in nanoseconds; None leaves an end open.
+    `limit` is the most readings or windows per series, or 0 for all.
+
+    Windows are `step_ns` wide and counted from the epoch, or follow `calendar`. Without either, the range is one
+    window. `quantile`, from 0 to 1, is for PERCENTILE. `is_visible` says which series the caller may see; None
+    allows all.
     """
 
     sensor: str

@@ -68,7 +68,7 @@ _TIME_MIN: Final = -(1 << 63)
 
 @dataclass(frozen=True, slots=True)
 class RollUp:
-    """keep_ns 0: for ever."""
+    """One roll-up of a policy. A `keep_ns` of 0 keeps it for ever."""
 
     width: Width
     keep_ns: int
@@ -76,7 +76,10 @@ class RollUp:
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """sensor, metric: globs, never empty. keep_ns 0: for ever. roll_ups: widths ascend."""
+    """A retention policy for the series that two non-empty globs match.
+
+    A `keep_ns` of 0 keeps readings for ever. `roll_ups` are in ascending order of width.
+    """
 
     sensor: str
     metric: str
@@ -91,7 +94,7 @@ class Policy:
 
 
 class _Compiled(NamedTuple):
-    """A policy with what its globs were compiled to, and how both begin. rank: the least that matches decides."""
+    """A policy with its compiled globs and their literal prefixes. The matching policy with the lowest `rank` wins."""
 
     policy: Policy
     rank: tuple[int, str, str]
@@ -109,10 +112,10 @@ class _Compiled(NamedTuple):
 
 
 class PolicyTable:
-    """policies and zones are read-only outside.
+    """The policies and zones of the cluster. Other modules only read them.
 
-    Sought among those that begin as the name does: to try a thousand globs takes 2 ms. That index is made anew when one
-    is sought, not with each change: a thousand are loaded at a start, one by one.
+    A search tries only policies whose prefix fits the name, because trying a thousand globs takes 2 ms. The index of
+    prefixes is rebuilt at the next search, not at each change: a start loads a thousand policies one by one.
     """
 
     def __init__(self) -> None:
@@ -238,7 +241,7 @@ class PolicyTable:
 
 
 class Retention:
-    """Applies what the commands say to the series."""
+    """Applies the operations of retention to the series."""
 
     def __init__(self, series: SeriesTable) -> None:
         self.policies = PolicyTable()

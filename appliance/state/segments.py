@@ -38,10 +38,10 @@ class SegmentSizes:
     """When readings go from memory into segments, and on into heads and blocks. It may differ between members."""
 
     memory_readings_max: int = 1 << 19
-    """A checkpoint is due when memory holds so many: with eight times as many the cluster lost its leader."""
+    """The number of readings in memory at which a checkpoint is due. With eight times as many, leaders were lost."""
 
     own_head_readings_min: int = 512
-    """A series of which a checkpoint or a merge has so many gets them into a head and blocks of its own."""
+    """The number of readings in a checkpoint or merge from which a series gets its own head and blocks."""
 
     merged_count: int = 16
     """Segments of one level that are merged into one of the next."""
@@ -56,7 +56,11 @@ class SegmentSizes:
 
 
 class Segment(NamedTuple):
-    """newest: log index of its newest checkpoint. reached: the last series that it holds for certain, or COMPLETE."""
+    """The record of one segment.
+
+    `newest` is the log index of its newest checkpoint. `reached` is the last series that it certainly holds, or
+    COMPLETE.
+    """
 
     level: int
     newest: int
@@ -68,7 +72,7 @@ class Segment(NamedTuple):
 
     @property
     def key(self) -> bytes:
-        """The prefix of its sheets, too."""
+        """The key of this record, which is also the key prefix of its sheets."""
         return _KEY.pack(self.level, self.newest)
 
     @property
@@ -94,7 +98,7 @@ def decode_segment(key: bytes, record: bytes) -> Segment:
 
 
 def read_segments(reader: StoreReader) -> list[Segment]:
-    """Return all segments, the oldest first; one that is being written by a merge is behind those that it merges."""
+    """Return all segments, oldest first. The output of a running merge comes after its inputs."""
     found = [decode_segment(key, record) for key, record in reader.scan("segments")]
     return sorted(found, key=lambda segment: (segment.newest, segment.level))
 

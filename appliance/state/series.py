@@ -20,13 +20,16 @@ SPAN_LIMIT: Final = (1 << 64) - 1
 
 
 class Series:
-    """integer: None until the first reading. labels: None until SetSeries.
+    """The figures of one series.
 
-    last_value is the value at last_time. size_bytes: of durable blocks. span_max: the greatest
-    max_time - min_time of any block but late ones: where a search by min_time must begin.
-    waiting_bytes, waiting_count: of its readings in the store's head. segment_count: of those in segments.
-    dropped_before: greatest time that readings were ever dropped before. written_from: least time written since the
-    series was marked for its roll-ups.
+    - `integer` is None until the first reading, and `labels` until SetSeries.
+    - `last_value` is the value at `last_time`.
+    - `size_bytes` is the size of the durable blocks.
+    - `span_max` is the longest time span of a block that is not late. A search by min_time starts that much earlier.
+    - `waiting_bytes` and `waiting_count` describe the readings in the stored head, `segment_count` those in
+      segments.
+    - `dropped_before` is the latest time before which readings were dropped.
+    - `written_from` is the earliest time written since the series was marked for its roll-ups.
     """
 
     __slots__ = ("facts", "row")
@@ -151,5 +154,5 @@ class Series:
 
     @property
     def dropped(self) -> tuple[Span, ...]:
-        """Spans of which readings in the store don't count any more. What was written since is in the head."""
+        """The spans whose stored readings are no longer valid. Readings written since the drop are in the head."""
         return tuple(cut.span for cut in self.cuts)

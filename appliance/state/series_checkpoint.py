@@ -46,14 +46,18 @@ CUTS_PER_TURN: Final = 512
 
 
 class Slice(NamedTuple):
-    """Records that count for nothing before the checkpoint's last transaction."""
+    """Records that take effect only with the checkpoint's last transaction."""
 
     puts: list[Record]
     delete_prefixes: list[tuple[str, bytes]]
 
 
 class SeriesCapture:
-    """purged_bytes: of blocks, taken out because their readings were dropped; known when the records were made."""
+    """The series' changes for one checkpoint.
+
+    `purged_bytes` is the size of the blocks removed because of dropped readings. It is known once the records are
+    made.
+    """
 
     def __init__(self, table: SeriesTable, options: StateOptions, *, index: int, is_segmented: bool) -> None:
         """Begin the capture. index: of the checkpoint's last entry. is_segmented: all nodes read segments."""
@@ -96,7 +100,7 @@ class SeriesCapture:
     def add_records(
         self, reader: StoreReader, puts: list[Record], deletes: list[tuple[str, bytes]]
     ) -> list[tuple[str, bytes]]:
-        """Add the other records. Return the prefixes of what goes whole. reader: the store as it is."""
+        """Add the remaining records. Return the key prefixes to delete. `reader` shows the current store."""
         for row in sorted(self._renamed):
             if not self._is_segmented or self._facts.number[row] < self._stored.next_id:
                 puts.append(self._name_record(row))
@@ -131,7 +135,7 @@ class SeriesCapture:
             facts.extras[row] = facts.extras[row]._replace(cuts=Series(facts, row).cuts)
         return not self._cut_rows
 
-    # names and segment: nobody sees them yet
+    # names and segment, which are not visible yet
 
     def _new_names(self) -> Iterator[Slice]:
         new = iter(sorted(row for row in self._renamed if self._facts.number[row] >= self._stored.next_id))

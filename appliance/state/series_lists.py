@@ -25,7 +25,7 @@ _LIST_OVERHEAD: Final = 500
 
 
 class Watched(NamedTuple):
-    """Rows of series that alarms watch, each with the place of who watches it (alarm_bounds.py)."""
+    """The rows of watched series, each with the place of its watch (alarm_bounds.py)."""
 
     rows: Rows
     places: Rows
@@ -35,7 +35,7 @@ _NOTHING_WATCHED: Final = Watched(np.empty(0, np.intp), np.empty(0, np.intp))
 
 
 class SeriesList:
-    """rows: of the series, in the order of the list."""
+    """The series of one numbered write. `rows` holds their rows in the order of the list."""
 
     __slots__ = ("_checksum", "_facts", "kinds", "rows", "size_bytes", "watched", "watched_version", "where")
 
@@ -45,7 +45,7 @@ class SeriesList:
         self.rows = rows
         self.kinds = kinds
         self.where: Rows | slice = slice(int(rows[0]), int(rows[-1]) + 1) if _is_run(rows) else rows
-        """The same rows, for arrays: series that were made together are neighbours."""
+        """The same rows as an array index. Series that were created together have adjacent rows."""
 
         self.size_bytes = size_bytes
         self._checksum: int | None = None
@@ -73,7 +73,7 @@ class SeriesLists:
         """The lists by their bytes and length, because an even list of any length has the same bytes."""
 
         self.generation = object()
-        """Another one since `forget` was called."""
+        """An object that each call of `forget` replaces."""
 
     def find(self, packed: bytes, count: int) -> SeriesList:
         """Return a list. packed: WriteListed.series. Raises SeriesGone, InvalidArgument."""

@@ -17,7 +17,7 @@ from appliance.storage.store import StoreReader
 
 
 class LoadedSeries(NamedTuple):
-    """columns: those of facts.py. has_facts: they come from the table of that name."""
+    """The series of a checkpoint, in the columns of facts.py. `has_facts` says whether the table `facts` held them."""
 
     columns: NDArray[np.int64]
     keys: list[SeriesKey]

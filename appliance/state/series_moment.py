@@ -17,13 +17,13 @@ from appliance.state.series import Series
 from appliance.state.series_keys import Names, names_of
 
 NAMES_PER_TURN: Final = 512
-"""Each is held against the patterns, and against the scopes of a token: 0.5 ms."""
+"""The number of names matched per turn against the patterns and a token's scopes. They take 0.5 ms."""
 
 Taken = TypeVar("Taken")
 
 
 class SeriesMoment(Generic[Taken]):
-    """take: called for each series when the results are read; None leaves it out."""
+    """A capture of many series. `take` makes each result when it is read, or returns None to leave a series out."""
 
     def __init__(
         self, facts: FrozenFacts, is_wanted: Callable[[Names], object], take: Callable[[Series], Taken | None]
@@ -85,7 +85,7 @@ class SeriesMoment(Generic[Taken]):
 
 
 class FoundSeries(Generic[Taken]):
-    """The same of what was looked at already: one series, or none."""
+    """A finished capture of one series or none, with the interface of SeriesMoment."""
 
     is_over = True
 

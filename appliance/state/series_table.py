@@ -54,10 +54,10 @@ READING_BYTES: Final = 5
 """The estimated size of a reading in a checkpoint."""
 
 ROWS_PACKED_MIN: Final = 1_024
-"""Fewer deleted rows cost nothing."""
+"""The fewest deleted rows that are worth packing the table."""
 
 TOGETHER_MIN: Final = 8
-"""Single readings of fewer series are written one by one: numpy pays from here on."""
+"""The fewest series for which numpy is faster than writing single readings one by one."""
 
 Taken = TypeVar("Taken")
 
@@ -74,7 +74,7 @@ class Stored(NamedTuple):
 
 
 class Ends(NamedTuple):
-    """The first and the last time of the readings of a series. last_bits: of the last value."""
+    """The first and the last time of the readings of a series. `last_bits` holds the last value."""
 
     first_time: int
     last_time: int
@@ -82,8 +82,10 @@ class Ends(NamedTuple):
 
 
 class SeriesTable:
-    """rows: by key, in order of ids, read-only outside. renamed: rows whose name, kind, unit or labels changed since
-    the last capture of a checkpoint. dropped: ids that were deleted since then.
+    """All series of the cluster.
+
+    `rows` maps keys to rows, in order of ids; other modules only read it. Since the last capture of a checkpoint,
+    the rows in `renamed` changed their name, kind, unit or labels, and the ids in `dropped` were deleted.
     """
 
     def __init__(self, options: StateOptions) -> None:
@@ -314,12 +316,12 @@ class SeriesTable:
         return len(self.rows)
 
     def begin_change(self, series: Series) -> None:
-        """Call it before a figure of series is set."""
+        """Announce a change of a series. Call it before setting a figure."""
         self.facts.before_change(series.row)
         self.facts.changed[series.row] = True
 
     def drop_before(self, series: Series, before: int) -> None:
-        """Drop all readings written so far that are older."""
+        """Drop the existing readings before a time."""
         self._cut(series, Span(TIME_MIN, before - 1))
         facts = self.facts
         row = series.row
@@ -327,7 +329,7 @@ class SeriesTable:
         facts.dropped_before[row] = max(facts.dropped_before[row], before)
 
     def drop_span(self, series: Series, span: Span, ends: Ends) -> None:
-        """Drop the readings written so far of a span of time, but not all. ends: of those that stay."""
+        """Drop the existing readings in a span of time. Some readings must remain; `ends` describes those."""
         self._cut(series, span)
         facts = self.facts
         row = series.row
@@ -405,7 +407,7 @@ class SeriesTable:
         self.cut_rows = {int(moved[row]) for row in self.cut_rows}
 
     def moved(self, numbers: NDArray[np.int64], placement: NDArray[np.int64]) -> None:
-        """Take over where the store has the readings of some series now."""
+        """Record the new places of some series' readings in the store."""
         facts = self.facts
         rows, is_here = facts.rows_of(numbers)
         rows = rows[is_here]

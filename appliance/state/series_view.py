@@ -12,9 +12,9 @@ from appliance.state.series import Series
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SeriesView:
-    """One series at one moment. integer None: nothing was ever written.
+    """One series at one moment. `integer` is None if it was never written.
 
-    head, row, cuts: where its readings in memory are, and what of them was dropped.
+    `head` and `row` locate its readings in memory. `cuts` says which of them were dropped.
     """
 
     series_id: int

@@ -109,7 +109,7 @@ def encode_sheet(readings: Readings, values_config: ChunkConfig = _VALUES) -> by
     numbers, times, bits = readings
     edges = edges_of(numbers)
     starts = edges[:-1]
-    # Distances wrap around where they exceed 63 bits, and so do the sums that undo them.
+    # Differences beyond 63 bits wrap around. The decoder's sums wrap in the same way, so times stay exact.
     steps = _steps_of(times)
     steps[starts] = _steps_of(times[starts])
     columns = (
@@ -150,7 +150,7 @@ def decode_sheet(key: bytes, record: bytes) -> Readings:
 
 
 def cut_sheets(readings: Readings, size_max: int) -> Iterator[tuple[int, bytes]]:
-    """Yield (last series, record) for sorted readings; none of several readings is longer than size_max."""
+    """Yield (last series, record) for sorted readings; only a record of one reading may exceed size_max."""
     wanted = int(size_max / _BYTES_PER_READING)
     config = _VALUES
     sheets_left = 0

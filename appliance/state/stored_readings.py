@@ -40,7 +40,7 @@ Item = TypeVar("Item")
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Run:
-    """Readings that were written together. dropped: those of these spans don't count."""
+    """Readings that were written together. Those within the spans of `dropped` are not valid."""
 
     order: Order
     chunk: Chunk
@@ -71,7 +71,7 @@ class StoredReadings:
         self._gathered_span = 0, -1
 
     def runs(self, view: SeriesView, first: int, last: int) -> Iterator[Run]:
-        """Yield what may hold readings with first <= time <= last, by its first time."""
+        """Yield the runs that may hold readings with first <= time <= last, in order of their first time."""
         number = view.series_id
         dropped = view.dropped
         placement = self._placement(number)
@@ -95,7 +95,7 @@ class StoredReadings:
     def gathered(
         self, items: Iterable[Item], view_of: Callable[[Item], SeriesView], *, first: int, last: int
     ) -> Iterator[Item]:
-        """Yield the items. Before it, decode for as many of them as memory allows what segments have of them."""
+        """Yield the items. Decode their readings from segments ahead, for as many items at once as memory allows."""
         waiting: list[Item] = []
         count = 0
         for item in items:
@@ -137,7 +137,7 @@ class StoredReadings:
                 self._gathered[number] = self._segment_chunks(number, placement.folded_index, first, last)
 
     def _placement(self, number: int) -> _Placement | None:
-        """Return None where the store has nothing of the series."""
+        """Return the placement of a series, or None if the store has nothing of it."""
         group = number >> GROUP_BITS
         if group != self._facts[0]:
             self._facts = group, read_facts(self._reader, group)
@@ -201,7 +201,7 @@ def begin_of(run: Run) -> int:
 
 
 def memory_order(place: int) -> Order:
-    """Return the order of what memory holds."""
+    """Return the write order of the readings in memory."""
     return _MEMORY, place, 0
 
 

@@ -27,17 +27,17 @@ from appliance.state.purge import Purged
 from appliance.storage.store import StoreReader
 
 OVERLAPPING_MAX: Final = 64
-"""Blocks that are looked at for a new one, or for one that may go."""
+"""The most overlapping blocks that are examined for a new block, or for one that may be removed."""
 
 LONGER_MAX: Final = 2
-"""A block that began so many times its length before is not found."""
+"""How far back the search for overlapping blocks goes, in multiples of the block's length."""
 
 DECODED_PER_BLOCK: Final = 8
 DECODED_MIN: Final = 64
-"""Blocks of which the times are decoded, some 0.1 ms each, for so many new ones."""
+"""The budget of blocks whose times are decoded, about 0.1 ms each. It depends on the number of new blocks."""
 
 KEPT_MAX: Final = 64
-"""Blocks whose times are in memory."""
+"""The most blocks whose times are kept in memory."""
 
 
 class _Stored(NamedTuple):
@@ -48,7 +48,7 @@ class _Stored(NamedTuple):
 
 @dataclass(slots=True)
 class _Decoded:
-    """Times of blocks, by sequence; room: for so many more."""
+    """A cache of the decoded times of blocks, by sequence. `room` is how many more may be decoded."""
 
     room: int
     kept: OrderedDict[int, Times] = field(default_factory=OrderedDict)

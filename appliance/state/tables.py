@@ -19,7 +19,7 @@ from appliance.state.series_table import SeriesTable
 
 
 class Tables:
-    """elapsed_ns: sum of the commands' elapsed time, what ttl counts."""
+    """All tables of the state. `elapsed_ns` is the sum of the commands' elapsed time, which a ttl counts."""
 
     def __init__(self, options: StateOptions) -> None:
         self.position = Position(index=1, term=0)

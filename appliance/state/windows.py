@@ -1,7 +1,7 @@
 """Windows of a query, found among sorted times. Vectorized: no Python loop per reading.
 
-Invariant: a window is known by its begin. One that holds the earliest time of all may begin below what 64 bits say;
-its begin is then that earliest time.
+Invariant: a window is identified by its start. A start below the range of 64 bits is replaced by the earliest
+possible time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from appliance.state.columns import Times
 Places = NDArray[np.intp]
 
 WINDOW_READINGS_MIN: Final = 4
-"""Where windows have so many readings, to search their begins among the times costs less than to divide each time."""
+"""The readings per window from which searching for the windows' starts is faster than dividing each time."""
 
 BEGINS_MAX: Final = 1 << 16
 """The most begins of a calendar's windows that a grid keeps: 512 KiB."""
@@ -76,7 +76,7 @@ class WindowGrid:
             if self._runs:
                 first_known = min(first, self._first)
                 last_known = max(last, self._last)
-                # Times come in ascending order: to double the range makes this rare.
+                # Times ascend, so doubling the range makes this step rare.
                 ahead = last_known - first_known if last > self._last else 0
                 self._first = first_known
                 self._last = min(last_known + ahead, TIME_MAX)

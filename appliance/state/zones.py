@@ -19,7 +19,7 @@ from raftberry.internal.v1 import command_pb2
 
 
 class ZoneTable:
-    """offsets: by the name of the zone, read-only outside."""
+    """The zones of the cluster. `offsets` holds them by name; other modules only read it."""
 
     def __init__(self) -> None:
         self.offsets: dict[str, ZoneOffsets] = {}

@@ -1,4 +1,4 @@
-"""Placement of the newest entry on the leaf of the records that sort behind it and change with every commit.
+"""Keeps the newest entry on one leaf with the state records, which sort after it and change with every commit.
 
 Invariant: this changes only how many pages a commit writes, not what the journal holds.
 
@@ -23,7 +23,7 @@ NEEDS_NO_CARE: Final = 6
 """If more entries than this fit on a leaf, LMDB by itself keeps the newest together with the records behind it."""
 
 LEAST_FILLED: Final = 4
-"""The divisor of a leaf's least fill: after a deletion, an emptier leaf gets the last entry of the leaf before."""
+"""The minimum fill of a leaf, as a divisor. After a deletion, an emptier leaf takes an entry from the previous one."""
 
 
 class NewestLeaf:
@@ -82,7 +82,7 @@ def _gather(
     *,
     padding: bytes,
 ) -> None:
-    """Move the records behind to the leaf on which the entry has found room, by deleting and writing them again."""
+    """Move the state records, which sort after all entries, to the new entry's leaf by deleting and rewriting them."""
     transaction.put(key, record + padding)
     for name, _ in behind:
         transaction.delete(name)

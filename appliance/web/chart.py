@@ -141,7 +141,7 @@ def _is_meter(metric: str, unit: str) -> bool:
 
 
 async def _increase(node: Node, asked: ChartRequest) -> float | None:
-    """Return what a meter counted from start to end. None if no reading lets it count."""
+    """Return how much a meter rose from start to end, or None if there are too few readings."""
     spec = QuerySpec(
         asked.sensor, asked.metric, start=asked.start, end=asked.end, aggregations=(Aggregation.INCREASE,)
     )

@@ -62,8 +62,10 @@ class Cluster(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """hold_s: how long a fault lasts. settle_s: the pause before the first fault, and after each when the cluster is
-    healthy again."""
+    """The durations of a drill.
+
+    A fault lasts `hold_s`. `settle_s` is the pause before the first fault, and after the recovery from each.
+    """
 
     hold_s: float
     settle_s: float

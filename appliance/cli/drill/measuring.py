@@ -104,7 +104,7 @@ def longest_gap_s(times_s: Sequence[float], from_s: float, to_s: float) -> float
 
 
 def elections(looks: Iterable[Look], from_s: float, to_s: float) -> int:
-    """Return how many terms began in the window. It begins with the highest term that was seen until then."""
+    """Return how many terms began in the window, counted from the highest term seen before it."""
     before = 0
     after = 0
     for look in looks:

@@ -109,4 +109,4 @@ def _open_tail(endpoints: tuple[str, ...], timeout: Duration, request: reading_p
 
 
 def _never() -> None:
-    """Let this process go on."""
+    """Do nothing: this process never has to stop forwarding."""

@@ -1,6 +1,6 @@
-"""Hands lines to the receiver, in order, and waits for as long as it takes none.
+"""Delivers lines to the receiver in order, and waits while it is unavailable.
 
-Invariant: `deliver` returns when each line was taken, or was refused for what it is and said to the user.
+Invariant: `deliver` returns when each line was accepted, or was refused as invalid and reported to the user.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PAUSE_S_MIN: Final = 1.0
 PAUSE_S_MAX: Final = 60.0
 
 REFUSALS_IN_A_ROW_MAX: Final = 20
-"""So many lines, each refused alone, are not at fault: something at the receiver is."""
+"""The most single lines refused in a row. Beyond that, the fault is taken to be the receiver's."""
 
 REFUSALS_SHOWN: Final = 10
 
@@ -93,7 +93,7 @@ class Delivery:
         self.line_count += count
 
     def _post(self, content: bytes) -> None:
-        """Send until the receiver gives an answer that is about the lines."""
+        """Send the lines until the receiver either accepts or refuses them."""
         delay_s = RetryDelay(PAUSE_S_MIN, PAUSE_S_MAX)
         began_s = None
         while True:

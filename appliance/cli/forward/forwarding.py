@@ -1,6 +1,6 @@
-"""Sends the readings of a cluster on: first those of the past by time, then those of the log as they come.
+"""Forwards a cluster's readings: first the stored ones by time, then new ones from the log.
 
-Invariant: the position moves only behind readings that the receiver has taken, so each is sent at least once.
+Invariant: the position moves only past readings that the receiver has taken, so each is sent at least once.
 
 A receiver that may have restarted gets the readings of the last seconds again, because VictoriaMetrics has these in
 memory only.
@@ -50,7 +50,7 @@ class Selection:
     metric: str = "*"
 
     def has(self, metric: str) -> bool:
-        """Return whether a matching series is sent. Roll-ups are if the pattern names them."""
+        """Return whether a matching series is sent. Roll-ups are sent only if the pattern names them."""
         return "@" in self.metric or not is_roll_up(metric)
 
 
@@ -106,7 +106,7 @@ class Forwarding:
         status = self._status()
         end = status.commit_index if until_now else None
         position = self._stored
-        # In a restored cluster the log counts anew.
+        # A restored cluster has a new log, so the old position is not valid.
         if position is None or position.cluster_id != status.cluster_id or start_ns is not None:
             position = Position(status.cluster_id, status.applied_index, "", start_ns)
             self._reached.clear()
@@ -166,9 +166,9 @@ class Forwarding:
     def _spans(
         self, sensor: str, metrics: Sequence[str], start_ns: int | None
     ) -> list[tuple[str, int | None]]:
-        """Return what to ask for: a metric or the pattern, and the first time.
+        """Return the queries to make, each as a metric or the pattern, and a start time.
 
-        Of known series that is a day before the last reading sent. New series are sent whole.
+        A known series starts a day before its last sent reading. A new series is sent whole.
         """
         if start_ns is not None:
             return [(self._selection.metric, start_ns)]
@@ -208,7 +208,7 @@ class Forwarding:
                         position = Position(position.cluster_id, entries[-1].last_index)
                         self._reach(position)
                     passed = position.after_index - (self._stored.after_index if self._stored else 0)
-                    # An idle cluster writes nothing.
+                    # Save only when needed, so that an idle cluster writes nothing.
                     if (has_sent and self._is_save_due()) or passed > ENTRIES_PASSED_MAX:
                         self._save(position)
                         has_sent = False
@@ -279,5 +279,5 @@ class Forwarding:
 
 
 def without_settled(position: Position) -> Position:
-    """Return the position as it is compared with others."""
+    """Return the position without its `settled` part, for comparisons."""
     return replace(position, settled=None)

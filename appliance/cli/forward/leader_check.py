@@ -1,4 +1,4 @@
-"""The choice which of several processes forwards: the one whose node leads.
+"""Chooses which of several processes forwards: the one whose node leads.
 
 Invariant: a process whose node does not answer does not forward.
 """

@@ -17,7 +17,7 @@ SERIES_REMEMBERED: Final = 100_000
 
 
 class LineFormat:
-    """Writes readings as lines, with fixed additional tags. Counts the readings that are no number."""
+    """Writes readings as lines, with fixed additional tags. Counts the readings that are not finite."""
 
     def __init__(self, tags: Mapping[str, str]) -> None:
         self._tags = "".join(f",{_tag(name)}={_tag(value)}" for name, value in sorted(tags.items()))
@@ -53,5 +53,5 @@ def _tag(text: str) -> str:
 
 
 def _whole(text: str) -> str:
-    """Return the text with its last character written so that it escapes nothing that follows."""
+    """Encode a final backslash, so that it does not escape the next character."""
     return f"{text[:-1]}%5C" if text.endswith("\\") else text

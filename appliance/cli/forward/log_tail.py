@@ -16,7 +16,7 @@ from appliance.client.watcher import watch_readings
 from raftberry.v1 import reading_pb2
 
 ENTRIES_MAX: Final = 8
-"""Entries that wait here. One may have 8 MiB; the nodes keep the others."""
+"""The most entries that wait here. One may have 8 MiB. Later entries stay on the nodes."""
 
 
 class Entry(NamedTuple):

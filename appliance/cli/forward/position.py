@@ -29,9 +29,9 @@ _ENTRIES_PER_KEY: Final = limits.VALUE_BYTES_MAX // _ENTRY.size
 class Position(msgspec.Struct, frozen=True):
     """A place in the log of one cluster.
 
-    after_index: everything up to it was sent, but for what `sensor` says. sensor: readings are being sent by time, and
-    those of the sensors up to this one were; None once all were. start_ns: the first time that is sent, if the user
-    named one. settled: an earlier position, up to which the receiver has surely written to its disk.
+    All entries up to `after_index` were sent, unless `sensor` is set. Then stored readings are still being sent, and
+    `sensor` is the last finished sensor. `start_ns` is the earliest time to send, if the user named one. `settled`
+    is an earlier position, which the receiver has certainly written to its disk.
     """
 
     cluster_id: str

@@ -38,7 +38,7 @@ class NotTaken(Exception):
 
 
 class Refused(Exception):
-    """The receiver refuses lines for what they are."""
+    """The receiver refuses lines because of their content."""
 
 
 class PartlyRefused(Refused):
@@ -51,7 +51,7 @@ class TooLarge(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Receiver:
-    """The address of a receiver, and what proves who is asking."""
+    """The address of a receiver, and the credentials for it."""
 
     scheme: str
     host: str
@@ -168,7 +168,7 @@ class Connection:
 
 
 def _packed(content: bytes) -> bytes:
-    """Return the lines as gzip. They shrink to a seventh, for a fraction of what the receiver needs to read them."""
+    """Compress the lines with gzip, to about a seventh. That takes much less time than the receiver's parsing."""
     packer = zlib.compressobj(level=1, wbits=_GZIP)
     return packer.compress(content) + packer.flush()
 

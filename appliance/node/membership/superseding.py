@@ -26,7 +26,7 @@ it is in the configuration."""
 
 class Superseding:
     def __init__(self, node: NodeParts, on_outlived: Callable[[ClusterId], None]) -> None:
-        """Take on_outlived, which stores the id of a new cluster in spite of which this one continues."""
+        """Take `on_outlived`, which stores the id of a superseding cluster that this one ignores."""
         self._node = node
         self._on_outlived = on_outlived
         self._outlived = set(node.me.outlived)

@@ -17,8 +17,7 @@ from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2
 
 DEADLINES_SPARE = 1_024
-"""The number of finished reads whose deadlines are kept, besides as many as reads wait: a deadline may be a day
-away."""
+"""The most deadlines of finished reads that are kept beyond the number of waiting reads. One may be a day away."""
 
 BarrierDone = Callable[[NotApplied | None], None]
 Ask = Callable[[MemberId, int], bool]

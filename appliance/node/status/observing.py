@@ -221,7 +221,7 @@ class Observing:
         for member in self._links.peers():
             self._links.send(member, frame)
 
-    # telling -----------------------------------------------------------------------------------------------
+    # sending -----------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
         if self._task is None or self._task.done():

@@ -18,7 +18,7 @@ SAMPLES_KEPT: Final = 10
 
 
 class Pace:
-    """count: readings applied since the start; latencies_ns: of the latest commits."""
+    """A node's recent speed. `count` gives the readings applied since the start, `latencies_ns` the latest commits'."""
 
     def __init__(
         self, count: Callable[[], int], latencies_ns: Collection[int], now_ns: Callable[[], int]

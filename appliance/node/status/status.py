@@ -9,7 +9,11 @@ from appliance.model import Role
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """match_index: on the leader, else 0. heard_ms_ago None: never, or not known on this node."""
+    """A member as this node sees it.
+
+    `match_index` is 0 except on the leader. `heard_ms_ago` is None if the member was never heard, or if this node
+    does not know.
+    """
 
     name: str
     member_id: str
@@ -25,7 +29,10 @@ class PeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class SecurityStatus:
-    """secured: encrypted, with tokens. The times and the fingerprint are those of the certificate and the CA."""
+    """The security of a node's ports.
+
+    `secured` means encrypted, with tokens. The times and the fingerprint are those of the certificate and the CA.
+    """
 
     secured: bool = False
     certificate_expires_unix_nano: int = 0

@@ -62,8 +62,8 @@ class AlarmKeeper:
     def _has_majority(self) -> bool:
         """Return whether a majority was confirmed within an election timeout, and note when an outage ended.
 
-        A leader without a majority leads on for a while. What it proposes then may be committed after the outage,
-        so it must not take the time in which sensors could not write for a silence.
+        A leader without a majority leads on for a while. Its proposals from that time may be committed after the
+        outage, so it must not take the time in which sensors could not write for a silence.
 
         The same leader may have committed again after an outage before it knows that the outage is over.
         """

@@ -17,7 +17,8 @@ from appliance.state.merging import MergedStrip
 from appliance.storage.store import Store, StoreBatch
 
 STRIPS_PER_TURN: Final = 12
-"""Strips merged after each checkpoint. Its readings are merged twice, in strips of a quarter of them."""
+"""The number of strips merged after each checkpoint. A strip holds a quarter of a checkpoint's readings, and each
+reading is merged twice."""
 
 
 class Merges:

@@ -14,7 +14,7 @@ REST_NS: Final = 3_600_000_000_000
 
 
 class RollUpName(NamedTuple):
-    """width: as it stands in the names of the roll-up's series."""
+    """The name of one roll-up. `width` is spelled as in the names of its series."""
 
     sensor: str
     metric: str

@@ -189,7 +189,7 @@ def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operat
     assert job.reader is not None
     operations: list[command_pb2.Operation] = []
     with job.reader as reader:
-        # Each keeps the records that it decoded last. Series and their roll-ups lie in different ones.
+        # Use two readers: each caches its last decoded records, and series and roll-ups are in different records.
         raw_store = StoredReadings(reader)
         written_store = StoredReadings(reader)
         for one in prepared:

@@ -25,8 +25,7 @@ from raftberry.internal.v1 import command_pb2
 WithNames = Callable[[command_pb2.Operation], command_pb2.Operation | None]
 
 DEADLINES_SPARE = 1_024
-"""Deadlines of finished operations that may be kept, besides as many as operations wait. A deadline may be a day
-away."""
+"""The most deadlines of finished operations that are kept beyond the number of waiting ones. One may be a day away."""
 
 
 @dataclass(slots=True)

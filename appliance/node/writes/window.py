@@ -53,7 +53,9 @@ class Window:
         self._bound_ns = min(max(ROUNDS_PER_WINDOW * self._round_ns, WINDOW_NS_MIN), WINDOW_NS_MAX)
 
     def is_over(self, queued: int, now_ns: int) -> bool:
-        """Return whether the queued operations are sent now. Begins a window if not."""
+        """Return whether to send the queued operations now. If not, start the time window in which they wait for
+        more.
+        """
         if queued == 0:
             self.ends_ns = None
             return False

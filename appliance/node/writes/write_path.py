@@ -148,7 +148,7 @@ class WritePath:
     def fail_all(self, error: NotApplied) -> None:
         self._proposals.fail_all(error)
 
-    # what became of it -----------------------------------------------------------------------------------
+    # outcomes --------------------------------------------------------------------------------------------
 
     def applied(self, applied: Applied) -> None:
         """Tell the callers whose operations an applied entry holds."""
@@ -333,10 +333,9 @@ class WritePath:
         return False
 
     def _note_leader(self) -> None:
-        """Handle a new leader: a transfer is done, and what this node was forwarded in an earlier term is void.
+        """Handle a new leader: a transfer is done, and operations forwarded here in an earlier term are void.
 
-        So is the old leader handled after it was lost for a while: what was forwarded to it may be lost with the
-        connection.
+        An old leader that returns counts as new, because operations forwarded to it may have been lost.
         """
         seen = (self._engine.leader, self._engine.term)
         if seen != self._leader_seen:
