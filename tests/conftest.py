@@ -1,4 +1,4 @@
-"""For all tests."""
+"""The pytest hooks for all tests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ settings.load_profile("checks")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """A shell starts what runs in its background with SIGINT ignored, and what a test interrupts would inherit that."""
+    """Restore SIGINT. A shell's background jobs ignore it, and processes that tests interrupt would inherit that."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     config.addinivalue_line("markers", "slow: takes half a second or more; script/test --quick leaves it out")
 

@@ -21,7 +21,7 @@ from raftberry.v1 import join_pb2
 PATH: Final = Path(__file__).resolve().parent / "data" / "messages.txt"
 
 FILES: Final = (command_pb2.DESCRIPTOR, peer_pb2.DESCRIPTOR, backup_pb2.DESCRIPTOR, join_pb2.DESCRIPTOR)
-"""raftberry.v1.JoinResponse is kept in an intent on disk; the invites of a version are used with the next."""
+"""The files whose messages must stay compatible. JoinResponse is stored on disk, and joins span versions."""
 
 TYPES: Final = {
     descriptor.full_name: descriptor for file in FILES for descriptor in file.message_types_by_name.values()
@@ -29,7 +29,7 @@ TYPES: Final = {
 
 
 def read_lines() -> list[tuple[str, bytes, str]]:
-    """(type, bytes, text) of each line."""
+    """Return (type, bytes, text) for each line."""
     lines = PATH.read_text().splitlines() if PATH.exists() else []
     split = [line.split(" ", 2) for line in lines if not line.startswith("#")]
     return [(name, bytes.fromhex(encoded.removeprefix("0x")), text) for name, encoded, text in split]
@@ -44,7 +44,7 @@ def describe(message: Message) -> str:
 
 
 def fields_of(message: Message) -> Iterator[str]:
-    """Full names of the fields that are set, of this message and of all in it."""
+    """Return the full names of the fields that are set in this message and its nested messages."""
     for field, value in message.ListFields():
         yield field.full_name
         if field.type == FieldDescriptor.TYPE_MESSAGE and not _is_map(field):
@@ -53,13 +53,13 @@ def fields_of(message: Message) -> Iterator[str]:
 
 
 def missing_fields() -> set[str]:
-    """Of all messages, those that no line holds."""
+    """Return the fields of all messages that no line covers."""
     held = {field for name, encoded, _ in read_lines() for field in fields_of(parse(name, encoded))}
     return {field.full_name for descriptor in TYPES.values() for field in descriptor.fields} - held
 
 
 def examples(descriptor: Descriptor) -> Iterator[Message]:
-    """Messages that together hold every field: one for each alternative of the one oneof there may be."""
+    """Build messages that together set every field: one per alternative of the type's only oneof, if it has one."""
     groups = [one for one in descriptor.oneofs if not _is_optional(one)]
     assert len(groups) <= 1
     for chosen in groups[0].fields if groups else [None]:
@@ -86,7 +86,7 @@ def _fill(descriptor: Descriptor, chosen: FieldDescriptor | None) -> Message:
 
 
 def _value(field: FieldDescriptor) -> object:
-    """Another one for each field of a message."""
+    """Return an example value that differs between the fields of a message."""
     match field.cpp_type:
         case FieldDescriptor.CPPTYPE_STRING:
             return field.name.encode() if field.type == FieldDescriptor.TYPE_BYTES else field.name
@@ -101,12 +101,12 @@ def _value(field: FieldDescriptor) -> object:
 
 
 def _is_map(field: FieldDescriptor) -> bool:
-    """All of ours are of strings."""
+    """Return whether a field is a map. All our maps hold strings."""
     return field.message_type is not None and field.message_type.GetOptions().map_entry
 
 
 def _is_optional(group: OneofDescriptor) -> bool:
-    """A field that is `optional` has a oneof of its own, which the language does not show."""
+    """Return whether a field is `optional`. Protobuf gives such a field a hidden oneof of its own."""
     return len(group.fields) == 1 and group.name.startswith("_")
 
 

@@ -1,4 +1,4 @@
-"""Holds the map in ARCHITECTURE.md against the code, by its syntax tree: floors and borders."""
+"""Checks the code's syntax trees against the map in ARCHITECTURE.md: floors and allowed libraries."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ FLOOR = {
 }  # fmt: skip
 
 TOP_FLOOR = 6
-"""Its parts may import each other: __main__ calls cli, cli calls config and daemon."""
+"""The floor whose parts may import each other: __main__ calls cli, cli calls config and daemon."""
 
 EVERYWHERE = {"google.protobuf", "raftberry", "api"}
 
@@ -40,7 +40,7 @@ OUTSIDE = {
     "api": {"grpc", "grpc_health", "grpc_reflection", "grpc_status", "google.rpc", "numpy"},
     "peers": {"grpc"},
     "security": {"cryptography"},
-    # numpy: the garbage collector does not look into its arrays, so a hundred thousand names cost no long pass.
+    # numpy holds the series names: the garbage collector skips its arrays, so 100,000 names cause no long pass.
     "web": {"starlette", "uvicorn", "prometheus_client", "numpy"},
     "intake": {"starlette", "paho", "numpy"},
     "importing": {"numpy"},
@@ -48,7 +48,7 @@ OUTSIDE = {
     "host": {"systemd", "psutil", "zeroconf"},
     "config_sections": {"msgspec"},
     "daemon": set[str](),
-    # The other side of the client port: what the command line calls nodes with.
+    # The command line calls nodes through this package.
     "client": {"grpc", "grpc_status", "google.rpc"},
     "cli": {"click", "rich", "msgspec", "uvloop", "numpy"},
     "config": {"msgspec"},
@@ -59,7 +59,7 @@ HANDED_IN = {
     "asyncio", "concurrent", "multiprocessing", "select", "selectors", "signal", "socket", "subprocess",
     "threading", "time", "queue",
 }  # fmt: skip
-"""What floors 0 to 3 do not have: threads, sockets, sleep, clocks. (Of random: only the type.)"""
+"""The modules that floors 0 to 3 may not use: threads, sockets, sleep, clocks. From `random` they may use the type."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ class Import:
 
 
 def part_of(path: Path) -> str:
-    """The part of the house a file belongs to: its package, or its own name at the top."""
+    """Return the part that a file belongs to: its package, or its own name if it is at the top level."""
     relative = path.relative_to(HOUSE)
     return relative.parts[0] if len(relative.parts) > 1 else relative.stem
 
@@ -91,7 +91,7 @@ def nodes_of(path: Path) -> list[ast.AST]:
 
 
 def name_of(path: Path) -> str:
-    """Dotted module name of a file of the house."""
+    """Return the dotted module name of a source file."""
     parts = path.relative_to(ROOT).with_suffix("").parts
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
 
@@ -109,7 +109,7 @@ def imports_of(path: Path) -> list[Import]:
 
 
 def _imports_of(path: Path) -> Iterator[Import]:
-    """Every import of a file; `from package import module` counts as the module."""
+    """List every import of a file. `from package import module` counts as the module."""
     package = name_of(path) if path.stem == "__init__" else name_of(path).rpartition(".")[0]
     for node in nodes_of(path):
         if isinstance(node, ast.Import):
@@ -129,7 +129,7 @@ def is_allowed_outside(module: str, allowed: set[str]) -> bool:
     return any(module == name or module.startswith(name + ".") for name in allowed)
 
 
-def test_every_part_of_the_house_has_a_floor() -> None:
+def test_every_package_and_top_level_module_has_a_floor() -> None:
     assert {part_of(path) for path in sources()} <= FLOOR.keys()
 
 
@@ -159,7 +159,7 @@ def test_a_module_imports_only_lower_floors_or_its_own_package() -> None:
     assert wrong == []
 
 
-def test_each_library_is_used_only_where_it_lives() -> None:
+def test_each_library_is_used_only_by_its_allowed_packages() -> None:
     wrong = []
     for path in sources():
         allowed = EVERYWHERE | OUTSIDE.get(part_of(path), set())
@@ -189,7 +189,7 @@ def test_grpc_stubs_are_used_only_at_the_edges() -> None:
 
 
 def test_channels_and_keepalive_options_are_made_in_one_place() -> None:
-    """An option that each caller must remember is one that somebody forgets."""
+    """If each caller had to set these options, one would forget them."""
     wrong = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
@@ -220,7 +220,7 @@ def test_floors_0_to_3_get_clock_random_and_io_from_outside() -> None:
     assert wrong == []
 
 
-def test_no_import_inside_a_function() -> None:
+def test_no_function_contains_an_import() -> None:
     wrong = [
         f"{path.relative_to(ROOT)}:{inner.lineno}"
         for path in sources()
@@ -232,7 +232,7 @@ def test_no_import_inside_a_function() -> None:
     assert wrong == []
 
 
-def test_no_star_import() -> None:
+def test_no_module_has_a_star_import() -> None:
     wrong = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for path in sources()
@@ -242,7 +242,7 @@ def test_no_star_import() -> None:
     assert wrong == []
 
 
-def test_no_cycle_of_imports() -> None:
+def test_imports_form_no_cycle() -> None:
     graph = {
         name_of(path): sorted({found.module for found in imports_of(path) if is_ours(found.module)})
         for path in sources()

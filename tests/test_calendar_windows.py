@@ -1,4 +1,4 @@
-"""Windows of the calendar, held against a clock on the wall that is read minute by minute."""
+"""Calendar windows, compared with a wall clock that is read minute by minute."""
 
 from __future__ import annotations
 
@@ -50,14 +50,14 @@ def test_a_day_has_23_24_or_25_hours() -> None:
     assert hours_of("1d", "Europe/Rome", "2026-10-25T12:00Z") == 25
 
 
-def test_a_day_begins_at_the_first_instant_that_the_wall_clock_dates_so() -> None:
+def test_a_day_begins_when_the_wall_clock_first_shows_its_date() -> None:
     # In Havana the clock shows midnight twice in November, and never in March.
     assert hours_of("1d", "America/Havana", "2026-11-01T12:00Z") == 25
     begin = windows("1d", "America/Havana").begin_of(at("2026-03-08T12:00Z"))
     assert shown(begin, "America/Havana") == "2026-03-08 01:00"
 
 
-def test_windows_of_hours_begin_on_the_wall_clocks_grid() -> None:
+def test_hour_windows_are_aligned_to_the_wall_clock() -> None:
     found = windows("6h", "Europe/Rome").begins(at("2026-10-24T22:00Z"), at("2026-10-25T22:59Z"))
     assert [shown(begin, "Europe/Rome")[11:] for begin in found] == ["00:00", "06:00", "12:00", "18:00"]
     assert hours_of("6h", "Europe/Rome", "2026-10-25T01:00Z") == 7
@@ -85,7 +85,7 @@ def test_weeks_begin_on_monday_months_on_the_first_and_years_on_new_years_day() 
 
 
 def expected_begins(step_minutes: int, zone: str, begin: int, end: int) -> list[int]:
-    """By the wall clock, minute by minute: a window ends where its number changes, or where all of it comes again."""
+    """Find the windows' starts minute by minute: where the window number changes, or a whole window repeats."""
     clock = ZoneInfo(zone)
     found: list[int] = []
     previous: tuple[int, int] | None = None
@@ -155,7 +155,7 @@ def test_no_change_of_any_zone_is_missed() -> None:
             assert found == {time: off for time, off in expected.items() if start < time < end}, name
 
 
-def test_a_zone_is_found_in_any_case_and_an_unknown_one_names_its_neighbours() -> None:
+def test_zone_names_ignore_case_and_an_unknown_one_gets_suggestions() -> None:
     assert find_zone(" europe/rome ").key == "Europe/Rome"
     with pytest.raises(ValueError, match="do you mean Europe/Rome"):
         find_zone("Europe/Roma")
@@ -166,7 +166,7 @@ def test_a_zone_is_found_in_any_case_and_an_unknown_one_names_its_neighbours() -
             find_zone(wrong)
 
 
-def test_zones_come_along_where_the_system_has_none() -> None:
+def test_bundled_zones_are_used_if_the_system_has_none() -> None:
     program = (
         "from appliance.calendar_windows import find_zone;"
         "from datetime import datetime;"
@@ -194,6 +194,6 @@ def test_a_step_is_read_and_written(text: str, step: Step) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0s", "0mo", "1.5mo", "1M", "5", "-1d", "293y", "9999999mo", "300000d"])
-def test_what_is_no_step_is_refused(text: str) -> None:
+def test_an_invalid_step_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"is no width|is not a width|the longest there is"):
         parse_step(text)

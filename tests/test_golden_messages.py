@@ -1,4 +1,4 @@
-"""What a version put on a disk or sent to a node is read by every later one, and said in the same bytes."""
+"""Every later version reads the messages that a version stored or sent, and encodes them to the same bytes."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ LINES = read_lines()
 
 
 @pytest.mark.parametrize(("name", "encoded", "text"), LINES, ids=lambda value: str(value)[:40])
-def test_bytes_mean_what_they_meant(name: str, encoded: bytes, text: str) -> None:
+def test_golden_bytes_keep_their_meaning(name: str, encoded: bytes, text: str) -> None:
     message = parse(name, encoded)
     assert describe(message) == text
     assert message.SerializeToString(deterministic=True) == encoded
 
 
-def test_every_field_has_its_bytes() -> None:
-    """A new field: `python -m tests.golden_messages` adds a line, and the others stay as they are."""
+def test_every_field_has_golden_bytes() -> None:
+    """After adding a field, run `python -m tests.golden_messages`. It adds a line and keeps the others."""
     assert missing_fields() == set()

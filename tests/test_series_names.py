@@ -49,7 +49,7 @@ def test_a_line_names_its_series(measurement, tags, field, sensor, metric) -> No
 
 
 def read_back(sensor: str) -> dict[str, str]:
-    """Tags in a sensor's name: a piece without an equals sign belongs to the value before it."""
+    """Parse the tags in a sensor's name. A piece without an equals sign belongs to the value before it."""
     tags: dict[str, str] = {}
     key = ""
     for piece in sensor.split("/"):
@@ -76,7 +76,7 @@ def test_tags_can_be_read_back_from_a_sensor_that_was_not_cut(tags, host) -> Non
 
 
 @given(TEXT, TEXT)
-def test_the_tag_sensor_names_the_series_that_grpc_calls_so(sensor, metric) -> None:
+def test_the_tag_sensor_gives_the_same_series_name_as_grpc(sensor, metric) -> None:
     try:
         validate.name("sensor", sensor)
         validate.name("metric", metric)

@@ -1,4 +1,4 @@
-"""Names with combining characters and composed ones are one name, unless a series is stored as spelled."""
+"""Composed and decomposed spellings give the same name, unless a series is already stored with the decomposed one."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LONGER = "\u0958"
 """A letter of 3 bytes whose normal form has 6."""
 
 
-def test_a_text_has_its_composed_spelling_behind_its_own() -> None:
+def test_the_composed_spelling_is_listed_after_the_original() -> None:
     assert spellings(SPELLED) == (SPELLED, COMPOSED)
     assert spellings(COMPOSED) == (COMPOSED,)
     assert spellings("door") == ("door",)

@@ -18,7 +18,7 @@ def test_a_name_that_a_spreadsheet_would_compute_gets_an_apostrophe(name: str) -
 
 
 @pytest.mark.parametrize("name", ["", "kitchen", "'", "'tis", "''", "a=b", "5", "°C", " -"])
-def test_other_names_stay_as_they_are(name: str) -> None:
+def test_names_that_are_not_formulas_stay_unchanged(name: str) -> None:
     assert to_spreadsheet(name) == name
     assert from_spreadsheet(name) == name
 

@@ -139,7 +139,7 @@ class _Answer(StreamingResponse):
             async with asyncio.timeout(SEND_S):
                 await super().__call__(scope, receive, send)
         except TimeoutError:
-            # The server breaks a connection if the answer is incomplete.
+            # Logging is enough: the server closes the connection of an incomplete answer.
             log.warning("a client did not accept its answer within %d s", SEND_S)
         finally:
             self._end_turn()

@@ -82,7 +82,7 @@ class _Download(StreamingResponse):
         try:
             await super().__call__(scope, receive, send)
         except RaftberryError as error:
-            # The server breaks a connection if the answer is incomplete.
+            # Logging is enough: the server closes the connection of an incomplete answer.
             log.warning("a download of readings broke off reason=%s", error)
         finally:
             await self._result.aclose()

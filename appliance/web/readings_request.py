@@ -32,7 +32,7 @@ _LOST_PLUS: Final = re.compile(r"(:\d\d(?:\.\d+)?) (\d\d:?\d\d)", re.ASCII)
 """A time zone whose `+` was lost: in a URL, a `+` that is not written as %2B means a space."""
 
 Find = Callable[[str, str], Search]
-"""Returns the search for the series that two globs mean. Raises PermissionDenied."""
+"""A function that returns the search for the series that two globs match. It raises PermissionDenied."""
 
 
 def readings_spec(request: Request, find: Find) -> tuple[QuerySpec, str]:

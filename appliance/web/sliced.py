@@ -45,7 +45,7 @@ async def in_order(items: Iterable[Any]) -> AsyncIterator[list[Any]]:
         if not runs or part[0] < runs[-1][-1][-1]:
             runs.append([])
         runs[-1].append(np.fromiter(part, object, len(part)))
-    # A merge begins with the first item of every run, so these are fetched beforehand.
+    # A merge needs the first item of every run at once, so fetch these beforehand, over several turns.
     begun = [
         chain([next(run)], run) async for some in slices(map(_taken, runs), RUNS_AT_ONCE) for run in some
     ]

@@ -170,7 +170,7 @@ async def test_a_write_with_one_series_outside_is_refused_whole(client: Client) 
     assert client.node.operations == []
 
 
-async def test_on_a_stream_each_request_is_judged_and_revoking_counts(client: Client) -> None:
+async def test_a_stream_checks_each_request_and_notices_a_revoked_token(client: Client) -> None:
     stream: Any = client.channel.stream_stream(
         f"/{READING}/StreamWrite", to_bytes, reading_pb2.StreamWriteResponse.FromString
     )(metadata=_metadata("writer"))

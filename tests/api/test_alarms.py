@@ -30,7 +30,7 @@ async def refusal_of(api: Api, alarm: alarm_pb2.Alarm) -> str:
     return str(caught.value.details())
 
 
-async def test_an_alarm_is_set_as_it_was_asked_for(api: Api) -> None:
+async def test_an_alarm_is_stored_as_requested(api: Api) -> None:
     alarm = alarm_pb2.Alarm(
         name="freezer", sensor="freezer", metric="temperature", above=-10, until=-12, for_nano=10 * MINUTE
     )
@@ -63,7 +63,7 @@ async def test_an_invalid_alarm_is_refused_with_its_field(
     assert named in await refusal_of(api, alarm_pb2.Alarm(**fields))  # type: ignore[arg-type]
 
 
-async def test_a_list_shows_what_rings_since_when_and_what_was_said(api: Api) -> None:
+async def test_a_list_shows_ringing_alarms_with_their_start_and_message(api: Api) -> None:
     home = Home(FREEZER, SILENT)
     home.read(-7.5)
     before = await listed(api, home)

@@ -29,7 +29,7 @@ async def test_a_write_answers_with_index_term_and_duplicate(api: Api) -> None:
     assert api.node.operations[0].write.columns[0].sensor == "greenhouse"
 
 
-async def test_a_call_without_deadline_gets_the_servers(api: Api) -> None:
+async def test_a_call_without_a_deadline_gets_the_servers_default(api: Api) -> None:
     request = reading_pb2.WriteRequest(readings=[READINGS])
     await api.call(f"{SERVICE}/Write", request, reading_pb2.WriteResponse)
     (deadline_ns,) = api.node.deadlines
@@ -220,7 +220,7 @@ def entry(index: int, *series: tuple[str, int]) -> Effects:
     return Effects(index, EntryEffects(readings=columns))
 
 
-async def test_a_watch_begins_now_filters_and_splits_with_the_index_last(api: Api) -> None:
+async def test_a_watch_starts_now_and_filters_and_sends_the_index_with_the_last_part(api: Api) -> None:
     api.node.entries = [entry(8, ("b", 1)), entry(9, ("a", 150_000), ("b", 1)), entry(10, ("a", 2))]
     call = api.stream(f"{SERVICE}/Watch", reading_pb2.WatchRequest(sensor="a*"), reading_pb2.WatchResponse)
     start = await call.read()
@@ -239,7 +239,7 @@ async def test_a_watch_begins_now_filters_and_splits_with_the_index_last(api: Ap
         await asyncio.sleep(0)
 
 
-async def test_a_watch_resumes_behind_an_index_without_a_progress_before(api: Api) -> None:
+async def test_a_resumed_watch_sends_no_initial_progress_message(api: Api) -> None:
     api.node.entries = [entry(4, ("a", 1))]
     request = reading_pb2.WatchRequest(after_index=0)
     call = api.stream(f"{SERVICE}/Watch", request, reading_pb2.WatchResponse)

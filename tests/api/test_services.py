@@ -109,7 +109,7 @@ async def test_status_has_every_field(api: Api) -> None:
     assert not status.peers[0].HasField("heard_ms_ago")
 
 
-async def test_members_are_the_replicated_ones_with_what_is_seen_of_them(api: Api) -> None:
+async def test_members_are_listed_with_this_nodes_view_of_them(api: Api) -> None:
     response = await api.call(
         f"{CLUSTER}/ListMembers", cluster_pb2.ListMembersRequest(), cluster_pb2.ListMembersResponse
     )
@@ -209,7 +209,7 @@ async def test_verify_names_the_hash_of_every_member(api: Api) -> None:
     assert not verify.is_running
 
 
-async def test_verify_says_how_far_each_member_is_to_who_asks(api: Api) -> None:
+async def test_verify_reports_each_members_progress_on_request(api: Api) -> None:
     verify = await api.call(
         "raftberry.v1.MaintenanceService/Verify",
         maintenance_pb2.VerifyRequest(reports_progress=True, index=7),
@@ -453,7 +453,7 @@ async def test_key_watchers_with_equal_filters_get_the_same_bytes(
     assert made == [8, 8, 8]
 
 
-async def test_a_method_that_the_health_service_does_not_have_is_unimplemented_and_no_event(
+async def test_an_unknown_health_method_is_unimplemented_and_not_logged(
     api: Api, caplog: pytest.LogCaptureFixture
 ) -> None:
     with pytest.raises(aio.AioRpcError) as refused:

@@ -34,7 +34,7 @@ class Result:
 
 
 class Node:
-    """before_write: called before each operation, as a sensor that writes meanwhile."""
+    """A node over the real state. `before_write` runs before each operation, to imitate a sensor's concurrent write."""
 
     def __init__(self, before_write: Callable[[], None] = lambda: None) -> None:
         self.cluster = Cluster()
@@ -75,7 +75,7 @@ async def test_matching_series_lose_the_span_and_others_stay() -> None:
 
 
 @pytest.mark.parametrize(("first", "last", "ends"), [(0, 1, (5, 9)), (9, 9, (1, 5)), (5, 5, (1, 9))])
-async def test_first_and_last_reading_are_those_that_stay(
+async def test_the_first_and_last_reading_are_updated_after_a_delete(
     first: int, last: int, ends: tuple[int, int]
 ) -> None:
     node = Node()
@@ -95,7 +95,7 @@ async def test_windows_of_roll_ups_go_when_they_lie_wholly_in_the_span() -> None
     assert node.times("s", "m@1h.mean") == [0, 3 * HOUR]
 
 
-async def test_a_write_meanwhile_has_the_delete_formed_again() -> None:
+async def test_a_delete_is_retried_after_a_concurrent_write() -> None:
     written = [10]
 
     def write_once() -> None:
@@ -109,7 +109,7 @@ async def test_a_write_meanwhile_has_the_delete_formed_again() -> None:
     assert (node.times("s", "m"), deleted.reading_count) == ([1], 4)
 
 
-async def test_a_series_that_never_rests_ends_the_tries() -> None:
+async def test_a_delete_gives_up_on_a_series_that_is_written_constantly() -> None:
     written = [10]
 
     def write_again() -> None:

@@ -45,7 +45,9 @@ async def listed(api: Api, sensor: str) -> list[str]:
         ([COMPOSED, SPELLED, "x"], COMPOSED + "*", [COMPOSED]),
     ],
 )
-async def test_reads_find_what_is_meant(api: Api, stored: list[str], asked: str, found: list[str]) -> None:
+async def test_reads_find_a_series_in_either_spelling(
+    api: Api, stored: list[str], asked: str, found: list[str]
+) -> None:
     api.node.state.series_list = [info(sensor) for sensor in stored]
     assert await listed(api, asked) == found
 

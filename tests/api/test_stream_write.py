@@ -66,7 +66,7 @@ def node() -> FakeNode:
     return node
 
 
-async def test_nothing_is_read_beyond_the_requests_in_flight(node: FakeNode) -> None:
+async def test_reading_pauses_at_the_limit_of_requests_in_flight(node: FakeNode) -> None:
     client = Client()
     client.start(node)
     await settle(client)
@@ -78,7 +78,7 @@ async def test_nothing_is_read_beyond_the_requests_in_flight(node: FakeNode) -> 
     assert len(client.responses) == 10
 
 
-async def test_nothing_is_read_beyond_the_bytes_in_flight(node: FakeNode) -> None:
+async def test_reading_pauses_at_the_limit_of_bytes_in_flight(node: FakeNode) -> None:
     client = Client(reading_count=100_000)
     client.start(node)
     await settle(client)

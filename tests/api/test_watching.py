@@ -64,7 +64,7 @@ class Limited(Everyone):
 
 
 class Watch:
-    """Messages of an entry: as many as `wants` says, of one byte unless `size_bytes` is set."""
+    """A watch that makes `wants` messages per entry, of one byte each unless `size_bytes` is set."""
 
     def __init__(self) -> None:
         self.client = Client()
@@ -155,7 +155,9 @@ async def test_a_client_that_left_takes_nothing(watch: Watch) -> None:
         watch.take(9)
 
 
-async def test_progress_is_told_when_nothing_else_was(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_progress_is_sent_when_no_other_message_was(
+    watch: Watch, monkeypatch: pytest.MonkeyPatch
+) -> None:
     ticks: list[None] = []
     monkeypatch.setattr(watch.outbox, "_tick_later", lambda: ticks.append(None))
     tick = watch.outbox._tick
@@ -208,7 +210,7 @@ async def test_waiting_messages_are_sent_before_the_status(watch: Watch) -> None
     assert watch.client.reset_after_s is None
 
 
-async def test_a_client_that_takes_nothing_is_reset_behind_its_status(
+async def test_a_client_that_takes_nothing_is_reset_after_its_status(
     watch: Watch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watching, "STREAM_STALL_S_MAX", 0.01)
@@ -218,7 +220,7 @@ async def test_a_client_that_takes_nothing_is_reset_behind_its_status(
     assert list(indexes(watch.client.messages)) == [8]
 
 
-async def test_a_client_that_is_slow_before_the_status_has_its_time(
+async def test_a_slow_client_gets_all_messages_before_the_status(
     watch: Watch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The client takes one message each time just before its timeout, so that all of them take many times as long."""

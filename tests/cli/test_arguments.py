@@ -131,7 +131,7 @@ def test_series_set_refuses_a_call_without_unit_and_labels(
         (("write", "a", "t", "1"), "future_field", "future_field: the complaint"),
     ],
 )
-def test_a_field_that_a_node_refuses_is_named_as_the_argument(
+def test_an_error_about_a_field_names_the_command_line_argument(
     raftberry: Raftberry, nodes: list[FakeNode], arguments: tuple[str, ...], field: str, said: str
 ) -> None:
     def refuse(method: str, request: Any, context: grpc.ServicerContext) -> None:
@@ -252,7 +252,7 @@ def test_the_largest_numbers_are_carried(raftberry: Raftberry, nodes: list[FakeN
     assert asked[1].ttl_seconds * 10**9 == asked[2].step_nano == 292 * 365 * 86_400 * 10**9
 
 
-def test_a_last_that_exceeds_all_time_selects_everything(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
+def test_a_huge_duration_for_last_selects_everything(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
     first = "1677-09-21T00:12:43.145224192Z"
     assert raftberry("write", "a", "b", "5", "--time", first).status == 0
     result = raftberry("query", "a", "b", "--last", "400y", "-o", "csv")

@@ -40,7 +40,7 @@ def test_a_written_reading_is_shown_as_latest(raftberry: Raftberry) -> None:
     ]  # fmt: skip
 
 
-def test_formats_say_the_same(raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_formats_show_the_same_data(raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
     raftberry("write", "kitchen", "temperature", "-21.5", "--time", TIME)
@@ -54,7 +54,7 @@ def test_formats_say_the_same(raftberry: Raftberry, monkeypatch: pytest.MonkeyPa
     assert json.loads(raftberry("latest", "-o", "jsonl").out)["value"] == -21.5
 
 
-def test_a_written_reading_that_retention_will_drop_is_told(
+def test_a_write_warns_if_retention_will_drop_the_reading(
     raftberry: Raftberry, nodes: list[FakeNode]
 ) -> None:
     day_ns = 24 * 3600 * 10**9
@@ -119,7 +119,7 @@ def test_readings_of_a_time_are_deleted_without_their_series(raftberry: Raftberr
     assert "21.5" in raftberry("latest", "kitchen").out
 
 
-def test_an_export_of_no_series_names_it(raftberry: Raftberry) -> None:
+def test_an_export_that_matches_nothing_names_the_missing_series(raftberry: Raftberry) -> None:
     result = raftberry("export", "--sensor", "nosuch", "--metric", "x")
     assert (result.status, result.out) == (4, "")
     assert "nosuch x does not exist or has no readings" in result.err

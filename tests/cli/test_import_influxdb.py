@@ -1,4 +1,4 @@
-"""A running InfluxDB 1: every number is asked for and arrives, and what it refuses is said."""
+"""Imports from a running InfluxDB 1: every number arrives, and its errors are reported."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.cli.fake_server import FakeNode
 THEN = 1_700_000_000_000_000_000
 DAY = 86_400 * 10**9
 LARGE = (1 << 62) + 1
-"""No double holds it."""
+"""An integer that a double cannot hold exactly."""
 
 Rows = list[dict[str, Any]]
 """Tags in `tags`, the time in `time`, the rest are fields."""
@@ -153,7 +153,9 @@ def test_another_policy_goes_under_a_prefix(
     assert nodes[0].memory.series == {("old/pi", "cpu.usage"): {THEN: 7}}
 
 
-def test_it_goes_on_from_a_time(raftberry: Raftberry, influxdb: FakeInfluxdb, nodes: list[FakeNode]) -> None:
+def test_an_import_can_start_at_a_given_time(
+    raftberry: Raftberry, influxdb: FakeInfluxdb, nodes: list[FakeNode]
+) -> None:
     assert raftberry("import", influxdb.url, "--start", "2024-01-01").status == 0
     assert nodes[0].memory.series == {("pi", "cpu.usage"): {THEN + 400 * DAY: 21}}
 
@@ -184,7 +186,7 @@ def test_the_password_is_in_the_environment(
         (b"", ("--sensor", "a"), "leave out the options for tables"),
     ],
 )
-def test_what_cannot_be_read_is_refused(
+def test_an_unreadable_database_is_refused(
     raftberry: Raftberry,
     influxdb: FakeInfluxdb,
     nodes: list[FakeNode],

@@ -14,7 +14,7 @@ from tests.cli.fake_server import FakeNode
 THEN = 1_700_000_000_000_000_000
 DAY = 86_400 * 10**9
 LARGE = (1 << 62) + 1
-"""No double holds it."""
+"""An integer that a double cannot hold exactly."""
 
 HEAD = """# INFLUXDB EXPORT: 1677-09-21T00:12:43Z - 2262-04-11T23:47:16Z
 # DDL
@@ -115,7 +115,7 @@ def test_plain_lines_are_known_by_their_content(
         ("time,value\n2026-01-01,1\n", ("--policy", "autogen"), "no retention policies"),
     ],
 )
-def test_what_lines_do_not_say_is_refused(
+def test_invalid_files_and_options_are_refused(
     raftberry: Raftberry, tmp_path: Path, content: str, options: tuple[str, ...], complaint: str
 ) -> None:
     path = tmp_path / "bad"

@@ -26,7 +26,7 @@ def test_control_characters_are_escaped() -> None:
     assert table.splitlines()[1:] == [r"a\x1b[31m\nb\r\x9b\u202e\x00  ü €\t"]
 
 
-def test_a_single_result_is_escaped_and_whole(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_single_result_is_escaped_and_not_shortened(capsys: pytest.CaptureFixture[str]) -> None:
     emit_one({"key": "a", "value": "\x1b]0;title\x07" + 1_000 * "x"}, "table")
     assert capsys.readouterr().out == "key: a\nvalue: \\x1b]0;title\\x07" + 1_000 * "x" + "\n"
 
@@ -66,14 +66,14 @@ def test_keys_are_listed_one_a_line_and_whole_as_json(raftberry: Raftberry, node
     assert [len(row["value"]) for row in rows] == [7, 400]
 
 
-def test_a_text_in_csv_is_no_formula_of_a_spreadsheet(raftberry: Raftberry) -> None:
+def test_a_text_in_csv_is_never_a_spreadsheet_formula(raftberry: Raftberry) -> None:
     raftberry("write", "=1+2", "-5", "-21.5", "--time", "2026-01-31T12:00:00Z")
     assert "\n2026-01-31T12:00:00Z,'=1+2,'-5,-21.5\n" in raftberry("latest", "-o", "csv").out
     assert "\n2026-01-31T12:00:00Z,'=1+2,'-5,-21.5\n" in raftberry("query", "*", "-o", "csv").out
     assert "\n'=1+2,'-5,1," in raftberry("series", "-o", "csv").out
 
 
-def test_a_key_and_its_value_in_csv_are_no_formulas_of_a_spreadsheet(raftberry: Raftberry) -> None:
+def test_keys_and_values_in_csv_are_never_spreadsheet_formulas(raftberry: Raftberry) -> None:
     raftberry("kv", "put", "@a", "=1+2")
     raftberry("kv", "put", "@b", "+5.5")
     lines = raftberry("kv", "list", "-o", "csv").out.splitlines()
@@ -176,7 +176,9 @@ def test_an_item_of_an_array_is_equal_to_that_of_the_json_module(
     ],
     ids=repr,
 )
-def test_a_table_shows_each_value_as_if_it_were_alone(column: str, values: tuple[object, ...]) -> None:
+def test_a_value_looks_the_same_in_a_table_and_on_its_own_line(
+    column: str, values: tuple[object, ...]
+) -> None:
     rows = [{column: value} for value in values]
     lines = render_table(rows, [column]).splitlines()[1:]
     assert [line.strip() for line in lines] == [plain_line(row, [column]) for row in rows]

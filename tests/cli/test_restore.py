@@ -8,7 +8,7 @@ from tests.cli.conftest import Raftberry
 from tests.node.recovery.test_backup_file import a_backup, an_alarmed_state
 
 
-def test_it_names_the_alarm_targets_but_not_their_secret_addresses(
+def test_restore_names_the_alarm_targets_but_not_their_secret_addresses(
     raftberry: Raftberry, tmp_path: Path
 ) -> None:
     file = tmp_path / "home.backup"

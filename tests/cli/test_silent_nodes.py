@@ -29,10 +29,10 @@ def peer(name: str, address: str, *, connected: bool = False) -> cluster_pb2.Pee
             [peer("node-2", "127.0.0.1:7451"), peer("node-3", "127.0.0.1:7461")],
             ["node-3", "node-2"],
         ),
-        # An address that no node has, while the leader hears the node that was not asked.
+        # The address matches no node, and the only other node is still connected.
         (["192.168.1.9:7440"], [peer("pi-3", "pi-3.local:7441", connected=True)], [None]),
         (["pi-9.local:7440"], [peer("pi-3", "pi-3.local:7441")], [None]),
-        # Either could be either.
+        # Each address could belong to either node.
         (
             ["192.168.1.3:7440", "192.168.1.4:7440"],
             [peer("pi-3", "pi-3.local:7441"), peer("pi-4", "pi-4.local:7441")],
@@ -41,14 +41,14 @@ def peer(name: str, address: str, *, connected: bool = False) -> cluster_pb2.Pee
         (["/run/raftberry/socket"], [peer("pi-3", "pi-3.local:7441")], [None]),
     ],
 )
-def test_a_silent_endpoint_is_the_node_that_its_address_tells(
+def test_a_silent_endpoint_is_matched_to_a_node_by_its_address(
     endpoints: list[str], peers: list[cluster_pb2.Peer], names: list[str | None]
 ) -> None:
     found = nodes_behind(endpoints, peers)
     assert [found[one].name if one in found else None for one in endpoints] == names
 
 
-def test_status_lists_a_node_that_was_asked_and_is_down_once(
+def test_status_lists_an_unreachable_node_only_once(
     raftberry: Raftberry, nodes: list[FakeNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lost = FakeNode("node-9", nodes[0].memory)

@@ -61,7 +61,7 @@ def test_since_means_start(raftberry: Raftberry) -> None:
     assert [row[:10] for row in rows] == ["2026-01-07"]
 
 
-def test_sizes_and_durations() -> None:
+def test_sizes_and_durations_are_parsed() -> None:
     assert parse_size("64MiB") == 64 * 2**20
     assert parse_size("1.5 kB") == 1_500
     assert parse_size(7) == 7

@@ -21,7 +21,7 @@ def test_nodes_that_make_progress_have_all_the_time_they_need() -> None:
     assert not any(patience.is_over(answer(minute), minute * 59.0) for minute in range(1_000))
 
 
-def test_silence_may_last_a_minute_and_after_a_long_run_as_long_as_that() -> None:
+def test_silence_may_last_a_minute_or_as_long_as_the_other_nodes_took() -> None:
     """A node of an older version is silent until it has its hash."""
     patience = Patience(0.0, None)
     assert not patience.is_over(answer(1), 1.0)

@@ -96,7 +96,7 @@ class Client(threading.Thread, ABC):
 
     @abstractmethod
     def act(self) -> None:
-        """Do one operation after the other."""
+        """Run this client's operations, one after the other."""
 
     def call(self, stub_class: Any, method: str, request: Any) -> Any:
         return getattr(stub_class(self.client.channel), method)(request, timeout=ATTEMPT_TIMEOUT_S)

@@ -173,7 +173,7 @@ class NamespaceNetwork(Network):
 
 
 class LoopbackNetwork(Network):
-    """A network with the proxy between every pair, for machines on which this process may not make namespaces."""
+    """A network with the proxy between every pair, for machines on which this process cannot make namespaces."""
 
     form = "loopback"
 

@@ -82,7 +82,7 @@ def test_a_commit_hint_alone_causes_no_batch() -> None:
     assert not log.has_queued
 
 
-def test_a_promise_waits_for_the_operations_queued_now() -> None:
+def test_a_promise_waits_until_the_queued_operations_are_durable() -> None:
     log, journal = make_log()
     assert log.promise_sequence == log.durable_sequence
     append(log, 1)
@@ -144,7 +144,7 @@ def test_trim_moves_the_anchor_and_pysyncobj_still_finds_its_positions() -> None
     assert TrimTo(4, 1) in operations
 
 
-def test_reset_starts_behind_the_snapshot() -> None:
+def test_after_a_reset_the_log_continues_from_the_snapshot() -> None:
     log, journal = make_log()
     append(log, 5)
     commit(log, journal)

@@ -45,7 +45,7 @@ class Announced:
             self._network.announced.remove(self.address)
 
 
-async def test_only_a_leader_has_the_name() -> None:
+async def test_only_a_leader_announces_the_shared_name() -> None:
     network = Network()
     for is_leading in (False, True, True, False):
         network.is_leading = is_leading
@@ -94,7 +94,7 @@ def configuration(**flags: object) -> Config:
         ("192.0.2.4:7442", "192.0.2.4"),
     ],
 )
-def test_the_address_is_that_of_the_web_port(
+def test_the_announced_address_is_that_of_the_web_port(
     monkeypatch: pytest.MonkeyPatch, web: str, expected: str
 ) -> None:
     monkeypatch.setattr(announcing, "primary_address", lambda: "192.0.2.9")

@@ -97,11 +97,11 @@ async def beat_once(ailment: str) -> list[str]:
     return sent
 
 
-async def test_the_watchdog_is_fed_without_a_problem() -> None:
+async def test_the_watchdog_is_fed_while_the_node_is_healthy() -> None:
     assert await beat_once("") == ["WATCHDOG=1", "STATUS=leader"]
 
 
-async def test_the_watchdog_is_not_fed_with_a_problem() -> None:
+async def test_the_watchdog_is_not_fed_while_there_is_a_problem() -> None:
     assert await beat_once("the disk does not answer") == ["STATUS=the disk does not answer"]
 
 

@@ -333,8 +333,8 @@ def _write_request(data: bytes) -> None:
     assert operation.ByteSize() < 2 * len(data) + 1_000
     machine = StateMachine(StateOptions())
     (result,) = machine.apply(2, 1, encode_command([operation], time_unix_nano=1, elapsed_nano=1)).results
-    # A write may hold floats and integers of one series; apply refuses that. Every other fault must be found
-    # before.
+    # A write may hold floats and integers of one series; apply refuses that. Validation must catch every other fault
+    # earlier.
     is_right = result.error is None or isinstance(result.error, ConditionFailed)
     assert is_right, f"what the API let pass was refused by apply: {result.error!r}"
 

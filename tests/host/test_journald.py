@@ -24,7 +24,7 @@ def record_of(message: str, *args: object, level: int = logging.INFO) -> logging
     )
 
 
-def test_pairs_of_a_line_become_fields() -> None:
+def test_key_value_pairs_of_a_log_line_become_journal_fields() -> None:
     fields = fields_of(record_of("became_leader term=%d index=%d peer_name=pi-2", 4, 17))
     assert fields["RAFTBERRY_EVENT"] == "became_leader"
     assert (fields["RAFTBERRY_TERM"], fields["RAFTBERRY_INDEX"]) == ("4", "17")

@@ -136,7 +136,7 @@ def test_a_kernel_that_ignores_the_units_memory_limits_is_noticed(tmp_path: Path
     assert kernel.counts_memory_of_services(tmp_path) is None
 
 
-def test_a_node_above_its_memory_limits_is_ended_first_and_then_ends_itself(tmp_path: Path) -> None:
+def test_a_node_above_its_memory_limits_raises_its_oom_score_and_then_exits(tmp_path: Path) -> None:
     score = tmp_path / "oom_score_adj"
     score.write_text("-250\n")
     bound = MemoryBound(1_000, score=score)

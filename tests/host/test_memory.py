@@ -77,7 +77,7 @@ def test_memory_that_a_query_needs_for_a_while_causes_no_pass_over_everything() 
         now_s += LASTING_S
 
 
-def test_memory_that_has_doubled_twice_is_looked_through_at_once() -> None:
+def test_memory_that_has_doubled_twice_causes_a_full_pass_at_once() -> None:
     survivors = Survivors(lambda: 0.0)
     gc.collect()
     survivors.collected("stop", OLDEST)
@@ -125,7 +125,7 @@ def test_the_memory_after_a_start_sets_the_next_limit(monkeypatch: pytest.Monkey
 
 
 def test_objects_created_after_a_start_are_visited_in_small_passes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Python alone would wait for a quarter of the objects that the start had left, and visit them all at once."""
+    """Python alone would wait until new objects number a quarter of those from the start, then visit all at once."""
     survivors = Survivors()
     monkeypatch.setattr(memory, "_survivors", survivors)
     thresholds = gc.get_threshold()
@@ -156,7 +156,7 @@ def test_memory_that_was_held_for_long_is_returned_once_it_is_free(tmp_path: Pat
     answers = [bytes([1]) * 1_000 for _ in range(64_000)]
     give_back()
     held_bytes = read_resources(tmp_path).memory_bytes
-    # What stays is spread over the heap, so the C library alone returns nothing.
+    # The remaining objects are spread over the heap, so the C library would not return memory by itself.
     answers = answers[::100]
     give_back()
     left_bytes = read_resources(tmp_path).memory_bytes

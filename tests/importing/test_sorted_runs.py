@@ -32,7 +32,7 @@ def rows(readings: Readings) -> list[tuple[tuple[int, int], int]]:
     return [((int(series), int(time)), int(bits)) for series, time, bits, _ in zip(*readings, strict=True)]
 
 
-def test_the_last_reading_of_each_time_comes_back_in_order_without_those_undone() -> None:
+def test_readings_come_back_sorted_without_replaced_or_undone_ones() -> None:
     expected: dict[tuple[int, int], int] = {}
     with closing(SortedRuns()) as runs:
         for number in range(5):

@@ -47,7 +47,7 @@ def test_sensors_in_a_column_of_unknown_name_are_not_mixed(
     assert list(map(len, read(tmp_path, content, sensor_columns=("Raum",)).values())) == [count] * 3
 
 
-def test_row_numbers_and_notes_name_no_sensors(tmp_path: Path) -> None:
+def test_row_numbers_and_notes_are_not_taken_for_sensor_names(tmp_path: Path) -> None:
     assert read(tmp_path, f"nr,time,t\n1,{ROW}2,{ROW}3,{ROW}") == {("logger", "t"): ONE}
     assert len(read(tmp_path, f"note,time,t\na,{ROW}b,{ROW}c,2026-01-06,1\n")["logger", "t"]) == 2
 

@@ -44,7 +44,7 @@ def select(query: str) -> Select:
     return statement
 
 
-def test_the_statement_of_a_grafana_panel() -> None:
+def test_the_statement_of_a_grafana_panel_is_parsed() -> None:
     query = (
         'SELECT non_negative_derivative(mean("usage_idle"), 10s) *100 AS "idle", max("usage_user"::field) '
         'FROM "autogen"."cpu" WHERE ("host"::tag = \'pi\' OR "cpu" =~ /^(cpu0|a\\/b)$/) AND '
@@ -80,7 +80,7 @@ def test_the_statement_of_a_grafana_panel() -> None:
     )
 
 
-def test_the_statement_of_home_assistant() -> None:
+def test_the_statement_of_home_assistant_is_parsed() -> None:
     query = "select last(value) as value from \"°C\" where time > now() - 1h and entity_id = 'kitchen'"
     assert select(query) == Select(
         items=(Item("value", "last", alias="value"),),
@@ -116,11 +116,11 @@ def test_the_statement_of_home_assistant() -> None:
         ('CREATE DATABASE "home" WITH DURATION 7d', CreateDatabase()),
     ],
 )
-def test_show_and_create(query: str, statement: Statement) -> None:
+def test_show_and_create_are_parsed(query: str, statement: Statement) -> None:
     assert parse(query) == statement
 
 
-def test_several_statements_are_parted_by_semicolons() -> None:
+def test_several_statements_are_separated_by_semicolons() -> None:
     statements = parse_query("; SHOW DATABASES;; CREATE DATABASE a; SHOW FIELD KEYS;", NOW_NS)
     assert statements == [ShowDatabases(), CreateDatabase(), ShowFieldKeys()]
 
@@ -135,7 +135,7 @@ def test_several_statements_are_parted_by_semicolons() -> None:
         ("time >= '2026-01-31 13:00:00' AND time <= -1ms", NOW_NS, -999_999),
     ],
 )
-def test_bounds_on_time(where: str, start_ns: int, end_ns: int) -> None:
+def test_bounds_on_time_are_parsed(where: str, start_ns: int, end_ns: int) -> None:
     statement = select(f"SELECT f FROM m WHERE {where} tz('Europe/Rome')")
     assert (statement.start_ns, statement.end_ns) == (start_ns, end_ns)
 
@@ -161,7 +161,7 @@ def test_columns_of_one_name_are_numbered() -> None:
     ("fill", "value"),
     [("none", "none"), ("null", "null"), ("linear", "linear"), ("0", 0), ("-1.5", -1.5)],
 )
-def test_fill(fill: str, value: str | float) -> None:
+def test_fill_is_parsed(fill: str, value: str | float) -> None:
     assert select(f"SELECT mean(f) FROM m GROUP BY time(1s) fill({fill})").fill == value
 
 

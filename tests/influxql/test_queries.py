@@ -62,7 +62,7 @@ async def test_a_token_sees_only_its_series() -> None:
     assert (await server.ask(asked)).status_code == 503
 
 
-async def test_refusals_name_the_reason_and_give_the_turn_back() -> None:
+async def test_a_refusal_names_the_reason_and_frees_the_query_slot() -> None:
     server = Server()
     for _ in range(QUERIES_AT_ONCE + 1):
         answer = await server.ask("DROP DATABASE home")

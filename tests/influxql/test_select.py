@@ -97,7 +97,7 @@ async def test_without_windows_there_are_readings_or_one_row(
     assert table["values"] == rows
 
 
-async def test_a_column_beside_changes_is_of_the_asked_range_alone() -> None:
+async def test_other_columns_do_not_show_the_extra_window_read_for_changes() -> None:
     start = f"time >= {START_NS + 3 * MINUTE_NS} AND time < {START_NS + 20 * MINUTE_NS}"
     (table,) = await Rooms().tables(
         f"SELECT count(warmth), difference(max(warmth)) FROM air WHERE {start} GROUP BY time(10m)"
@@ -173,7 +173,7 @@ async def test_many_windows_are_refused(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.parametrize("asked", ["warmth", "max(warmth)"])
-async def test_descending_order_turns_the_tables_too(asked: str) -> None:
+async def test_descending_order_also_reverses_the_tables(asked: str) -> None:
     query = f"SELECT {asked} FROM air WHERE {RANGE} GROUP BY room ORDER BY time DESC"
     assert [table["tags"]["room"] for table in await Rooms().tables(query)] == ["bath", "attic"]
     (first,) = await Rooms().tables(f"{query} SLIMIT 1")
@@ -192,7 +192,7 @@ async def test_a_selector_named_twice_keeps_the_time_of_its_reading() -> None:
     assert table["values"] == [[31, 30, 60]]
 
 
-async def test_a_negative_change_beside_another_column_is_filled() -> None:
+async def test_a_dropped_negative_change_is_filled_if_another_column_has_a_row() -> None:
     changes = "non_negative_difference(max(warmth)), difference(max(warmth))"
     (table,) = await Rooms().tables(
         f"SELECT {changes} FROM air WHERE {RANGE} GROUP BY time(10m) fill(0) LIMIT 2"

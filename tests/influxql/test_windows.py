@@ -37,7 +37,7 @@ SECOND = {
 def test_series_merge_into_the_aggregate_of_all_their_readings(
     aggregate: Aggregate, values: list[float]
 ) -> None:
-    """The first has windows 0 and 10, the second 10 and 20."""
+    """The first series has windows 0 and 10, the second 10 and 20."""
     merged = [
         merge(
             base, [(np.array([0, 10]), np.array(FIRST[base])), (np.array([10, 20]), np.array(SECOND[base]))]

@@ -1,4 +1,4 @@
-"""The grammar of InfluxDB's line protocol. What InfluxDB 1.6.7 says of the same lines is in LINES."""
+"""The grammar of InfluxDB's line protocol. LINES has the verdicts of InfluxDB 1.6.7 on the same lines."""
 
 from __future__ import annotations
 
@@ -122,7 +122,7 @@ def test_text_may_have_several_lines() -> None:
     assert list(reader.columns) == [("a", "n"), ("b", "n")]
 
 
-def test_a_text_that_is_never_closed_takes_no_other_line_along() -> None:
+def test_an_unclosed_text_does_not_swallow_other_lines() -> None:
     reader = read('a text="one\nb n=2\nc n=3')
     assert list(reader.columns) == [("b", "n"), ("c", "n")]
     assert reader.unreadable_count == 1
@@ -210,8 +210,8 @@ TURN_S_MAX = 0.05
 
 @pytest.mark.parametrize("name", HOSTILE)
 @pytest.mark.slow
-def test_no_body_holds_the_loop(name: str) -> None:
-    """A turn that is long is long each time. One that a busy machine made long is not."""
+def test_no_request_body_blocks_the_loop(name: str) -> None:
+    """A really long turn is long in every run. A turn that a busy machine delayed is not."""
     turns_s = turns_of(HOSTILE[name])
     for _ in range(5):
         if max(turns_s) < TURN_S_MAX:

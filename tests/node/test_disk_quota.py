@@ -32,7 +32,7 @@ def test_the_smallest_disk_sets_the_default_and_not_a_configured_quota() -> None
     assert space.quota_bytes == 30 * GIB
 
 
-def test_a_disk_that_joins_a_larger_store_makes_nobody_drop_readings() -> None:
+def test_a_small_disk_that_joins_a_larger_store_causes_no_drops() -> None:
     space = Space(lambda: replace(DEFAULT, when_full=DROP_OLDEST))
     space.disk_quotas_bytes = [14 * GIB]
     space.store_bytes = 14 * GIB

@@ -8,7 +8,7 @@ import threading
 from appliance.node.workers import ThreadWorkers
 
 
-async def test_only_the_journal_passes_a_write_of_the_store():
+async def test_only_journal_writes_overtake_a_write_of_the_store():
     told = asyncio.Queue()
     may_finish = threading.Event()
     workers = ThreadWorkers(asyncio.get_running_loop(), told.put_nowait)

@@ -75,7 +75,7 @@ def test_a_request_is_whole() -> None:
     } <= set(lines)
 
 
-def test_interim_answers_and_answers_in_pieces() -> None:
+def test_interim_answers_and_answers_in_pieces_are_understood() -> None:
     def answer(to: socket.socket) -> None:
         for piece in (
             b"HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 42",
@@ -141,7 +141,7 @@ def test_no_connection_is_made_to_a_refused_address() -> None:
     assert received == []
 
 
-def test_a_name_without_an_address_and_a_port_where_nothing_listens() -> None:
+def test_an_unknown_host_and_a_closed_port_are_reported() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
     with pytest.raises(NotSent, match="connection refused"):

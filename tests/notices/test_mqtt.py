@@ -45,7 +45,7 @@ async def send(
 
 
 async def kept(broker: Mosquitto) -> dict[str, Arrival]:
-    """Return what the broker tells a newcomer, by topic. A last message of our own ends it."""
+    """Return the broker's retained messages by topic. A last message of our own marks their end."""
     reader = connection(broker.port, "home/#")
     await reader.connected.wait()
     await asyncio.to_thread(broker.publish, "home/end", "end")
@@ -60,7 +60,7 @@ async def kept(broker: Mosquitto) -> dict[str, Arrival]:
     return found
 
 
-async def test_the_broker_keeps_of_each_alarm_whether_it_rings(broker: Mosquitto) -> None:
+async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> None:
     cold, damp = message("mqtt", "hall", ringing=False), message("mqtt", "attic", alarm="damp +5 #1")
     both = Message(TARGET, cold.events + damp.events, (0, 0))
     assert await send(broker.port, both, "freezer", "damp +5 #1") == Delivery(Verdict.SENT)
@@ -75,7 +75,7 @@ async def test_the_broker_keeps_of_each_alarm_whether_it_rings(broker: Mosquitto
     assert not json.loads((await kept(broker))["home/alarms/freezer"].payload)["ringing"]
 
 
-async def test_a_test_is_told_and_not_kept(broker: Mosquitto) -> None:
+async def test_a_test_message_is_published_but_not_retained(broker: Mosquitto) -> None:
     reader = connection(broker.port, "home/#")
     await reader.connected.wait()
     assert await send(broker.port, Message(TARGET, note="This is a test.")) == Delivery(Verdict.SENT)
@@ -86,13 +86,13 @@ async def test_a_test_is_told_and_not_kept(broker: Mosquitto) -> None:
     assert await kept(broker) == {}
 
 
-async def test_a_node_that_leads_no_more_tells_nothing(broker: Mosquitto) -> None:
+async def test_a_former_leader_publishes_nothing(broker: Mosquitto) -> None:
     delivery = await send(broker.port, replace(message("mqtt", "hall"), target=TARGET), may_send=False)
     assert delivery == Delivery(Verdict.WITHHELD)
     assert await kept(broker) == {}
 
 
-async def test_a_broker_that_is_away_or_silent_has_not_got_the_message() -> None:
+async def test_a_message_to_an_absent_or_silent_broker_counts_as_not_sent() -> None:
     sent = replace(message("mqtt", "hall"), target=TARGET)
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -103,7 +103,7 @@ async def test_a_broker_that_is_away_or_silent_has_not_got_the_message() -> None
         assert delivery == Delivery(Verdict.FAILED, "the broker does not answer within 0.2 s")
 
 
-def test_devices_beside_a_target_are_no_alarms() -> None:
+def test_messages_of_devices_near_a_targets_topic_are_not_alarms() -> None:
     reading = b'{"id": "7", "temperature": 21.5}'
     assert not is_notice("home/alarms/siren", reading, [TARGET])
     notice = b'{"id": "7", "title": "x", "ringing": true, "text": "x", "alarms": []}'

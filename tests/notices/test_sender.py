@@ -64,7 +64,7 @@ def in_pieces(content: bytes) -> Callable[[socket.socket], None]:
     ],
 )
 @pytest.mark.slow
-def test_a_receiver_that_repeats_the_sequence_can_replace_messages(
+def test_a_receiver_that_echoes_the_sequence_id_can_replace_messages(
     answered: dict[str, str], *, is_replaceable: bool
 ) -> None:
     for separators in ((",", ":"), (", ", ": ")):

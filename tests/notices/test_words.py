@@ -53,7 +53,7 @@ def test_each_event_is_a_sentence(event: command_pb2.AlarmEvent, expected: str) 
     assert sentence(event) == expected
 
 
-def test_an_alarm_below_a_limit_without_a_unit_or_a_duration() -> None:
+def test_the_text_of_an_alarm_needs_no_unit_or_duration() -> None:
     rule = Rule(name="batteries", condition=Rule.BELOW, limit=20)
     event = Event(rule=rule, sensor="door", metric="battery", ringing=True, integer_value=19)
     assert sentence(event) == "door battery is 19, below 20"
@@ -84,7 +84,7 @@ def test_durations_have_two_units(seconds: int, expected: str) -> None:
     assert duration_text(seconds * 10**9) == expected
 
 
-def test_a_late_line_says_how_late_it_is() -> None:
+def test_a_delayed_event_names_its_delay() -> None:
     message = Message(PHONE, (freezer(), freezer(ringing=False)), (50 * MINUTE_NS, 30 * 10**9))
     first, second = text_of(message).split("\n")
     assert first.endswith("(50 min ago)")

@@ -160,6 +160,6 @@ def test_the_desk_reports_a_wiped_node_once(caplog: pytest.LogCaptureFixture) ->
     ],
     ids=["no id", "a member without id", "a member without name", "a member twice", "the asker is missing"],
 )
-def test_an_answer_that_no_node_gives_is_none(wrong: peer_pb2.FoundResponse) -> None:
+def test_an_impossible_answer_is_rejected(wrong: peer_pb2.FoundResponse) -> None:
     with pytest.raises(DecodeError):
         decode_answer(wrong)

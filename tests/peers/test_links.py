@@ -198,7 +198,7 @@ class SilentPeer:
 
 @contextlib.asynccontextmanager
 async def link_to(peer: SilentPeer, node: RecordingNode) -> AsyncIterator[PeerLinks]:
-    """Connect our links to the peer, whose own lane is a bare connection."""
+    """Connect our links to the peer. A plain connection stands in for the lane that the peer would dial."""
     listening = await asyncio.start_server(peer.serve, "127.0.0.1", 0)
     server = await serve(1)
     links = PeerLinks(server, [address(2, listening.sockets[0].getsockname()[1])], node, rng=random.Random(1))

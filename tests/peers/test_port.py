@@ -467,6 +467,6 @@ async def test_a_wildcard_means_all_addresses_of_both_families(host: str) -> Non
     await server.stop()
 
 
-def test_the_options_that_a_test_depends_on_are_the_defaults() -> None:
+def test_the_default_keepalive_timeout_is_four_seconds() -> None:
     """A stream without progress for this long is dead on a LAN."""
     assert PeerOptions().keepalive_timeout_s == 4.0

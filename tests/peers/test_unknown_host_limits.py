@@ -25,7 +25,7 @@ def taken(budget: HandshakeBudget, address: str, tries: int) -> int:
     return sum(budget.take(address) for _ in range(tries))
 
 
-def test_an_address_has_a_burst_and_then_a_rate_of_handshakes() -> None:
+def test_handshakes_of_an_address_are_rate_limited_after_a_burst() -> None:
     clock = Clock()
     budget = HandshakeBudget(clock)
     assert taken(budget, "a", 1_000) == HANDSHAKES_AT_ONCE
@@ -44,7 +44,7 @@ def test_many_addresses_use_bounded_memory() -> None:
     assert len(budget._left) == unknown_host_limits.ADDRESSES_MAX
 
 
-def test_a_remark_is_new_once_per_hour(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_same_line_is_logged_once_per_hour(caplog: pytest.LogCaptureFixture) -> None:
     clock = Clock()
     remarks = Remarks(clock)
     assert [remarks.is_new("a", "x"), remarks.is_new("a", "x"), remarks.is_new("a", "y")] == [

@@ -1,4 +1,4 @@
-"""The benchmark of many series in small: every reading is there, and takes few bytes."""
+"""The benchmark of many series at a small size: every reading is there, and takes few bytes."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ SIZES = Sizes(series=5_000, readings=120, rest_s=0)
 """More readings than memory holds, so that a checkpoint writes a segment meanwhile."""
 
 BYTES_PER_READING_MAX = 14
-"""The journal included, which still holds every reading."""
+"""The most bytes per reading, including the journal, which still holds every reading."""
 
 
-def test_a_reading_of_each_of_many_series_is_kept_once_in_few_bytes(cluster: Cluster) -> None:
+def test_readings_of_many_series_are_stored_once_and_compactly(cluster: Cluster) -> None:
     cluster.start()
     figures = dict(kept(cluster, SIZES))
     assert figures["5,000 series of 120: disk with journal, bytes a reading"] < BYTES_PER_READING_MAX

@@ -14,7 +14,7 @@ from appliance.host.relay import Relay, holds_port
 
 PATIENCE_S = 60.0
 SILENCE_S = 0.3
-"""How long nothing may arrive through a cut link. On a slow machine this can only pass more easily."""
+"""How long the test checks that nothing passes a cut link. A slow machine cannot make this fail."""
 
 
 @pytest.fixture

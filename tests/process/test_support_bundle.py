@@ -68,7 +68,7 @@ def bundle_of(folder: Path, socket: str, data: Path, journal: str, token: str) -
         [sys.executable, "-m", "appliance", *words],
         cwd=folder, env=environment, capture_output=True, text=True, timeout=120, check=False,
     )  # fmt: skip
-    # What doctor finds depends on this machine; a traceback would be a defect.
+    # The findings of doctor depend on this machine; a traceback would be a defect.
     assert done.returncode in (0, 1), done.stderr
     assert "Traceback" not in done.stderr
     with tarfile.open(folder / "support.tar.gz") as archive:

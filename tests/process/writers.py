@@ -1,7 +1,7 @@
 """The four writers of the fault test, each a thread, and the check of what was acknowledged to them.
 
-Invariant: a writer begins its next operation only when the present one is acknowledged. What it has written is
-therefore known exactly. check() compares that with each node's data: nothing missing, nothing twice, nothing else.
+Invariant: a writer begins its next operation only when the present one is acknowledged. Its writes are therefore
+known exactly. check() compares that with each node's data: nothing missing, nothing twice, nothing else.
 """
 
 from __future__ import annotations

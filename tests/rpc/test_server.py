@@ -72,7 +72,7 @@ async def test_a_coroutine_answers(serve: Serve) -> None:
     assert served.ended == [("/test/call", grpc.StatusCode.OK)]
 
 
-async def test_an_immediate_method_is_answered_later(serve: Serve) -> None:
+async def test_a_method_without_a_task_can_answer_later(serve: Serve) -> None:
     waiting: list[Call] = []
     served = await serve(call=Immediate(lambda _request, call: waiting.append(call)))
     answer = asyncio.ensure_future(served.unary()(b"?"))
@@ -184,7 +184,7 @@ async def test_an_abort_brings_its_status_and_details(serve: Serve) -> None:
 
 
 @pytest.mark.parametrize("is_immediate", [False, True])
-async def test_a_bug_costs_its_own_call_and_is_logged(
+async def test_a_bug_fails_only_its_own_call_and_is_logged(
     serve: Serve, caplog: pytest.LogCaptureFixture, *, is_immediate: bool
 ) -> None:
     def begin(_request: bytes, _call: Call) -> None:
@@ -204,7 +204,7 @@ async def test_a_bug_costs_its_own_call_and_is_logged(
     assert await served.unary()(b"alive") == b"alive"
 
 
-async def test_a_method_that_does_not_exist_is_named(serve: Serve) -> None:
+async def test_the_error_for_an_unknown_method_names_it(serve: Serve) -> None:
     served = await serve(call=grpc.unary_unary_rpc_method_handler(echo))
     with pytest.raises(aio.AioRpcError) as caught:
         await served.unary("nothing")(b"")
@@ -222,7 +222,7 @@ async def test_bytes_that_are_no_request_are_refused_without_a_log_line(
     assert not caplog.records
 
 
-async def test_the_deadline_of_the_client_is_known_and_none_is_none(serve: Serve) -> None:
+async def test_a_handler_sees_the_clients_deadline_or_none(serve: Serve) -> None:
     seen: list[float | None] = []
 
     def begin(_request: bytes, call: Call) -> None:
@@ -238,7 +238,7 @@ async def test_the_deadline_of_the_client_is_known_and_none_is_none(serve: Serve
     assert 90 < seen[1] < 110
 
 
-async def test_what_runs_when_the_port_closes_is_cancelled_after_the_grace(serve: Serve) -> None:
+async def test_calls_still_running_after_the_grace_period_are_cancelled(serve: Serve) -> None:
     started, ended = asyncio.Event(), asyncio.Event()
 
     async def wait(_request: bytes, _call: Call) -> bytes:
@@ -319,7 +319,7 @@ async def test_a_handler_sets_code_details_and_metadata_without_raising(serve: S
     assert done == [grpc.StatusCode.NOT_FOUND]
 
 
-async def test_a_method_that_is_not_implemented_is_a_bug_unless_it_says_so(
+async def test_a_not_implemented_error_without_its_status_is_a_bug(
     serve: Serve, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def forgotten(_request: bytes, _call: Call) -> bytes:

@@ -96,7 +96,7 @@ def test_a_certificate_is_renewed_at_two_thirds_of_its_life_and_not_before(keyri
     assert keyring.material is not material
 
 
-def test_a_clock_a_year_ahead_still_finds_every_certificate_in_use_valid(keyring: Keyring) -> None:
+def test_certificates_in_use_are_valid_for_a_clock_that_is_a_year_ahead(keyring: Keyring) -> None:
     oldest_in_use = certificate_of(keyring).not_valid_after_utc - profile.RENEW_LEFT
     assert oldest_in_use + timedelta(days=364) < certificate_of(keyring).not_valid_after_utc
 

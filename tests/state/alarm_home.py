@@ -35,7 +35,7 @@ class Home(Cluster):
         self.done(self.apply(write([self.time], [value], sensor, metric)))
 
     def wait(self, duration_ns: int) -> list[command_pb2.AlarmEvent]:
-        """Let time pass, turn what is due; the events that this brought."""
+        """Let time pass, begin and end the alarms that are due, and return the new events."""
         before = set(self.state.alarms.events.by_id)
         self.apply(elapsed_ns=duration_ns)
         elapsed_ns = self.state.elapsed_ns

@@ -1,4 +1,4 @@
-"""A store in a dictionary, and short ways to write what the tests write."""
+"""A store in a dictionary, and shorthands for the tests' operations."""
 
 from __future__ import annotations
 

@@ -173,7 +173,7 @@ def test_a_checkpoint_holds_tokens_and_invites_but_not_revoked_ones() -> None:
     assert restored.hash(node.store.reader()) == node.hash()
 
 
-def test_golden_bytes() -> None:
+def test_tokens_and_invites_have_golden_bytes() -> None:
     table = AccessTable()
     table.apply(create(), elapsed_ns=0)
     table.apply(invite(), elapsed_ns=1)

@@ -60,7 +60,7 @@ def test_a_freezer_rings_after_ten_bad_minutes_and_ends_after_ten_good_ones() ->
     assert ended.notices[0].target == "phone"
 
 
-def test_an_end_needs_a_minute_where_the_beginning_needs_none() -> None:
+def test_an_alarm_without_a_delay_still_needs_a_good_minute_to_end() -> None:
     home = Home(Rule("battery", "*", "battery", Condition.BELOW, 20, 25))
     home.read(19, "door", "battery")
     assert [event.ringing for event in home.wait(0)] == [True]
@@ -91,7 +91,7 @@ def test_late_readings_and_nan_change_nothing() -> None:
     assert len(home.wait(10 * MINUTE)) == 1
 
 
-def test_of_a_batch_only_the_newest_reading_counts() -> None:
+def test_only_the_newest_reading_of_a_batch_counts() -> None:
     home = Home(FREEZER)
     home.apply(write([1, 2, 3], [50.0, 60.0, -18.0], "freezer", "temperature"))
     assert home.wait(60 * MINUTE) == []
@@ -110,7 +110,7 @@ def test_a_silence_counts_per_sensor_from_the_rule_on_and_ends_with_a_reading() 
     assert [event.ringing for event in home.wait(0)] == [False]
 
 
-def test_a_sensor_that_never_wrote_rings_if_it_is_named_and_not_by_a_pattern() -> None:
+def test_a_sensor_that_never_wrote_rings_only_if_the_rule_names_it_exactly() -> None:
     home = Home(SILENT, replace(SILENT, name="all", sensor="*"))
     assert [event.rule.name for event in home.wait(15 * MINUTE)] == ["greenhouse"]
 
@@ -124,7 +124,7 @@ def test_after_an_outage_sensors_have_half_of_their_time_to_come_back() -> None:
     assert len(schedule.review(schedule.next_ns, silences_from_ns=59 * MINUTE).due) == 1
 
 
-def test_time_is_written_only_while_it_runs() -> None:
+def test_time_is_logged_only_while_a_timer_runs() -> None:
     home = Home(FREEZER, SILENT)
     home.read(-18)
     home.read(1, "greenhouse")
@@ -138,7 +138,7 @@ def test_time_is_written_only_while_it_runs() -> None:
     assert schedule.review(SILENT.for_ns // 2, silences_from_ns=0).entry_every_ns == SILENT.for_ns // 10
 
 
-def test_a_turn_that_a_reading_overtook_does_nothing() -> None:
+def test_a_proposed_alarm_change_is_ignored_after_a_newer_reading() -> None:
     home = Home(FREEZER)
     home.read(-5)
     home.apply(elapsed_ns=10 * MINUTE)
@@ -150,7 +150,7 @@ def test_a_turn_that_a_reading_overtook_does_nothing() -> None:
     assert not home.state.alarms.events.by_id
 
 
-def test_a_deleted_series_ends_its_alarm_with_a_message_that_anybody_may_take() -> None:
+def test_a_deleted_series_ends_its_alarm_with_a_message_that_any_node_may_take() -> None:
     for delete in (delete_series("free*", "*"), drop_readings([("freezer", "temperature", 1 << 60)])):
         home = Home(FREEZER, replace(SILENT, sensor="freezer"))
         home.read(-5)
@@ -164,7 +164,7 @@ def test_a_deleted_series_ends_its_alarm_with_a_message_that_anybody_may_take() 
         assert len(home.state.alarms.watches) == 2
 
 
-def test_a_rule_set_anew_begins_anew_without_a_message() -> None:
+def test_a_replaced_rule_starts_over_without_a_message() -> None:
     home = Home(FREEZER)
     home.read(-5)
     assert len(home.wait(10 * MINUTE)) == 1
@@ -310,7 +310,7 @@ def test_rules_and_targets_have_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "the limit" in refusal(home.apply(set_alarm_target(replace(PHONE, name="b"))))
 
 
-def test_history_is_bounded_and_its_numbers_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_history_is_bounded_and_event_numbers_keep_rising(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ALARM_EVENTS_MAX", 2)
     home = Home(replace(FREEZER, for_ns=0))
     for _ in range(3):
@@ -339,7 +339,7 @@ step = st.one_of(
 
 @settings(max_examples=150)
 @given(st.lists(step, max_size=40))
-def test_nodes_agree_whatever_they_remember(steps: list[tuple[object, ...]]) -> None:
+def test_nodes_agree_regardless_of_restarts_and_checkpoints(steps: list[tuple[object, ...]]) -> None:
     """One node restarts and makes checkpoints, the other never does."""
     node = Home(replace(FREEZER, sensor="*", for_ns=MINUTE), replace(SILENT, sensor="a", for_ns=5 * MINUTE))
     for kind, *arguments in steps:

@@ -62,7 +62,7 @@ def test_bursts_with_long_gaps_become_blocks(count: int) -> None:
     assert node.hash() == before
 
 
-def test_blocks_of_regular_bursts_are_no_late_ones_and_those_of_scattered_bursts_are() -> None:
+def test_only_scattered_bursts_make_late_blocks() -> None:
     node = Cluster(StateOptions(page_bytes=PAGE_BYTES))
     for number in range(120):
         times = burst(1_000 * HOUR + number * HOUR, 600)
@@ -94,7 +94,7 @@ def test_a_head_of_more_chunks_than_its_record_can_count_is_made_into_blocks() -
 
 
 @pytest.mark.parametrize("beyond", [-1, 0, 1])
-def test_a_head_keeps_so_many_chunks_however_small(beyond: int) -> None:
+def test_a_head_keeps_a_limited_number_of_chunks_however_small(beyond: int) -> None:
     head = [chunk_of(number, size_bytes=2) for number in range(KEPT_CHUNKS_MAX + beyond)]
     built = builder_of(head).build(head)
     if beyond > 0:

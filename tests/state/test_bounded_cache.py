@@ -10,7 +10,7 @@ from appliance.state.bounded_cache import BoundedCache
 @pytest.mark.parametrize(
     ("size_bytes", "kept"), [(5, [1, 2]), (6, [1, 2]), (7, [None, 2]), (11, [None, None])]
 )
-def test_the_oldest_values_go_above_the_bound(size_bytes, kept):
+def test_the_oldest_values_are_evicted_above_the_bound(size_bytes, kept):
     cache = BoundedCache(10)
     cache.put("first", 1, 4)
     cache.put("second", 2, size_bytes)

@@ -33,7 +33,7 @@ def test_a_batch_holds_its_position_whatever_is_applied_before_it_is_encoded() -
     assert node.hash() == live
 
 
-def test_nothing_changed_writes_nothing_but_the_position() -> None:
+def test_an_unchanged_state_writes_only_its_position() -> None:
     node = Cluster()
     node.apply(write([1], [1.0]))
     node.checkpoint()

@@ -74,7 +74,7 @@ def test_any_bytes_are_decoded_or_refused(times: bytes, values: bytes, count: in
 
 
 @given(st.lists(st.tuples(st.integers(-5, 5), st.integers()), min_size=1, max_size=20))
-def test_of_equal_times_the_last_stays(written: list[tuple[int, int]]) -> None:
+def test_the_last_reading_of_a_time_wins(written: list[tuple[int, int]]) -> None:
     times = np.array([time for time, _ in written], np.int64)
     kept = sort_keep_last(Columns(times, np.arange(len(written))))
     expected = {time: place for place, (time, _) in enumerate(written)}

@@ -1,4 +1,4 @@
-"""A log entry's bytes: what was put in comes out, deflated or not; what is damaged says so and bounds what it takes."""
+"""A log entry's bytes survive a round trip, deflated or not. Damage is reported, and uses bounded memory."""
 
 from __future__ import annotations
 
@@ -57,11 +57,11 @@ def test_single_readings_become_a_third_at_most() -> None:
 
 
 @pytest.mark.parametrize("size", [DEFLATE_BYTES_MIN - 1, DEFLATE_BYTES_MAX + 1])
-def test_too_small_or_too_large_stays(size: int) -> None:
+def test_very_small_and_very_large_entries_are_not_deflated(size: int) -> None:
     assert encode_entry(bytes(size), may_deflate=True) == REGULAR + bytes(size)
 
 
-def test_golden_bytes_of_a_deflated_entry() -> None:
+def test_a_deflated_entry_has_golden_bytes() -> None:
     """Journals stay readable: these bytes were written once, and zlib may compress differently today."""
     assert (
         command_of(2, bytes.fromhex("04 80020000 2b4a4d4cc9cc4b57281aa547c36100d20100")) == b"reading " * 80

@@ -30,7 +30,7 @@ def checkpointed(state: StateMachine) -> MemoryStore:
     return store
 
 
-def test_a_cluster_is_born_with_the_first_level() -> None:
+def test_a_new_cluster_has_the_first_feature_level() -> None:
     assert StateMachine().feature_level == features.FIRST
 
 

@@ -51,7 +51,7 @@ def test_an_alarm_for_other_series_keeps_no_spelling() -> None:
 
 
 @pytest.mark.parametrize(("stored", "glob"), [(SPELLED, COMPOSED), (COMPOSED, SPELLED)])
-def test_a_stored_series_keeps_its_writers(stored: str, glob: str) -> None:
+def test_writes_reach_a_stored_series_in_its_own_spelling(stored: str, glob: str) -> None:
     home = Home(replace(FREEZER, sensor=glob))
     home.read(5.0, stored)
     assert name_of_write(home)[0] == stored

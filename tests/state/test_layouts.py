@@ -1,4 +1,4 @@
-"""Golden bytes of every record, and bytes that are none."""
+"""Golden bytes of every record, and invalid bytes."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
 
 
 @pytest.mark.parametrize("table", GOLDEN)
-def test_records_have_their_bytes(table: str) -> None:
+def test_records_have_golden_bytes(table: str) -> None:
     record, golden, _ = GOLDEN[table]
     assert record.hex() == golden.replace(" ", "")
 
@@ -105,7 +105,7 @@ def test_block_keys_sort_by_time() -> None:
     assert keys == sorted(keys)
 
 
-def test_records_come_back() -> None:
+def test_records_survive_a_round_trip() -> None:
     assert layouts.decode_meta(GOLDEN["meta"][0]) == layouts.Meta(1, 2, 3, 4)
     assert layouts.decode_member(NUMBER, GOLDEN["members"][0]) == Member(MemberId(7), "n", 2, "h:1")
     assert layouts.decode_key(b"k", GOLDEN["keys"][0]) == KeyRecord("k", b"v", 1, 2, 3)

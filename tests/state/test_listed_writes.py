@@ -29,7 +29,7 @@ PACKED = (
 NUMBERS = np.array([2, 7, 4, 1 << 40], np.int64)
 
 
-def test_golden_bytes_of_lists_and_times() -> None:
+def test_lists_and_times_have_golden_bytes() -> None:
     raw = "0002000000000000000700000000000000040000000000000000000000000100" + "00"
     assert encode_series(NUMBERS).hex() == raw
     assert encode_series(np.arange(10, 2, -2)).hex() == "010a00000000000000feffffffffffffff"
@@ -40,7 +40,7 @@ def test_golden_bytes_of_lists_and_times() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 2, 63, 64, 5_000])
-def test_what_was_encoded_is_decoded(count: int) -> None:
+def test_an_encoded_write_decodes_to_the_same_readings(count: int) -> None:
     rng = np.random.default_rng(count)
     for series in (rng.integers(2, 1 << 50, count), 3 + 2 * np.arange(count), 3 + 2 * np.arange(count)[::-1]):
         times, bits = rng.integers(-(1 << 63), (1 << 63) - 1, count), rng.integers(-5, 5, count)
@@ -51,7 +51,7 @@ def test_what_was_encoded_is_decoded(count: int) -> None:
         assert (readings.times.tolist(), readings.bits.tolist()) == (times.tolist(), bits.tolist())
 
 
-def test_golden_bytes_of_a_series_that_is_gone() -> None:
+def test_a_deleted_series_has_golden_bytes() -> None:
     key = key_of("kitchen", "°C")
     record = gone_record(7, key, 300)
     assert (record[0], record[1].hex(), record[2].hex()) == (
@@ -125,7 +125,7 @@ def test_a_number_is_never_given_again(node: Cluster) -> None:
     assert refusal(node, listed([8, 4])) is None
 
 
-def test_names_of_deleted_series_go_with_the_log(node: Cluster) -> None:
+def test_names_of_deleted_series_are_forgotten_when_the_log_is_trimmed(node: Cluster) -> None:
     node.apply(delete_series("a", "*"))
     index = node.state.position.index
 

@@ -1,4 +1,4 @@
-"""Many items as they stood at one moment; that a slice a turn is enough is in tests/node/test_slices.py."""
+"""Captures of many items at one moment. tests/node/test_slices.py checks that they take one slice per turn."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def begin(
 
 @pytest.mark.parametrize("number", [number_of, None], ids=["numbered", "set"])
 @pytest.mark.parametrize("count", [0, 1, 10])
-def test_what_changes_before_it_is_looked_at_is_seen_as_it_was_and_what_is_new_is_not_seen(
+def test_a_moment_shows_changed_items_as_they_were_and_hides_new_ones(
     number: Callable[[Item], int] | None, count: int
 ) -> None:
     moments: Moments[Item] = Moments()
@@ -65,7 +65,7 @@ def test_each_old_item_is_taken_once_and_new_items_are_not() -> None:
     assert sorted(map(number_of, taken)) == list(range(10))
 
 
-def test_what_lies_between_the_items_and_is_none_of_them_is_not_seen() -> None:
+def test_an_unlisted_item_between_the_listed_ones_is_not_seen() -> None:
     moments: Moments[Item] = Moments()
     moment = begin([Item(number) for number in (0, 2, 4)], moments=moments)
     moments.before_change(Item(1))
@@ -74,7 +74,7 @@ def test_what_lies_between_the_items_and_is_none_of_them_is_not_seen() -> None:
     assert [taken.seen for taken in moment.results()] == [(4, 0), (2, 0), (0, 0)]
 
 
-def test_to_begin_hashes_no_item_that_has_a_number() -> None:
+def test_beginning_a_moment_hashes_no_numbered_item() -> None:
     Item.hashed = 0
     begin([Item(place) for place in range(10)])
     assert Item.hashed == 0

@@ -1,4 +1,4 @@
-"""The state beside the one that kept an object for each series: same answers, and each opens the other's store."""
+"""Compares the state with the model that has an object per series. They answer alike and open each other's store."""
 
 from __future__ import annotations
 

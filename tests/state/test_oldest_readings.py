@@ -119,7 +119,7 @@ def test_a_deleted_series_does_not_count_and_the_reader_is_closed() -> None:
     assert reader.is_closed
 
 
-def test_what_goes_are_the_series_that_hold_something_older_which_may_go() -> None:
+def test_only_series_with_older_droppable_readings_are_chosen() -> None:
     node = filled(sensors=2)
     node.apply(write([NOW - SECOND], [1.0], "young"))
     node.apply(write([NOW - YEAR], [1.0], "old"))

@@ -121,7 +121,7 @@ def test_columns_that_do_not_decode_are_refused() -> None:
 
 
 @pytest.mark.parametrize("name", ["", "x" * (limits.NAME_BYTES_MAX + 1), "a*"])
-def test_names_no_request_should_bring_are_refused(name: str) -> None:
+def test_invalid_names_are_refused_by_apply_too(name: str) -> None:
     refused(Cluster(), write([1], [1.0], name), errors.InvalidArgument, "sensor")
     refused(Cluster(), put_key(name, b""), errors.InvalidArgument, "key")
     named = write([1], [1.0], producer_id=name, sequence=1)
@@ -165,7 +165,7 @@ def test_deleted_series_leave_nothing_and_come_back_empty() -> None:
 
 
 def test_an_entry_counts_the_readings_that_it_wrote() -> None:
-    """Not those that were refused, or written before; a reading that overwrites another counts."""
+    """Refused and duplicate writes do not count. A reading that overwrites another does."""
     node = Cluster()
     once = write([1, 2], [1.0, 2.0], producer_id="p", sequence=5)
     assert node.apply(once, write([1], [9.0]), write([1], [9], integer=True)).reading_count == 3
@@ -267,7 +267,7 @@ def test_the_producer_that_was_silent_longest_is_forgotten() -> None:
     assert node.store.count("producers") == 2
 
 
-def test_a_sequence_without_a_producer_is_refused_and_a_producer_without_one_is_not_told_apart() -> None:
+def test_a_sequence_needs_a_producer_and_a_producer_alone_prevents_no_duplicates() -> None:
     node = Cluster()
     refused(node, write([1], [1.0], sequence=3), errors.InvalidArgument, "producer_id")
     for _ in range(2):
@@ -329,7 +329,7 @@ def test_keys_stay_in_order_while_they_come_and_go() -> None:
             assert [record.key for record in node.state.keys(prefix, 3)] == expected[:3]
 
 
-def test_a_key_that_comes_or_goes_is_placed_and_the_others_are_not_sorted() -> None:
+def test_adding_or_deleting_a_key_does_not_sort_the_others() -> None:
     compared = 0
 
     class Counting(str):

@@ -80,7 +80,7 @@ def waiting_from(node: Cluster) -> int:
     return time
 
 
-def test_policies_have_their_bytes_and_come_back_after_a_crash() -> None:
+def test_policies_have_golden_bytes_and_come_back_after_a_crash() -> None:
     golden = (
         "01 0a0a 677265656e686f757365 1201 2a 18 808098aeb187e80d 2210 08 80b09dc2df01 10 808098dae5f48470"
     )
@@ -99,7 +99,7 @@ def test_policies_have_their_bytes_and_come_back_after_a_crash() -> None:
     assert set(node.state.retention.policies.policies) == {("greenhouse", "*"), ("x", "*")}
 
 
-def test_the_longest_pattern_decides_and_a_roll_up_goes_by_what_it_was_made_of() -> None:
+def test_the_longest_pattern_decides_and_a_roll_up_follows_its_source() -> None:
     node = Cluster()
     node.apply(*map(set_policy, (Policy("*", "*", DAY), POLICY, Policy("green*", "*", 2 * DAY))))
     find = node.state.retention.policies.find
@@ -133,7 +133,7 @@ def test_the_policy_found_is_the_first_of_all_that_match(
         assert (found and (found.sensor, found.metric)) == expected
 
 
-def test_a_policy_is_sought_among_those_that_begin_as_the_name_does() -> None:
+def test_only_policies_with_a_matching_prefix_are_tried() -> None:
     table = PolicyTable()
     for number in range(100, 200):
         table.set(Policy(f"s{number}/*", "t*", DAY))
@@ -304,7 +304,7 @@ def test_roll_ups_that_find_no_room_are_refused_whole() -> None:
     assert waiting_from(node) == 0
 
 
-def test_the_policies_of_a_restored_state_are_its_own() -> None:
+def test_a_restored_state_finds_its_policies() -> None:
     node = Cluster()
     node.apply(set_policy(POLICY))
     node.checkpoint()

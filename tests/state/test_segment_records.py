@@ -1,4 +1,4 @@
-"""Golden bytes of segments, sheets and figures of series, and bytes that are none."""
+"""Golden bytes of segments, sheets and figures of series, and invalid bytes."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def test_a_sheet_under_the_key_of_another_is_damage() -> None:
         check_sheet(sheet_key(1, 9, 8, 0), encode_sheet(READINGS))
 
 
-def test_a_merge_under_way_counts_up_to_where_it_is() -> None:
+def test_a_running_merge_counts_up_to_its_last_finished_series() -> None:
     old, new, merged = Segment(0, 3), Segment(0, 5), Segment(1, 4, reached=20)
     segments = [old, merged, new]
     assert list(segments_of(segments, 20, 0)) == [merged, new]

@@ -43,9 +43,7 @@ def readings(node: Cluster) -> dict[int, float]:
 
 
 @pytest.mark.parametrize("is_stored", [False, True])
-def test_readings_in_the_middle_go_and_later_ones_of_the_same_time_stay(
-    node: Cluster, is_stored: bool
-) -> None:
+def test_a_span_is_deleted_and_readings_written_into_it_later_stay(node: Cluster, is_stored: bool) -> None:
     if is_stored:
         node.checkpoint()
     node.apply(delete(20, 30))
@@ -64,7 +62,7 @@ def test_the_latest_reading_is_the_last_that_stays(node: Cluster) -> None:
     assert (latest.time, latest.value) == (30, 3.0)
 
 
-def test_a_write_in_between_refuses_the_delete_of_an_end(node: Cluster) -> None:
+def test_a_delete_of_the_first_or_last_reading_is_refused_after_a_write(node: Cluster) -> None:
     before = node.hash()
     (result,) = node.apply(delete(35, 99, count=3, kept=(10, 30, 3.0))).results
     assert isinstance(result.error, ConditionFailed)
@@ -72,7 +70,7 @@ def test_a_write_in_between_refuses_the_delete_of_an_end(node: Cluster) -> None:
     assert (readings(node), node.hash()) == ({10: 1.0, 20: 2.0, 30: 3.0, 40: 4.0}, before)
 
 
-def test_a_series_of_which_nothing_stays_goes(node: Cluster) -> None:
+def test_a_series_without_remaining_readings_is_deleted(node: Cluster) -> None:
     node.apply(delete(0, 99, count=4))
     assert node.state.series_count == 0
 

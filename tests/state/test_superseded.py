@@ -137,8 +137,8 @@ def test_readings_that_come_in_order_have_no_block_decoded(monkeypatch: pytest.M
     assert decoded == []
 
 
-def test_what_one_checkpoint_decodes_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Times that differ a little each time they are sent: nothing can go, however many blocks lie there."""
+def test_a_checkpoint_decodes_a_bounded_number_of_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The times differ a little at each sending, so no block can be removed, however many overlap."""
     decoded: Counter[int] = Counter()
     columns = superseded._columns
 
@@ -157,7 +157,7 @@ def test_what_one_checkpoint_decodes_is_bounded(monkeypatch: pytest.MonkeyPatch)
     assert len(values_read(node)) == 30_000
 
 
-def test_a_reading_at_the_end_of_time_is_no_bar() -> None:
+def test_readings_at_extreme_times_are_kept() -> None:
     node = Cluster(OPTIONS)
     for number in range(6):
         times = [*range(number * 500, number * 500 + 500), TIME_MAX, TIME_MIN]
@@ -246,7 +246,7 @@ class Node:
 
 
 class Run:
-    """A node, a twin that makes its checkpoints at other times, and a dictionary, given the same."""
+    """A node, a twin with other checkpoint times, and a dictionary. All get the same operations."""
 
     def __init__(self, store: Store, seed: int) -> None:
         self.rng = np.random.default_rng(seed)
@@ -437,7 +437,7 @@ def make_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[int]
 
 
 @pytest.mark.slow
-def test_whatever_is_written_dropped_and_checkpointed_is_read_as_a_dictionary_has_it(
+def test_reads_match_a_dictionary_through_writes_drops_and_checkpoints(
     make_store: Callable[[int], Store], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     changed: Counter[str] = Counter()

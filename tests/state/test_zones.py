@@ -84,7 +84,7 @@ def test_readings_at_the_ends_of_time_can_be_marked_and_stored(time: int) -> Non
     assert node.hash() == before
 
 
-def test_zones_and_their_policies_have_their_bytes() -> None:
+def test_zones_and_their_policies_have_golden_bytes() -> None:
     assert make_node().state.retention.policies.records() == [
         (b"\0No/Where", b"\x01\x0a\x08No/Where" + bytes.fromhex("1205 00 80f0a503 1a04 a038 c070")),
         (b"s\0m", bytes.fromhex("01 0a0173 12016d 18 808088ba90adcd04 220f") + b'\x1a\x031mo"\x08No/Where'),

@@ -263,7 +263,7 @@ def test_a_new_environment_and_its_names_are_synced_before_it_is_returned(
     assert synced == ["data.mdb.tmp", "new", tmp_path.name]
 
 
-def test_reads_keep_no_file_on_the_card_changing(tmp_path: Path) -> None:
+def test_reads_change_no_file_on_the_card(tmp_path: Path) -> None:
     journal = filled(tmp_path / "journal")
     assert sorted(path.name for path in (tmp_path / "journal").iterdir()) == ["data.mdb"]
     before = (tmp_path / "journal" / "data.mdb").stat()
@@ -322,7 +322,7 @@ def test_a_long_install_is_cut_into_transactions(tmp_path: Path, monkeypatch: py
 
 
 @pytest.mark.parametrize("is_switched", [False, True])
-def test_a_crash_of_an_install_before_and_after_the_switch(tmp_path: Path, is_switched: bool) -> None:
+def test_a_crash_during_an_install_leaves_the_old_or_the_new_store(tmp_path: Path, is_switched: bool) -> None:
     card, image = tmp_path / "card", tmp_path / "image"
     card.mkdir()
     store = LmdbStore.create(card, map_bytes=64 * MIB)

@@ -33,11 +33,11 @@ IDENTITY = Identity(
 )
 
 
-def test_record_golden_bytes() -> None:
+def test_a_record_has_golden_bytes() -> None:
     assert encode_record(b"k", b"payload").hex() == "01a3b3096b7061796c6f6164"
 
 
-def test_entry_golden_bytes() -> None:
+def test_an_entry_has_golden_bytes() -> None:
     key, record = layout.encode_entry((b"\0abc", 258, 7))
     assert key.hex() == "650000000000000102"
     assert record.hex() == "01d41d2ad1000000000000000700616263"
@@ -46,14 +46,14 @@ def test_entry_golden_bytes() -> None:
     assert layout.peek_term(record) == 7
 
 
-def test_state_golden_bytes() -> None:
+def test_the_state_has_golden_bytes() -> None:
     record = layout.encode_state(STATE)
     assert record[5:].hex() == "".join(f"{field:016x}" for field in (3, 1, 9, 2, 4, 5, 8, 11))
     assert record[:5].hex() == "01558c3b45"
     assert layout.decode_state(record) == STATE
 
 
-def test_peers_and_boot_golden_bytes() -> None:
+def test_peers_and_boot_count_have_golden_bytes() -> None:
     peers = {MemberId(9): PeerMemory(boot_count=2, high_index=3), MemberId(1): PeerMemory(4, 5)}
     record = layout.encode_peers(peers)
     assert record[5:].hex() == "".join(f"{field:016x}" for field in (1, 4, 5, 9, 2, 3))
@@ -62,7 +62,7 @@ def test_peers_and_boot_golden_bytes() -> None:
     assert layout.decode_boot_count(layout.encode_boot_count(6)) == 6
 
 
-def test_identity_golden_bytes() -> None:
+def test_the_identity_has_golden_bytes() -> None:
     assert encode_identity(IDENTITY)[5:].decode() == (
         '{"cluster_id":"00000000000000cd","format":1,"founders":["pi-1","pi-2"],"machine":"m1",'
         '"member_id":"00000000000000ab","members":[{"is_voter":true,"member_id":"00000000000000ab",'
@@ -93,7 +93,7 @@ def test_everything_changing_sorts_after_the_entries() -> None:
     assert all(layout.entry_key((1 << 64) - 1) < layout.ENTRIES_STOP <= key for key in keys)
 
 
-def test_record_of_a_newer_format_is_refused_not_called_corrupt() -> None:
+def test_a_record_of_a_newer_format_is_refused_but_not_called_corrupt() -> None:
     checksum = zlib.crc32(b"payload", zlib.crc32(b"k", zlib.crc32(b"\x02")))
     record = b"\x02" + checksum.to_bytes(4, "big") + b"payload"
     with pytest.raises(DataDirectoryRefused, match=r"format 2 is newer.*start the version that wrote it"):

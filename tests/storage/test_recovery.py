@@ -37,7 +37,9 @@ def journal(anchor: Position, last: Position, hard_state: HardState) -> Recovere
         ("high index survives", (1, 0), (9, 2), (2, VOTE, 5, 90), (40, 2), None, True, (2, VOTE, 40, 90)),
     ],
 )  # fmt: skip
-def test_plan(name, anchor, last, hard, checkpoint, term_at, reset, expected) -> None:  # type: ignore[no-untyped-def]
+def test_each_state_of_journal_and_store_has_its_recovery_plan(
+    name, anchor, last, hard, checkpoint, term_at, reset, expected
+) -> None:  # type: ignore[no-untyped-def]
     recovered = journal(Position(*anchor), Position(*last), HardState(*hard))
     plan = plan_recovery(recovered, Position(*checkpoint), term_at_checkpoint=term_at)
     assert plan.hard_state == HardState(*expected), name

@@ -38,7 +38,7 @@ function answer() {
     ],
     ids=["well", "just opened", "one fails", "a second fails later", "the page's node hangs"],
 )
-def test_the_line_tells_the_state_at_minute_30_from_when_each_node_was_heard(
+def test_the_line_derives_the_state_from_when_each_node_was_last_heard(
     tmp_path: Path, heard: dict[str, int], has_quorum: bool, opened: int, text: str
 ) -> None:
     script = LINE.replace("CASE", as_script([heard, has_quorum, opened]))

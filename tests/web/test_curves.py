@@ -69,7 +69,7 @@ async def test_the_curves_read_longest_ago_are_forgotten_first(monkeypatch: pyte
         ([30] * 12 + [0] * 24 + [30] * 12, 60_000 * 2),
     ],
 )
-def test_the_usual_time_between_readings_comes_from_their_number(
+def test_the_usual_interval_is_computed_from_the_number_of_readings(
     counts: list[float], usual_ms: int | None
 ) -> None:
     found = usual_ms_of(counts)

@@ -79,14 +79,14 @@ def test_language_and_zone_are_the_browsers(tmp_path: Path) -> None:
     ],
 )
 @pytest.mark.slow
-def test_silence_is_told_by_what_is_usual(
+def test_silence_is_judged_by_the_usual_interval(
     tmp_path: Path, age_ms: int, silent_ms: int | None, usual_ms: int | None, text: str
 ) -> None:
     series = as_script({"time_ms": NOON_MS - age_ms, "silent_ms": silent_ms})
     assert said(tmp_path, f"silence({series}, {as_script(usual_ms)}, {NOON_MS})") == text
 
 
-def test_row_is_called_by_what_its_group_does_not_say(tmp_path: Path) -> None:
+def test_a_rows_label_omits_its_groups_name(tmp_path: Path) -> None:
     rows = [("attic", "attic/north", "temperature"), ("attic", "attic", "door"), ("meter", "meter", "kWh")]
     calls = [
         f"labelIn({as_script(group)}, {as_script({'sensor': sensor, 'metric': metric})})"

@@ -38,7 +38,7 @@ async def test_role_is_one_for_the_role_of_the_node_and_zero_for_every_other() -
     assert found == {role: float(role is Role.LEADER) for role in Role}
 
 
-async def test_lag_is_told_by_the_leader_of_every_other_member() -> None:
+async def test_the_leader_reports_the_lag_of_every_other_member() -> None:
     samples = await scrape(FakeNode())
     assert of(samples, "raftberry_peer_lag_entries", peer="node-2") == 10
     assert of(samples, "raftberry_peer_connected", peer="node-3") == 0
@@ -80,7 +80,7 @@ async def test_a_refusal_of_writes_shows_although_there_is_a_quorum() -> None:
     assert of(samples, "raftberry_writable") == 0
 
 
-async def test_alarms_on_readings_are_told_by_state_and_their_messages_by_outcome() -> None:
+async def test_alarms_on_readings_are_counted_by_state_and_their_messages_by_outcome() -> None:
     class Alarmed(FakeNode):
         def figures(self) -> Figures:
             return replace(
@@ -103,12 +103,12 @@ async def test_alarms_on_readings_are_told_by_state_and_their_messages_by_outcom
     assert of(samples, "raftberry_notices_open") == 4
 
 
-async def test_the_end_of_each_certificate_is_told() -> None:
+async def test_the_end_of_each_certificate_is_reported() -> None:
     samples = await scrape(FakeNode(), FakeFacts(ends={"peer": 2e9}))
     assert of(samples, "raftberry_certificate_expiry_timestamp_seconds", certificate="peer") == 2e9
 
 
-async def test_the_number_of_series_changes_no_number_of_metrics() -> None:
+async def test_the_number_of_metrics_does_not_depend_on_the_series() -> None:
     few = await scrape(FakeNode(state=FakeState([("kitchen", "temperature")])))
     many = await scrape(FakeNode(state=FakeState((f"s{number}", "value") for number in range(5_000))))
     assert few.keys() == many.keys()

@@ -63,7 +63,7 @@ def test_a_leader_that_froze_is_not_heard_and_does_not_lead(tmp_path: Path) -> N
     }
 
 
-def test_a_leader_that_froze_leads_nobody_before_another_is_elected(tmp_path: Path) -> None:
+def test_a_frozen_leader_is_not_shown_as_leading_even_before_an_election(tmp_path: Path) -> None:
     messages = [
         said("node-2", 10_000, "leader", 4, event("committed", 10_000, 4)),
         said("node-1", 20_000, "follower", 4),
@@ -72,7 +72,7 @@ def test_a_leader_that_froze_leads_nobody_before_another_is_elected(tmp_path: Pa
     assert seen(tmp_path, messages, 20_000)["leader"] == ""
 
 
-def test_of_two_leaders_the_one_of_the_higher_term_leads(tmp_path: Path) -> None:
+def test_the_leader_of_the_higher_term_is_shown(tmp_path: Path) -> None:
     messages = [
         said("node-1", 20_000, "follower", 5),
         said("node-2", 20_000, "leader", 4),
@@ -84,7 +84,7 @@ def test_of_two_leaders_the_one_of_the_higher_term_leads(tmp_path: Path) -> None
     }
 
 
-def test_a_node_that_says_that_it_stops_is_away_at_once(tmp_path: Path) -> None:
+def test_a_node_that_announces_its_stop_is_shown_as_away_at_once(tmp_path: Path) -> None:
     messages = [
         said("node-1", 20_000, "follower", 5),
         said("node-2", 20_000, "follower", 5, event("stopped", 20_100, 5)),

@@ -25,14 +25,14 @@ def port(access: Access) -> httpx.AsyncClient:
 
 
 @pytest.mark.parametrize("path", ["/write", "/api/v2/write"])
-async def test_they_are_reached_without_a_token_that_reads(path: str) -> None:
+async def test_other_routes_need_no_read_token(path: str) -> None:
     async with port(TokenAccess()) as http:
         assert (await http.post(path)).text == "taken"
         assert (await http.post("/api/v2/other")).status_code == 401
 
 
 @pytest.mark.parametrize("path", ["/write", "/api/v2/write"])
-async def test_pages_of_other_sites_cannot_use_them(path: str) -> None:
+async def test_pages_of_other_sites_cannot_use_other_routes(path: str) -> None:
     async with port(OpenAccess()) as http:
         assert (await http.post(path, headers={"origin": "https://evil.example"})).status_code == 403
         assert (await http.post(path, headers={"host": "evil.example"})).status_code == 421

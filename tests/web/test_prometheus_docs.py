@@ -23,7 +23,7 @@ async def names_at_metrics() -> set[str]:
 
 
 @pytest.mark.parametrize("name", NAMED)
-async def test_every_metric_that_is_named_is_told(name: str) -> None:
+async def test_every_documented_metric_is_exported(name: str) -> None:
     found = set(re.findall(r"\b(?:raftberry|process)_[a-z_]+\b", (DOCS / name).read_text("utf-8")))
     assert found
     assert found <= await names_at_metrics()
@@ -35,7 +35,7 @@ async def test_the_table_of_metrics_is_complete() -> None:
     assert {name for name in told if name.startswith("raftberry_")} == documented
 
 
-def test_the_dashboard_has_no_two_panels_of_one_number_and_none_without_a_question() -> None:
+def test_every_panel_has_a_unique_id_and_a_query() -> None:
     panels = json.loads((DOCS / "grafana-dashboard.json").read_text("utf-8"))["panels"]
     assert len({panel["id"] for panel in panels}) == len(panels)
     assert all(target["expr"] for panel in panels for target in panel["targets"])

@@ -63,7 +63,7 @@ async def test_csv_has_times_with_nine_decimals_and_names_that_stay_text() -> No
     assert all(result.is_closed for result in node.results)
 
 
-async def test_json_has_the_same_and_null_for_what_is_no_number() -> None:
+async def test_json_has_the_same_rows_and_null_for_non_finite_values() -> None:
     async with client(stored()) as http:
         found = (await http.get(PATH, params={"format": "json"})).json()
         nothing = (await http.get(PATH, params={"format": "json", "sensor": "cellar"})).json()
@@ -82,7 +82,7 @@ async def test_many_readings_come_whole(count: int) -> None:
     assert [row["value"] for row in found] == list(range(count))
 
 
-async def test_the_least_time_there_is_is_a_time() -> None:
+async def test_the_earliest_possible_time_is_formatted() -> None:
     cluster = Cluster()
     cluster.apply(write([-(2**63)], [1.0]))
     async with client(StateNode(cluster)) as http:
@@ -133,7 +133,7 @@ async def test_windows_are_those_of_the_query_command() -> None:
         ("sensor=[ab", "sensor: '[' is never closed"),
     ],
 )
-async def test_a_wrong_question_is_answered_with_its_parameter(query: str, error: str) -> None:
+async def test_an_invalid_request_names_its_parameter(query: str, error: str) -> None:
     async with client(stored()) as http:
         answer = await http.get(f"{PATH}?{query}")
     assert answer.status_code == 400

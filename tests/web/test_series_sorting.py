@@ -58,7 +58,7 @@ async def test_series_that_are_named_come_alone_in_their_order(node: StateNode) 
     assert [(row["sensor"], row["value"]) for row in answer["series"]] == [("kitchen", "nan"), ("attic", 5.0)]
 
 
-async def test_unknown_column_is_refused_with_those_there_are(node: StateNode) -> None:
+async def test_an_unknown_column_is_refused_with_a_list_of_the_columns(node: StateNode) -> None:
     async with client(node) as http:
         answer = await http.get("/api/v1/series", params={"sort": "size"})
     assert answer.status_code == 400

@@ -44,7 +44,7 @@ async def test_a_port_in_use_is_a_configuration_error_that_says_what_to_do() -> 
     await first.stop()
 
 
-async def test_the_nodes_signals_stay_the_nodes() -> None:
+async def test_the_server_leaves_the_nodes_signal_handlers_alone() -> None:
     before = signal.getsignal(signal.SIGTERM), signal.getsignal(signal.SIGINT)
     web = WebServer(hello, "127.0.0.1:0")
     await web.start()
@@ -105,7 +105,7 @@ async def test_a_request_that_does_not_come_ends_its_connection(
     monkeypatch.setattr(server, "REQUEST_S", 0.05)
     web = WebServer(take_all, "127.0.0.1:0")
     await web.start()
-    # Less than KEEP_ALIVE_S, which would end an idle one.
+    # Wait less than KEEP_ALIVE_S, after which an idle connection would be closed anyway.
     async with asyncio.timeout(server.KEEP_ALIVE_S / 2):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
         for part in sent.partition(REQUEST)[1:] if REQUEST in sent else (sent,):
@@ -117,7 +117,7 @@ async def test_a_request_that_does_not_come_ends_its_connection(
     await web.stop()
 
 
-async def test_a_body_that_comes_slowly_but_comes_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_slow_but_steady_body_is_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "REQUEST_S", 0.05)
     monkeypatch.setattr(server, "BODY_BYTES_PER_S", 1)
     web = WebServer(take_all, "127.0.0.1:0")

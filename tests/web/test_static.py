@@ -79,7 +79,7 @@ def test_every_decision_of_consensus_is_explained() -> None:
     assert recorded <= explained, "a new kind of event: say what it means in static/explain.js, in KINDS"
 
 
-def test_all_of_it_is_small() -> None:
+def test_the_dashboards_files_are_small() -> None:
     assert sum(path.stat().st_size for path in STATIC.rglob("*") if path.is_file()) < SIZE_MAX
 
 

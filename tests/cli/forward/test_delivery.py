@@ -45,7 +45,7 @@ class Trial:
         )
 
 
-def test_lines_that_are_too_many_at_once_are_sent_in_halves():
+def test_a_batch_that_is_too_large_is_sent_in_halves():
     def judge(lines: list[str]) -> None:
         if len(lines) > 10:
             raise TooLarge("too large")
@@ -101,7 +101,7 @@ def test_a_receiver_that_begins_to_refuse_everything_loses_no_more_than_a_few_li
     assert len(trial.said) == REFUSALS_SHOWN + 1
 
 
-def test_a_receiver_that_is_away_is_asked_more_and_more_seldom_and_told_of_once():
+def test_an_absent_receiver_is_retried_with_backoff_and_reported_once():
     failures = 12
 
     def judge(lines: list[str]) -> None:

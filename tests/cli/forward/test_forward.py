@@ -73,7 +73,7 @@ def test_after_a_long_outage_a_day_is_sent_again_and_new_series_whole(nodes, raf
     }
 
 
-def test_a_time_sends_everything_again_from_there(nodes, raftberry: Raftberry, receiver):
+def test_a_start_time_resends_everything_from_then_on(nodes, raftberry: Raftberry, receiver):
     times = [THEN + number * HOUR_NS for number in range(100)]
     write(nodes, "kitchen", "temperature", *times)
     raftberry("forward", receiver.url, "--once")
@@ -163,7 +163,7 @@ def test_two_processes_with_one_name_are_noticed(nodes, raftberry: Raftberry, re
     assert "another `raftberry forward`" in result.err
 
 
-def test_a_database_that_does_not_exist_is_said_at_once(nodes, raftberry: Raftberry, receiver):
+def test_a_missing_database_is_reported_at_once(nodes, raftberry: Raftberry, receiver):
     write(nodes, "kitchen", "temperature", THEN)
     receiver.answer = lambda lines: (400, "database is required")
     result = raftberry("forward", receiver.url, "--once")

@@ -32,7 +32,7 @@ def test_a_reading_becomes_a_line_with_the_sensor_as_tag():
     ]
 
 
-def test_whole_numbers_are_written_as_floats_are():
+def test_whole_numbers_are_written_as_floats():
     whole = reading_pb2.Readings(sensor="s", metric="m", time_unix_nano=[7], int_value=[2**62])
     assert LineFormat({}).lines(whole) == [f"m,sensor=s value={2**62} 7\n"]
 
@@ -52,7 +52,7 @@ def test_tags_follow_the_sensor_and_are_escaped():
     ]
 
 
-def test_what_would_change_a_line_is_written_as_percent_code():
+def test_characters_that_would_break_a_line_are_percent_encoded():
     assert LineFormat({}).lines(readings("C:\\", "#5", 1.0)) == [f"%235,sensor=C:%5C value=1.0 {THEN}\n"]
 
 

@@ -63,7 +63,7 @@ def test_json_has_a_metric_for_each_path(topic: str, payload: str, expected: dic
         ("home/*", "1", {"home %2A": 1}),
     ],
 )  # fmt: skip
-def test_a_plain_value_has_the_last_level_as_its_metric(
+def test_a_plain_value_takes_its_metric_from_the_last_topic_level(
     topic: str, payload: str | bytes, expected: dict[str, float]
 ) -> None:
     assert values(topic, payload) == expected

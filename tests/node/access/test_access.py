@@ -50,7 +50,7 @@ def caller(**rights: object) -> Caller:
     return desk.caller("t")
 
 
-def test_where_no_token_is_required_everyone_may_do_everything() -> None:
+def test_without_required_tokens_every_caller_has_all_rights() -> None:
     found = Desk(is_token_required=False).access.authorize(None)
     assert found is EVERYONE
     found.check_operator("x")
@@ -68,7 +68,7 @@ def test_a_request_without_a_known_token_is_refused_with_what_to_do(authorizatio
         desk.access.authorize(authorization)
 
 
-def test_who_sends_no_token_hears_that_a_command_on_a_node_needs_none() -> None:
+def test_a_caller_without_a_token_is_told_that_local_commands_need_none() -> None:
     with pytest.raises(Unauthenticated, match=r"On a node itself, a command with `sudo` .* needs none"):
         Desk().access.authorize(None)
 
@@ -138,7 +138,7 @@ def test_scopes_are_globs_over_sensor_and_metric(
             assert "--write" in str(refusal.value)
 
 
-def test_each_right_is_its_own() -> None:
+def test_one_right_does_not_imply_another() -> None:
     writer = caller(write=("*",))
     with pytest.raises(PermissionDenied, match="--read"):
         writer.check_read("*", "*")

@@ -1,4 +1,6 @@
-"""Clusters with nodes of this version and the next. What needs the new level waits until all nodes know it."""
+"""Clusters with nodes of this version and the next. An operation that needs the new level waits until all nodes know
+it.
+"""
 
 from __future__ import annotations
 

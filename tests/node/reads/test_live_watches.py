@@ -104,7 +104,7 @@ def unheard(alone: Alone, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     watches._wake_all()
 
 
-async def test_one_reads_the_log_for_all_at_its_end(alone: Alone) -> None:
+async def test_one_task_reads_the_log_for_all_watchers_at_its_end(alone: Alone) -> None:
     after = alone.core.state.position.index
     watchers = [Taker() for _ in range(WATCHERS)]
     tasks = [serve(alone, watcher, after) for watcher in watchers]
@@ -159,7 +159,7 @@ async def test_entries_are_taken_for_a_time_and_then_the_loop_has_its_turn(
     await leave(*tasks)
 
 
-async def test_after_an_idle_time_an_entry_goes_round_at_once(
+async def test_after_an_idle_time_all_watchers_get_an_entry_at_once(
     alone: Alone, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now, turns = [0], LoopTurns()
@@ -328,7 +328,9 @@ async def test_a_watcher_that_joins_while_the_common_task_ends_is_served(
     await leave(task)
 
 
-async def test_a_full_one_is_left_behind_as_any_other(alone: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_full_watcher_continues_like_the_others_when_the_common_task_fails(
+    alone: Alone, monkeypatch: pytest.MonkeyPatch
+) -> None:
     after = alone.core.state.position.index
     full = Taker([False])
     told, goes_on, told_too = (serve(alone, watcher, after) for watcher in (Taker(), full, Taker()))
@@ -353,7 +355,7 @@ async def test_a_full_one_is_left_behind_as_any_other(alone: Alone, monkeypatch:
     await leave(goes_on)
 
 
-async def test_the_common_task_runs_in_no_watchers_context(alone: Alone) -> None:
+async def test_the_common_task_does_not_inherit_the_context_of_a_watcher(alone: Alone) -> None:
     identity, seen = ContextVar("identity", default=""), list[str]()
 
     class Asking(Taker):
@@ -371,10 +373,10 @@ async def test_the_common_task_runs_in_no_watchers_context(alone: Alone) -> None
     await leave(*tasks)
 
 
-async def test_a_reading_that_is_cancelled_leaves_nobody_waiting(alone: Alone) -> None:
+async def test_cancelling_the_common_task_leaves_no_watcher_waiting(alone: Alone) -> None:
     """The common task is cancelled while it waits for an entry.
 
-    Only the last watcher to leave does so; a gap would follow.
+    Normally only the last watcher to leave cancels it, because others would miss entries.
     """
     after = alone.core.state.position.index
     watcher = Taker()
@@ -390,7 +392,7 @@ async def test_a_reading_that_is_cancelled_leaves_nobody_waiting(alone: Alone) -
     await leave(task)
 
 
-async def test_a_node_in_quarantine_tells_everybody(alone: Alone) -> None:
+async def test_a_quarantine_is_reported_to_all_watchers(alone: Alone) -> None:
     tasks = [serve(alone, Taker(), alone.core.state.position.index) for _ in range(3)]
     await asyncio.sleep(0)
     alone.core.quarantine("its card is broken")
@@ -401,7 +403,7 @@ async def test_a_node_in_quarantine_tells_everybody(alone: Alone) -> None:
         await serve(alone, Taker(), alone.core.state.position.index)
 
 
-async def test_a_bug_in_reading_the_log_is_told_to_everybody(
+async def test_a_bug_in_reading_the_log_is_reported_to_all_watchers(
     alone: Alone, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tasks = [serve(alone, Taker(), alone.core.state.position.index) for _ in range(3)]
@@ -413,7 +415,7 @@ async def test_a_bug_in_reading_the_log_is_told_to_everybody(
             await task
 
 
-async def test_only_so_many_are_served_and_the_one_who_reads_for_all_is_none_of_them(
+async def test_watchers_are_limited_and_the_common_task_does_not_count(
     alone: Alone, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(live_watches, "WATCHERS_MAX", 3)
@@ -432,9 +434,7 @@ async def test_only_so_many_are_served_and_the_one_who_reads_for_all_is_none_of_
     await leave(*tasks)
 
 
-async def test_behind_the_end_or_before_what_is_kept_a_watch_is_refused_as_ever(
-    alone: Alone, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_watch_outside_the_kept_log_is_refused(alone: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
     present = serve(alone, Taker(), alone.core.state.position.index)
     await asyncio.sleep(0)
     with pytest.raises(IndexNotReached):

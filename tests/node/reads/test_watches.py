@@ -140,7 +140,7 @@ async def test_a_watch_resumes_after_a_restart() -> None:
     await end(again)
 
 
-async def test_behind_what_was_trimmed_a_watch_is_told_the_earliest_index(
+async def test_a_watch_in_the_trimmed_log_is_told_the_earliest_index(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(log_sizes, "MARK_BYTES", KIB)
@@ -186,7 +186,7 @@ async def test_a_watch_overtaken_by_the_trim_gets_an_error_and_no_false_effects(
     await end(alone)
 
 
-async def test_behind_an_index_that_the_log_has_not_reached_a_watch_is_told_the_last_one() -> None:
+async def test_a_watch_beyond_the_log_is_told_the_last_index() -> None:
     """This happens after a restore from a backup: the entries at these indexes are not those that the client saw."""
     alone = Alone()
     last = (await write(alone, 2))[-1]
@@ -199,7 +199,9 @@ async def test_behind_an_index_that_the_log_has_not_reached_a_watch_is_told_the_
     await end(alone)
 
 
-async def test_a_node_that_lags_asks_the_cluster_before_it_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_lagging_node_asks_the_cluster_before_it_refuses_an_index(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     alone = Alone()
     last = (await write(alone, 1))[-1]
     asked: list[BarrierDone] = []

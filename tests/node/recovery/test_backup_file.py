@@ -115,7 +115,7 @@ def test_a_later_format_is_refused_with_what_to_do() -> None:
         BackupReader(io.BytesIO(bytes(data)))
 
 
-def test_a_backup_of_format_1_is_restored_for_good(tmp_path: Path) -> None:
+def test_a_backup_of_format_1_can_still_be_restored(tmp_path: Path) -> None:
     """The file was made by the first version; it must stay restorable. Its bytes are golden."""
     data = GOLDEN.read_bytes()
     assert sha256(data).hexdigest() == "3a3521f18dff2d406bb8ea3880e808c1bdc756dea096b429a054f06c74570f20"

@@ -80,7 +80,7 @@ def check_recovered(tmp_path: Path, removed: list[str]) -> None:
 
 
 @pytest.mark.parametrize(("has_log", "known"), [(True, ["a", "b", "c"]), (False, ["a"])])
-def test_a_run_that_was_cut_off_behind_the_identity_is_finished_by_the_next(
+def test_a_run_interrupted_after_the_new_identity_is_finished_by_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_log: bool, known: list[str]
 ) -> None:
     def cut_off(_: LogImage) -> None:
@@ -111,7 +111,7 @@ def test_a_founder_that_heard_of_a_later_configuration_than_its_log_holds_is_rec
     check_recovered(tmp_path, ["b", "c"])
 
 
-def test_a_directory_that_was_never_told_of_a_cluster_is_refused_before_anything_is_said(
+def test_a_directory_without_a_cluster_is_refused_when_it_is_examined(
     tmp_path: Path,
 ) -> None:
     with (

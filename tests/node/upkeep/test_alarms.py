@@ -1,4 +1,4 @@
-"""Alarms on a cluster: the leader turns them when their time has come, and sends each message once."""
+"""Alarms on a cluster: the leader begins and ends them when they are due, and sends each message once."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def test_an_idle_cluster_with_alarms_writes_nothing(calm_home: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_new_leader_goes_on_with_the_time_that_runs(home: Cluster) -> None:
+def test_a_new_leader_continues_the_timer_of_an_alarm(home: Cluster) -> None:
     submit(home, set_alarm(FREEZER))
     read(home, -5.0)
     home.run_for(30 * SECOND_MS)
@@ -100,7 +100,7 @@ def test_a_new_leader_goes_on_with_the_time_that_runs(home: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_silence_is_not_told_of_sensors_that_an_outage_kept_away(home: Cluster) -> None:
+def test_an_outage_of_the_cluster_raises_no_silence_alarm(home: Cluster) -> None:
     submit(home, set_alarm(SILENT))
     read(home, 1.0, "greenhouse")
     for machine in home.machines.values():
@@ -116,7 +116,7 @@ def test_silence_is_not_told_of_sensors_that_an_outage_kept_away(home: Cluster) 
 
 
 @pytest.mark.slow
-def test_a_leader_that_lost_its_majority_proposes_no_silence(home: Cluster) -> None:
+def test_a_leader_that_lost_its_majority_proposes_no_silence_alarm(home: Cluster) -> None:
     submit(home, set_alarm(SILENT))
     read(home, 1.0, "greenhouse")
     home.run_for(59 * SECOND_MS)
@@ -167,7 +167,7 @@ def test_a_report_in_time_keeps_a_new_leader_from_sending(home: Cluster) -> None
 
 
 @pytest.mark.slow
-def test_a_receiver_that_is_down_has_everything_later_and_the_status_says_so(calm_home: Cluster) -> None:
+def test_a_receiver_that_is_down_shows_in_the_status_and_gets_everything_later(calm_home: Cluster) -> None:
     calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
     submit(calm_home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
     read(calm_home, -5.0)

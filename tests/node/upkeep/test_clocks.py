@@ -1,4 +1,4 @@
-"""Time deletes only while the clocks agree."""
+"""Readings expire by age only while the clocks agree."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def test_old_samples_and_clocks_that_jumped_do_not_count() -> None:
     assert "n2: not heard" in clocks.doubt(OWN, MEMBERS)
 
 
-def test_a_jump_of_a_year_holds_until_the_clock_was_steady_for_an_hour() -> None:
+def test_a_jump_of_a_year_pauses_retention_until_the_clock_was_steady_for_an_hour() -> None:
     time = TwoClocks()
     clocks = Clocks(time)
     time.advance(clocks, SECOND_NS)
@@ -168,7 +168,7 @@ class Late:
         return self.right.wall_ns() - self.behind_s * SECOND_NS
 
 
-def test_nobody_is_corrected_to_the_time_of_clocks_that_were_never_set() -> None:
+def test_no_clock_is_corrected_to_match_clocks_that_were_never_set() -> None:
     time = TwoClocks()
     clocks = Clocks(time)
     hear(clocks, time, 2, -time.wall // SECOND_NS)

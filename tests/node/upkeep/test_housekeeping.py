@@ -1,4 +1,4 @@
-"""A node stays small, whoever is behind."""
+"""A node's disk use stays bounded, even if a follower lags."""
 
 from __future__ import annotations
 

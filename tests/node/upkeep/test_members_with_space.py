@@ -1,4 +1,4 @@
-"""A disk without room elsewhere: the leader knows, and refuses what a majority could not keep."""
+"""Full disks on other nodes: the leader refuses writes that a majority could not store."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.node.upkeep.test_retention import submit, write
 
 @pytest.mark.parametrize("is_leader_full", [True, False])
 @pytest.mark.slow
-def test_a_majority_without_room_refuses_writes_wherever_they_are_asked(is_leader_full: bool) -> None:
+def test_every_node_refuses_writes_if_a_majority_has_no_space(is_leader_full: bool) -> None:
     with cluster() as made:
         leader, (one, other) = made.elect(), made.followers
         full, asked = ([leader], one) if is_leader_full else ([one, other], leader)
@@ -31,7 +31,7 @@ def test_a_majority_without_room_refuses_writes_wherever_they_are_asked(is_leade
         submit(made, asked, write([1], [1.0]))
 
 
-def test_one_follower_of_three_without_room_stops_nobody() -> None:
+def test_one_full_follower_of_three_stops_no_writes() -> None:
     with cluster() as made:
         leader = made.elect()
         made.followers[0].core.housekeeping.disk_has(0)
@@ -40,7 +40,7 @@ def test_one_follower_of_three_without_room_stops_nobody() -> None:
 
 
 @pytest.mark.parametrize(("full", "count"), [(1, 2), (2, 4), (2, 3)])
-def test_half_of_the_nodes_full_is_no_majority_with_room(full: int, count: int) -> None:
+def test_writes_are_refused_if_half_of_the_nodes_are_full(full: int, count: int) -> None:
     rooms = MembersWithSpace(FakeClock())
     names = [MemberId(number) for number in range(1, count + 1)]
     members = {name: Member(name, f"n{name}", name, "x:1") for name in names}

@@ -121,7 +121,7 @@ def test_all_nodes_roll_up_and_drop_the_same_and_then_write_nothing() -> None:
         assert leader.core.state.position.index == index
 
 
-def test_more_windows_than_a_round_computes_follow_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_windows_beyond_the_limit_of_a_round_follow_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(roll_ups, "WINDOWS_MAX", 7)
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
@@ -133,7 +133,7 @@ def test_more_windows_than_a_round_computes_follow_at_once(monkeypatch: pytest.M
 
 
 class _Written:
-    """Windows of the means in what each round of roll-ups wrote."""
+    """The number of windows of means that each round of roll-ups wrote."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.rounds: list[int] = []
@@ -160,7 +160,7 @@ def test_a_late_reading_has_only_its_own_window_written_again(monkeypatch: pytes
         assert len(times_of(leader, "t@1h.mean")) == 40
 
 
-def test_a_round_that_looks_at_more_windows_than_it_may_goes_on_behind_them(
+def test_the_next_round_continues_where_the_read_limit_was_reached(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(roll_ups, "WINDOWS_READ_MAX", 10)
@@ -198,7 +198,7 @@ def test_windows_that_the_roll_up_does_not_keep_are_not_written_again(
 
 
 @pytest.mark.slow
-def test_a_round_looks_at_so_many_windows_also_where_all_were_emptied(
+def test_the_read_limit_also_holds_if_all_windows_were_emptied(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(roll_ups, "WINDOWS_READ_MAX", 10)
@@ -249,7 +249,7 @@ def test_a_window_whose_values_were_all_corrected_to_nan_counts_nothing() -> Non
         assert values_of(leader, "t@1m.count") == {windows[0]: 1, windows[1]: 1}
 
 
-def test_all_windows_of_a_round_may_have_been_emptied_and_more_than_one_holds(
+def test_emptied_windows_may_take_several_rounds(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(roll_ups, "WINDOWS_MAX", 7)
@@ -265,7 +265,7 @@ def test_all_windows_of_a_round_may_have_been_emptied_and_more_than_one_holds(
 
 
 def test_roll_ups_of_readings_that_are_gone_stay_when_older_ones_come_late() -> None:
-    """The series was deleted, its roll-ups were not: what has no readings any more is not empty."""
+    """The series was deleted, but its roll-ups were not. A window without readings does not count as emptied."""
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
         old = hours_rolled_up(made, leader, 20, since=50)
@@ -276,7 +276,7 @@ def test_roll_ups_of_readings_that_are_gone_stay_when_older_ones_come_late() -> 
 
 @pytest.mark.parametrize("widths", [(HOUR_NS,), (HOUR_NS // 60, HOUR_NS, 24 * HOUR_NS)])
 @pytest.mark.slow
-def test_a_late_reading_of_a_series_that_retention_took_leaves_its_roll_ups(widths: tuple[int, ...]) -> None:
+def test_a_late_reading_of_an_expired_series_keeps_its_roll_ups(widths: tuple[int, ...]) -> None:
     with cluster(size=3, options=OPTIONS) as made:
         leader = made.elect()
         began = (made.clock.wall_ns() - 300 * HOUR_NS) // (24 * HOUR_NS) * 24 * HOUR_NS
@@ -350,7 +350,7 @@ def test_a_full_store_drops_the_oldest_readings_of_all_series_before_writes_are_
 
 @pytest.mark.parametrize("outlier_ns", [365 * 24 * HOUR_NS, -50 * 365 * 24 * HOUR_NS], ids=["ahead", "1976"])
 @pytest.mark.slow
-def test_a_full_store_gives_up_little_at_a_time_whatever_one_wrong_clock_said(
+def test_a_full_store_drops_little_at_a_time_despite_one_wrong_clock(
     outlier_ns: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)
@@ -422,7 +422,7 @@ def test_a_store_full_of_keys_does_not_say_that_readings_wait() -> None:
 
 
 @pytest.mark.slow
-def test_readings_stay_when_without_them_keys_would_fill_the_store_still() -> None:
+def test_readings_stay_if_keys_alone_would_fill_the_store() -> None:
     with cluster(size=1, options=QUOTA, consensus=RARE_HEARTBEATS) as made:
         leader = made.elect(60_000)
         fill(made, leader, 10)
@@ -536,10 +536,10 @@ def test_a_roll_up_whose_name_is_too_long_is_not_tried_and_raises_an_alarm() -> 
 
 
 @pytest.mark.slow
-def test_a_roll_up_that_the_log_refuses_rests_however_many_windows_wait(
+def test_a_refused_roll_up_pauses_however_many_windows_wait(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Both series fit, each alone: what is refused could not be foreseen."""
+    """Each series would fit alone, so the refusal could not be foreseen."""
     monkeypatch.setattr(roll_ups, "WINDOWS_MAX", 7)
     monkeypatch.setattr(roll_up_refusals, "REST_NS", 100 * SECOND_NS)
     with cluster(size=1, options=OPTIONS) as made:
@@ -579,7 +579,7 @@ def test_roll_ups_beyond_the_limit_of_series_wait_for_room_and_write_nothing() -
 
 
 @pytest.mark.slow
-def test_a_reading_ahead_of_time_is_rolled_up_when_its_time_has_come_and_not_waited_for_in_the_log() -> None:
+def test_a_future_reading_causes_no_entries_until_its_roll_up_is_due() -> None:
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
         times = minutes(made, 10)
@@ -598,7 +598,7 @@ def test_a_reading_ahead_of_time_is_rolled_up_when_its_time_has_come_and_not_wai
         assert len(times_of(leader, "t@1m.mean")) == 12
 
 
-def test_old_roll_ups_of_another_kind_raise_an_alarm_and_gone_they_are_made_anew() -> None:
+def test_old_roll_ups_of_another_kind_raise_an_alarm_and_are_rebuilt_once_deleted() -> None:
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
         times = minutes(made, 100)

@@ -1,4 +1,4 @@
-"""Everything on disk is read once in a while, slowly, and damage is found where nobody asked for it."""
+"""The scrub slowly reads everything on disk at intervals, and finds damage in data that no client reads."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_a_scrub_waits_for_a_clock_that_is_not_set_yet(monkeypatch: pytest.Monke
         assert core.events.counts["scrubbed"] == scrubs + 1
 
 
-def test_where_a_scrub_stands_rides_with_checkpoints_and_is_nobody_elses(
+def test_scrub_progress_is_saved_with_checkpoints_and_is_per_member(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(scrub, "SLICE_BYTES", 1_000)
@@ -102,7 +102,7 @@ def test_where_a_scrub_stands_rides_with_checkpoints_and_is_nobody_elses(
         assert (stranger.ended_wall_ns, stranger.percent(1)) == (0, 0)
 
 
-def test_the_record_has_its_bytes() -> None:
+def test_the_record_has_golden_bytes() -> None:
     with cluster(size=1) as made:
         found = made.machines[MemberId(1)].core.housekeeping.scrub
         found._place, found.ended_wall_ns = Place(8, b"key"), 5
@@ -110,7 +110,7 @@ def test_the_record_has_its_bytes() -> None:
         assert found.record() == ("meta", b"scrub", bytes.fromhex(golden.replace(" ", "")))
 
 
-def test_a_trim_between_the_look_at_the_anchor_and_the_read_is_not_the_end(
+def test_a_concurrent_trim_is_not_taken_for_the_end_of_the_journal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(scrub, "SLICE_BYTES", 1_000)

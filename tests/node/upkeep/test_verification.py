@@ -1,4 +1,4 @@
-"""Nodes that hash their state at one entry: who differs from a majority steps aside, and nobody else."""
+"""Nodes hash their state at one entry. Only a node that differs from a majority is quarantined."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def test_equal_nodes_find_themselves_equal() -> None:
         assert aside(made) == []
 
 
-def test_a_follower_that_differs_from_a_majority_steps_aside() -> None:
+def test_a_follower_that_differs_from_a_majority_is_quarantined() -> None:
     with cluster() as made:
         made.elect()
         odd = made.followers[0]
@@ -74,7 +74,7 @@ def test_a_follower_that_differs_from_a_majority_steps_aside() -> None:
         assert "must be rebuilt from its peers" in odd.core.quarantine_reason
 
 
-def test_a_leader_that_differs_steps_aside_too_and_the_others_go_on() -> None:
+def test_a_leader_that_differs_is_quarantined_too_and_the_others_go_on() -> None:
     with cluster() as made:
         odd = made.elect()
         spoil(odd)
@@ -89,7 +89,7 @@ def test_a_leader_that_differs_steps_aside_too_and_the_others_go_on() -> None:
         assert len(leading) == 1
 
 
-def test_where_no_majority_agrees_nobody_steps_aside_and_everybody_says_so() -> None:
+def test_without_an_agreeing_majority_all_nodes_raise_an_alarm_and_none_is_quarantined() -> None:
     with cluster(2) as made:
         made.elect()
         spoil(made.followers[0])
@@ -164,7 +164,7 @@ def test_a_write_between_two_rounds_is_in_the_second_alone() -> None:
         assert set(rounds[0].hashes.values()) != set(rounds[1].hashes.values())
 
 
-def test_who_computes_a_hash_tells_the_others_how_far_it_is() -> None:
+def test_a_hashing_node_reports_its_progress_to_the_others() -> None:
     with cluster() as made:
         made.elect()
         made.leader.core.submit(readings(5), made.clock.now_ns + 10**10, lambda _: None)

@@ -44,7 +44,7 @@ def test_a_budget_is_kept_by_fewer_commits() -> None:
     assert 0 < budget.pace_ns() < PACE_MAX_NS
 
 
-def test_a_budget_that_is_too_small_costs_a_second_a_commit_and_says_so() -> None:
+def test_a_budget_that_is_too_small_costs_a_second_per_commit_and_raises_an_alarm() -> None:
     clock = FakeClock()
     budget = WriteBudget(clock, lambda: 100 * MB)
     spend(budget, clock, seconds=3_600, commits_per_second=20, commit_bytes=20_000)
@@ -52,7 +52,7 @@ def test_a_budget_that_is_too_small_costs_a_second_a_commit_and_says_so() -> Non
     assert "more than storage.write_budget_per_day (100 MB)" in budget.alarm()
 
 
-def test_a_burst_is_not_taken_for_a_day_and_is_told_from_what_is_written_now() -> None:
+def test_a_past_burst_is_not_mistaken_for_the_daily_or_the_current_rate() -> None:
     clock, written = FakeClock(), 0
     budget = WriteBudget(clock, lambda: 2_000 * MB)
 
@@ -77,7 +77,7 @@ def test_a_burst_is_not_taken_for_a_day_and_is_told_from_what_is_written_now() -
     assert budget.alarm() == ""
 
 
-def test_batches_are_a_pace_apart_also_for_a_caller_who_is_alone() -> None:
+def test_batches_are_paced_even_for_a_single_caller() -> None:
     window = Window()
     window.pace_ns = 1_000
     assert window.is_over(1, 0)

@@ -19,7 +19,7 @@ def test_a_batch_encodes_as_the_command_would() -> None:
     assert batch.encode(time_unix_nano=5, elapsed_ns=7) == REGULAR + expected
 
 
-def test_golden_bytes_of_an_entry() -> None:
+def test_an_entry_has_golden_bytes() -> None:
     batch = Batch()
     batch.add(b"\x3a\x06\x0a\x01k\x12\x01v")
     encoded = batch.encode(time_unix_nano=1, elapsed_ns=2)

@@ -63,7 +63,7 @@ def test_numbers_taken_in_an_earlier_term_are_remembered() -> None:
     assert not queue.has_taken(PEER, 2, 1)
 
 
-def test_a_full_queue_refuses_by_number() -> None:
+def test_a_full_queue_names_the_numbers_that_it_refuses() -> None:
     refusals = Refusals()
     queue = ForwardQueue(refusals)
     queue.put(PEER, forward(2, *range(1, PROPOSALS_PENDING_MAX + 3)), no_room="")

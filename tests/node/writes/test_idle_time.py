@@ -43,7 +43,7 @@ def test_a_change_of_leader_does_not_prolong_the_life_of_a_key() -> None:
         assert leader.core.state.key_count == 0
 
 
-def test_each_of_several_leaders_goes_on_with_the_time_of_those_before() -> None:
+def test_each_leader_continues_the_elapsed_time_of_the_previous_ones() -> None:
     with cluster() as made:
         made.elect()
         put_for_a_while(made)

@@ -42,7 +42,7 @@ def test_a_batch_waits_for_nine_tenths_of_the_writers() -> None:
     assert window.is_over(18, now_ns + 1)
 
 
-def test_a_window_ends_with_the_last_of_those_who_waited() -> None:
+def test_a_window_ends_when_no_write_waits_any_more() -> None:
     window, now_ns = leading(8)
     assert not window.is_over(1, now_ns)
     assert not window.is_over(0, now_ns + 1)
@@ -88,7 +88,7 @@ def test_a_follower_forwards_soon_also_if_it_led_before() -> None:
     assert window.is_over(1, now_ns), "a caller who is alone never waits"
 
 
-def test_nothing_queued_begins_no_window() -> None:
+def test_an_empty_queue_begins_no_window() -> None:
     window, now_ns = leading(9)
     assert not window.is_over(0, now_ns)
     assert window.ends_ns is None
