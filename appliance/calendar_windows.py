@@ -148,7 +148,7 @@ class Run(NamedTuple):
 class CalendarWindows:
     """The windows of a step in a time zone.
 
-    Times are nanoseconds since the epoch; a begin may lie outside 64 bits.
+    Times are nanoseconds since the epoch; a window's start may lie outside 64 bits.
     """
 
     step: Step
@@ -243,7 +243,7 @@ def _begin_of_month(month: int, changes: list[tuple[int, int]]) -> int:
 
 
 def _offset_changes(zone: ZoneInfo | ZoneOffsets, first: int, last: int) -> list[tuple[int, int]]:
-    """Return (since when, offset from UTC) in nanoseconds, from an instant at or before first until last."""
+    """Return the UTC offsets in effect from `first` to `last`, as (start time, offset) in nanoseconds."""
     if isinstance(zone, ZoneOffsets):
         return zone.between(first, last)
     years = range(_year_of(first), _year_of(last) + 1)

@@ -20,7 +20,7 @@ class Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class NodeOptions(Section, frozen=True):
-    """[node]"""
+    """The section [node]."""
 
     name: str = ""
     """Unique in the cluster. If empty, load() takes the name in the data directory, or the host name for a new
@@ -32,7 +32,7 @@ class NodeOptions(Section, frozen=True):
 
 
 class ClusterOptions(Section, frozen=True):
-    """[cluster]"""
+    """The section [cluster]."""
 
     initial_members: dict[str, str] = {}
     """Each founder's name and peer address. If empty, this node founds a cluster of one."""
@@ -50,7 +50,7 @@ class ClusterOptions(Section, frozen=True):
 
 
 class StorageOptions(Section, frozen=True):
-    """[storage]"""
+    """The section [storage]."""
 
     data: str = "/var/lib/raftberry"
     size_max_bytes: Size = msgspec.field(default=Size(0), name="size_max")
@@ -75,20 +75,20 @@ class StorageOptions(Section, frozen=True):
 
 
 class JournalOptions(Section, frozen=True):
-    """[journal]"""
+    """The section [journal]."""
 
     size_max_bytes: Size = msgspec.field(default=Size(256 * limits.MIB), name="size_max")
 
 
 class WatchOptions(Section, frozen=True):
-    """[watch]"""
+    """The section [watch]."""
 
     keep_bytes: Size = Size(64 * limits.MIB)
     """Log kept behind the checkpoint for watches that resume."""
 
 
 class ClientOptions(Section, frozen=True):
-    """[client]"""
+    """The section [client]."""
 
     address: str = AUTO
 
@@ -98,7 +98,7 @@ class ClientOptions(Section, frozen=True):
 
 
 class PeerOptions(Section, frozen=True):
-    """[peer]"""
+    """The section [peer]."""
 
     address: str = AUTO
 
@@ -108,20 +108,20 @@ class PeerOptions(Section, frozen=True):
 
 
 class WebOptions(Section, frozen=True):
-    """[web]"""
+    """The section [web]."""
 
     address: str = AUTO
 
 
 class DevicesOptions(Section, frozen=True):
-    """[devices]"""
+    """The section [devices]."""
 
     address: str = ""
     """The unencrypted port for boards without TLS 1.3. Closed if empty."""
 
 
 class MqttOptions(Section, frozen=True):
-    """[mqtt]"""
+    """The section [mqtt]."""
 
     url: str = ""
     """The broker's URL, a secret because it contains user and password. The same on every node, since the leader
@@ -134,7 +134,7 @@ class MqttOptions(Section, frozen=True):
 
 
 class BackupOptions(Section, frozen=True):
-    """[backup]"""
+    """The section [backup]."""
 
     folder: str = ""
     """The folder for backups, on another disk than the data. If empty, this node makes no backups by itself."""
@@ -145,7 +145,7 @@ class BackupOptions(Section, frozen=True):
 
 
 class SecurityOptions(Section, frozen=True):
-    """[security]"""
+    """The section [security]."""
 
     insecure: bool = False
     """Listen beyond loopback without TLS."""
@@ -155,6 +155,6 @@ class SecurityOptions(Section, frozen=True):
 
 
 class LogOptions(Section, frozen=True):
-    """[log]"""
+    """The section [log]."""
 
     level: str = "info"

@@ -113,12 +113,11 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The members of the cluster (Ongaro's thesis, chapter 4): the founders, or those of the latest entry about them.
+    """The members of the cluster (Ongaro's thesis, chapter 4), from the latest membership entry or the founding.
 
-    members: by member id. removed: former members, which never return; oldest first, in limited number.
-
-    last_number: the highest number ever given. index: the index of the entry, or 0 for founders. Version 0: nothing
-    is known.
+    `members` holds them by id. `removed` lists a limited number of former members, oldest first; they never return.
+    `last_number` is the highest member number ever given. `index` is that of the entry, or 0 for the founders.
+    Version 0 means that the members are not known.
     """
 
     version: int = 0

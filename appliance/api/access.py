@@ -1,8 +1,8 @@
 """Access control for every call on the client port: who the caller is, and whether it may call the method.
 
-Invariant: a method that is not named here is for operators only, so that a new method is closed until somebody opens
-it. The caller is identified, or refused, before the request's body is read, because gRPC asks for the handler first.
-The services check with `present_caller` which series and keys a caller may touch. Loop thread.
+Invariant: a method that is not named here is for operators only, so that a new method is closed by default. The
+caller is identified, or refused, before the request's body is read, because gRPC asks for the handler first. The
+services check with `present_caller` which series and keys a caller may touch. Loop thread.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The number of ended calls by method and status code, for the metrics.
 
-Invariant: the keys are the methods that are served times gRPC's codes, so they are bounded. A stream is one call,
-counted when it ends. Loop thread.
+Invariant: there is at most one key per served method and status code. A stream is one call, counted when it ends.
+Loop thread.
 """
 
 from __future__ import annotations

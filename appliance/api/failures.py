@@ -65,7 +65,7 @@ def status_of(error: BaseException) -> status_pb2.Status:
     Fatal errors, and errors that are not ours, reveal no internals.
     """
     verdict = _verdict(error)
-    # grpc's own stub types code.value as Any-like; it is (number, text).
+    # grpc's type stubs do not say that code.value is (number, text).
     number: int = verdict.code.value[0]
     message = str(error) if verdict is not _INTERNAL else "internal error; the node's journal says more"
     status = status_pb2.Status(code=number, message=message)

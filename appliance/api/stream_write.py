@@ -41,7 +41,7 @@ class _InFlight:
 
 
 class StreamWriter:
-    """The state of one StreamWrite call. fail ends the call with an error that is no answer to a single request."""
+    """The state of one StreamWrite call. `fail` ends the call with an error that concerns the whole stream."""
 
     def __init__(
         self, node: Node, listed: ListedRequests, call: Context, fail: Callable[[Exception], None]
@@ -149,7 +149,7 @@ class StreamWriter:
 
 
 def _response(sequence: int, outcome: OperationResult | Exception) -> reading_pb2.StreamWriteResponse:
-    """Return the response to a request. An error that is no answer to a single request is raised."""
+    """Return the response to a request. An error that concerns the whole stream is raised."""
     if isinstance(outcome, NotApplied | OutcomeUnknown):
         return reading_pb2.StreamWriteResponse(sequence=sequence, status=failures.status_of(outcome))
     if isinstance(outcome, Exception):

@@ -12,7 +12,7 @@ from appliance.intake.mqtt.broker import parse_broker
 
 
 def check_passwords(directory: Path) -> Iterator[Finding]:
-    """Yield a finding for each file with the broker's password that everybody may read."""
+    """Yield a finding for each file with the broker's password that all users may read."""
     for file in sorted([*directory.glob("*.toml"), *directory.glob("conf.d/*.toml")]):
         try:
             is_open = bool(file.stat().st_mode & stat.S_IROTH)

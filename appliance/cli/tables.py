@@ -99,7 +99,7 @@ def _aligned(cells: Sequence[list[str]], widths: Sequence[int], is_right: Sequen
 
 
 def _padded(cells: list[str], width: int, is_right: bool) -> list[str]:
-    # Padding counts characters, so it gets a smaller width where some of them take two columns or none.
+    # Padding counts characters, not columns, so correct the width for wide and zero-width characters.
     pad = str.rjust if is_right else str.ljust
     return [
         pad(cell, width) if cell.isascii() else pad(cell, width - cell_len(cell) + len(cell))

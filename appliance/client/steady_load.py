@@ -282,7 +282,7 @@ class SteadyLoad:
                     cluster_pb2.GetStatusRequest(), timeout=ATTEMPT_S, metadata=self._metadata
                 )
             except grpc.aio.AioRpcError:
-                # The node is down. The missing entries show it.
+                # The node is down. This shows as a gap in its recorded statuses.
                 pass
             else:
                 self.looks.append(

@@ -25,7 +25,9 @@ class Picked(NamedTuple):
 
 
 def pick(selector: Selector, parts: Sequence[Picked]) -> Picked:
-    """Return one reading for each window. Like InfluxDB, prefer the greater of two at one time, then the earlier."""
+    """Return one reading for each window. As in InfluxDB, the greater value wins at equal times, and the earlier
+    time wins at equal values.
+    """
     labels, times, values = (np.concatenate(columns) for columns in zip(*parts, strict=True))
     greatest_first = ~values if values.dtype.kind == "i" else -values
     keys = {

@@ -55,7 +55,7 @@ class Queries:
         *,
         wall_ns: Callable[[], int] = time.time_ns,
     ) -> None:
-        """Create the endpoint. authorization_of: finds a request's token. headers: for every answer."""
+        """Create the endpoint. `authorization_of` finds a request's token. `headers` are added to every answer."""
         self._node = node
         self._access = access
         self._authorization_of = authorization_of

@@ -58,7 +58,7 @@ class Calculation:
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """One column of SELECT: the field, aggregated, then transformed, then calculated with."""
+    """One column of SELECT: a field with its aggregate, transformation and arithmetic, applied in that order."""
 
     field: str
     aggregate: Aggregate | None = None

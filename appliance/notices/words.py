@@ -12,8 +12,7 @@ LINES_MAX: Final = 20
 LATE_FROM_NS: Final = 120 * 1_000_000_000
 """The age from which an event is marked as late.
 
-Below it, an event may only have waited for others to share its request.
-"""
+A shorter delay may just be the wait for other events to share the request."""
 
 
 def title_of(message: Message) -> str:

@@ -198,7 +198,9 @@ class OutboundLane:
         self._events.on_down(reason)
 
     def _log_failure(self, reason: str) -> None:
-        """Log a failure once per change of an address's reason: an absent peer is dialled every second for hours."""
+        """Log a failure only if its reason for this address has changed: an absent peer is dialled every second for
+        hours.
+        """
         peer = self._peer
         if reason != self._last_failures.get(peer.address):
             self._last_failures[peer.address] = reason

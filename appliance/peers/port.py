@@ -89,7 +89,7 @@ class PeerPort:
                 head = await _head_of(connection)
                 lane = LANE_OF_PRELUDE.get(head)
                 if lane is not None:
-                    # Even a refused peer gets the prelude back, so that they know that a node is here.
+                    # Even a refused peer gets the prelude back, so that it knows that a node is here.
                     await asyncio.get_running_loop().sock_sendall(connection, head)
                     if self._may_begin(host):
                         stream = await self._begin(connection)

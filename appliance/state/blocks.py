@@ -202,7 +202,7 @@ class BlockBuilder:
                     found = chunk
                 if count == left or self._waste(size) <= WASTE_MAX:
                     break
-                # Half a percent below the proportion, because one step too far costs another try.
+                # Aim half a percent below the estimate, because overshooting costs another try.
                 count = max(min(int(count * self._target / size * 0.995), above - 1, left), count + 1)
             else:
                 above = min(above, count)

@@ -44,7 +44,7 @@ class Cut(NamedTuple):
 
 
 class PlacedChunk(NamedTuple):
-    """A chunk. place: that of the first single reading that was written later."""
+    """A chunk, with the place of the first single reading that was written after it."""
 
     place: int
     row: int
@@ -52,7 +52,7 @@ class PlacedChunk(NamedTuple):
 
 
 class _Part:
-    """Memory for single readings. place: that of its first reading among all that this process has seen.
+    """Memory for single readings. `place` is the number of its first reading, counted since the process started.
 
     Its memory is reserved at once, and used only as far as it is written.
     """

@@ -183,7 +183,7 @@ class StoredReadings:
         return self._segments
 
     def _sheets_from(self, segment: Segment, number: int) -> Iterator[Readings]:
-        """Yield the segment's sheets from the first one on that may have the series."""
+        """Yield the segment's sheets, starting with the first that may hold the series."""
         last_key, last_sheet = self._sheets.get(segment.key, (b"", None))
         if last_sheet is not None and last_sheet.numbers[0] < number <= last_sheet.numbers[-1]:
             yield last_sheet

@@ -159,8 +159,7 @@ class DataDirectory:
         return path.read_text(errors="replace").strip() if path.exists() else ""
 
     def mark_removed(self, reason: str) -> None:
-        """Store the reason durably, so that the next start does not dial for ever the members that removed
-        this node."""
+        """Store the reason durably, so that the node does not keep dialling its former peers after a restart."""
         write_file(self._path / REMOVED_FILE, f"{reason}\n".encode())
 
     def join(self, cluster_id: ClusterId, configuration: Configuration) -> None:

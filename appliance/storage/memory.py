@@ -143,7 +143,8 @@ class MemoryJournal:
         state = self._disk.journal_state()
         entries = self._disk.entries
         if any(isinstance(operation, TruncateFrom | TrimTo) for operation in operations):
-            # These read the disk's entries, and a commit that finds damage must leave everything as it was.
+            # Work on a copy. These operations read the disk's entries, and a commit that finds damage must leave
+            # everything as it was.
             entries = dict(entries)
         peers = self._disk.peers
         for operation in operations:

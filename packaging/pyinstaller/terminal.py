@@ -22,7 +22,7 @@ while time.monotonic() < end:
     if found:
         said = os.read(terminal, 4096).decode().strip()
         code = os.waitstatus_to_exitcode(status)
-        # Ended by the signal, or with the status that a shell gives to that.
+        # Accept death by SIGINT, or the status 130 by which a shell reports it.
         sys.exit(0 if code in (130, -2) and said == "^C" else f"terminal: status {code}, said {said!r}")
     time.sleep(0.1)
 os.kill(process, 9)

@@ -58,7 +58,7 @@ def test_a_cell_without_a_figure_is_empty_and_has_no_ratio() -> None:
     ]
 
 
-def test_the_floor_has_its_own_table() -> None:
+def test_the_machines_limits_have_their_own_table() -> None:
     figures = figures_of(
         p50_flush={"disk": [0.25]}, rate_echo={"echo": [90_000.0]}, rate_bulk={"etcd": [1.0]}
     )

@@ -127,7 +127,7 @@ def record_of(found: list[int]) -> dict[str, Any]:
     return make_record(setting, Span(1.0, 2.0, 5.0), [fault], acks, looks, writes)
 
 
-def test_a_fault_costs_the_gap_the_elections_and_the_catching_up() -> None:
+def test_the_cost_of_a_fault_includes_gap_elections_and_catching_up() -> None:
     (fault,) = record_of([1, 2, 3, 4, 5, 6, 7])["faults"]
     assert (fault["began_s"], fault["lifted_s"], fault["until_s"]) == (1.0, 3.0, 4.0)
     assert (fault["without_writes_ms"], fault["elections"], fault["catch_up_ms"]) == (1800, 1, 500)

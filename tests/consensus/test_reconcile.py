@@ -68,13 +68,13 @@ def test_a_rejection_does_not_step_below_the_commit_index() -> None:
     assert reconcile(Log([1, 2, 2, 2]), Position(14, 3), [], commit_index=13) == Rejected(14)
 
 
-def test_entries_from_below_the_anchor_are_taken_from_the_anchor_on() -> None:
+def test_entries_from_before_the_logs_start_are_skipped() -> None:
     log = Log([1])
     verdict = reconcile(log, Position(8, 1), entries(9, 1, 1, 1, 2), commit_index=10)
     assert verdict == Accepted(Position(11, 1), entries(12, 2), verified_index=12, conflict_index=None)
 
 
-def test_a_heartbeat_from_below_the_anchor_verifies_the_anchor() -> None:
+def test_a_heartbeat_from_before_the_logs_start_is_acknowledged_at_its_start() -> None:
     verdict = reconcile(Log([1]), Position(5, 1), [], commit_index=10)
     assert verdict == Accepted(Position(11, 1), [], verified_index=10, conflict_index=None)
 

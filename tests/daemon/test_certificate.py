@@ -47,7 +47,7 @@ def test_a_certificate_without_the_shared_name_is_renewed(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(("pem", "status"), [(b"-----BEGIN CERTIFICATE-----\n", 200), (b"", 404)])
-async def test_the_cas_certificate_is_public(pem: bytes, status: int) -> None:
+async def test_the_ca_certificate_is_public(pem: bytes, status: int) -> None:
     address = f"127.0.0.1:{free_port()}"
     config = load(path=Path("/dev/null"), environment={}, flags={"web.address": address})
     node = FakeNode()

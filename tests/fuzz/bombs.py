@@ -81,7 +81,7 @@ def _series_columns(count: int, codec: int, column: bytes) -> command_pb2.Series
 
 
 def _command(count: int, codec: int) -> bytes:
-    """Build an entry of some 20 KB with a hundred series, each of which makes the claim."""
+    """Build an entry of some 20 KB with a hundred series, each of which claims a huge size."""
     write = command_pb2.WriteReadings(columns=[_series_columns(count, codec, CONSTANT)] * 100)
     operation = command_pb2.Operation(write=write)
     return command_pb2.Command(format=1, operations=[operation]).SerializeToString()

@@ -102,7 +102,7 @@ def hostile(seeds: Sequence[bytes]) -> st.SearchStrategy[bytes]:
 # messages ------------------------------------------------------------------------------------------------
 
 Choices = dict[str, st.SearchStrategy[Any]]
-"""Strategies for single fields by full name, in the place of those for the field's type."""
+"""Strategies for single fields, by full name. They replace the default for the field's type."""
 
 
 def messages(

@@ -105,13 +105,13 @@ def test_peers_of_two_clusters_are_refused() -> None:
         decide("node-2", joined("node-1", 0x22), other)
 
 
-def test_other_initial_members_are_named() -> None:
+def test_a_different_list_of_initial_members_is_reported() -> None:
     other = dataclasses.replace(answer("node-2"), founders=("node-1", "node-2", "node-4"))
     with pytest.raises(ConfigurationError, match="only here: node-3; only there: node-4"):
         decide("node-1", other)
 
 
-def test_an_address_of_another_node_is_named() -> None:
+def test_an_address_that_leads_to_the_wrong_node_is_reported() -> None:
     with pytest.raises(ConfigurationError, match=r"at pi-2\.local:7441 answers node-3, not node-2"):
         decide_founding(founder("node-1"), {"node-2": answer("node-3")})
 

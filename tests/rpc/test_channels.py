@@ -24,7 +24,7 @@ async def echo(request: bytes, _call: Call) -> bytes:
 
 @pytest.fixture
 def proxy(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Name a port that nobody listens on as the proxy for everything."""
+    """Set the proxy for all traffic to a port without a listener."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = f"http://127.0.0.1:{free.getsockname()[1]}"
     for name in ("http_proxy", "https_proxy", "grpc_proxy", "HTTP_PROXY", "HTTPS_PROXY"):

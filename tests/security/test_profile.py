@@ -160,7 +160,7 @@ def test_a_key_that_is_not_that_of_its_certificate_is_refused(keyring: Keyring) 
         Keyring(keyring.path.parent)
 
 
-def test_a_node_without_the_cas_key_keeps_its_certificate_until_it_gets_the_key(
+def test_a_node_without_the_ca_key_keeps_its_certificate_until_it_gets_the_key(
     keyring: Keyring, tmp_path: Path
 ) -> None:
     assert keyring.authority is not None

@@ -191,7 +191,7 @@ def test_a_script_fails_when_its_guard_is_off(monkeypatch: pytest.MonkeyPatch, c
     ],
     ids=lambda value: value.__name__ if callable(value) else "",
 )
-def test_each_of_a_few_seeds_fails_without_the_rule_of_the_pipeline(
+def test_each_of_a_few_seeds_fails_if_promises_do_not_wait_for_the_disk(
     monkeypatch: pytest.MonkeyPatch, ablate: Callable[[Patch], None], checks: set[str], size: int
 ) -> None:
     """The rule H1: promises wait for the disk."""

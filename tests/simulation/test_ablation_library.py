@@ -369,7 +369,7 @@ print(digest())
 """
 
 
-def test_h24_without_numbers_for_hashes_a_run_depends_on_the_hash_seed() -> None:
+def test_h24_a_run_depends_on_the_hash_seed_unless_nodes_hash_by_number() -> None:
     first, second = (_digests(hash_seed) for hash_seed in ("1", "2"))
     assert first[0] == second[0]
     assert first[1] != second[1]

@@ -53,7 +53,7 @@ def test_roll_ups_beyond_the_allowance_count_like_other_series() -> None:
     assert refusal(node, "c")
 
 
-def test_roll_ups_count_until_all_members_know_the_allowance() -> None:
+def test_roll_ups_count_towards_the_limit_until_all_members_are_upgraded() -> None:
     node = make_node(5, features.ROLL_UP_ALLOWANCE - 1)
     assert not refusal(node, "a", *figures("a@1m"))
     assert "there are 5 series (limit 5) and" in refusal(node, "a@1h.min")

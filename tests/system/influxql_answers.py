@@ -152,7 +152,7 @@ def _row_order(row: list[Any]) -> list[tuple[bool, float]]:
 
 
 def write_whole_numbers(node: Node) -> None:
-    """Begin the series of whole numbers: a line's `i` alone does not make one."""
+    """Create the integer series. The suffix `i` in a line would not create one."""
     columns = [series_name("air", {"host": host, "room": room}, "fans") for host, room in ROOMS]
     readings = [
         reading_pb2.Readings(sensor=sensor, metric=metric, time_unix_nano=[START_S * 10**9], int_value=[1])

@@ -108,7 +108,7 @@ async def test_only_a_page_of_this_node_can_mute() -> None:
         assert not (await shown(http))["alarms"][0]["muted"]
 
 
-async def test_a_token_without_the_right_of_an_operator_sees_and_does_not_mute() -> None:
+async def test_a_token_without_the_operator_right_can_see_alarms_but_not_mute_them() -> None:
     async with client(StateNode(warm_home()), TokenAccess()) as http:
         for token, may_mute, status in (("secret-2", False, 403), ("secret-1", True, 200)):
             http.headers["authorization"] = f"Bearer {token}"

@@ -32,7 +32,7 @@ def of(samples: Samples, name: str, **labels: str) -> float:
     return samples[name, frozenset(labels.items())]
 
 
-async def test_role_is_one_for_the_role_of_the_node_and_zero_for_every_other() -> None:
+async def test_the_role_metric_is_one_only_for_the_nodes_role() -> None:
     samples = await scrape(FakeNode())
     found = {role: of(samples, "raftberry_role", role=role.value) for role in Role}
     assert found == {role: float(role is Role.LEADER) for role in Role}

@@ -52,7 +52,7 @@ def event(kind: str, at_ms: int, term: int) -> dict[str, Any]:
 def test_a_leader_that_froze_is_not_heard_and_does_not_lead(tmp_path: Path) -> None:
     messages = [
         said("node-2", 10_000, "leader", 4),
-        # A node's events come more often than its status: the last word of the frozen node is one of them.
+        # Events come more often than statuses, so the frozen node's last message is an event.
         {**said("node-2", 10_500, "", 4, event("committed", 10_500, 4)), "status": None},
         said("node-1", 20_000, "follower", 5),
         said("node-3", 20_000, "leader", 5),

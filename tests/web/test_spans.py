@@ -14,7 +14,7 @@ HOUR_MS = 3_600_000
 @pytest.mark.parametrize(
     ("period", "hours"), [("day", 23), ("week", 7 * 24 - 1), ("month", 31 * 24 - 1), ("year", 365 * 24)]
 )
-def test_a_period_is_that_of_the_readers_clock(tmp_path: Path, period: str, hours: int) -> None:
+def test_a_period_follows_the_browsers_time_zone(tmp_path: Path, period: str, hours: int) -> None:
     # Noon of 29 March 2026 in Berlin: a Sunday that has 23 hours.
     script = f"""import {{ periodAt }} from "./spans.js";
         const answer = () => periodAt("{period}", Date.UTC(2026, 2, 29, 10));"""

@@ -55,7 +55,7 @@ class Selection:
 
 
 class ReceiverRestarted(Exception):
-    """The receiver was away. What it took last may be lost."""
+    """The receiver was away. The last lines that it took may be lost."""
 
 
 class Forwarding:

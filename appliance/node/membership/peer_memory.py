@@ -58,7 +58,7 @@ class Acquaintances:
             self.has_news = True
 
     def keep(self, members: Collection[MemberId]) -> None:
-        """Forget all other peers. They were removed, and their ids never come back."""
+        """Keep only these peers. The others were removed, and their ids never come back."""
         gone = [member for member in (*self._memory, *self.refused) if member not in members]
         for member in gone:
             self._memory.pop(member, None)

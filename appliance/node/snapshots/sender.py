@@ -108,7 +108,7 @@ class SnapshotSender:
             self._end(member, None)
 
     def keep(self, members: Collection[MemberId]) -> None:
-        """End the transfers to all other nodes. They were removed."""
+        """Keep only the transfers to these members. The other nodes were removed."""
         for member in [member for member in self._transfers if member not in members]:
             self._end(member, None)
 

@@ -482,7 +482,7 @@ LOG_HEAVY = replace(QUOTA, watch_keep_bytes=MIB, journal_bytes_max=4 * MIB, chec
 
 @pytest.mark.parametrize("when_full", [REFUSE, DROP_OLDEST])
 @pytest.mark.slow
-def test_in_a_full_quota_the_log_makes_room_before_readings_go_or_writes_are_refused(
+def test_a_full_quota_trims_the_log_before_it_drops_readings_or_refuses_writes(
     when_full: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_sizes, "MARK_BYTES", 10_000)

@@ -64,7 +64,7 @@ def test_the_caller_gets_the_result_of_apply() -> None:
     assert len(proposals) == 0
 
 
-def test_a_refusal_by_apply_is_told_as_not_applied_unless_a_snapshot_may_hold_the_write() -> None:
+def test_a_refused_write_is_not_applied_unless_a_snapshot_may_hold_it() -> None:
     refusal = Overloaded("refused")
     proposals, outcomes = make(put(sequence=4), put(sequence=5))
     proposals.applied(proposals.take(3, is_forwarded=False)[0], applied(12, refusal))

@@ -128,7 +128,7 @@ class Campaign:
             with tempfile.TemporaryDirectory(dir=self.folder) as folder:
                 self.life_of_three(goal, 1_000 + life, Path(folder))
 
-    # a cluster of one: the strictest judge, there is no other copy -------------------------------------------
+    # a cluster of one, which has no other copy to hide a loss ------------------------------------------------
 
     def life_of_one(self, goal: int, life: int) -> None:
         if not self.wanted(ALONE, goal):

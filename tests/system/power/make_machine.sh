@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# make_machine.sh ROOT SITE OUT: kernel, initrd, root.img and data.img of the machine that loses power.
-#   ROOT  unpacked Debian with python3, SITE the libraries and raftberry: as script/build leaves them.
+# make_machine.sh ROOT SITE OUT: builds kernel, initrd, root.img and data.img of the machine that loses power.
+#   ROOT is an unpacked Debian with python3, SITE the libraries and raftberry, as script/build leaves them.
 # Nothing of the machine runs here: packages are only unpacked, file systems made from directories.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
