@@ -138,7 +138,7 @@ def parse_step(text: str) -> Step:
 
 
 class Run(NamedTuple):
-    """Windows of equal length: at `begin`, `begin + width_ns` and so on, up to the begin of the next run."""
+    """Windows of equal length: at `begin`, `begin + width_ns` and so on, up to the start of the next run."""
 
     begin: int
     width_ns: int
@@ -164,7 +164,7 @@ class CalendarWindows:
         return [run for run in runs[start:] if run.begin <= last]
 
     def begins(self, first: int, last: int) -> Iterator[int]:
-        """Yield the begins of the windows that hold the times from first to last."""
+        """Yield the starts of the windows that hold the times from first to last."""
         runs = self.runs(first, last)
         ends = [run.begin for run in runs[1:]] + [last + 1]
         for run, end in zip(runs, ends, strict=True):
@@ -172,11 +172,11 @@ class CalendarWindows:
             yield from range(run.begin + skipped, end, run.width_ns)
 
     def begin_of(self, time: int) -> int:
-        """Return the begin of the window that holds a time."""
+        """Return the start of the window that holds a time."""
         return next(self.begins(time, time))
 
     def end_of(self, time: int) -> int:
-        """Return the end of the window that holds a time: the begin of the next one."""
+        """Return the end of the window that holds a time: the start of the next one."""
         begin = self.begin_of(time)
         return next(one for one in self.begins(begin, begin + 2 * self._longest_ns) if one > begin)
 
@@ -232,7 +232,7 @@ def _month_of(time: int) -> int:
 
 
 def _begin_of_month(month: int, changes: list[tuple[int, int]]) -> int:
-    """Return when the wall clock first showed the begin of a month, or a later time if it skipped that."""
+    """Return when the wall clock first showed the start of a month, or a later time if it skipped that."""
     years, months = divmod(month, 12)
     wall = (datetime(1970 + years, months + 1, 1, tzinfo=UTC) - _EPOCH).days * DAY_NS
     place = max(bisect_right(changes, (wall - 2 * DAY_NS, 0)) - 1, 0)
@@ -261,7 +261,7 @@ def _year_of(time: int) -> int:
 
 @lru_cache(maxsize=2_048)
 def _changes_of_year(zone: ZoneInfo, year: int) -> tuple[tuple[int, int], ...]:
-    """Return the offset at the begin of a year (of UTC) and each later one. No time zone changes twice a day."""
+    """Return the offset at the start of a year (of UTC) and each later one. No time zone changes twice a day."""
     start = datetime(year, 1, 1, tzinfo=UTC)
     if zone.key == "UTC":
         return (((start - _EPOCH).days * DAY_NS, 0),)

@@ -25,7 +25,7 @@ DEFLATED = b"\4"
 """The first byte of an entry that holds a compressed Command (state/entry.py)."""
 
 NO_OP = b"\1"
-"""The first byte of a leader's first entry in its term, and of the placeholder at the begin of a log."""
+"""The first byte of a leader's first entry in its term, and of the placeholder at the start of a log."""
 
 CONFIGURATION = b"\2"
 """The first byte of an entry that holds only a Configuration. The encoded message follows."""

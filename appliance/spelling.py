@@ -1,4 +1,4 @@
-"""One spelling for names and units: `ü` may be one character, or a u with a combining mark behind it.
+"""One spelling for names and units: `ü` may be one character, or a u with a combining mark after it.
 
 Programs and files spell both, and people see no difference. New names are kept composed (Unicode's form NFC). The
 exceptions are in state/kept_spellings.py. Invariant: a composed text is returned unchanged, and no result is longer

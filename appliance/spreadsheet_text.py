@@ -10,7 +10,7 @@ import re
 from typing import Final
 
 _FORMULA: Final = re.compile(r"'*[=+\-@\t\r＝＋－＠]")
-"""The begin of a formula, also in full width as Japanese spreadsheets accept it, and also after `'`."""
+"""The start of a formula, also in full width as Japanese spreadsheets accept it, and also after `'`."""
 
 
 def to_spreadsheet(text: str) -> str:

@@ -179,7 +179,7 @@ def _begins_in(raw: bytes, parts: list[bytes]) -> Begins | None:
 
 
 def _operation(known: _Known, readings: Readings, rest: wire_pb2.WriteRequestParts) -> command_pb2.Operation:
-    """Return the operation of a known request. rest: the whole request, or the part behind its readings."""
+    """Return the operation of a known request. rest: the whole request, or the part after its readings."""
     return command_pb2.Operation(
         producer_id=validate.producer(rest.producer_id, rest.sequence),
         sequence=rest.sequence,

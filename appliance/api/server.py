@@ -72,7 +72,9 @@ _OPTIONS: Final = (
 
 
 class ClientServer:
-    """The server of a node's client port at address (HOST:PORT; port 0: any free one). credentials None: plaintext."""
+    """The server of a node's client port at HOST:PORT. Port 0 takes any free port. Without credentials it is
+    plaintext.
+    """
 
     def __init__(
         self,
@@ -85,9 +87,9 @@ class ClientServer:
         inviter: tokens.Inviter | None = None,
         extras: Mapping[str, Handlers] | None = None,
     ) -> None:
-        """Prepare the server. address may be unix:PATH. access None: clients need no token.
+        """Prepare the server. `address` may be unix:PATH. If `access` is None, clients need no token.
 
-        fingerprint: of the cluster's CA. extras: services beside those that every port of a node has.
+        `fingerprint` is that of the cluster's CA. `extras` are services in addition to those of every port.
         """
         self._fingerprint = fingerprint
         self._inviter = inviter

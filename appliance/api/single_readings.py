@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from appliance.state.series_keys import SeriesKey, varint
 
 READING: Final = np.dtype([("time_tag", "<u2"), ("time", "<i8"), ("value_tag", "<u2"), ("value", "<i8")])
-"""The end of the message: two packed columns of 8 bytes, each behind its tag and length."""
+"""The end of the message: two packed columns of 8 bytes, each after its tag and length."""
 
 ONE_READING: Final = struct.Struct("<HqHQ")
 """The same layout, for a single message."""

@@ -130,7 +130,7 @@ class _FileReader:
             self._are_commands = mark == b"DDL"
 
     def _read_lines(self, content: bytes, *, goes_on: bool) -> bytes:
-        """Take in lines. Return the last one if its text goes on behind the content."""
+        """Take in lines. Return the last one if its text goes on after the content."""
         if self._are_commands or not content:
             return b""
         reader = LineReader(content, 1, self._cache, _refuse_without_time, goes_on=goes_on)

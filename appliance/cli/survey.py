@@ -189,7 +189,7 @@ def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, head: int)
 
 
 def _peer_row(peer: cluster_pb2.Peer, head: int | None) -> Row:
-    """Return the row of a node that did not answer. head None: no leader says how far the node is."""
+    """Return the row of a node that did not answer. `head` is None if no leader reports its progress."""
     row = dict.fromkeys(_status_row("", cluster_pb2.GetStatusResponse(), 0))
     known = {
         "name": peer.name,

@@ -81,7 +81,7 @@ class LogImage:
     ) -> None:
         """Create the log with `entries`, the part that is in memory, which ends at `last` and may be empty.
 
-        `configurations` holds one at a committed index, and those of all entries behind it.
+        `configurations` holds one at a committed index, and those of all entries after it.
         """
         assert not entries or (entries[0][1] > anchor.index and entries[-1][1:] == (last.index, last.term))
         self.anchor = anchor
@@ -217,7 +217,7 @@ class LogImage:
             del self._configurations[0]
 
     def reset(self, position: Position, configuration: Configuration) -> None:
-        """Forget everything. The log continues behind an installed snapshot, which has this configuration."""
+        """Forget everything. The log continues after an installed snapshot, which has this configuration."""
         self.anchor = position
         self._last = (position.index, position.term)
         self._entries = []

@@ -25,7 +25,7 @@ class ReadableLog(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """Entries to hand to PySyncObj behind `previous`. All up to `verified_index` may be acknowledged."""
+    """Entries to hand to PySyncObj after `previous`. All up to `verified_index` may be acknowledged."""
 
     previous: Position
     entries: list[Entry]
@@ -72,7 +72,7 @@ def _reconcile_below_anchor(log: ReadableLog, entries: list[Entry]) -> Accepted 
 
 
 def _first_of_term(log: ReadableLog, index: int, term: int, commit_index: int) -> int:
-    """Return the first index of the run of term that ends at index, but stay behind what is committed here."""
+    """Return the first index of the run of term that ends at index, but stay after what is committed here."""
     while index - 1 > max(commit_index, log.anchor.index) and log.term_at(index - 1) == term:
         index -= 1
     return index

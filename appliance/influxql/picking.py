@@ -17,7 +17,7 @@ SELECTORS: Final[dict[str, Selector]] = {"first": "first", "last": "last", "max"
 
 
 class Picked(NamedTuple):
-    """Readings, each with the begin of its window."""
+    """Readings, each with the start of its window."""
 
     labels: Times
     times: Times
@@ -25,9 +25,7 @@ class Picked(NamedTuple):
 
 
 def pick(selector: Selector, parts: Sequence[Picked]) -> Picked:
-    """Return one reading for each window. As in InfluxDB, the greater value wins at equal times, and the earlier
-    time wins at equal values.
-    """
+    """Return one reading for each window. As in InfluxDB, ties go to the greater value, then to the earlier time."""
     labels, times, values = (np.concatenate(columns) for columns in zip(*parts, strict=True))
     greatest_first = ~values if values.dtype.kind == "i" else -values
     keys = {

@@ -13,7 +13,8 @@ IsVisible = Callable[[str, str], bool]
 
 
 class SeriesSlices(Protocol):
-    """Series as they stood at one moment. They are captured a slice a turn; then any thread may read the results."""
+    """Series as they stood at one moment. They are captured one slice per turn; then any thread may read the
+    results."""
 
     @property
     def taken_count(self) -> int: ...

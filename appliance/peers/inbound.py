@@ -102,7 +102,7 @@ class InboundLane:
 async def read_hello(stream: IncomingLane, *, timeout_s: float) -> peer_pb2.Frame:
     """Return the first frame of a stream.
 
-    Raises BadFrame if it is no Hello or does not come in time, and PeerLeft if the peer has left.
+    Raises BadFrame if it is not a Hello or does not come in time, and PeerLeft if the peer has left.
     """
     try:
         async with asyncio.timeout(timeout_s):

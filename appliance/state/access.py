@@ -45,8 +45,8 @@ _INVITE: Final = b"i"
 class TokenRecord:
     """A token and its rights.
 
-    write, read: globs over SENSOR/METRIC. key_write, key_read: globs over keys. requests_per_second 0: no limit.
-    expires_unix_nano 0: it does not expire.
+    `write` and `read` are globs over SENSOR/METRIC; `key_write` and `key_read` are globs over keys. A
+    `requests_per_second` of 0 means no limit, and an `expires_unix_nano` of 0 no expiry.
     """
 
     name: str

@@ -31,7 +31,7 @@ def delete_alarm_target(name: str) -> command_pb2.Operation:
 def mute_alarm(
     alarm: str, *, sensor: str = "", metric: str = "", for_ns: int = 0, unmute: bool = False
 ) -> command_pb2.Operation:
-    """Return an operation that mutes an alarm or one of its series. for_ns 0: until the alarm is over."""
+    """Return an operation that mutes an alarm or one of its series. A `for_ns` of 0 mutes until it is over."""
     return command_pb2.Operation(
         mute_alarm=command_pb2.MuteAlarm(
             alarm=alarm, sensor=sensor, metric=metric, for_nano=for_ns, unmute=unmute

@@ -84,7 +84,7 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A receiver of messages. heartbeat_ns 0: no heartbeats.
+    """A receiver of messages. It gets no heartbeats if `heartbeat_ns` is 0.
 
     url may hold a password. It is used in requests and shown nowhere.
     """

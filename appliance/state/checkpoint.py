@@ -1,4 +1,4 @@
-"""Checkpoints: the changes since the last one, captured a slice a turn and encoded on another thread.
+"""Checkpoints: the changes since the last one, captured one slice per turn and encoded on another thread.
 
 Invariant: a batch holds the state exactly as of its position, whatever was applied while it was captured or encoded.
 A change that is marked dirty and is not in the batch stays marked.
@@ -134,7 +134,7 @@ class CheckpointWork:
         return StoreBatch(position=self.position, puts=puts, deletes=deletes, delete_prefixes=prefixes)
 
     def release_some(self, tables: Tables) -> bool:
-        """Release the memory of what the durable batch holds, a slice a turn. Return True when all is released."""
+        """Release the memory of what the durable batch holds, one slice per turn. Return True when all is released."""
         if not self._series.release_some(tables.series):
             return False
         for outcome in self._outcomes:

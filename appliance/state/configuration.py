@@ -84,7 +84,7 @@ def encode_record(configuration: Configuration) -> bytes:
 
 
 def decode_record(record: bytes | None, members: tuple[Member, ...]) -> Configuration:
-    """Decode a configuration. record None: the store has only the founders, or nothing yet."""
+    """Decode a configuration. `record` is None if the store has only the founders, or nothing yet."""
     if record is None:
         return founding_configuration(members) if members else Configuration()
     where = "store meta configuration"

@@ -41,9 +41,9 @@ def _ignore(_: int) -> None:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PreparedHash:
-    """A hash in progress. Capture all of it, a slice a turn, then run it.
+    """A hash in progress. Capture all of it, one slice per turn, then run it.
 
-    position: of the state that is hashed. series: pairs of view and attributes.
+    `position` is that of the hashed state. `series` holds pairs of view and attributes.
     """
 
     position: Position

@@ -4,7 +4,7 @@ Invariant: rows are in the order of the series' numbers. The row of a deleted se
 table is packed.
 
 A copy shows the moment at which it was begun. The caller announces each change of a row (`before_change`), and the
-copy then takes the row's group first. So a hundred thousand series are captured a slice a turn, while apply goes on
+copy then takes the row's group first. So a hundred thousand series are captured one slice per turn, while apply goes on
 between.
 
 Single figures are accessed through memoryviews, because numpy takes several times as long for one. Loop thread only,

@@ -23,7 +23,7 @@ CHUNK_READINGS_MIN: Final = 512
 """Fewer readings are smaller when they are encoded together with others."""
 
 _VOID_ROW: Final = (1 << 31) - 1
-"""The row of readings whose series was deleted and has no row any more. It sorts behind all others."""
+"""The row of readings whose series was deleted and has no row any more. It sorts after all others."""
 
 Rows = NDArray[np.intp]
 """Series, as their rows in the columns of facts.py."""

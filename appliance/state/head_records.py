@@ -1,6 +1,6 @@
 """The table `heads`: a series' figures, and its newest readings that no block holds yet.
 
-Golden bytes are in the tests. Format 2, big-endian, without padding, behind the byte of the format:
+Golden bytes are in the tests. Format 2, big-endian, without padding, after the byte of the format:
 
     >QqqqQQQH  readings, first time, last time, bits of the last value, size, next block, longest span, chunks
     chunks     each >BIqqII codec, count, min time, max time, bytes of times and of values; both columns

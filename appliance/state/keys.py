@@ -104,7 +104,7 @@ class KeyTable:
         return self.delete(key, if_mod_revision=None)
 
     def list_prefix(self, prefix: str, *, limit: int) -> list[KeyRecord]:
-        """Return the records whose key has a prefix, sorted by key. limit 0: all.
+        """Return the records whose key has a prefix, sorted by key. A limit of 0 means all.
 
         It does not examine each record: a hundred thousand take about 1 ms.
         """
@@ -183,7 +183,7 @@ class KeyTable:
 
 
 class KeySlices:
-    """Filters records by visibility, a slice a turn. limit 0: all. is_visible None: all.
+    """Filters records by visibility, one slice per turn. A limit of 0, or no `is_visible`, sets no restriction.
 
     Records never change, so the results show the moment at which the records were listed.
     """

@@ -253,7 +253,7 @@ class StateMachine(StateReads):
             pass
 
     def release_some(self, work: CheckpointWork) -> bool:
-        """Release the memory of a durable checkpoint, a slice a turn. Return True when the checkpoint is over."""
+        """Release the memory of a durable checkpoint, one slice per turn. Return True when the checkpoint is over."""
         assert work is self._checkpoint, "not the checkpoint under way"
         self._checkpointed = work.position
         is_over = work.release_some(self._tables)

@@ -2,7 +2,8 @@
 
 Invariant: an item is taken as it was when the moment began. The caller announces each change of an item
 (`before_change`), and the item is then taken at once, out of turn. So ten thousand series are read, or captured for a
-checkpoint, without holding the loop: a slice a turn, while apply goes on between. Loop thread, except for `results`.
+checkpoint, without holding the loop: one slice per turn, while apply goes on between. Loop thread, except for
+`results`.
 """
 
 from __future__ import annotations

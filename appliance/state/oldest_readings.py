@@ -33,9 +33,10 @@ _ID_BYTES: Final = len(encode_id(0))
 
 
 class SeriesBytes(NamedTuple):
-    """The size of a series. size_bytes: of its durable blocks, or of its head if it has none.
+    """The size of a series.
 
-    droppable_before: readings from this time on must stay.
+    `size_bytes` counts its durable blocks, or its head if it has none. Readings from `droppable_before` on must
+    stay.
     """
 
     series_id: int
@@ -49,7 +50,7 @@ class SeriesBytes(NamedTuple):
 
 
 class Survey:
-    """Collects the sizes of all series, a slice a turn of the loop. Each is as it is at that turn."""
+    """Collects the sizes of all series, one slice per turn of the loop. Each is as it is at that turn."""
 
     def __init__(
         self,
@@ -95,10 +96,11 @@ def bytes_of(series: Series, droppable_before: int) -> SeriesBytes | None:
 
 
 class Oldest(NamedTuple):
-    """The readings to drop. drops: sensor, metric and `before` for each series. Empty: nothing can be dropped.
+    """The readings to drop.
 
-    size_bytes: of series that are dropped as a whole. droppable_bytes: of all readings that can be dropped.
-    waiting_bytes: of readings that must stay until they are rolled up.
+    `drops` has sensor, metric and `before` for each series, and is empty if nothing can be dropped. `size_bytes`
+    counts the series that are dropped whole, `droppable_bytes` all readings that can be dropped, and `waiting_bytes`
+    those that must stay until they are rolled up.
     """
 
     before: int

@@ -32,7 +32,7 @@ assert DETAILS_MAX >= limits.STREAM_IN_FLIGHT_MAX
 
 @dataclass(frozen=True, slots=True)
 class FirstTime:
-    """The operation that a duplicate repeats. index 0: it is no longer known."""
+    """The operation that a duplicate repeats. `index` is 0 if it is no longer known."""
 
     index: int = 0
     result: int = 0

@@ -90,7 +90,7 @@ class StateReads:
     def begin_latest(
         self, sensor: str, metric: str, is_visible: Callable[[str, str], bool] | None = None
     ) -> Found[SeriesLatest]:
-        """Begin the same search, captured a slice a turn."""
+        """Begin the same search, captured one slice per turn."""
         return self._tables.series.begin_matching(sensor, metric, latest_of, is_visible)
 
     def series(self, sensor: str, metric: str) -> Iterator[SeriesInfo]:
@@ -102,7 +102,7 @@ class StateReads:
     def begin_series(
         self, sensor: str, metric: str, is_visible: Callable[[str, str], bool] | None = None
     ) -> Found[SeriesInfo]:
-        """Begin the same search, captured a slice a turn."""
+        """Begin the same search, captured one slice per turn."""
         return self._tables.series.begin_matching(sensor, metric, info_of, is_visible)
 
     def begin_survey(self) -> Survey:
@@ -126,13 +126,13 @@ class StateReads:
         return self._tables.keys.records.get(key)
 
     def keys(self, prefix: str, limit: int = 0) -> list[KeyRecord]:
-        """Return the keys with a prefix in order. limit 0: all."""
+        """Return the keys with a prefix in order. A limit of 0 means all."""
         return self._tables.keys.list_prefix(prefix, limit=limit)
 
     def begin_keys(
         self, prefix: str, limit: int = 0, is_visible: Callable[[str], bool] | None = None
     ) -> KeySlices:
-        """Begin to list the visible keys with a prefix, a slice a turn."""
+        """Begin to list the visible keys with a prefix, one slice per turn."""
         return KeySlices(self.keys(prefix, 0 if is_visible else limit), is_visible, limit)
 
     def members(self) -> tuple[Member, ...]:
@@ -163,7 +163,7 @@ class StateReads:
         return keeps_spelling(self._tables, sensor, metric)
 
     def find_keys(self, numbers: Sequence[int], reader: StoreReader) -> list[SeriesKey | None]:
-        """Return the keys of series by number, deleted ones included. reader: of the current store.
+        """Return the keys of series by number, deleted ones included. `reader` reads the current store.
 
         A key is None if there was no such series, or if the log holds no write to it any more.
         """

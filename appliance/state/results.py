@@ -41,10 +41,11 @@ class StateOptions:
 class OperationResult:
     """The result of one operation. Its place in Applied.results is the operation's ordinal.
 
-    index: of the entry. For a DUPLICATE, it is that of the first time, or 0 if that is no longer known. term: of the
-    applied entry. error: the error of a REFUSED operation, to be raised to the caller. For a DUPLICATE, the numbers
-    are those of the first time, if known. mod_revision: of a Put. deleted: a Delete found its key. series_count: of
-    DeleteMatchingSeries.
+    `index` and `term` are those of the applied entry. `error` is raised to the caller of a REFUSED operation. A Put
+    sets `mod_revision`, a Delete that found its key sets `deleted`, and DeleteMatchingSeries sets `series_count`.
+
+    A DUPLICATE has the index and numbers of the first application, if they are still known; otherwise its index is
+    0.
     """
 
     verdict: Verdict

@@ -270,7 +270,7 @@ class Retention:
                 self._roll_up(operation.roll_up)
 
     def _drop(self, drop: command_pb2.DropBefore, index: int) -> None:
-        """Drop readings of a series. index 0: do not record the drop, as some members would not remember it."""
+        """Drop readings of a series. With index 0, do not record the drop, as some members would not remember it."""
         series = self._series.find(drop.sensor, drop.metric)
         if series is None or series.integer is None:
             return

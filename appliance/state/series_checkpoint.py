@@ -60,7 +60,7 @@ class SeriesCapture:
     """
 
     def __init__(self, table: SeriesTable, options: StateOptions, *, index: int, is_segmented: bool) -> None:
-        """Begin the capture. index: of the checkpoint's last entry. is_segmented: all nodes read segments."""
+        """Begin the capture at the entry `index`. `is_segmented` says that all nodes can read segments."""
         facts = table.facts
         self._page_bytes = options.page_bytes
         self._sizes = options.segments
@@ -118,7 +118,7 @@ class SeriesCapture:
         return [(table, encode_id(number)) for number in self._dropped for table in ("blocks", "late")]
 
     def release_some(self, table: SeriesTable) -> bool:
-        """Release the memory of the stored records, a slice a turn. Return True when all is released."""
+        """Release the memory of the stored records, one slice per turn. Return True when all is released."""
         facts = table.facts
         if not self._is_released:
             self._is_released = True

@@ -152,7 +152,7 @@ class SeriesTable:
         take: Callable[[Series], Taken | None],
         is_visible: Callable[[str, str], bool] | None = None,
     ) -> Found[Taken]:
-        """Begin to take the series that match now, a slice a turn. The results are sorted by (sensor, metric)."""
+        """Begin to take the series that match now, one slice per turn. The results are sorted by (sensor, metric)."""
         if not is_pattern(sensor) and not is_pattern(metric):
             found = self.find(sensor, metric)
             is_seen = found is not None and (is_visible is None or is_visible(sensor, metric))

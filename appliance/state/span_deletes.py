@@ -22,7 +22,7 @@ _UNSIGNED: Final = struct.Struct("<Q")
 def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings) -> None:
     """Delete the readings of a span. Raises NotApplied, with nothing changed.
 
-    It is no error if the series does not exist or has no readings in the span.
+    It is not an error if the series does not exist or has no readings in the span.
     """
     span = Span(delete.first_unix_nano, delete.last_unix_nano)
     if span.first > span.last:

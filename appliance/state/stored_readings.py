@@ -216,7 +216,7 @@ def check_record(table: str, key: bytes, record: bytes) -> None:
 
 
 def _block_runs(records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...]) -> Iterator[Run]:
-    """Yield the chunks of blocks, by min_time: those of one block may lie behind the beginning of the next."""
+    """Yield the chunks of blocks, by min_time: those of one block may lie after the beginning of the next."""
     waiting: list[tuple[int, Order, Run]] = []
     for key, record in records:
         block = decode_block(key, record)

@@ -35,7 +35,7 @@ class WindowGrid:
     """The calendar's runs between the first and the last time asked for. To find them takes tens of microseconds."""
 
     _begins: Times = field(default_factory=lambda: np.empty(0, np.int64))
-    """The begins of all windows in these runs, found once for all series. Empty if there are too many."""
+    """The starts of all windows in these runs, found once for all series. Empty if there are too many."""
 
     _first: int = 0
     _last: int = -1
@@ -65,7 +65,7 @@ class WindowGrid:
         )
 
     def begin_of(self, time: int) -> int:
-        """Return the begin of the window that holds a time."""
+        """Return the start of the window that holds a time."""
         run = self._runs_between(time, time)[0]
         return run.begin + (time - run.begin) // run.width_ns * run.width_ns
 
@@ -117,7 +117,7 @@ def _split_run(times: Times, run: Run) -> tuple[Times, Places]:
 def _held(times: Times, labels: Times) -> tuple[Times, Places]:
     """Return the windows that hold some of the times, and the place of the first time in each.
 
-    labels: the begins of all windows from that of the first time to that of the last.
+    labels: the starts of all windows from that of the first time to that of the last.
     """
     places = np.searchsorted(times, labels)
     is_empty = places[1:] == places[:-1]
@@ -128,7 +128,7 @@ def _held(times: Times, labels: Times) -> tuple[Times, Places]:
 
 
 def _begins_of(runs: list[Run], first: int, last: int) -> Times:
-    """Return the begins of the windows that hold times from first to last, or nothing if they are too many."""
+    """Return the starts of the windows that hold times from first to last, or nothing if they are too many."""
     parts: list[Times] = []
     count = 0
     for run, end in zip(runs, [*(run.begin for run in runs[1:]), last + 1], strict=True):

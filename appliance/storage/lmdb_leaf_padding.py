@@ -2,7 +2,7 @@
 
 Invariant: this changes only how many pages a commit writes, not what the journal holds.
 
-LMDB may split a full leaf behind a new record. From then on the journal's state lies on its own leaf, and each commit
+LMDB may split a full leaf after a new record. From then on the journal's state lies on its own leaf, and each commit
 writes both: a fifth of its pages (tests/storage/test_lmdb.py). So an entry that has no room beside those records is
 first put with padding of their size. LMDB then mostly splits in front of it, and they follow. An entry that is almost
 too large for a leaf is put without padding. Committer's thread.
@@ -20,7 +20,7 @@ NODE_BYTES: Final = 10
 """Bytes of a record in addition to its key and value: its header, and its place in the page's index."""
 
 NEEDS_NO_CARE: Final = 6
-"""If more entries than this fit on a leaf, LMDB by itself keeps the newest together with the records behind it."""
+"""If more entries than this fit on a leaf, LMDB by itself keeps the newest together with the records after it."""
 
 LEAST_FILLED: Final = 4
 """The minimum fill of a leaf, as a divisor. After a deletion, an emptier leaf takes an entry from the previous one."""
@@ -28,7 +28,7 @@ LEAST_FILLED: Final = 4
 
 class NewestLeaf:
     def __init__(self, environment: lmdb.Environment, names_behind: Sequence[bytes]) -> None:
-        """Create it with the keys of the records that sort behind every entry."""
+        """Create it with the keys of the records that sort after every entry."""
         self._database = environment.open_db()
         self._names = names_behind
         page_bytes: int = environment.stat()["psize"]

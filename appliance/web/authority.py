@@ -1,4 +1,4 @@
-"""Serves /ca.pem: the certificate of the cluster's CA, with which programs check the nodes. It is no secret."""
+"""Serves /ca.pem: the certificate of the cluster's CA, with which programs check the nodes. It is not a secret."""
 
 from __future__ import annotations
 

@@ -97,7 +97,7 @@ def test_new_series_and_several_readings_are_written_by_name() -> None:
 
 
 def _ends(raw: bytes) -> set[int]:
-    """Return the lengths at which a request ends behind one of its readings."""
+    """Return the lengths at which a request ends after one of its readings."""
     ends, at = {0}, 0
     while at < len(raw):
         size, head = (raw[at + 1], 2) if raw[at + 1] < 128 else (raw[at + 1] & 127 | raw[at + 2] << 7, 3)

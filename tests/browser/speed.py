@@ -1,4 +1,5 @@
-"""How soon Home is shown, and what ten open pages cost the writers, on three nodes with a day of 1,000 series.
+"""Measures how soon Home is shown, and what ten open pages cost the writers, on three nodes with a day of 1,000
+series.
 
 Run by script/test-web speed. It only prints figures, because they depend on what else the machine does.
 """
@@ -41,7 +42,7 @@ window.shown = (async () => {
   return [values, curves, inView.length];
 })();
 """
-"""Notes when the values and all curves in view are painted, counted from the begin of the navigation."""
+"""Notes when the values and all curves in view are painted, counted from the start of the navigation."""
 
 
 def open_home(cluster: Cluster) -> None:

@@ -88,7 +88,7 @@ def test_a_value_and_a_file_name_may_be_any_bytes(
     assert raftberry("export", str(file), "--sensor", "a", "--metric", "b").status == 0
 
 
-def test_a_closed_standard_output_is_no_bug(raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_closed_standard_output_is_not_a_bug(raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch) -> None:
     raftberry("write", "a", "b", "1")
     raftberry("kv", "put", "key", "1")
     for arguments in (

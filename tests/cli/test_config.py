@@ -221,7 +221,7 @@ def test_an_address_that_only_programs_may_write_is_refused_in_the_configuration
 @pytest.mark.parametrize(
     "address", ["", "7441", ":7441", "pi-1.local:", "pi-1.local:65536", "pi-1.local:\u0661"]
 )
-def test_text_without_host_or_port_is_no_address(address: str) -> None:
+def test_text_without_host_or_port_is_not_an_address(address: str) -> None:
     with pytest.raises(ValueError, match="is not"):
         read_address(address)
 

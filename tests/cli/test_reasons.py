@@ -150,7 +150,7 @@ def test_messages_of_grpc_are_explained(details: str, is_encrypted: bool, words:
 @pytest.mark.parametrize(
     "content", [b"timestamp,value\n1,2\n", b"\xff\xfe", b"", b"-----BEGIN CERTIFICATE-----\nAAAA\n"]
 )
-def test_a_ca_that_is_no_certificate_is_refused_before_sending(
+def test_a_ca_that_is_not_a_certificate_is_refused_before_sending(
     raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, content: bytes
 ) -> None:
     file = tmp_path / "garbage.csv"

@@ -38,7 +38,7 @@ def many(nodes: list[FakeNode]) -> list[FakeNode]:
     ],
     ids=" ".join,
 )
-def test_a_reader_that_closes_the_pipe_early_is_no_error(
+def test_a_reader_that_closes_the_pipe_early_is_not_an_error(
     many: list[FakeNode], arguments: tuple[str, ...]
 ) -> None:
     done = run(many, *arguments, redirect="| head -1")

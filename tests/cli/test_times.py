@@ -33,7 +33,7 @@ def test_a_time_is_read_exactly(text: str, time_unix_nano: int) -> None:
 @pytest.mark.parametrize(
     "text", ["", "today", "2020-13-01", "2020-01-01T25:00", "1700000000000", "9" * 30, "1e9"]
 )
-def test_a_text_that_is_no_time_is_refused(text: str) -> None:
+def test_a_text_that_is_not_a_time_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is"):
         parse_time(text)
 

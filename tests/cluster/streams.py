@@ -97,7 +97,7 @@ class StreamProducer(Client):
 
 
 class Watcher(Client):
-    """Follows all readings or all keys. After a break it resumes behind its last index."""
+    """Follows all readings or all keys. After a break it resumes after its last index."""
 
     def __init__(self, world: World, number: int, kind: str) -> None:
         super().__init__(world, number)

@@ -13,7 +13,7 @@ from appliance.model import Entry, Position
 
 @dataclass
 class Log:
-    """A log given by the terms of the entries behind the anchor."""
+    """A log given by the terms of the entries after the anchor."""
 
     terms: list[int]
     anchor: Position = field(default_factory=lambda: Position(10, 1))

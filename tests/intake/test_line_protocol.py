@@ -91,7 +91,7 @@ def test_an_invalid_line_is_set_aside_alone(line: str) -> None:
     assert [sensor for sensor, _ in reader.columns] == ["before", "after"]
 
 
-def test_bytes_that_are_no_text_are_set_aside() -> None:
+def test_bytes_that_are_not_text_are_set_aside() -> None:
     for line in (b"\xff value=1", b"a,host=\xff value=1", b"a \xff=1"):
         assert read(line).unreadable_count == 1
 

@@ -73,7 +73,7 @@ def test_a_link_is_not_followed(memory: Path) -> None:
     assert (memory.parent / "precious/raftberry-0.1.0.dist-info").is_dir()
 
 
-def test_a_process_that_ended_meanwhile_is_no_error(memory: Path) -> None:
+def test_a_process_that_ended_meanwhile_is_not_an_error(memory: Path) -> None:
     (memory.parent / "proc/23").mkdir()
     (memory.parent / "proc/23/environ").symlink_to("gone")
     assert sweep(memory) == ["_MEIkilled"]

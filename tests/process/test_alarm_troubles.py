@@ -120,7 +120,7 @@ def test_a_request_that_is_never_answered_is_sent_again(
     assert [message["id"] for message in receiver.messages] == [unanswered[0]["id"]]
 
 
-def test_a_message_arrives_once_if_the_leader_was_killed_before_sending_it(
+def test_a_message_arrives_once_if_the_leader_is_killed_after_a_failed_attempt(
     cluster: Cluster, receiver: Receiver, sensors: Sensors
 ) -> None:
     set_target(cluster, receiver.url)

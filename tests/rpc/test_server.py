@@ -212,7 +212,7 @@ async def test_the_error_for_an_unknown_method_names_it(serve: Serve) -> None:
     assert "/test/nothing" in str(caught.value.details())
 
 
-async def test_bytes_that_are_no_request_are_refused_without_a_log_line(
+async def test_bytes_that_are_not_a_request_are_refused_without_a_log_line(
     serve: Serve, caplog: pytest.LogCaptureFixture
 ) -> None:
     served = await serve(call=grpc.unary_unary_rpc_method_handler(echo, request_deserializer=int))

@@ -66,7 +66,7 @@ def test_a_key_holds_both_names(sensor: str, metric: str) -> None:
     assert names_of(key_of(sensor, metric)) == (sensor, metric)
 
 
-def test_names_that_are_too_long_are_no_series() -> None:
+def test_names_that_are_too_long_match_no_series() -> None:
     assert key_of("s" * (limits.NAME_BYTES_MAX + 1), "m") == key_of("s", "m" * 300) == b""
 
 

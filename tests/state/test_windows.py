@@ -1,4 +1,4 @@
-"""Windows among sorted times, held against those of the calendar one by one."""
+"""Windows among sorted times, compared with those of the calendar one by one."""
 
 from __future__ import annotations
 

@@ -151,7 +151,7 @@ def test_decoders_answer_garbage_with_our_errors_only(content: bytes) -> None:
 
 
 @given(st.binary(max_size=4), st.binary(max_size=6))
-def test_prefix_stop_is_the_first_key_behind_the_prefix(prefix: bytes, key: bytes) -> None:
+def test_prefix_stop_is_the_first_key_after_the_prefix(prefix: bytes, key: bytes) -> None:
     stop = prefix_stop(prefix)
     has_prefix = key.startswith(prefix)
     assert (prefix <= key and (stop is None or key < stop)) == has_prefix

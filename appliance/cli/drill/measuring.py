@@ -149,7 +149,7 @@ def quantile_ms(latencies_s: Iterable[float], quantile: float) -> float | None:
 
 
 def timeline(acks: Sequence[Acknowledged], from_s: float, to_s: float) -> dict[str, list[float | None]]:
-    """Return columns with one row for each STEP_S: its begin (from from_s on), writes per second, p50 and p99 in ms."""
+    """Return columns with one row for each STEP_S: its start (from from_s on), writes per second, p50 and p99 in ms."""
     # A rounding error must not add a step.
     steps = max(1, math.ceil((to_s - from_s) / STEP_S - 1e-6))
     buckets: list[list[float]] = [[] for _ in range(steps)]

@@ -27,7 +27,7 @@ class Entry(NamedTuple):
 
 
 class LogTail:
-    """Follows the log behind an index, until it is closed. The connection is used by its thread alone."""
+    """Follows the log after an index, until it is closed. The connection is used by its thread alone."""
 
     def __init__(
         self, connection: Connection, request: reading_pb2.WatchRequest, *, say: Callable[[str], None]

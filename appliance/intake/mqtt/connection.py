@@ -1,7 +1,7 @@
 """One connection to the MQTT broker. paho runs it in threads of its own.
 
-Invariant: a message is acknowledged only by `acknowledge`. At most WAITING_MAX messages wait here. When there are so
-many, the thread of paho stops reading, and the broker keeps the rest. Call the public methods in the loop thread.
+Invariant: a message is acknowledged only by `acknowledge`. At most WAITING_MAX messages wait here. At that limit,
+the thread of paho stops reading, and the broker keeps the rest. Call the public methods in the loop thread.
 """
 
 from __future__ import annotations

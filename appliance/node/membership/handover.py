@@ -71,7 +71,7 @@ class Handover:
         return heard_ns is not None and self._node.clock.monotonic_ns() - heard_ns < within_ns
 
     def is_unknown(self, target: str) -> bool:
-        """Return whether a target is named and is no other member that may lead."""
+        """Return whether a target is named, but is not another member that may lead."""
         names = (
             member.name
             for member in self._node.members.values()

@@ -95,7 +95,7 @@ class Barriers:
             self._new = [waiter for waiter in self._new if not waiter.is_done]
 
     def on_reply(self, member: MemberId, frame: peer_pb2.Frame, now_ns: int) -> None:
-        """Handle the answer to a question. index 0: the member is not the leader."""
+        """Handle the answer to a question. Index 0 means that the member is not the leader."""
         question = self._question
         reply = frame.read_index_reply
         if question is not None and question.number == reply.request:

@@ -1,6 +1,6 @@
 """Watchers of the log: those at its end are served together, those behind it one by one.
 
-Invariant: a watcher takes every applied entry behind its index, once, in the log's order. One task reads the log for
+Invariant: a watcher takes every applied entry after its index, once, in the log's order. One task reads the log for
 all watchers at its end and gives each of them the entry. It never waits for a watcher that can't take another entry
 at once: that one continues alone, at its own pace, until it is at the end again. Loop thread.
 """

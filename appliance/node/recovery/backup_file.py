@@ -67,7 +67,7 @@ class BackupReader:
     def __init__(self, source: Source, *, where: str = "backup") -> None:
         """Read the header. where: the name of the backup in errors.
 
-        Raises CorruptData if this is no backup, or a damaged one, or of a format that this version does not know.
+        Raises CorruptData if this is not a backup, or a damaged one, or of a format that this version does not know.
         """
         self._source = source
         self._where = where

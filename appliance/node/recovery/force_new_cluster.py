@@ -27,7 +27,7 @@ from appliance.storage.recovery import RecoveryPlan, recover
 class Holding:
     """The log's end and the members, as the node holds them.
 
-    committed_index: as far as the node knows. Entries behind it may or may not be acknowledged.
+    committed_index: as far as the node knows. Entries after it may or may not be acknowledged.
     """
 
     last: Position

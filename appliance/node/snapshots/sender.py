@@ -1,6 +1,6 @@
 """Sending a checkpoint to a follower whose log ends before this node's log begins.
 
-Invariant: each follower has at most one transfer. The log behind the checkpoint is kept meanwhile (housekeeping
+Invariant: each follower has at most one transfer. The log after the checkpoint is kept meanwhile (housekeeping
 limits how much). At most WINDOW chunks are unanswered; the follower answers when a chunk is on its disk. A transfer
 that is not answered for ANSWER_TIMEOUT_NS is ended, since its stream may break while the connection stays up. Chunks
 are read in the pool. Loop thread only.
@@ -74,7 +74,7 @@ class SnapshotSender:
         self._engine.begin_snapshot_for(member)
 
     def oldest_index(self) -> int | None:
-        """Return the index behind which a transfer under way needs the log. None: no transfer is under way."""
+        """Return the index after which a transfer under way needs the log. None: no transfer is under way."""
         return min((transfer.reader.position.index for transfer in self._transfers.values()), default=None)
 
     def cycle(self) -> None:

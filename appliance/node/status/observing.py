@@ -131,9 +131,10 @@ class Observer:
 
 
 class Observing:
-    """The exchange of observations. describe: this node's status, ready for JSON.
+    """The exchange of observations.
 
-    links None: this node has no peers now. past: see Pace.past().
+    `describe` returns this node's status, ready for JSON. `links` is None while this node has no peers. For `past`,
+    see Pace.past().
     """
 
     def __init__(

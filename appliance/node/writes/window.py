@@ -36,7 +36,7 @@ class Window:
         """When the waiting batch is sent, however many writes have come. None: no batch waits."""
 
     def expect_to_forward(self, writer_count: int, now_ns: int) -> None:
-        """Set the window of a follower on which so many callers wait."""
+        """Set the window of a follower on which this many callers wait."""
         self._target = SHARE * writer_count
         self._bound_ns = FORWARD_WINDOW_NS
         self.pace_ns = 0

@@ -100,7 +100,7 @@ def test_without_an_agreeing_majority_all_nodes_raise_an_alarm_and_none_is_quara
 
 
 def test_a_majority_must_be_heard_from() -> None:
-    """Two of five that agree against one are no majority: the one may be right."""
+    """Two of five that agree against one are not a majority: the one may be right."""
     with cluster(5) as made:
         made.elect()
         odd, *others = made.followers
