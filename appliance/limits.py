@@ -91,7 +91,7 @@ PROPOSALS_PENDING_MAX: Final = 20_000
 """The number of operations accepted by this node that may wait for an outcome. Beyond it: RESOURCE_EXHAUSTED."""
 
 PROPOSALS_PENDING_BYTES_MAX: Final = 64 * MIB
-"""The total size of these operations. Beyond it: RESOURCE_EXHAUSTED."""
+"""The total size of the operations that wait for an outcome. Beyond it: RESOURCE_EXHAUSTED."""
 
 PEER_IN_FLIGHT_BYTES_MAX: Final = 4 * MIB
 """The size of frames sent to a peer that it has not received yet."""

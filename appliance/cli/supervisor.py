@@ -86,7 +86,7 @@ def dying_with_us() -> list[str]:
     setpriv = shutil.which("setpriv")
     if setpriv is None:
         return []
-    # The shell checks whether the parent ended before the kernel was told.
+    # The shell checks that the parent still lives: it may have ended before setpriv asked for the signal.
     is_child = 'test "$PPID" = "$0" && exec "$@"'
     return [setpriv, "--pdeathsig", "KILL", "sh", "-c", is_child, str(os.getpid())]
 

@@ -27,7 +27,7 @@ Row = tuple[str, ...]
 
 
 def databases(wanted: str) -> Table:
-    """Return the databases: the one that there is, and the name by which the client knows it."""
+    """Return the names of the only database: its own, and the one that the client uses for it."""
     return Table("databases", ("name",), [(name,) for name in dict.fromkeys((DATABASE, wanted or DATABASE))])
 
 

@@ -19,7 +19,7 @@ DROP_AT_PERCENT: Final = 80
 
 LOG_PART: Final = 8
 LOG_SLACK_PART: Final = 32
-"""Parts of a nearly full quota that the log may use and grow by. Readings are worth more than missed changes."""
+"""The fractions of a nearly full quota for the log's size and for its growth. Readings matter more than history."""
 
 _OFF_LIMITS_WHEN_FULL: Final = frozenset({"write", "write_listed", "write_one", "put", "set_series"})
 

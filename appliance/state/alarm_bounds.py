@@ -1,4 +1,4 @@
-"""The range of values in which each watch stays as it is, in columns, to check a thousand series at once.
+"""The range of values that leaves each watch unchanged. It is kept in columns, to check a thousand series at once.
 
 Invariant: a value within the bounds of a watch does not change the watch's `is_bad`. The rule judges values beyond
 them, so bounds may be too narrow and never too wide. Loop thread only.

@@ -39,11 +39,11 @@ class AlarmState:
 
 
 class Watch:
-    """A watch. is_bad: whether the newest value is bad.
+    """The state of one watched series or sensor.
 
-    For a silence, is_bad means that the alarm rang and no reading has come since. since_ns: when is_bad changed last,
-    or for a silence the time of the last reading. is_told: whether a message said that the alarm rings. place: the
-    watch's place in AlarmBounds, once it has one.
+    `is_bad` says whether the newest value is bad, and `since_ns` when that last changed. For a silence, `is_bad`
+    means that the alarm rang and no reading has come since, and `since_ns` is the time of the last reading.
+    `is_told` says whether a message announced the alarm. `place` is its place in AlarmBounds, once it has one.
     """
 
     __slots__ = (

@@ -39,11 +39,13 @@ class FirstTime:
 
 
 class Producer:
-    """A producer. bits: bit i is set if sequence highest - i was applied. used: the order of the last mark.
+    """The applied sequences of one producer.
 
-    indexes, fingerprints, results: rings over the details_size latest sequences, with the slot sequence %
-    details_size. A slot is valid only if the sequence's bit is set and its index is not 0 (0: marked while the ring
-    was smaller). results is empty until the first result other than 0.
+    Bit i of `bits` is set if the sequence `highest - i` was applied. `used` orders producers by their last use.
+
+    `indexes`, `fingerprints` and `results` are ring buffers over the latest `details_size` sequences, at the slot
+    `sequence % details_size`. A slot is valid only if the sequence's bit is set and its index is not 0. Index 0
+    means that it was marked while the ring was smaller. `results` is empty until the first result other than 0.
     """
 
     __slots__ = ("bits", "fingerprints", "highest", "indexes", "producer_id", "results", "used")

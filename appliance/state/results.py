@@ -65,7 +65,7 @@ class OperationResult:
 class KeyChange:
     """One change of one key, as far as the command itself does not tell it.
 
-    item: place in ExpireKeys.keys, else 0. create_revision, version: 0 for a delete.
+    `item` is its place in ExpireKeys.keys, or else 0. `create_revision` and `version` are 0 for a delete.
     """
 
     ordinal: int

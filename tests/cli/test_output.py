@@ -54,7 +54,9 @@ def test_wide_characters_count_for_two_columns() -> None:
     assert {cell_len(line) for line in lines} == {8}
 
 
-def test_keys_are_listed_one_a_line_and_whole_as_json(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
+def test_keys_are_listed_one_per_line_and_in_full_as_json(
+    raftberry: Raftberry, nodes: list[FakeNode]
+) -> None:
     raftberry("kv", "put", "lines", "1\n2\x1b[2J")
     raftberry("kv", "put", "long", "x")
     nodes[0].memory.keys["long"].value = bytes(range(256)) + bytes(44)

@@ -97,7 +97,7 @@ def test_only_the_newest_reading_of_a_batch_counts() -> None:
     assert home.wait(60 * MINUTE) == []
 
 
-def test_a_silence_counts_per_sensor_from_the_rule_on_and_ends_with_a_reading() -> None:
+def test_silence_is_timed_per_sensor_from_the_rules_creation_until_a_reading() -> None:
     home = Home(SILENT)
     assert home.wait(14 * MINUTE) == []
     home.read(1, "greenhouse", "humidity")

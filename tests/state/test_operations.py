@@ -128,7 +128,7 @@ def test_invalid_names_are_refused_by_apply_too(name: str) -> None:
     refused(Cluster(), named, errors.InvalidArgument, "producer_id")
 
 
-def test_latest_goes_by_time_and_then_by_order() -> None:
+def test_the_latest_reading_is_chosen_by_time_and_then_by_write_order() -> None:
     node = Cluster()
     node.apply(write([10, 30, 20, 30], [1.0, 2.0, 3.0, 4.0]), write([30], [5.0]), write([29], [6.0]))
     assert [(latest.time, latest.value) for latest in node.state.latest("*", "")] == [(30, 5.0)]

@@ -39,7 +39,7 @@ WINDOWS_READ_MAX: Final = 64_000
 """Windows that are computed for one series and width in a round. The others follow in the next round."""
 
 WINDOWS_MAX: Final = 4_000
-"""Windows of these that are written."""
+"""The most computed windows that are written for one series and width in a round."""
 
 RESULT_BYTES_PER_ENTRY: Final = 128 * KIB
 """Size of some 40,000 windows, which are decoded when the entry is applied."""

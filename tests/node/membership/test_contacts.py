@@ -39,7 +39,7 @@ def test_a_node_that_stayed_introduces_two_that_moved_at_once() -> None:
             assert found.peer_address == f"elsewhere-{other}:2"
 
 
-def test_the_options_give_a_second_address_unless_another_member_is_listed_there() -> None:
+def test_a_configured_address_is_tried_second_unless_another_member_has_it() -> None:
     members = tuple(Member(MemberId(n), f"n{n}", n, f"old-{n}:1") for n in (1, 2, 3))
     told = {"n1": "new-1:1", "n2": "new-2:1", "n3": "old-2:1"}
     me = Self(MemberId(1), "n1", ClusterId(5), members, 1, "test", told=told)
