@@ -1,9 +1,10 @@
-"""Lines of InfluxDB's protocol to three nodes and to one influxd: `python -m benchmarks.line_protocol [--rounds N]`.
+"""Lines of InfluxDB's protocol to three nodes and to one influxd: `python -m benchmarks.line_protocol [PART]...`.
 
-The same client sends the same bytes to both in turn. Rates are medians of the rounds; the client shares the machine
-with the nodes. "CPU" is that of all nodes for 100,000 readings. Below stand what 1,000 boards cost that write a reading
-every ten seconds, each with a connection of its own, and the bytes that a node writes to its disk beside the same by
-gRPC.
+rates   The load client of script/benchmark writes to the leader and to the other side in turn. Medians of the rounds.
+        "CPU" is that of all nodes for 100,000 readings.
+boards  1,000 boards write a reading every ten seconds to the leader, each time on a new connection.
+bytes   The bytes that a node writes to its disk, beside the same readings by gRPC.
+turns   The longest turns of the leader's loop under the loads of `rates`.
 """
 
 from __future__ import annotations
@@ -14,117 +15,50 @@ import os
 import random
 import shutil
 import statistics
+import subprocess
 import time
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
-
-import grpc
+from typing import Final, NamedTuple
 
 from benchmarks import packages
+from benchmarks.client import PROGRAM, Load
 from benchmarks.systems.influxdb import Influxdb
-from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import ROOT, Cluster, free_port
+from benchmarks.timed_turns import VARIABLE
+from benchmarks.writing import WriteLoad
+from tests.process.nodes import ROOT, Cluster, Program, free_port
 
-START_NS: Final = 1_766_000_000_000_000_000
-STEP_NS: Final = 1_000_000_000
-VARIANTS: Final = 8
+FOLDER: Final = ROOT / "build" / "line_protocol"
+PARTS: Final = ("rates", "boards", "bytes", "turns")
 BOARDS: Final = 1_000
 BOARD_PAUSE_S: Final = 10.0
+TURN_MS_MAX: Final = 5.0
 
-
-@dataclass(frozen=True, slots=True)
-class Load:
-    """Clients that each send one body after the other."""
-
-    name: str
-    clients: int
-    lines: int
-    bodies: int
-
-    @property
-    def reading_count(self) -> int:
-        return self.clients * self.lines * self.bodies
-
-
+BATCHES: Final = WriteLoad("", "5,000 lines, 4 clients", 4, 1, 5_000, 20_000, 5_000)
+SINGLES: Final = WriteLoad("", "1 line, 64 clients", 64)
 LOADS: Final = (
-    Load("5,000 lines, 4 clients", 4, 5_000, 25),
-    Load("100 lines, 100 clients", 100, 100, 40),
-    Load("1 line, 64 clients", 64, 1, 60),
+    BATCHES,
+    WriteLoad("", "- other series in each body", 4, 1, 5_000, 19_997, 5_000),
+    WriteLoad("", "100 lines, 100 clients", 100, 1, 100, 10_000, 100),
+    SINGLES,
 )
 
 
-class Bodies:
-    """Bodies with one line of each of some series. Only times and values differ, so that making them costs little."""
+class Target(NamedTuple):
+    """The receiver of a load, and the processes that work for it."""
 
-    def __init__(self, first: int, count: int) -> None:
-        rng = random.Random(first)
-        heads = [
-            f"temperature,host=gateway{place // 100},sensor=s{place % 100}"
-            for place in range(first, first + count)
-        ]
-        self._parts = [
-            [
-                part.encode()
-                for part in ("", *(f"\n{head} value={rng.uniform(15, 25):.1f} " for head in heads))
-            ]
-            for _ in range(VARIANTS)
-        ]
-
-    def at(self, step: int) -> bytes:
-        """Return the body of a step."""
-        first, *others = self._parts[step % VARIANTS]
-        stamp = str(START_NS + step * STEP_NS).encode()
-        return first + stamp.join([*others, b""])
+    protocol: str
+    address: str
+    pids: list[int]
 
 
-class Client:
-    """A connection that sends requests one after the other."""
+class Run(NamedTuple):
+    """The figures of a load without its first bodies, which create the series."""
 
-    def __init__(self, address: str, path: str = "/write?db=bench") -> None:
-        host, _, port = address.rpartition(":")
-        self._where = host, int(port)
-        self._head = f"POST {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: ".encode()
-
-    async def __aenter__(self) -> Client:
-        self._reader, self._writer = await asyncio.open_connection(*self._where)
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self._writer.close()
-
-    async def post(self, body: bytes) -> None:
-        self._writer.write(b"%b%d\r\n\r\n%b" % (self._head, len(body), body))
-        answer = await self._reader.readuntil(b"\r\n\r\n")
-        assert b" 204 " in answer[:20], answer
-
-
-async def send(address: str, load: Load, step: int) -> float:
-    """Send the load and return how long it took."""
-    bodies = [Bodies(number * load.lines, load.lines) for number in range(load.clients)]
-
-    async def one(mine: Bodies) -> None:
-        async with Client(address) as client:
-            for number in range(load.bodies):
-                await client.post(mine.at(step + number))
-
-    begun = time.perf_counter()
-    await asyncio.gather(*map(one, bodies))
-    return time.perf_counter() - begun
-
-
-async def boards(address: str, seconds: float) -> None:
-    """Write as many boards do: a connection for each reading."""
-    count = int(seconds * BOARDS / BOARD_PAUSE_S)
-    begun = time.monotonic()
-
-    async def one(number: int) -> None:
-        await asyncio.sleep(begun + number * BOARD_PAUSE_S / BOARDS - time.monotonic())
-        async with Client(address) as client:
-            await client.post(b"temperature,sensor=board%d value=21.5" % (number % BOARDS))
-
-    await asyncio.gather(*map(one, range(count)))
+    rate: float
+    cpu_s: float
+    began_s: float
 
 
 def cpu_of(pids: list[int]) -> float:
@@ -138,93 +72,164 @@ def written_by(pid: int) -> int:
     return int(next(line for line in lines if line.startswith("write_bytes")).split()[1])
 
 
-def by_grpc(address: str, load: Load, step: int) -> None:
-    """Write the readings of one client of a load by gRPC, to series of their own."""
-    with grpc.insecure_channel(address) as channel:
-        stub = reading_pb2_grpc.ReadingServiceStub(channel)
-        for number in range(load.bodies):
-            stub.Write(reading_pb2.WriteRequest(readings=readings_of(load.lines, step + number)), timeout=60)
+def send(target: Target, load: WriteLoad, *extent: str | float) -> Run:
+    """Run a load. extent: how much, as options of the client."""
+    options = [*load.options(0), *extent, "--pause", "--skip-read-back"]
+    client = Load(target.protocol, "write", [target.address], *options)
+    client.wait_for("ready")
+    cpu_s = cpu_of(target.pids)
+    began_s = time.monotonic()
+    client.go_on()
+    client.wait_for("written")
+    cpu_s = cpu_of(target.pids) - cpu_s
+    client.go_on()
+    result = client.result()
+    return Run(result["per_second"], cpu_s / result["readings"] * 100_000, began_s)
 
 
-def readings_of(count: int, step: int) -> Iterator[reading_pb2.Readings]:
-    rng = random.Random(step)
-    for place in range(count):
-        yield reading_pb2.Readings(
-            sensor=f"gateway{place // 100}/s{place % 100}",
-            metric="by_grpc",
-            time_unix_nano=[START_NS + step * STEP_NS],
-            value=[round(rng.uniform(15, 25), 1)],
+@contextmanager
+def new_cluster(*, is_timed: bool = False) -> Iterator[Cluster]:
+    """Run three empty nodes. If they are timed, each notes its long turns beside its data."""
+    shutil.rmtree(FOLDER / "cluster", ignore_errors=True)
+    with Cluster(FOLDER / "cluster") as cluster:
+        for node in cluster:
+            node.settings["RAFTBERRY_DEVICES__ADDRESS"] = f"127.0.0.1:{free_port()}"
+            if is_timed:
+                node.program = Program(command=(*Program().command[:-1], "benchmarks.timed_turns"))
+                node.settings[VARIABLE] = f"{node.data}.turns"
+        cluster.start()
+        yield cluster
+
+
+def by_lines(cluster: Cluster) -> Target:
+    return Target("influxdb", cluster.leader().web_address, [node.pid for node in cluster])
+
+
+def by_grpc(cluster: Cluster) -> Target:
+    return Target("raftberry", cluster.leader().client_address, [node.pid for node in cluster])
+
+
+@contextmanager
+def new_target(name: str) -> Iterator[Target]:
+    """Run an empty system. The client begins with the same times in each run, and must not overwrite readings."""
+    if name != "InfluxDB":
+        with new_cluster() as cluster:
+            yield by_grpc(cluster) if name == "gRPC" else by_lines(cluster)
+        return
+    influxdb = Influxdb(FOLDER / "influxdb")
+    try:
+        influxdb.start()
+        yield Target("influxdb", influxdb.endpoints[0], influxdb.pids())
+    finally:
+        influxdb.stop()
+
+
+def print_rates(rounds: int, seconds: float) -> None:
+    packages.fetch("influxdb")
+    for load in LOADS:
+        other = "gRPC" if load is SINGLES else "InfluxDB"
+        runs: dict[str, list[Run]] = {"lines": [], other: []}
+        for name in [*runs] * rounds:
+            with new_target(name) as target:
+                runs[name].append(send(target, load, "--seconds", seconds))
+        ours, theirs = (statistics.median(run.rate for run in some) for some in runs.values())
+        our_cpu_s, their_cpu_s = (statistics.median(run.cpu_s for run in some) for some in runs.values())
+        print(
+            f"{load.title}: {ours:,.0f}/s, {other} {theirs:,.0f}/s, ratio {ours / theirs:.2f}; "
+            f"CPU {our_cpu_s:.2f} s, {other} {their_cpu_s:.2f} s",
+            flush=True,
         )
 
 
-def bytes_of(cluster: Cluster, write: Callable[[], object], count: int) -> float:
-    """Return what a node writes to its disk for a reading, checkpoint included."""
-    node = cluster.followers()[0]
-    before = written_by(node.pid)
-    write()
-    node.request_checkpoint()
-    return (written_by(node.pid) - before) / count
+async def write_as_boards(address: str, pause_s: float, rounds: int) -> list[float]:
+    """Let each board write, at a random moment of the pause. Return the time that each write took."""
+    host, _, port = address.rpartition(":")
+    rng = random.Random(0)
+
+    async def write(board: int, at_s: float) -> float:
+        await asyncio.sleep(at_s)
+        began_s = time.monotonic()
+        line = f"temperature,device=board{board} value=21.5 {int(time.time())}\n"
+        reader, writer = await asyncio.open_connection(host, int(port))
+        writer.write(
+            f"POST /api/v2/write?org=home&bucket=home&precision=s HTTP/1.1\r\nHost: {address}\r\n"
+            f"Connection: close\r\nContent-Type: text/plain\r\nContent-Length: {len(line)}\r\n\r\n{line}".encode()
+        )
+        answer = await reader.read()
+        writer.close()
+        assert answer.startswith(b"HTTP/1.1 204"), answer
+        return time.monotonic() - began_s
+
+    moments = [(board, rng.uniform(0, pause_s)) for board in range(BOARDS)]
+    return await asyncio.gather(
+        *(write(board, at_s + number * pause_s) for board, at_s in moments for number in range(rounds))
+    )
+
+
+def print_boards(rounds: int) -> None:
+    with new_cluster() as cluster:
+        nodes = [cluster.leader(), *cluster.followers()]
+        address = nodes[0].settings["RAFTBERRY_DEVICES__ADDRESS"]
+        asyncio.run(write_as_boards(address, 1.0, 2))
+        before = [cpu_of([node.pid]) for node in nodes]
+        waits_s = asyncio.run(write_as_boards(address, BOARD_PAUSE_S, rounds))
+        used = [cpu_of([node.pid]) - cpu_s for node, cpu_s in zip(nodes, before, strict=True)]
+    shares = ", ".join(f"{cpu_s / rounds / BOARD_PAUSE_S:.1%}" for cpu_s in used)
+    print(
+        f"{BOARDS:,} boards: {shares} of a core, the leader first; a write takes "
+        f"{1_000 * statistics.median(waits_s):.0f} ms, at most {1_000 * max(waits_s):.0f}"
+    )
+
+
+def print_bytes() -> None:
+    count = 1_000_000
+    sizes = []
+    for way in (by_lines, by_grpc):
+        with new_cluster() as cluster:
+            node = cluster.followers()[0]
+            before = written_by(node.pid)
+            send(way(cluster), BATCHES, "--readings", count)
+            node.request_checkpoint()
+            sizes.append((written_by(node.pid) - before) / count)
+    print(
+        f"bytes written for a reading: {sizes[0]:.1f}, gRPC {sizes[1]:.1f}, ratio {sizes[0] / sizes[1]:.2f}"
+    )
+
+
+def print_turns(seconds: float) -> None:
+    for load in LOADS:
+        with new_cluster(is_timed=True) as cluster:
+            run = send(by_lines(cluster), load, "--seconds", seconds)
+            notes = Path(cluster.leader().settings[VARIABLE]).read_text().splitlines()
+        noted = (line.split(" ", 2) for line in notes)
+        turns = sorted((float(ms), what) for at_s, ms, what in noted if float(at_s) >= run.began_s)
+        print(f"{load.title}: {sum(ms > TURN_MS_MAX for ms, _ in turns)} turns above {TURN_MS_MAX:g} ms")
+        for ms, what in turns[:-4:-1]:
+            print(f"  {ms:.1f} ms {what[:150]}")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--board-seconds", type=float, default=20)
+    parser.add_argument("parts", nargs="*", default=PARTS, metavar="PART")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=3)
     options = parser.parse_args()
-    packages.fetch("influxdb")
-    folder = ROOT / "build" / "line_protocol"
-    shutil.rmtree(folder, ignore_errors=True)
-    influxdb = Influxdb(folder / "influxdb")
-    with Cluster(folder / "cluster") as cluster:
-        try:
-            influxdb.start()
-            for node in cluster:
-                node.settings["RAFTBERRY_DEVICES__ADDRESS"] = f"127.0.0.1:{free_port()}"
-            cluster.start()
-            leader = cluster.leader()
-            compare(options.rounds, leader.web_address, [node.pid for node in cluster], influxdb)
-            pids = [node.pid for node in cluster]
-            before = [cpu_of([pid]) for pid in pids]
-            asyncio.run(boards(leader.settings["RAFTBERRY_DEVICES__ADDRESS"], options.board_seconds))
-            shares = [
-                (cpu_of([pid]) - begun) / options.board_seconds
-                for pid, begun in zip(pids, before, strict=True)
-            ]
-            print(f"{BOARDS:,} boards: {', '.join(f'{share:.1%}' for share in sorted(shares))} of a core")
-            load, step = Load("", 1, 5_000, 60), 10**6
-            count = load.reading_count
-            lines = bytes_of(cluster, lambda: asyncio.run(send(leader.web_address, load, step)), count)
-            messages = bytes_of(cluster, lambda: by_grpc(leader.client_address, load, step), count)
-            print(
-                f"bytes written for a reading: {lines:.1f}; by gRPC {messages:.1f}; ratio {lines / messages:.2f}"
-            )
-        finally:
-            influxdb.stop()
-
-
-def compare(rounds: int, address: str, pids: list[int], influxdb: Influxdb) -> None:
-    """Print the rates of all loads."""
+    if not set(options.parts) <= set(PARTS):
+        parser.error(f"the parts are {', '.join(PARTS)}")
+    subprocess.run(
+        ["make", "--silent", "-C", ROOT / "benchmarks/client", f"OUT={PROGRAM.parent}"], check=True
+    )
     print(f"{os.cpu_count()} cores, load average {os.getloadavg()[0]:.1f}")
-    print(f"{'':<24}{'raftberry/s':>12}{'influxdb/s':>12}{'ratio':>7}{'CPU s':>8}{'influxdb':>10}")
-    systems = (address, pids), (influxdb.endpoints[0], influxdb.pids())
-    for load in LOADS:
-        rates: list[list[float]] = [[], []]
-        costs: list[list[float]] = [[], []]
-        for number in range(-1, rounds):
-            for place, (where, processes) in enumerate(systems):
-                cpu_s = cpu_of(processes)
-                took_s = asyncio.run(send(where, load, (number + 1) * load.bodies))
-                if number >= 0:
-                    rates[place].append(load.reading_count / took_s)
-                    costs[place].append((cpu_of(processes) - cpu_s) / load.reading_count * 100_000)
-        ours, theirs = map(statistics.median, rates)
-        our_cpu_s, their_cpu_s = map(statistics.median, costs)
-        print(
-            f"{load.name:<24}{ours:>12,.0f}{theirs:>12,.0f}{ours / theirs:>7.2f}{our_cpu_s:>8.2f}{their_cpu_s:>10.2f}",
-            flush=True,
-        )
+    if "rates" in options.parts:
+        print_rates(options.rounds, options.seconds)
+    if "boards" in options.parts:
+        print_boards(options.rounds)
+    if "bytes" in options.parts:
+        print_bytes()
+    if "turns" in options.parts:
+        print_turns(options.seconds)
 
 
 if __name__ == "__main__":

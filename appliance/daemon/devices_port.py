@@ -5,15 +5,18 @@ Called by serve.py; loop thread.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from appliance.intake.gathering import Gathering
 from appliance.intake.port import Access, Node
-from appliance.intake.routes import make_app
+from appliance.intake.routes import make_app, plain_endpoints
 from appliance.intake.write_only import WriteOnlyAccess
 from appliance.intake.writing import Common, Writing
 from appliance.web.gate import Gate
+from appliance.web.plain_posts import PlainPosts
 from appliance.web.server import WebServer
 
 CONNECTIONS_MAX: Final = 1_200
@@ -31,10 +34,13 @@ async def open_devices(
     if not address:
         yield
         return
-    writing = Writing(node, WriteOnlyAccess(access), common)
+    writing = Writing(node, WriteOnlyAccess(access), common, Gathering(asyncio.get_running_loop()))
     app = make_app(writing, common.tallies.requests)
     gate = Gate(app, allows=lambda _: True, is_any_host_allowed=is_any_host_allowed)
-    server = WebServer(gate, address, option="devices.address", connections_max=CONNECTIONS_MAX)
+    posts = PlainPosts(
+        plain_endpoints(writing, common.tallies.requests), is_any_host_allowed=is_any_host_allowed
+    )
+    server = WebServer(gate, address, posts=posts, option="devices.address", connections_max=CONNECTIONS_MAX)
     await server.start()
     try:
         yield

@@ -17,7 +17,7 @@ from appliance.host.resources import Resources, read_resources
 from appliance.influxql.queries import Queries
 from appliance.intake.answers import VERSION
 from appliance.intake.mqtt.subscriber import Subscriber
-from appliance.intake.routes import make_routes
+from appliance.intake.routes import make_routes, plain_endpoints
 from appliance.intake.tokens import authorization_of
 from appliance.intake.writing import Common, Writing
 from appliance.model import MemberId
@@ -29,6 +29,7 @@ from appliance.node.status.observing import Observing
 from appliance.peers.links import PeerLinks
 from appliance.web.app import make_app
 from appliance.web.authority import authority_route
+from appliance.web.plain_posts import PlainPosts
 from appliance.web.port import Facts, describe
 from appliance.web.server import WebServer
 from raftberry.internal.v1 import peer_pb2
@@ -129,7 +130,11 @@ async def open_web(
             authority_route(facts.authority_pem),
         ],
     )
-    server = WebServer(app, config.web.address, tls=tls)
+    posts = PlainPosts(
+        plain_endpoints(writing, facts.intake.tallies.requests),
+        is_any_host_allowed=config.security.insecure or access.is_required,
+    )
+    server = WebServer(app, config.web.address, posts=posts, tls=tls)
     await server.start()
     try:
         yield

@@ -41,5 +41,5 @@ def text_answer(status: int, error: str) -> Response:
 
 def _error_headers(error: str) -> dict[str, str]:
     """Return the headers with the error's text, in characters that a header may hold."""
-    printable = _UNPRINTABLE.sub("?", error)[:ERROR_HEADER_BYTES_MAX]
+    printable = _UNPRINTABLE.sub("?", error)[:ERROR_HEADER_BYTES_MAX].strip()
     return {"X-Influxdb-Version": VERSION, "X-Influxdb-Error": printable}

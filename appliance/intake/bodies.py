@@ -59,15 +59,26 @@ class Bodies:
 
         Raises Overloaded, TooLarge, Unreadable; ClientDisconnect of starlette.
         """
-        await self._take_turn()
+        await self.take_turn()
         held = _Held(self)
         try:
             yield await _read_in_time(request, held)
         finally:
             held.give_back()
-            self._turns.release()
+            self.end_turn()
 
-    async def _take_turn(self) -> None:
+    def hold(self, body: bytes) -> _Arrived:
+        """Return a context like that of `read`, for a body that has arrived whole and is not packed."""
+        return _Arrived(self, body)
+
+    def end_turn(self) -> None:
+        self._turns.release()
+
+    async def take_turn(self) -> None:
+        """Wait until fewer than BODIES_MAX requests are under way. Raises Overloaded."""
+        if not self._turns.locked():
+            await self._turns.acquire()
+            return
         try:
             async with asyncio.timeout(TURN_S):
                 await self._turns.acquire()
@@ -91,6 +102,27 @@ class Bodies:
 
     def give_back(self, size_bytes: int) -> None:
         self._size_bytes -= size_bytes
+
+
+class _Arrived:
+    """The turn and the memory of a body that has arrived."""
+
+    def __init__(self, bodies: Bodies, body: bytes) -> None:
+        self._bodies = bodies
+        self._body = body
+
+    async def __aenter__(self) -> bytes:
+        await self._bodies.take_turn()
+        try:
+            self._bodies.take(len(self._body))
+        except Overloaded:
+            self._bodies.end_turn()
+            raise
+        return self._body
+
+    async def __aexit__(self, *_: object) -> None:
+        self._bodies.give_back(len(self._body))
+        self._bodies.end_turn()
 
 
 class _Held:

@@ -263,7 +263,7 @@ class LineReader:
         columns = self.columns
         if stamp:
             if stamp != self._stamp:
-                self._time_ns, self._stamp = self._time(stamp), stamp
+                self._time_ns, self._stamp = time_of(stamp, self._unit_ns), stamp
             time_ns = self._time_ns
             for series, value in found:
                 column = columns.get(series)
@@ -280,16 +280,18 @@ class LineReader:
             times.append(self._arrived_ns + len(times))
             values.append(value)
 
-    def _time(self, stamp: bytes) -> int:
-        digits = stamp[1:] if stamp.startswith(b"-") else stamp
-        if not digits.isdigit() or len(digits) > _TIME_DIGITS_MAX:
-            raise LineError("its time is not a whole number of 64 bits")
-        time_ns = int(stamp) * self._unit_ns
-        if not -TIME_MAX <= time_ns <= TIME_MAX:
-            raise LineError("its time is out of range: is precision right?")
-        if 0 <= time_ns < YEAR_1970_NS:
-            raise LineError("its time is in 1970: is precision right, is the device's clock set?")
-        return time_ns
+
+def time_of(stamp: bytes, unit_ns: int) -> int:
+    """Return a line's time in nanoseconds since 1970. Raises LineError."""
+    digits = stamp[1:] if stamp.startswith(b"-") else stamp
+    if not digits.isdigit() or len(digits) > _TIME_DIGITS_MAX:
+        raise LineError("its time is not a whole number of 64 bits")
+    time_ns = int(stamp) * unit_ns
+    if not -TIME_MAX <= time_ns <= TIME_MAX:
+        raise LineError("its time is out of range: is precision right?")
+    if 0 <= time_ns < YEAR_1970_NS:
+        raise LineError("its time is in 1970: is precision right, is the device's clock set?")
+    return time_ns
 
 
 def _end_of(found: re.Match[bytes] | None) -> int:

@@ -11,11 +11,17 @@ import struct
 from array import array
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
+import numpy as np
+
 from appliance import limits
+from appliance.intake.port import State
 from appliance.intake.series_cache import Series
 from appliance.state.columns import CODEC_RAW, encode_columns
+from appliance.state.listed_writes import encode_series, listed_write
+from appliance.state.series_keys import key_of
 from raftberry.internal.v1 import command_pb2
 
 Column = tuple[list[int], list[float]]
@@ -29,13 +35,16 @@ Item = tuple[Series, Column]
 READINGS_PER_ITEM_MAX: Final = 8_192
 """Encoding them takes about a millisecond."""
 
-COST_PER_TURN: Final = 1_000
+COST_PER_TURN: Final = 250
 """The work of one turn of the loop, in series of one reading. READINGS_PER_COST readings cost as much as a series."""
 
 READINGS_PER_COST: Final = 8
 
 SERIES_OVERHEAD_BYTES: Final = 24
 """The bytes that one series takes in an operation, besides names, times and values."""
+
+SHORT_LIST_MAX: Final = 500
+"""The encodings of lists of up to so many series are cached: for them, starting the compressor is the main cost."""
 
 _TIME: Final = struct.Struct("<q")
 _FLOAT: Final = struct.Struct("<d")
@@ -90,6 +99,68 @@ async def build(items: Sequence[Item], start: int, is_integer: Callable[[Series]
     return built
 
 
+async def build_by_number(items: Sequence[Item], start: int, state: State) -> Built | None:
+    """Make one operation like `build`, if all its items are single readings of series that exist.
+
+    The node would replace their names too, but all in one turn of the loop.
+    """
+    taken = items[start : start + limits.SERIES_PER_REQUEST_MAX]
+    if len(taken) <= COST_PER_TURN or not state.takes_numbers:
+        return None
+    listed: list[int] = []
+    times: list[int] = []
+    values: list[float] = []
+    for first in range(0, len(taken), COST_PER_TURN):
+        keys = []
+        for series, column in taken[first : first + COST_PER_TURN]:
+            if len(column[0]) != 1:
+                return None
+            keys.append(key_of(*series))
+            times += column[0]
+            values += column[1]
+        found = state.listed(keys)
+        if found is None:
+            return None
+        listed += found.tolist()
+        await asyncio.sleep(0)
+    operation = by_number(listed, times, values)
+    return None if operation is None else Built(operation, len(taken))
+
+
+def by_number(listed: list[int], times: list[int], values: list[float]) -> command_pb2.Operation | None:
+    """Return the write of one reading of each listed series, or None if a series cannot hold its value."""
+    encode = _encode_short_list if len(listed) <= SHORT_LIST_MAX else _encode_list
+    series, integer_places = encode(array("q", listed).tobytes())
+    bits = array("q", array("d", values).tobytes())
+    for place in integer_places:
+        if not _is_whole(values[place]):
+            return None
+        bits[place] = int(values[place])
+    if len(listed) > 1:
+        write = listed_write(series, np.array(times, np.int64), np.frombuffer(bits, np.int64))
+        return command_pb2.Operation(write_listed=write)
+    operation = command_pb2.Operation()
+    one = operation.write_one
+    one.series = listed[0]
+    one.time_unix_nano = times[0]
+    one.value = bits[0] % (1 << 64)
+    return operation
+
+
+def _encode_list(packed: bytes) -> tuple[bytes, Sequence[int]]:
+    """Return a list of series as the log has it, and the places of those that hold whole numbers."""
+    listed = np.frombuffer(packed, np.int64)
+    return encode_series(listed), array("H", np.flatnonzero(listed & 1).tolist())
+
+
+_encode_short_list: Final = lru_cache(maxsize=1_024)(_encode_list)
+
+
+def _is_whole(value: float) -> bool:
+    """Return whether a series of whole numbers can hold the value."""
+    return int(value) == value and -(1 << 63) <= value < 1 << 63
+
+
 def _add_floats(built: Built, series: Series, times: list[int], values: list[float]) -> None:
     if len(times) == 1:
         _add(built, series, 1, _TIME.pack(times[0]), _FLOAT.pack(values[0]), integer=False)
@@ -108,10 +179,9 @@ def _add_integers(built: Built, series: Series, times: list[int], values: list[f
     """Add the whole numbers. Fractions, and what has more than 64 bits, are refused."""
     kept_times, kept_values = array("q"), array("q")
     for time_ns, value in zip(times, values, strict=True):
-        whole = int(value)
-        if whole == value and -(1 << 63) <= whole < 1 << 63:
+        if _is_whole(value):
             kept_times.append(time_ns)
-            kept_values.append(whole)
+            kept_values.append(int(value))
     if refused_count := len(times) - len(kept_times):
         built.refused_count += refused_count
         built.refusal = built.refusal or f"{series[0]}/{series[1]} holds whole numbers of 64 bits"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 from starlette.applications import Starlette
@@ -13,6 +14,7 @@ from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from appliance.intake import compatibility
+from appliance.intake.tokens import RequestHead
 from appliance.intake.writing import Writing
 
 Respond = Callable[[Request], Awaitable[Response]]
@@ -36,6 +38,19 @@ def make_routes(
         Route("/ready", _Counted(compatibility.ready, "/ready", requests), methods=reading),
         Route("/query", _Counted(query, "/query", requests), methods=["GET", "POST"]),
     ]
+
+
+def plain_endpoints(
+    writing: Writing, requests: Counter[tuple[str, str]]
+) -> dict[str, Callable[[RequestHead, bytes], Awaitable[Response]]]:
+    """Return the endpoints for small writes that have arrived whole, by path."""
+
+    async def respond(path: str, head: RequestHead, body: bytes) -> Response:
+        response = await writing.respond_plain(head, body)
+        requests[path, str(response.status_code)] += 1
+        return response
+
+    return {path: partial(respond, path) for path in WRITE_PATHS}
 
 
 def make_app(writing: Writing, requests: Counter[tuple[str, str]]) -> ASGIApp:

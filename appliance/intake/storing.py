@@ -24,12 +24,13 @@ from appliance.errors import (
     SequenceTooOld,
     SeriesLimitReached,
 )
-from appliance.intake.operations import Built, Columns, Item, build, items_of
+from appliance.intake.operations import Built, Columns, Item, build, build_by_number, items_of
 from appliance.intake.port import Node
 from appliance.intake.series_cache import Series
 from appliance.limits import SERIES_PER_REQUEST_MAX
 from appliance.node.access.access import Caller
 from appliance.spelling import kept_name
+from raftberry.internal.v1 import command_pb2
 
 RETRY_S: Final = 0.05
 """The time between two tries while there is no leader."""
@@ -77,11 +78,11 @@ async def store(
 
     start = 0
     while start < len(items):
-        built = await build(items, start, is_integer)
+        built = await build_by_number(items, start, node.state) or await build(items, start, is_integer)
         if sequence is not None:
             built.operation.producer_id, built.operation.sequence = sequence.producer, sequence.number
         try:
-            if built.operation.write.columns:
+            if built.operation.write.columns or built.operation.HasField("write_listed"):
                 await node.write(built.operation, deadline_ns=deadline_ns)
         except SeriesLimitReached as error:
             _set_new_ones_aside(node, items, start, built, set_aside, error)
@@ -91,6 +92,25 @@ async def store(
             start += built.item_count
             if built.refused_count:
                 set_aside.add(built.refused_count, built.refusal)
+
+
+async def try_once(
+    node: Node, operations: list[command_pb2.Operation], deadline_ns: int, sequence: Sequence | None
+) -> bool:
+    """Write operations one after the other. Return False if `store` must take over, and raise if it is too late."""
+    if sequence is not None:
+        if len(operations) > 1:
+            return False
+        operations[0].producer_id = sequence.producer
+        operations[0].sequence = sequence.number
+    try:
+        for operation in operations:
+            await node.write(operation, deadline_ns=deadline_ns)
+    except (NotApplied, OutcomeUnknown):
+        if time.monotonic_ns() >= deadline_ns:
+            raise
+        return False
+    return True
 
 
 async def compose_names(node: Node, columns: Columns) -> None:

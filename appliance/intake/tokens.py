@@ -4,11 +4,20 @@ from __future__ import annotations
 
 import base64
 import binascii
+from collections.abc import Mapping
+from typing import Protocol
 
-from starlette.requests import Request
+
+class RequestHead(Protocol):
+    """A request of Starlette, or the head of a plain one (web/plain_posts.py)."""
+
+    @property
+    def headers(self) -> Mapping[str, str]: ...
+    @property
+    def query_params(self) -> Mapping[str, str]: ...
 
 
-def authorization_of(request: Request) -> str | None:
+def authorization_of(request: RequestHead) -> str | None:
     """Return the token as `Bearer TOKEN`, or None if there is none. Cookies are ignored."""
     scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
     credentials = credentials.strip()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -28,16 +29,17 @@ from appliance.errors import (
 )
 from appliance.intake.answers import answer, json_answer, text_answer
 from appliance.intake.bodies import Bodies, TooLarge, Unreadable
-from appliance.intake.known_lines import KnownLines, Lines, parts_of
+from appliance.intake.gathering import Gathering
+from appliance.intake.known_lines import KnownLines
 from appliance.intake.left_out import REFUSED, TEXT, UNREADABLE, LeftOut
+from appliance.intake.line_columns import Unusual
 from appliance.intake.line_protocol import PRECISIONS, LineReader
 from appliance.intake.port import Access, Node
 from appliance.intake.series_cache import SeriesCache
-from appliance.intake.storing import Sequence, SetAside, check_scope, compose_names, store
-from appliance.intake.tokens import authorization_of
+from appliance.intake.storing import Sequence, SetAside, check_scope, compose_names, store, try_once
+from appliance.intake.tokens import RequestHead, authorization_of
 from appliance.node.access.access import Caller
 from appliance.series_names import sensor_name
-from raftberry.internal.v1 import command_pb2
 
 STORE_NS: Final = 4_000_000_000
 """The time from the body's end to the last try. An election takes less, and clients wait 5 s."""
@@ -47,6 +49,7 @@ LEFT_OUT_HEADER: Final = "X-Raftberry-Left-Out"
 LINE_SHOWN_BYTES: Final = 200
 SEQUENCE_DIGITS_MAX: Final = 20
 _SEQUENCE_MAX: Final = (1 << 64) - 1
+_STORED: Final = answer(204)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,10 +72,26 @@ class Common:
     known: KnownLines = field(default_factory=KnownLines)
 
 
+class _Arrival:
+    """The time of a body's lines that have none. Every try takes the same, so that the lines count once."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._time_ns = 0
+
+    def time_ns(self) -> int:
+        self._time_ns = self._time_ns or self._node.wall_ns()
+        return self._time_ns
+
+
 class Writing:
     """The write endpoints of one port."""
 
-    def __init__(self, node: Node, access: Access, common: Common) -> None:
+    def __init__(
+        self, node: Node, access: Access, common: Common, gathering: Gathering | None = None
+    ) -> None:
+        """Create the endpoints. With `gathering`, plain requests wait for each other."""
+        self._gathering = gathering
         self._node, self._access = node, access
         self._bodies, self._cache, self._tallies = common.bodies, common.cache, common.tallies
         self._known = common.known
@@ -80,48 +99,41 @@ class Writing:
     async def respond(self, request: Request) -> Response:
         """Answer a write."""
         try:
-            return await self._write(request)
+            return await self._write(request, self._bodies.read(request))
         except (NotApplied, OutcomeUnknown) as error:
             return self._refusal(error)
 
-    async def _write(self, request: Request) -> Response:
+    async def respond_plain(self, head: RequestHead, body: bytes) -> Response:
+        """Answer a small write that has arrived whole."""
+        if self._gathering is not None and (released := self._gathering.join()):
+            await released
+        try:
+            return await self._write(head, self._bodies.hold(body))
+        except (NotApplied, OutcomeUnknown) as error:
+            return self._refusal(error)
+
+    async def _write(self, request: RequestHead, reading: AbstractAsyncContextManager[bytes]) -> Response:
         caller = self._access.authorize(authorization_of(request))
         unit_ns = PRECISIONS.get(request.query_params.get("precision", ""))
         if unit_ns is None:
             raise InvalidArgument("precision", f"it is one of {' '.join(filter(None, PRECISIONS))}")
         sequence = _sequence_of(request)
-        async with self._bodies.read(request) as body:
+        async with reading as body:
             deadline_ns = time.monotonic_ns() + STORE_NS
-            parts = parts_of(body) if sequence is None and self._node.state.takes_numbers else []
-            if parts and await self._write_known(parts, unit_ns, caller, deadline_ns):
-                return answer(204)
-            reader = LineReader(body, unit_ns, self._cache, self._node.wall_ns)
+            now_ns = _Arrival(self._node).time_ns
+            state = self._node.state
+            if state.takes_numbers:
+                try:
+                    operations = await self._known.operations(body, unit_ns, now_ns, caller, state)
+                except Unusual:
+                    operations = []
+                if operations and await try_once(self._node, operations, deadline_ns, sequence):
+                    return _STORED
+            reader = LineReader(body, unit_ns, self._cache, now_ns)
             for _ in reader.read():
                 await asyncio.sleep(0)
             set_aside = await self._store(reader, caller, deadline_ns, sequence)
-            if parts and not set_aside.count and not reader.unreadable_count:
-                for _ in self._known.learn(parts, self._cache, caller, self._node.state):
-                    await asyncio.sleep(0)
         return self._outcome(reader, set_aside)
-
-    async def _write_known(self, parts: list[Lines], unit_ns: int, caller: Caller, deadline_ns: int) -> bool:
-        """Write lines that came before. Return False if they must be read one by one, or written again."""
-        steps = self._known.operations(parts, unit_ns, caller, self._node.state)
-        while True:
-            try:
-                next(steps)
-            except StopIteration as end:
-                operations: list[command_pb2.Operation] | None = end.value
-                break
-            await asyncio.sleep(0)
-        if operations is None:
-            return False
-        try:
-            for operation in operations:
-                await self._node.write(operation, deadline_ns=deadline_ns)
-        except (NotApplied, OutcomeUnknown):
-            return False
-        return True
 
     async def _store(
         self, reader: LineReader, caller: Caller, deadline_ns: int, sequence: Sequence | None
@@ -172,7 +184,7 @@ def _shown(line: bytes) -> str:
     return line[:LINE_SHOWN_BYTES].decode("utf-8", "replace")
 
 
-def _sequence_of(request: Request) -> Sequence | None:
+def _sequence_of(request: RequestHead) -> Sequence | None:
     """Return name and number of a write by a board without a clock, so that a retry counts once.
 
     Raises InvalidArgument.

@@ -76,9 +76,8 @@ class Gate:
             # The client disconnected before its request was complete. No answer is needed, and nothing is
             # logged.
             return
-        except Exception as error:
-            if not isinstance(error, RaftberryError):
-                log.error("web request failed path=%s error=%r", scope["path"][:100], error, exc_info=error)
+        except Exception as error:  # noqa: BLE001
+            log_bug(scope["path"], error)
             if not has_begun:
                 await error_response(error)(scope, receive, send_guarded)
 
@@ -100,6 +99,12 @@ class Gate:
         if self._allows(request):
             return None
         return error_response(Unauthenticated(TOKEN_NEEDED))
+
+
+def log_bug(path: str, error: Exception) -> None:
+    """Log the error of a request, unless it is an ordinary refusal."""
+    if not isinstance(error, RaftberryError):
+        log.error("web request failed path=%s error=%r", path[:100], error, exc_info=error)
 
 
 def error_response(error: Exception) -> Response:

@@ -24,6 +24,8 @@ from uvicorn.server import ServerState
 from appliance.errors import ConfigurationError
 from appliance.host.accepting import Acceptor
 from appliance.host.listening import listening_sockets
+from appliance.web.plain_connection import PlainConnection, PlainPort
+from appliance.web.plain_posts import PlainPosts
 
 log = logging.getLogger(__name__)
 
@@ -44,22 +46,20 @@ UNACKNOWLEDGED_MS: Final = 30_000
 """The value of TCP_USER_TIMEOUT. It ends the connection of a page whose machine lost power."""
 
 STOP_S: Final = 2.0
-BACKLOG: Final = 64
 
 
 class _Protocol(H11Protocol):
-    """One connection.
+    """One connection, from its first request on that is not plain.
 
     It is being answered, or idle for at most KEEP_ALIVE_S, or sending a request within REQUEST_S.
     """
 
-    _deadline: asyncio.TimerHandle | None = None
-    _began_s = 0.0
-    _received_bytes = 0
-
-    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        super().connection_made(transport)
-        self._watch()
+    def __init__(self, config: Config, state: ServerState, began_s: float) -> None:
+        """Continue with a request that began at the loop's time `began_s`."""
+        super().__init__(config, state, app_state={})
+        self._began_s = began_s
+        self._received_bytes = 0
+        self._deadline: asyncio.TimerHandle | None = self.loop.call_at(began_s + REQUEST_S, self._end_if_late)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._unwatch()
@@ -110,6 +110,7 @@ class WebServer:
         app: ASGIApp,
         address: str,
         *,
+        posts: PlainPosts | None = None,
         tls: ssl.SSLContext | None = None,
         option: str = "web.address",
         connections_max: int = 0,
@@ -117,14 +118,14 @@ class WebServer:
         """Take the settings of the port.
 
         Without `tls` the port is not encrypted. `option` is the configuration option that holds the address.
-        `connections_max` of 0 means CONNECTIONS_MAX.
+        `connections_max` of 0 means CONNECTIONS_MAX. `posts` answers plain requests in place of `app`.
         """
         self._address, self._tls, self._option = address, tls, option
         self._name = option.partition(".")[0]
         self._connections_max = connections_max or CONNECTIONS_MAX
         self._config = Config(
             cast(Any, app),
-            http=_Protocol,
+            http=H11Protocol,
             ws="none",
             lifespan="off",
             interface="asgi3",
@@ -137,6 +138,13 @@ class WebServer:
             h11_max_incomplete_event_size=HEADERS_BYTES_MAX,
         )
         self._state = ServerState()
+        self._plain = PlainPort(
+            posts or PlainPosts({}, is_any_host_allowed=False),
+            partial(_Protocol, self._config, self._state),
+            REQUEST_S,
+            KEEP_ALIVE_S,
+            self._state.tasks,
+        )
         self._acceptor: Acceptor | None = None
         self._beginning: set[asyncio.Task[None]] = set()
         """The tasks of connections whose TLS handshake is not complete."""
@@ -149,7 +157,7 @@ class WebServer:
         logging.getLogger("uvicorn.error").setLevel(logging.CRITICAL)
         self._config.load()
         try:
-            listeners = listening_sockets(self._address, backlog=BACKLOG)
+            listeners = listening_sockets(self._address, backlog=self._connections_max)
         except OSError as error:
             raise ConfigurationError(
                 f"{self._option} {self._address} cannot be opened: another process uses the port, or the host is none "
@@ -171,18 +179,22 @@ class WebServer:
         for task in self._beginning:
             task.cancel()
         await asyncio.gather(*self._beginning, return_exceptions=True)
-        for connection in list(self._state.connections):
+        for connection in self._connections():
             connection.shutdown()
         if self._state.tasks:
             _, late = await asyncio.wait(self._state.tasks, timeout=STOP_S)
             for task in late:
                 task.cancel()
-        for connection in list(self._state.connections):
+        for connection in self._connections():
             connection.transport.abort()
         log.info("%s port closed address=%s port=%d", self._name, self._address, self.port)
 
+    def _connections(self) -> list[PlainConnection | _Protocol]:
+        return [*self._plain.connections, *cast(set[_Protocol], self._state.connections)]
+
     def _accept(self, connection: socket.socket, _address: object) -> None:
-        if len(self._beginning) + len(self._state.connections) >= self._connections_max:
+        count = len(self._beginning) + len(self._plain.connections) + len(self._state.connections)
+        if count >= self._connections_max:
             connection.close()
             return
         task = asyncio.get_running_loop().create_task(self._begin(connection))
@@ -192,7 +204,7 @@ class WebServer:
     async def _begin(self, connection: socket.socket) -> None:
         """Complete the TLS handshake, if there is one, and pass the connection to its protocol."""
         loop = asyncio.get_running_loop()
-        make = partial(_Protocol, config=self._config, server_state=self._state, app_state={}, _loop=loop)
+        make = partial(PlainConnection, self._plain)
         limits = (
             {} if self._tls is None else {"ssl_handshake_timeout": REQUEST_S, "ssl_shutdown_timeout": STOP_S}
         )

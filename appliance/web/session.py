@@ -127,7 +127,10 @@ def is_own_host(host: str) -> bool:
     This prevents DNS rebinding. Else a page of the internet could point its own name at this node, and read from it
     if the cluster has no tokens.
     """
-    name = urlsplit(f"//{host}").hostname or ""
+    try:
+        name = urlsplit(f"//{host}").hostname or ""
+    except ValueError:
+        return False
     try:
         ipaddress.ip_address(name)
     except ValueError:

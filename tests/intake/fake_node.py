@@ -57,20 +57,23 @@ class FakeNode:
         applied = self.state.apply(position.index + 1, max(position.term, 1), command.SerializeToString())
         return applied.results[0]
 
+    def named(self, operation: command_pb2.Operation) -> command_pb2.Operation:
+        """Return a write with the names of its series."""
+        if operation.HasField("write"):
+            return operation
+        table = self.state._tables.series
+        keys = {int(table.facts.number[row]): key for key, row in table.rows.items()}
+        written = with_names(operation, lambda numbers: [keys.get(number) for number in numbers])
+        assert written is not None
+        return written
+
     def readings(self, sensor: str, metric: str) -> list[tuple[int, float]]:
         """Return time and value of each reading of a series. Of several writes with one time, the last counts."""
         series = self.state.find_series(sensor, metric)
         assert series is not None, f"there is no {sensor}/{metric}: {list(self.state.series_names())}"
         found: dict[int, float] = {}
-        table = self.state._tables.series
-        keys = {facts: key for key, row in table.rows.items() for facts in [int(table.facts.number[row])]}
         for operation in self.operations:
-            named = operation
-            if not operation.HasField("write"):
-                written = with_names(operation, lambda numbers: [keys.get(number) for number in numbers])
-                assert written is not None
-                named = written
-            for columns in named.write.columns:
+            for columns in self.named(operation).write.columns:
                 if (columns.sensor, columns.metric) == (sensor, metric):
                     found |= dict(_decoded(columns))
         return sorted(found.items())

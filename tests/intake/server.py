@@ -28,8 +28,8 @@ class Server:
         common = Common()
         self.tallies = common.tallies
         access = Access(lambda: self.node.state.access, system_clock, is_token_required=is_token_required)
-        writer = Writing(self.node, WriteOnlyAccess(access) if is_write_only else access, common)
-        app: Any = Starlette(routes=make_routes(writer, self.tallies.requests))
+        self.writing = Writing(self.node, WriteOnlyAccess(access) if is_write_only else access, common)
+        app: Any = Starlette(routes=make_routes(self.writing, self.tallies.requests))
         self.http = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://pi")
 
     def add_token(self, text: str, **rights: object) -> None:

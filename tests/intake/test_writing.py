@@ -328,6 +328,20 @@ async def test_more_requests_than_may_be_under_way_wait_and_are_refused_then(
         assert body == b"3"
 
 
+async def test_bodies_that_arrived_whole_have_the_same_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bodies, "ALL_BODIES_BYTES_MAX", 10)
+    monkeypatch.setattr(bodies, "BODIES_MAX", 2)
+    monkeypatch.setattr(bodies, "TURN_S", 0)
+    room = Bodies()
+    async with room.hold(b"123456"):
+        with pytest.raises(Overloaded, match="limit 10"):
+            await room.hold(b"12345").__aenter__()
+        async with room.hold(b"1234"):
+            with pytest.raises(Overloaded, match="2 writes are under way"):
+                await room.hold(b"").__aenter__()
+    assert room.is_free
+
+
 async def test_a_board_without_a_clock_numbers_its_writes() -> None:
     server = Server()
     headers = {"producer": "balcony-1f", "sequence": "1"}
