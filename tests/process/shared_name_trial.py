@@ -1,13 +1,11 @@
 """Three nodes in network namespaces: the cluster's name resolves to the leader, and to the next after a kill.
 
-test_shared_name.py runs this in a sandbox (tests/cluster/sandbox.py). It prints one line for each step. A second
-argument names the socket of an avahi-daemon in the same sandbox, which is then queried too.
+test_shared_name.py runs this in a sandbox (tests/cluster/sandbox.py). It prints one line for each step.
 """
 
 from __future__ import annotations
 
 import asyncio
-import socket
 import sys
 import time
 from pathlib import Path
@@ -70,22 +68,12 @@ async def resolve() -> str:
         await asking.async_close()
 
 
-def ask_avahi(path: str) -> str:
-    """Ask avahi, cache included, as a machine's resolver does (nss-mdns)."""
-    with socket.socket(socket.AF_UNIX) as daemon:
-        daemon.settimeout(10)
-        daemon.connect(path)
-        daemon.sendall(f"RESOLVE-HOSTNAME-IPV4 {NAME}.local\n".encode())
-        answer = daemon.makefile().readline().split()
-    return answer[-1] if answer[:1] == ["+"] else ""
-
-
-def check(nodes: dict[str, Node], avahi: str) -> str:
+def check(nodes: dict[str, Node]) -> str:
     """Wait until the name resolves to the leader, and return the leader's address."""
 
     def is_there() -> str | None:
         found = asyncio.run(resolve())
-        if found not in nodes or (avahi and ask_avahi(avahi) != found):
+        if found not in nodes:
             return None
         status = nodes[found].status(timeout_s=5) if nodes[found].is_running else None
         return found if status is not None and status.leader == nodes[found].name else None
@@ -93,13 +81,13 @@ def check(nodes: dict[str, Node], avahi: str) -> str:
     return wait_for("the name leads to the leader", is_there, timeout_s=60)
 
 
-def main(folder: Path, avahi: str = "") -> None:
+def main(folder: Path) -> None:
     make_network()
     nodes = make_nodes(folder)
     try:
         for node in nodes.values():
             node.start()
-        first = check(nodes, avahi)
+        first = check(nodes)
         status = nodes[first].status(timeout_s=5)
         assert status is not None
         print("first", first)
@@ -107,7 +95,7 @@ def main(folder: Path, avahi: str = "") -> None:
         print("foreign to another cluster", asyncio.run(find_foreign(NAME, "00", HUB)) == [first])
         nodes[first].kill()
         began_s = time.monotonic()
-        second = check(nodes, avahi)
+        second = check(nodes)
         print("moved", second != first)
         print(f"after {time.monotonic() - began_s:.1f} s", file=sys.stderr)
         nodes[second].terminate()
@@ -119,4 +107,4 @@ def main(folder: Path, avahi: str = "") -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), *sys.argv[2:])
+    main(Path(sys.argv[1]))

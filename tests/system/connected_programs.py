@@ -20,6 +20,7 @@ import tomllib
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -34,12 +35,27 @@ NAME: Final = "raftberry-cluster.local"
 WRITES: Final = 3
 """Answered 204 before the node is killed, and as many after."""
 
+HOME_ASSISTANT_SENSORS: Final = """
+template:
+- trigger: {platform: time_pattern, seconds: /1}
+  sensor: {name: Kitchen temperature, unit_of_measurement: °C, state: "{{ 20 + now().second / 4 }}"}
+sensor:
+- platform: influxdb
+  queries:
+  - name: Read back
+    unit_of_measurement: K
+    measurement: '"°C"'
+    where: entity_id = 'kitchen_temperature' AND time > now() - 1h
+    group_function: last
+"""
+
 
 class Trial:
     """What a program needs: a folder with the CA's certificate, a token, and the address."""
 
-    def __init__(self, folder: Path, build: Path, token: str, address: SharedAddress) -> None:
+    def __init__(self, folder: Path, build: Path, token: str, reading_token: str, address: SharedAddress) -> None:
         self.folder, self.build, self.token, self.address = folder, build, token, address
+        self.reading_token = reading_token
         self.environment = {**os.environ, "RAFTBERRY_TOKEN": token, "PYTHONUNBUFFERED": "1"}
 
     def program(self, name: str) -> str:
@@ -72,10 +88,10 @@ class Trial:
     def write_while_killing(self) -> None:
         """Wait for writes, kill the node that took them, and wait for as many through another."""
         accepted = self.address.accepted
-        wait_for("writes", lambda: len(accepted) >= WRITES, timeout_s=30)
+        wait_for("writes", lambda: len(accepted) >= WRITES)
         self.address.node.kill()
         count = len(accepted)
-        wait_for("writes after the kill", lambda: len(accepted) >= count + WRITES, timeout_s=30)
+        wait_for("writes after the kill", lambda: len(accepted) >= count + WRITES)
 
 
 def replay(trial: Trial, path: str, headers: dict[str, str], lines: str, unit_ns: int = 1) -> None:
@@ -173,7 +189,7 @@ def node_red(trial: Trial) -> None:
             return False
 
     with trial.running("node", trial.build / "node_modules/node-red/red.js", "--userDir", home):
-        wait_for("Node-RED", is_up, timeout_s=60)
+        wait_for("Node-RED", is_up)
         assert httpx.post(url, json=flow, timeout=30).status_code == 204
         trial.write_while_killing()
 
@@ -186,31 +202,55 @@ def glances(trial: Trial) -> None:
         trial.write_while_killing()
 
 
-def python(trial: Trial) -> None:
-    (trial.folder / "sensor.py").write_text(trial.program("influxdb.py"))
+def home_assistant(trial: Trial) -> None:
+    """Let it write a sensor that changes every second, and read that back with its own InfluxDB sensor."""
+    settings = trial.program("home-assistant.yaml")
+    connection = settings.partition("influxdb:\n")[2].replace("  max_retries: 10\n", "")
+    connection = connection.replace(trial.token, trial.reading_token)
+    (trial.folder / "configuration.yaml").write_text(settings + HOME_ASSISTANT_SENSORS + connection, "utf-8")
+    with trial.running(trial.build / "hass/bin/hass", "-c", trial.folder, "--skip-pip"):
+        wait_for("its query", lambda: ("sensor.read_back", "K") in trial.address.expected(), timeout_s=300)
+        trial.write_while_killing()
+    expected = trial.address.expected()
+    written = list(expected["sensor.kitchen_temperature", "°C"].values())
+    assert all(values in written for values in expected["sensor.read_back", "K"].values())
+
+
+def javascript(name: str, trial: Trial) -> None:
+    (trial.folder / name).write_text(trial.program(name))
+    trial.environment["NODE_EXTRA_CA_CERTS"] = "raftberry-ca.pem"
+    with trial.running("node", name):
+        trial.write_while_killing()
+
+
+def python(name: str, trial: Trial) -> None:
+    (trial.folder / "sensor.py").write_text(trial.program(name))
     with trial.running(trial.build / "python/bin/python", "sensor.py"):
         trial.write_while_killing()
 
 
 def curl(trial: Trial) -> None:
     page = (ROOT / "docs" / "connect.md").read_text("utf-8")
-    write_once(trial, trial.adapted(next(line for line in page.splitlines() if line.startswith("    curl "))))
+    repeat(trial, trial.adapted(next(line for line in page.splitlines() if line.startswith("    curl "))))
 
 
 def influx(trial: Trial) -> None:
-    trial.environment["PATH"] += f":{trial.build / 'influx/usr/bin'}"
-    write_once(trial, trial.program("influx.sh"))
+    trial.environment["PATH"] += f":{trial.build / 'debian/usr/bin'}"
+    repeat(trial, trial.program("influx.sh"))
 
 
-def write_once(trial: Trial, commands: str) -> None:
-    """Run what ends after one write."""
-    with trial.running("bash", "-euc", commands):
-        wait_for("the write", lambda: bool(trial.address.accepted), timeout_s=10)
+def repeat(trial: Trial, commands: str) -> None:
+    """Run a command that ends after one write, again and again."""
+    with trial.running("bash", "-uc", f"while sleep 0.2; do\n{commands}\ndone"):
+        trial.write_while_killing()
 
 
 PROGRAMS: Final[dict[str, Callable[[Trial], None]]] = {
     "curl": curl, "influx": influx, "telegraf": telegraf, "proxmox": proxmox, "openhab": openhab, "board": board,
-    "python": python, "glances": glances, "node-red": node_red,
+    "influxdb": partial(python, "influxdb1.py"), "influxdb-client": partial(python, "influxdb.py"),
+    "influxdb3-python": partial(python, "influxdb3.py"), "npm-influx": partial(javascript, "influx.js"),
+    "npm-influxdb-client": partial(javascript, "influxdb-client.js"),
+    "home-assistant": home_assistant, "glances": glances, "node-red": node_red,
 }  # fmt: skip
 
 
@@ -230,12 +270,14 @@ def check(expected: Expected, node: SecuredNode) -> int:
 
 
 def main(build: Path, names: list[str]) -> None:
-    work = build / f"work-{os.getpid()}"
+    work = build / "work"
+    shutil.rmtree(work, ignore_errors=True)
     with SecuredCluster(work / "cluster") as cluster:
         for node in cluster.nodes:
             node.web_address = node.web_address.replace("127.0.0.1", "0.0.0.0")
         cluster.form()
         token = token_of(cluster.nodes[0], "programs", "--write", "*")
+        reading_token = token_of(cluster.nodes[0], "readers", "--read", "*")
         authority = cluster.nodes[0].command("token", "ca").stdout
         for name in names or PROGRAMS:
             folder = work / name
@@ -244,7 +286,7 @@ def main(build: Path, names: list[str]) -> None:
             (folder / "raftberry-ca.pem").write_text(authority)
             with SharedAddress(cluster, folder / "raftberry-ca.pem") as address:
                 try:
-                    PROGRAMS[name](Trial(folder, build, token, address))
+                    PROGRAMS[name](Trial(folder, build, token, reading_token, address))
                 except AssertionError:
                     print((folder / "output").read_text("utf-8", "replace")[-3000:])
                     raise
