@@ -18,10 +18,10 @@ from appliance.intake.port import State
 from appliance.intake.series_cache import LineError, SeriesCache
 from appliance.node.access.access import Caller
 from appliance.state.series_keys import key_of
+from appliance.time_slice import begin_slice
 from raftberry.internal.v1 import command_pb2
 
-FIELDS_PER_TURN: Final = 600
-LEARNED_PER_TURN: Final = 64
+LEARNED_PER_TURN: Final = 32
 KNOWN_BYTES_MAX: Final = 32 * limits.MIB
 NAME_BYTES: Final = 130
 """The estimated memory of a known name, besides its text."""
@@ -45,7 +45,7 @@ class KnownLines:
         numbers = self._numbers_of(caller, state)
         seen: set[int] = set()
         field_count = 0
-        pause_at = FIELDS_PER_TURN
+        is_over = begin_slice()
         operations = []
         listed: list[int] = []
         times: list[int] = []
@@ -62,13 +62,15 @@ class KnownLines:
                 raise Unusual
             if len(listed) + len(found) > limits.SERIES_PER_REQUEST_MAX:
                 operations.append(_operation(listed, times, values))
-                listed, times, values = [], [], []
+                listed.clear()
+                times.clear()
+                values.clear()
             listed += found
             values += values_of(texts)
             times += times_of(stamps, unit_ns) if stamps else [now_ns()] * len(found)
-            if field_count >= pause_at:
-                pause_at = field_count + FIELDS_PER_TURN
+            if is_over():
                 await asyncio.sleep(0)
+                is_over = begin_slice()
         return [*operations, _operation(listed, times, values)]
 
     def _numbers_of(self, caller: Caller, state: State) -> Numbers:

@@ -130,8 +130,8 @@ async def build_by_number(items: Sequence[Item], start: int, state: State) -> Bu
 def by_number(listed: list[int], times: list[int], values: list[float]) -> command_pb2.Operation | None:
     """Return the write of one reading of each listed series, or None if a series cannot hold its value."""
     encode = _encode_short_list if len(listed) <= SHORT_LIST_MAX else _encode_list
-    series, integer_places = encode(array("q", listed).tobytes())
-    bits = array("q", array("d", values).tobytes())
+    series, integer_places = encode(struct.pack(f"{len(listed)}q", *listed))
+    bits = array("q", struct.pack(f"{len(values)}d", *values))
     for place in integer_places:
         if not _is_whole(values[place]):
             return None

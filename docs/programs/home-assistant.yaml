@@ -6,5 +6,5 @@ influxdb:
   ssl_ca_cert: /config/raftberry-ca.pem
   username: home-assistant
   password: rbt1_…
-  database: home
+  database: raftberry  # its InfluxDB sensor reads only by this name
   max_retries: 10

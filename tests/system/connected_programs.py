@@ -53,7 +53,9 @@ sensor:
 class Trial:
     """What a program needs: a folder with the CA's certificate, a token, and the address."""
 
-    def __init__(self, folder: Path, build: Path, token: str, reading_token: str, address: SharedAddress) -> None:
+    def __init__(
+        self, folder: Path, build: Path, token: str, reading_token: str, address: SharedAddress
+    ) -> None:
         self.folder, self.build, self.token, self.address = folder, build, token, address
         self.reading_token = reading_token
         self.environment = {**os.environ, "RAFTBERRY_TOKEN": token, "PYTHONUNBUFFERED": "1"}

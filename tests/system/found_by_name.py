@@ -70,7 +70,9 @@ def move_name(nodes: Nodes, python: Path) -> None:
     leader.kill()
     killed_s = time.monotonic()
     successor = wait_for("avahi-resolve to name the next leader", lambda: resolved_leader(nodes))
-    print(f"avahi-resolve: {successor.name}, {time.monotonic() - killed_s:.1f} s after {leader.name} was killed")
+    print(
+        f"avahi-resolve: {successor.name}, {time.monotonic() - killed_s:.1f} s after {leader.name} was killed"
+    )
     for name, writer in writers.items():
         gap_s = next_answer_s(name, killed_s) - killed_s
         writer.kill()

@@ -40,7 +40,12 @@ def start_network(folder: Path, debian: Path) -> None:
     os.environ["PATH"] = f"{debian}/usr/bin:{debian}/usr/sbin:{os.environ['PATH']}"
     subprocess.Popen(["dbus-daemon", "--session", f"--address={bus}"], stderr=subprocess.DEVNULL)
     wait_for("dbus-daemon", Path("/run/bus").exists)
-    options = ["--no-drop-root", "--no-chroot", "--no-rlimits", f"--file={debian}/etc/avahi/avahi-daemon.conf"]
+    options = [
+        "--no-drop-root",
+        "--no-chroot",
+        "--no-rlimits",
+        f"--file={debian}/etc/avahi/avahi-daemon.conf",
+    ]
     with (folder / "avahi.log").open("w") as log:
         subprocess.Popen(["avahi-daemon", *options], stderr=log)
     wait_for(f"avahi-daemon; log: {log.name}", Path("/run/avahi-daemon/socket").exists, timeout_s=30)
@@ -53,7 +58,7 @@ def form_cluster(folder: Path) -> dict[str, SecuredNode]:
         nodes[host] = SecuredNode(
             name,
             folder / name,
-            client_address=f"{host}:7440",
+            client_address=f"{host}:7450",
             peer_address=f"{host}:7441",
             web_address=f"{host}:7442",
             prefix=("nsenter", f"--net=/run/netns/{name}", "--"),
