@@ -17,5 +17,5 @@ def test_golden_bytes_keep_their_meaning(name: str, encoded: bytes, text: str) -
 
 
 def test_every_field_has_golden_bytes() -> None:
-    """After adding a field, run `python -m tests.golden_messages`. It adds a line and keeps the others."""
+    """A new field needs a line. `python -m tests.golden_messages` adds it and keeps the others."""
     assert missing_fields() == set()

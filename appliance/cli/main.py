@@ -95,8 +95,8 @@ class LazyGroup(click.Group):
         if cmd_name not in COMMANDS:
             return None
         module_name, _, attribute = COMMANDS[cmd_name][0].partition(":")
-        # Imported modules stay in memory. Garbage collection during the import would be a twentieth of the work of a
-        # node's start, and so would each of the three later passes through these objects.
+        # Imported modules are never garbage. Collecting during the import would cost 5% of a node's start, and each
+        # of three later passes over them another 5%.
         gc.disable()
         try:
             command = getattr(importlib.import_module(module_name), attribute)

@@ -149,7 +149,7 @@ class ShowTagKeys:
 
 @dataclass(frozen=True, slots=True)
 class KeyChoice:
-    """The tags whose values SHOW TAG VALUES lists: one of the names, or none of them, or those of a pattern."""
+    """The tags for SHOW TAG VALUES: those in a list of names, those not in it, or those that match a pattern."""
 
     operator: Operator
     keys: tuple[str, ...] | Pattern

@@ -251,10 +251,7 @@ def _rows(figures: Figures, begin: int, end: int) -> Figures:
 
 
 def _absorb(later: Figures, earlier: Figures) -> None:
-    """Add figures of the first part of a window to those of the rest.
-
-    earlier: one row. Its window is the first one of later.
-    """
+    """Merge the figures of a window that spans two pieces: the only row of `earlier` into the first of `later`."""
     if "squares" in later:
         # Chan et al., parallel variance.
         counts = earlier["count"][0] + later["count"][0]

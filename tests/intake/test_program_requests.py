@@ -1,7 +1,7 @@
 """Requests of real programs: headers, URL and body as they leave the program.
 
-Home Assistant's are those of its two client packages, given what its integration gives them; those of the shell
-`influx` were recorded too. Proxmox, openHAB and the boards: by their source.
+Home Assistant's were recorded from its two client packages, called as its integration calls them. Those of the shell
+`influx` were recorded too. Those of Proxmox, openHAB and the boards follow their source code.
 """
 
 from __future__ import annotations

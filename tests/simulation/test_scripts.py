@@ -24,7 +24,7 @@ def other_leader(world: World, old: object) -> bool:
 
 
 def test_a_killed_leader_is_replaced_at_once() -> None:
-    """In this seed the followers don't split their votes."""
+    """The followers do not split their votes in this seed."""
     with calm_world(seed=2) as world:
         old = leader_of(world)
         old.crash()

@@ -393,7 +393,7 @@ listed_step = st.one_of(
 
 @settings(max_examples=150)
 @given(st.lists(listed_step, max_size=30))
-def test_a_list_is_judged_as_its_series_one_by_one(steps: list[tuple[Any, ...]]) -> None:
+def test_alarms_judge_a_list_as_they_judge_single_series(steps: list[tuple[Any, ...]]) -> None:
     node = Home(*LISTED_RULES)
     node.done(node.apply(raise_feature_level(features.NUMBERED_SERIES)))
     for kind, *arguments in [("list", [0.0] * 3, [0] * 3, 1), *steps]:

@@ -173,7 +173,7 @@ def test_scattered_late_readings_do_not_widen_the_blocks_of_the_others() -> None
     assert node.hash() == before
 
 
-def test_hash_is_blind_to_layout_and_sees_every_reading() -> None:
+def test_the_hash_ignores_the_layout_and_covers_every_reading() -> None:
     one, other, different = Cluster(), Cluster(StateOptions(page_bytes=64)), Cluster()
     for node in (one, other, different):
         node.apply(write(list(range(40)), [1.0] * 40))
@@ -185,7 +185,7 @@ def test_hash_is_blind_to_layout_and_sees_every_reading() -> None:
     assert one.hash() == other.hash() != different.hash()
 
 
-def test_cost_follows_what_changed() -> None:
+def test_the_cost_of_a_checkpoint_follows_the_amount_of_change() -> None:
     node = Cluster()
     node.apply(*(write(list(range(500)), list(np.arange(500.0)), f"s{number}") for number in range(10)))
     full = node.state.checkpoint_cost()

@@ -146,7 +146,7 @@ def test_names_of_deleted_series_are_forgotten_when_the_log_is_trimmed(node: Clu
     assert not node.store.count("gone")
 
 
-def test_even_lists_that_begin_alike_are_told_apart_by_their_length(node: Cluster) -> None:
+def test_evenly_spaced_lists_with_one_start_differ_by_their_length(node: Cluster) -> None:
     for numbers in ([2], [2, 4], [2], [2, 4]):
         operation = listed(numbers)
         operation.write_listed.series = encode_series(np.array([2, 4]))

@@ -56,7 +56,7 @@ def test_one_reading_of_a_wrong_clock_does_not_move_the_time(outlier: int | None
     assert NOW - 3_950 * SECOND < before < NOW - 3_600 * SECOND, "5% of 4,000 seconds, to about a block"
 
 
-def test_readings_that_were_written_twice_count_where_they_lie() -> None:
+def test_rewritten_readings_count_at_their_own_times() -> None:
     node = filled()
     for begin in range(0, 4_000, 100):
         times = [NOW - (4_000 - begin - place) * SECOND for place in range(100)]
@@ -75,7 +75,7 @@ def test_readings_that_were_written_twice_count_where_they_lie() -> None:
 
 
 @pytest.mark.parametrize("outlier", [None, NOW + YEAR])
-def test_series_without_a_block_go_by_their_heads(outlier: int | None) -> None:
+def test_series_without_a_block_are_measured_by_their_heads(outlier: int | None) -> None:
     node = filled(outlier=outlier, readings=100, sensors=20)
     assert node.store.count("blocks") == 0 or outlier is None
     before = time_to_free(node)

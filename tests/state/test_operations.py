@@ -243,7 +243,7 @@ def test_the_window_ends_1024_below_the_highest() -> None:
     assert node.state.producer_highest("p") == (1 << 64) - 1
 
 
-def test_the_first_index_is_known_for_what_a_stream_has_in_flight() -> None:
+def test_the_original_index_is_known_for_all_writes_that_a_stream_has_in_flight() -> None:
     node = Cluster()
     for sequence in range(1, 1001):
         node.apply(write([sequence], [1.0], producer_id="p", sequence=sequence))

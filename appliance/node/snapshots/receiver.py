@@ -40,9 +40,9 @@ class _Incoming:
 class SnapshotReceiver:
     """Receives one snapshot at a time.
 
-    is_needed: whether this node needs a snapshot at a position. restore: reads the state out of a new store, on the
-    committer. installed: called with that store, its state and its position. reply: must hold back an `installed`
-    until all that the log says by then is durable.
+    `is_needed` says whether this node needs a snapshot at a position. `restore` reads the state from a new store, on
+    the committer. `installed` is called with that store, its state and its position. `reply` must delay the answer
+    "installed" until the log's current content is durable.
     """
 
     def __init__(

@@ -98,7 +98,9 @@ def test_roll_ups_in_utc_stay_when_a_policy_gets_a_zone_and_corrections_reach_th
         assert values_of(leader, "t@1d.count") == in_utc
 
 
-def test_a_leader_with_other_rules_changes_the_future_of_a_zone_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_with_other_tzdata_updates_a_zones_future_offsets_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(zone_rules, "find_zone", lambda _: ZoneInfo("Asia/Tokyo"))
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
@@ -114,7 +116,7 @@ def test_a_leader_with_other_rules_changes_the_future_of_a_zone_once(monkeypatch
 
 
 @pytest.mark.parametrize("name", ["Europe/Rome", "UTC"])
-def test_a_zone_stays_if_the_leader_has_the_same_rules_or_none(name: str) -> None:
+def test_a_zone_stays_if_the_leader_has_the_same_tzdata_or_none(name: str) -> None:
     assert zone_rules.amended(ZoneOffsets.of(ZoneInfo(name)), 20_000 * DAY_NS) is None
     assert zone_rules.amended(ZoneOffsets("Europe/Atlantis"), 20_000 * DAY_NS) is None
 
