@@ -240,7 +240,7 @@ def read_outcome(reader: StoreReader, index: int) -> EntryOutcome:
 
 
 def _sorted_in_runs(keys: Iterable[str]) -> Iterator[str]:
-    """Return the keys in order. One sort of a hundred thousand would keep the loop from the interpreter for 50 ms."""
+    """Return the keys in order. One sort of a hundred thousand would block the loop for 50 ms."""
     rest = iter(keys)
     return heapq.merge(*iter(lambda: sorted(islice(rest, ITEMS_PER_TURN)), []))
 

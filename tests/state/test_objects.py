@@ -273,7 +273,7 @@ def test_writes_by_number_have_the_effect_of_those_by_name(
         assert by_number.effects(by_number.state.outcome(index, by_number.store.reader())) == expected
 
 
-def test_an_aggregation_is_the_same_over_both() -> None:
+def test_both_kinds_of_state_give_the_same_aggregates() -> None:
     found = []
     for kind in (StateMachine, ObjectMachine):
         node = Node(kind)

@@ -73,14 +73,16 @@ class ScanRoom:
     """
 
     def __init__(self, size: int, holders: str) -> None:
-        """Create a room of this size. holders: names its users in the message of a refusal."""
+        """Set a limit of this size. `holders` names its users in the message of a refusal."""
         self._free = size
         self._holders = holders
         self._turn = asyncio.Lock()
         self._has_more = asyncio.Event()
 
     async def take(self, count: int = 1) -> Share:
-        """Take a share as soon as there is one. count: at most the size; 0 is given at once. Raises Overloaded."""
+        """Wait for capacity and reserve `count` of it, at most the size. A count of 0 never waits. Raises
+        Overloaded.
+        """
         if count:
             try:
                 async with asyncio.timeout(SCAN_WAIT_S), self._turn:
@@ -96,7 +98,7 @@ class ScanRoom:
         return Share(self, count)
 
     def give_back(self, count: int) -> None:
-        """Return a count to the room. Only shares call this."""
+        """Release reserved capacity. Only a Share calls this."""
         self._free += count
         self._has_more.set()
 

@@ -31,14 +31,14 @@ def drain(queue: ForwardQueue, term: int) -> list[bytes]:
     return taken
 
 
-def test_each_number_of_a_boot_is_taken_once() -> None:
+def test_a_forwarded_operation_is_taken_once_per_boot_and_number() -> None:
     queue = ForwardQueue(Refusals())
     queue.put(PEER, forward(2, 1, 2), no_room="")
     queue.put(PEER, forward(2, 1, 2, 3), no_room="")
     assert drain(queue, 2) == [b"\1", b"\2", b"\3"]
 
 
-def test_a_new_boot_counts_anew() -> None:
+def test_operation_numbers_start_again_after_a_new_boot() -> None:
     queue = ForwardQueue(Refusals())
     queue.put(PEER, forward(2, 5), no_room="")
     queue.put(PEER, forward(2, 1, boot=2), no_room="")
