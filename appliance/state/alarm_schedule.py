@@ -32,7 +32,7 @@ class AlarmSchedule:
         """The shortest entry_every_ns of a watch. The value may be too short until the next review."""
 
     def changed(self, watch: Watch) -> None:
-        """Schedule a watch that is new, or whose next turn may be earlier than before."""
+        """Schedule a watch that is new, or whose next change of state may be earlier than before."""
         self.removed(watch)
         if watch.is_plain_silence:
             self._waiting[watch.key] = watch

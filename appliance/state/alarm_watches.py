@@ -108,7 +108,7 @@ class Watch:
         return max(span_ns // 10, ENTRY_EVERY_MIN_NS)
 
     def turn(self) -> command_pb2.TurnAlarms.Turn:
-        """Return the turn that is due."""
+        """Return the change of this alarm's state that is due."""
         alarm, sensor, metric = self.key
         return command_pb2.TurnAlarms.Turn(
             alarm=alarm,

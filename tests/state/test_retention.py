@@ -248,7 +248,7 @@ def test_a_drop_that_comes_while_a_checkpoint_is_on_its_way_is_complete() -> Non
     assert times_of(node) == expected
 
 
-def test_windows_wait_from_the_first_reading_on_and_late_readings_open_them_again() -> None:
+def test_windows_are_due_from_the_first_reading_and_again_after_late_readings() -> None:
     node = Cluster()
     node.apply(set_policy(POLICY))
     node.apply(write([70 * 10**9, 130 * 10**9], [1.0, 2.0], "greenhouse", "t"))
