@@ -76,25 +76,21 @@ def measure_watchers(
 ) -> None:
     """key and title: what those of each load begin with."""
     for number, watchers in enumerate(WATCHERS):
-        load = f"{key}watch-{watchers}"
-        what = f"{title}watch, {watchers:,} watcher{'s' * (watchers > 1)}: write to last event"
-        try:
-            client = Load(
-                *(
-                    system.protocol,
-                    "watch",
-                    leader_first(system),
-                    "--clients",
-                    watchers,
-                    "--readings",
-                    events,
-                ),
-                *("--first-series", WATCH_SERIES + number),
-            )
-            result = client.result()
-        except ClientFailed as failure:
-            figures.fail(load, what, system.name, str(failure))
-            continue
-        figures.note(load, what, "p50", system.name, result["p50_ms"])
-        figures.note(load, what, "p99", system.name, result["p99_ms"])
-        figures.note(load, what, "client", system.name, result["client_cpu_share"] * 100)
+        measure_watch(figures, system, watchers, events=events, series=WATCH_SERIES + number, key=key, title=title)
+
+
+def measure_watch(
+    figures: Figures, system: System, watchers: int, *, events: int, series: int, key: str = "", title: str = ""
+) -> None:
+    """Measure the time from a write of a series until the last of its watchers has the event."""
+    load = f"{key}watch-{watchers}"
+    what = f"{title}watch, {watchers:,} watcher{'s' * (watchers > 1)}: write to last event"
+    options = ("--clients", watchers, "--readings", events, "--first-series", series)
+    try:
+        result = Load(system.protocol, "watch", leader_first(system), *options).result()
+    except ClientFailed as failure:
+        figures.fail(load, what, system.name, str(failure))
+        return
+    figures.note(load, what, "p50", system.name, result["p50_ms"])
+    figures.note(load, what, "p99", system.name, result["p99_ms"])
+    figures.note(load, what, "client", system.name, result["client_cpu_share"] * 100)

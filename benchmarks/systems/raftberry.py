@@ -7,18 +7,20 @@ import signal
 from pathlib import Path
 
 from benchmarks.systems.links import Links
-from tests.process.nodes import Cluster
+from tests.process.nodes import Cluster, Program
 
 
 class Raftberry:
     """Defaults but for --insecure: the peers run without TLS too."""
 
-    name = "raftberry"
     protocol = "raftberry"
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, program: Program | None = None) -> None:
+        self.name = "raftberry" if program is None else program.name
         shutil.rmtree(folder, ignore_errors=True)
         self.cluster = Cluster(folder)
+        for node in self.cluster:
+            node.program = program or node.program
         self.endpoints = self.cluster.endpoints
         self.links: Links | None = None
 
