@@ -76,11 +76,20 @@ def measure_watchers(
 ) -> None:
     """key and title: what those of each load begin with."""
     for number, watchers in enumerate(WATCHERS):
-        measure_watch(figures, system, watchers, events=events, series=WATCH_SERIES + number, key=key, title=title)
+        measure_watch(
+            figures, system, watchers, events=events, series=WATCH_SERIES + number, key=key, title=title
+        )
 
 
 def measure_watch(
-    figures: Figures, system: System, watchers: int, *, events: int, series: int, key: str = "", title: str = ""
+    figures: Figures,
+    system: System,
+    watchers: int,
+    *,
+    events: int,
+    series: int,
+    key: str = "",
+    title: str = "",
 ) -> None:
     """Measure the time from a write of a series until the last of its watchers has the event."""
     load = f"{key}watch-{watchers}"

@@ -39,6 +39,7 @@ from appliance.node.upkeep.alarms import AlarmKeeper
 from appliance.node.upkeep.heartbeats import Heartbeats
 from appliance.node.upkeep.housekeeping import Housekeeping
 from appliance.node.upkeep.notices import NoticeDelivery
+from appliance.node.upkeep.pacing import UpkeepPacing
 from appliance.node.upkeep.verification import Verification
 from appliance.node.workers import Workers
 from appliance.node.writes.outcome import Done
@@ -50,6 +51,19 @@ from appliance.storage.journal import Journal
 from appliance.storage.recovery import recover
 from appliance.storage.store import Store
 from raftberry.internal.v1 import command_pb2, peer_pb2
+
+_ROUTINE_FRAMES = frozenset(
+    {
+        "append_entries",
+        "append_entries_reply",
+        "forward",
+        "heartbeat",
+        "heartbeat_reply",
+        "read_index",
+        "read_index_reply",
+    }
+)
+"""The frames of writes and reads. The upkeep after them can wait."""
 
 
 class NodeCore:
@@ -74,7 +88,7 @@ class NodeCore:
         self._journal = journal
         self.store = store
         self._hooks = hooks
-        self.request_wake = hooks.wake
+        self._pacing = UpkeepPacing(clock)
         self.quarantine_reason = ""
         self.is_removed = False
         self._state_options = state_options
@@ -103,7 +117,13 @@ class NodeCore:
             first_number=self.boot_count << 32,
         )
         self.sender = SnapshotSender(
-            self.engine, workers, self.new_frame, partial(self._send, is_bulk=True), clock, rng, hooks.wake
+            self.engine,
+            workers,
+            self.new_frame,
+            partial(self._send, is_bulk=True),
+            clock,
+            rng,
+            self.request_wake,
         )
         self.receiver = SnapshotReceiver(
             workers,
@@ -182,7 +202,7 @@ class NodeCore:
         self.housekeeping.check_space(operation)
         self.writes.submit(self.state.with_numbers(operation), deadline_ns, done)
         if self.writes.needs_cycle():
-            self.request_wake()
+            self._hooks.wake()
 
     def read_barrier(self, deadline_ns: int, done: BarrierDone) -> None:
         """Call done(None) when this node's state is as new as the cluster's was at the time of this call."""
@@ -190,7 +210,7 @@ class NodeCore:
             done(refusal)
             return
         self.barriers.submit(deadline_ns, done)
-        self.request_wake()
+        self._hooks.wake()
 
     def change_members(self, change: Change, deadline_ns: int, done: ChangeDone) -> None:
         """Bring a change of the membership to its outcome. `done` is called once."""
@@ -271,7 +291,8 @@ class NodeCore:
             return
         self.acquaintances.saw(frame)
         self.heard_ns[member] = self.clock.monotonic_ns()
-        match frame.WhichOneof("kind"):
+        kind = frame.WhichOneof("kind")
+        match kind:
             case "forward":
                 self.writes.on_forward(member, frame)
                 if not self.writes.needs_cycle():
@@ -303,12 +324,19 @@ class NodeCore:
             case _:
                 if not self.engine.receive(member, frame):
                     return
-        self.request_wake()
+        if kind not in _ROUTINE_FRAMES:
+            self._pacing.request()
+        self._hooks.wake()
 
     # the cycle -------------------------------------------------------------------------------------------
 
+    def request_wake(self) -> None:
+        """Run a cycle and the upkeep soon."""
+        self._pacing.request()
+        self._hooks.wake()
+
     def cycle(self) -> None:
-        """Do the work that callers and peers wait for. `upkeep` follows soon.
+        """Do the work that callers and peers wait for. `upkeep` follows soon if it is due.
 
         Called after anything arrived, and at `next_wake_ns`.
         """
@@ -331,8 +359,12 @@ class NodeCore:
         if self.engine.applied_index < self.engine.commit_index:
             self.request_wake()
 
+    def is_upkeep_due(self) -> bool:
+        return self._pacing.is_due() or self.changes.next_deadline_ns() is not None
+
     def upkeep(self) -> None:
         """Do a slice of each background task, after the commits, replies and watch events of the cycle."""
+        self._pacing.began()
         if self.quarantine_reason:
             return
         now = self.clock.monotonic_ns()
@@ -356,6 +388,7 @@ class NodeCore:
             self.barriers.next_deadline_ns(),
             self.engine.next_wake_ns(),
             self.changes.next_deadline_ns(),
+            self._pacing.next_deadline_ns(),
         ]
         return min(deadline for deadline in deadlines if deadline is not None)
 
@@ -371,6 +404,7 @@ class NodeCore:
             return
         applied = self.state.apply_entry(index, term, entry)
         self.housekeeping.applied(applied, entry)
+        self._pacing.applied(applied, entry)
         self.writes.applied(applied)
         self.verification.applied(applied)
         for listener in self.applied_listeners:

@@ -75,10 +75,11 @@ class Node:
         self._on_fatal = on_fatal
         workers.guarded = partial(self._turn, "result")
         self._loop = asyncio.get_running_loop()
-        self._is_cycle_due = self._is_upkeep_due = False
+        self._is_cycle_due = self._is_upkeep_queued = False
         self._is_stopped = False
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
+        self._wake_ns = 0
         self._was_serving = False
         self._answers = Answers(self._loop)
         self._scan_room = ScanRoom(SCANS_MAX, f"{SCANS_MAX} queries are running")
@@ -157,31 +158,36 @@ class Node:
             return
         self._turn("cycle", self._core.cycle)
         self.cycled_ns = self._core.clock.monotonic_ns()
-        if not self._is_upkeep_due:
+        if not self._is_upkeep_queued:
             # Upkeep runs after the replies and watch events that the cycle put on the loop.
-            self._is_upkeep_due = True
+            self._is_upkeep_queued = True
             self._loop.call_soon(self._upkeep)
 
     def _upkeep(self) -> None:
-        self._is_upkeep_due = False
+        self._is_upkeep_queued = False
         if self._is_stopped:
             return
-        self._turn("cycle", self._core.upkeep)
-        self._set_timer(self._core.next_wake_ns())
+        if self._core.is_upkeep_due():
+            self._turn("cycle", self._core.upkeep)
+        self._wake_ns = self._core.next_wake_ns()
+        self._set_timer()
 
-    def _set_timer(self, at_ns: int) -> None:
-        """Set the timer, unless an earlier one is set. That one only causes an extra cycle."""
-        now = self._core.clock.monotonic_ns()
+    def _set_timer(self) -> None:
+        """Set the timer, unless an earlier one is set: that one sets the next when it fires."""
         if self._timer is not None:
-            if self._timer_ns <= at_ns:
+            if self._timer_ns <= self._wake_ns:
                 return
             self._timer.cancel()
-        self._timer_ns = max(at_ns, now + TIMER_NS_MIN)
+        now = self._core.clock.monotonic_ns()
+        self._timer_ns = max(self._wake_ns, now + TIMER_NS_MIN)
         self._timer = self._loop.call_later((self._timer_ns - now) / SECOND_NS, self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
-        self._cycle()
+        if self._wake_ns > self._timer_ns:
+            self._set_timer()
+        else:
+            self._cycle()
 
     def _turn(self, kind: str, call: Callable[[], None]) -> None:
         began_ns = self._core.clock.monotonic_ns()

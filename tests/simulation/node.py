@@ -176,7 +176,7 @@ class Process:
         self.incarnation = machine.start_count
         self._missed: deque[Action] = deque()
         self._resumed_ns: int | None = None
-        self._is_cycle_due = self._is_upkeep_due = False
+        self._is_cycle_due = self._is_upkeep_queued = False
         self._timer_ns: int | None = None
         self._due_ns = 0
         self._seen: tuple[object, ...] = ()
@@ -294,13 +294,14 @@ class Process:
         self._is_cycle_due = False
         self.cycle_count += 1
         self.core.cycle()
-        if not self._is_upkeep_due:
-            self._is_upkeep_due = True
+        if not self._is_upkeep_queued:
+            self._is_upkeep_queued = True
             self._schedule.after(UPKEEP_AFTER_NS, lambda: self.call(self._upkeep))
 
     def _upkeep(self) -> None:
-        self._is_upkeep_due = False
-        self.core.upkeep()
+        self._is_upkeep_queued = False
+        if self.core.is_upkeep_due():
+            self.core.upkeep()
         if self.core.quarantine_reason:
             return
         clock = self.machine.clock
