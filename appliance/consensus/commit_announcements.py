@@ -6,6 +6,8 @@ Invariant: at most one waits for each follower, the latest. Entries replace it, 
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from appliance.consensus.replica import Replica
 from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2
@@ -14,7 +16,7 @@ from raftberry.internal.v1 import peer_pb2
 class News:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        self._held: dict[MemberId, peer_pb2.Frame] = {}
+        self._held: dict[MemberId, Callable[[], peer_pb2.Frame]] = {}
         self._held_since_ns = 0
         self._wanted_by: set[MemberId] = set()
         self.is_wanted_here = False
@@ -24,10 +26,11 @@ class News:
         """Return when `release` sends what is held even if it is not urgent."""
         return self._held_since_ns + self._replica.options.news_hold_ns if self._held else None
 
-    def hold(self, member: MemberId, frame: peer_pb2.Frame) -> None:
+    def hold(self, member: MemberId, make_frame: Callable[[], peer_pb2.Frame]) -> None:
+        """Hold a frame. It is made when it is sent, because entries overtake most."""
         if not self._held:
             self._held_since_ns = self._replica.now_ns()
-        self._held[member] = frame
+        self._held[member] = make_frame
 
     def release(self, *, is_urgent: bool) -> None:
         """Send the held frames if they are due or urgent, else only those for followers with watchers."""
@@ -37,7 +40,7 @@ class News:
         is_urgent = is_urgent or self._replica.now_ns() >= due_ns
         for member in list(self._held):
             if is_urgent or member in self._wanted_by:
-                self._replica.send(member, self._held.pop(member))
+                self._replica.send(member, self._held.pop(member)())
 
     def overtaken(self, member: MemberId) -> None:
         """Drop the held frame: entries are on their way to the member and carry the commit index."""

@@ -170,6 +170,15 @@ class Core(SyncObj):  # type: ignore[misc]
         self.is_leader = newState == _LEADER
         super()._SyncObj__setState(newState)
 
+    def _SyncObj__getCurrentLogIndex(self) -> int:
+        """Return the last index without reading its entry: PySyncObj asks 17 times for each write."""
+        return self._log.last_index
+
+    def _SyncObj__getPrevLogIndexTerm(self, nextNodeIndex: int) -> tuple[int, int] | tuple[None, None]:
+        """Return index and term of the entry before an index, without making a slice of the log."""
+        term = self._log.term_at(nextNodeIndex - 1)
+        return (None, None) if term is None else (nextNodeIndex - 1, term)
+
     def _SyncObj__doApplyCommand(self, command: bytes) -> None:
         """Apply a command in this project's format, which is not a pickle (H14)."""
         index = self.raftLastApplied + 1
@@ -224,11 +233,11 @@ class Core(SyncObj):  # type: ignore[misc]
 
     @property
     def is_idle(self) -> bool:
-        """Return whether a tick would do nothing: no leader's timer, nothing to apply and no election."""
-        return (
-            not self.is_leader
-            and self.raftLastApplied == self.raftCommitIndex
-            and self._SyncObj__raftElectionDeadline == _NEVER
+        """Return whether a tick would do nothing: nothing to commit or apply, no heartbeat and no election."""
+        if self.is_leader:
+            return self.raftLastApplied == self._log.last_index and self.heartbeat_due_in_s() > 0
+        return bool(
+            self.raftLastApplied == self.raftCommitIndex and self._SyncObj__raftElectionDeadline == _NEVER
         )
 
     @property

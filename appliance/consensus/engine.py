@@ -213,7 +213,7 @@ class Engine:
         self._commit_began_ns = None
         self._replica.log.made_durable(sequence)
         self._guard.on_durable()
-        return not self._core.is_idle and not self._guard.waits_for_acks
+        return not (self._guard.waits_for_acks if self.is_leader else self._core.is_idle)
 
     def propose(self, command: bytes) -> Position:
         """Append an entry as the leader (its first byte is the type) and send it to the followers."""

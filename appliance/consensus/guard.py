@@ -7,6 +7,7 @@ names its hazard. Sans-IO, loop thread only; driven by `Engine`.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from appliance.consensus.commit_announcements import News
 from appliance.consensus.core import Core, Message
@@ -104,6 +105,17 @@ class Guard:
             # H37: a lone voter leads without asking. Its learners must not learn of a term that its disk may lose.
             self.flow.refused(member, message["prevLogIdx"] + 1)
             return
+        entries = message["entries"]
+        if not entries:
+            self.news.hold(member, partial(self._entries_frame, message))
+            return
+        self.news.overtaken(member)
+        if self._replica.send(member, self._entries_frame(message)):
+            self.flow.sent(member, entries[-1][1], sum([len(entry[0]) for entry in entries]))
+        else:
+            self.flow.refused(member, message["prevLogIdx"] + 1)
+
+    def _entries_frame(self, message: Message) -> peer_pb2.Frame:
         frame = self._replica.frame(message["term"])
         body = frame.append_entries
         body.prev_log_index = message["prevLogIdx"]
@@ -113,18 +125,9 @@ class Guard:
         confirmed_ms_ago = self.reads.confirmed_ms_ago()
         if confirmed_ms_ago is not None:
             body.confirmed_ms_ago = confirmed_ms_ago
-        size = 0
         for command, _, term in message["entries"]:
             body.entries.add(term=term, command=command)
-            size += len(command)
-        if not size:
-            self.news.hold(member, frame)
-            return
-        self.news.overtaken(member)
-        if self._replica.send(member, frame):
-            self.flow.sent(member, body.prev_log_index + len(body.entries), size)
-        else:
-            self.flow.refused(member, body.prev_log_index + 1)
+        return frame
 
     def _send_answer(self, member: MemberId, message: Message) -> None:
         verdict = self._verdict
