@@ -18,8 +18,11 @@ class Influxdb(Processes):
     name = "influxdb"
     protocol = "influxdb"
 
-    def __init__(self, folder: Path) -> None:
-        shutil.rmtree(folder, ignore_errors=True)
+    def __init__(self, folder: Path, *, keeps_data: bool = False, data_settings: str = "") -> None:
+        """Prepare the node. data_settings: more lines for the section [data] of its configuration."""
+        self._data_settings = data_settings
+        if not keeps_data:
+            shutil.rmtree(folder, ignore_errors=True)
         self.endpoints = [f"127.0.0.1:{free_port()}"]
         self._inner = f"127.0.0.1:{free_port()}"
         super().__init__(folder, ["n0"])
@@ -33,7 +36,7 @@ class Influxdb(Processes):
         configuration = self.folder / "influxdb.conf"
         configuration.write_text(
             f'reporting-disabled = true\nbind-address = "{self._inner}"\n'
-            f'[meta]\ndir = "{data}/meta"\n[data]\ndir = "{data}/data"\nwal-dir = "{data}/wal"\n'
+            f'[meta]\ndir = "{data}/meta"\n[data]\ndir = "{data}/data"\nwal-dir = "{data}/wal"\n{self._data_settings}'
             f'[http]\nbind-address = "{self.endpoints[0]}"\nlog-enabled = false\n'
             "[monitor]\nstore-enabled = false\n"
         )
