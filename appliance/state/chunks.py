@@ -9,7 +9,16 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.errors import CorruptData
-from appliance.state.columns import CODEC_RAW, Chunk, Columns, Times, pack, sort_keep_last, unpack
+from appliance.state.columns import (
+    CODEC_RAW,
+    Chunk,
+    Columns,
+    Times,
+    pack,
+    sort_keep_last,
+    unpack,
+    unpack_chunks,
+)
 
 TIME_MIN: Final = -(1 << 63)
 TIME_MAX: Final = (1 << 63) - 1
@@ -28,7 +37,21 @@ def load_chunk(chunk: Chunk, *, integer: bool, where: str) -> Columns:
             )
         )
     except ValueError as error:
-        raise CorruptData(where, f"{error}; rebuild this node from its peers") from error
+        raise _damaged(where, error) from error
+
+
+def load_chunks(chunks: Sequence[Chunk], *, integer: bool, where: str) -> Columns:
+    """Return the readings of several chunks as `load_chunk` does. Of equal times, the later chunk's counts."""
+    if len(chunks) == 1:
+        return load_chunk(chunks[0], integer=integer, where=where)
+    try:
+        return sort_keep_last(unpack_chunks(chunks, integer=integer))
+    except ValueError as error:
+        raise _damaged(where, error) from error
+
+
+def _damaged(where: str, error: ValueError) -> CorruptData:
+    return CorruptData(where, f"{error}; rebuild this node from its peers")
 
 
 def pack_chunk(columns: Columns) -> Chunk:

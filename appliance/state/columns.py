@@ -9,7 +9,9 @@ Measured: pcodec level 4 takes 80 to 150 ns a reading to encode and 13 to decode
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import accumulate, pairwise
 from typing import Any, Final
 
 import numpy as np
@@ -176,13 +178,31 @@ def unpack_column(codec: int, count: int, dtype: np.dtype[Any], packed: bytes | 
         if len(packed) != 8 * count:
             raise ValueError(f"{len(packed)} bytes for {count} readings of 8 bytes")
         return np.frombuffer(packed, dtype)
+    column = np.empty(count, dtype)
+    _unpack_into(column, codec, packed)
+    return column
+
+
+def unpack_chunks(chunks: Sequence[Chunk], *, integer: bool) -> Columns:
+    """Decode chunks, one behind the other, into one pair of columns. Raises ValueError like `unpack`."""
+    bounds = [0, *accumulate([chunk.count for chunk in chunks])]
+    times = np.empty(bounds[-1], _INTEGERS)
+    values = np.empty(bounds[-1], value_dtype(integer=integer))
+    for chunk, (begin, end) in zip(chunks, pairwise(bounds), strict=True):
+        _unpack_into(times[begin:end], chunk.codec, chunk.times)
+        _unpack_into(values[begin:end], chunk.codec, chunk.values)
+    return Columns(times, values)
+
+
+def _unpack_into(column: Values, codec: int, packed: bytes | memoryview) -> None:
+    if codec == CODEC_RAW:
+        column[:] = unpack_column(codec, len(column), column.dtype, packed)
+        return
     if codec != CODEC_PCODEC:
         raise ValueError(f"codec {codec} is not known to this version")
-    column = np.empty(count, dtype)
     try:
         progress = standalone.simple_decompress_into(packed, column)
     except (RuntimeError, TypeError) as error:
         raise ValueError(f"{len(packed)} bytes are no pcodec column: {error}") from error
-    if progress.n_processed != count or not progress.finished:
-        raise ValueError(f"the column does not hold {count} readings")
-    return column
+    if progress.n_processed != len(column) or not progress.finished:
+        raise ValueError(f"the column does not hold {len(column)} readings")

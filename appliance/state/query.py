@@ -1,7 +1,7 @@
 """Queries: captured on the loop, then run in a pool thread while apply goes on.
 
 Invariant: every chunk shows the state at `position`, whatever is applied or checkpointed meanwhile. Memory is bounded
-by QUERY_CHUNK_READINGS and SEGMENT_READINGS_MAX, not by the range.
+by QUERY_CHUNK_READINGS, AGGREGATED_READINGS and SEGMENT_READINGS_MAX, not by the range.
 """
 
 from __future__ import annotations
@@ -26,6 +26,9 @@ from appliance.state.windows import WindowGrid
 from appliance.storage.store import StoreReader
 
 QUERY_CHUNK_READINGS: Final = 8_192
+AGGREGATED_READINGS: Final = 32_000
+"""The most readings that are decoded and aggregated at once. malloc would map a longer column, at a cost per page."""
+
 SEGMENT_READINGS_MAX: Final = 65_536
 """The most readings that a descending query reverses at once."""
 
@@ -133,7 +136,10 @@ class _Read:
 
     def ascending(self, first: int, last: int) -> Segment:
         spec = self.spec
-        pieces = read_ascending(self.view, self.store, first=first, last=last, check=self.check)
+        at_once = AGGREGATED_READINGS if spec.aggregations else 0
+        pieces = read_ascending(
+            self.view, self.store, first=first, last=last, check=self.check, at_once=at_once
+        )
         if spec.aggregations:
             aggregator = Aggregator(
                 spec.aggregations,
@@ -142,7 +148,7 @@ class _Read:
                 label=spec.start,
                 previous=None if CHANGES.isdisjoint(spec.aggregations) else self._last_before(first),
             )
-            yield from aggregator.run(self._checked(rechunk(pieces, QUERY_CHUNK_READINGS)))
+            yield from aggregator.run(self._checked(rechunk(pieces, AGGREGATED_READINGS)))
         else:
             for piece in pieces:
                 yield {Aggregation.RAW: piece}

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterator
+from itertools import chain, pairwise
 
 import numpy as np
 
-from appliance.state.chunks import TIME_MAX, clip, load_chunk, without
+from appliance.state.chunks import TIME_MAX, TIME_MIN, clip, load_chunks, without
 from appliance.state.columns import Columns, concatenate, sort_keep_last
 from appliance.state.series_view import SeriesView
 from appliance.state.stored_readings import Order, Run, StoredReadings, begin_of, memory_order
@@ -25,33 +26,68 @@ def read_ascending(
     first: int,
     last: int,
     check: Callable[[], None] = lambda: None,
+    at_once: int = 0,
 ) -> Iterator[Columns]:
     """Yield the readings with first <= time <= last, in pieces of any length above 0.
 
     check: called before each run is decoded or skipped, some milliseconds apart. An exception from it ends the read.
+    at_once: up to so many readings are decoded together. That is faster for a caller that reads them all.
     """
     integer = bool(view.integer)
     where = f"series {view.sensor}/{view.metric}"
     opened: Opened = []
     runs = heapq.merge(store.runs(view, first, last), _memory_runs(view), key=begin_of)
-    for run in runs:
+    for batch in _batches(_within(runs, first, last, check), at_once):
         check()
-        if run.chunk.max_time < first or run.chunk.min_time > last:
-            continue
+        run = batch[0]
         # Nothing that is still to come lies before this run: all below it is complete.
         if opened and run.chunk.min_time > first:
             complete, opened = _split(opened, run.chunk.min_time - 1)
             if complete:
                 yield _merge(complete)
-        columns = load_chunk(run.chunk, integer=integer, where=where)
+        columns = load_chunks([one.chunk for one in batch], integer=integer, where=where)
         opened.append((run.order, without(clip(columns, first, last), run.dropped)))
     complete, _ = _split(opened, TIME_MAX)
     if complete:
         yield _merge(complete)
 
 
+def _within(runs: Iterator[Run], first: int, last: int, check: Callable[[], None]) -> Iterator[Run]:
+    for run in runs:
+        if run.chunk.max_time >= first and run.chunk.min_time <= last:
+            yield run
+        else:
+            check()
+
+
+def _batches(runs: Iterator[Run], readings_max: int) -> Iterator[list[Run]]:
+    """Yield runs that can be decoded as one. A run that overlaps another comes alone, because its order counts."""
+    batch: list[Run] = []
+    room = 0
+    reached = TIME_MIN - 1
+    for run, following in pairwise(chain(runs, [None])):
+        assert run is not None
+        chunk = run.chunk
+        is_apart = reached < chunk.min_time and (
+            following is None or chunk.max_time < following.chunk.min_time
+        )
+        reached = max(reached, chunk.max_time)
+        if not (batch and is_apart and chunk.count <= room and run.dropped == batch[0].dropped):
+            if batch:
+                yield batch
+            batch = []
+            room = readings_max if is_apart else 0
+        batch.append(run)
+        room -= chunk.count
+    if batch:
+        yield batch
+
+
 def rechunk(pieces: Iterator[Columns], size: int) -> Iterator[Columns]:
-    """Yield the same readings in pieces of exactly `size`, except the last."""
+    """Yield the same readings in pieces of exactly `size`, except the last.
+
+    Sums of floats are then the same on every node, however its blocks are cut.
+    """
     waiting: list[Columns] = []
     missing = size
     for piece in pieces:

@@ -185,16 +185,16 @@ def test_an_abandoned_query_ends_within_a_series(
         node.checkpoint()
     spec = QuerySpec("", "", aggregations=aggregations, step_ns=step, descending=descending)
     prepared = node.state.prepare_query(spec, node.store.reader())
-    decoded: list[Chunk] = []
-    real = sweep.load_chunk
+    decoded: list[list[Chunk]] = []
+    real = sweep.load_chunks
 
-    def load(chunk: Chunk, *, integer: bool, where: str) -> Columns:
-        decoded.append(chunk)
+    def load(chunks: list[Chunk], *, integer: bool, where: str) -> Columns:
+        decoded.append(chunks)
         if len(decoded) == 3:
             prepared.abandon()
-        return real(chunk, integer=integer, where=where)
+        return real(chunks, integer=integer, where=where)
 
-    monkeypatch.setattr(sweep, "load_chunk", load)
+    monkeypatch.setattr(sweep, "load_chunks", load)
     assert sum(len(chunk.times) for chunk in prepared.run()) < 100_000
     assert len(decoded) == 3
     assert prepared.reader.is_closed  # type: ignore[attr-defined]
@@ -216,7 +216,7 @@ def test_an_abandoned_aggregate_ends_within_a_run(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr(Aggregator, "_feed", feed)
     assert list(prepared.run()) == []
-    assert fed == [query.QUERY_CHUNK_READINGS]
+    assert fed == [query.AGGREGATED_READINGS]
     assert prepared.reader.is_closed  # type: ignore[attr-defined]
 
 

@@ -41,15 +41,15 @@ def test_a_query_abandoned_among_blocks_closes_its_reader_and_no_other(
         store.commit(batch)
     node.state.checkpoint_done(work)
     left, stays = (node.state.prepare_query(QuerySpec("", ""), store.snapshot()) for _ in range(2))
-    decoded: list[Chunk] = []
-    real = sweep.load_chunk
+    decoded: list[list[Chunk]] = []
+    real = sweep.load_chunks
 
-    def load(chunk: Chunk, *, integer: bool, where: str) -> Columns:
-        decoded.append(chunk)
+    def load(chunks: list[Chunk], *, integer: bool, where: str) -> Columns:
+        decoded.append(chunks)
         left.abandon()
-        return real(chunk, integer=integer, where=where)
+        return real(chunks, integer=integer, where=where)
 
-    monkeypatch.setattr(sweep, "load_chunk", load)
+    monkeypatch.setattr(sweep, "load_chunks", load)
     assert list(left.run()) == []
     assert len(decoded) == 1
     with pytest.raises((AssertionError, lmdb.Error)):
