@@ -377,7 +377,7 @@ class NodeCore:
         self.alarms.cycle()
         self.notices.cycle()
         self.heartbeats.cycle()
-        if self.acquaintances.has_news and self.log.has_queued:
+        if self.acquaintances.has_news:
             self.log.remember_peers(self.acquaintances.memory())
         self.pipeline.flush()
         self._snapshot_answers.release()

@@ -9,6 +9,7 @@ from appliance.node.membership.contacts import Contacts
 from appliance.node.membership.peer_memory import PROTOCOL, Acquaintances
 from appliance.state.configuration import founding_configuration
 from raftberry.internal.v1 import peer_pb2
+from tests.node.harness import cluster, put
 
 ME, PEER, CLUSTER = MemberId(1), MemberId(2), ClusterId(5)
 MEMBERS = tuple(Member(member_id, f"node-{member_id}", member_id, "127.0.0.1:1") for member_id in (ME, PEER))
@@ -94,3 +95,14 @@ def test_strangers_are_told_why_they_are_refused() -> None:
     assert reason(make(), hello(cluster=6)) == Reason.REASON_OTHER_CLUSTER
     assert reason(make(), hello(member=9)) == Reason.REASON_NOT_A_MEMBER
     assert reason(make(), hello(protocol=PROTOCOL + 1)) == Reason.REASON_VERSION
+
+
+def test_what_peers_showed_during_single_writes_survives_a_restart() -> None:
+    with cluster() as made:
+        leader = made.elect().core
+        follower = made.followers[0].core.me.member_id
+        for _ in range(10):
+            leader.submit(put(), made.clock.now_ns + 10**9, lambda _: None)
+            made.run_for(20)
+        restarted = made.restart(leader.me.member_id).core
+        assert restarted.acquaintances.memory_of(follower).high_index >= leader.log.last_index - 1
