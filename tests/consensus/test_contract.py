@@ -15,7 +15,7 @@ PRIVATE_NAMES = (
     "__raftState", "__raftCurrentTerm", "__raftLeader", "__raftElectionDeadline", "__raftLog", "__raftCommitIndex",
     "__raftLastApplied", "__raftNextIndex", "__raftMatchIndex", "__lastResponseTime", "__noopIDx",
     "__transferInProgress", "__connectedNodes", "__generateRaftTimeout", "__doApplyCommand", "__getEntries",
-    "__setState",
+    "__setState", "__getCurrentLogIndex", "__getPrevLogIndexTerm",
 )  # fmt: skip
 
 

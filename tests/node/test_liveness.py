@@ -372,6 +372,16 @@ def test_a_write_wakes_each_node_only_for_what_it_can_do() -> None:
         assert cycles_of(made, made.followers[0]) == [2, 3, 2]
 
 
+def test_a_write_takes_one_frame_to_each_follower_and_one_back() -> None:
+    with cluster() as made:
+        leader = made.elect()
+        made.run_for(20)
+        made.sent.clear()
+        for _ in range(10):
+            cycles_of(made, leader)
+        assert len(made.sent) == 10 * 4
+
+
 def test_the_leaders_own_commit_wakes_it_and_earlier_acks_do_not() -> None:
     """No time passes here, so only the commit itself can let the write be answered."""
     with cluster() as made:

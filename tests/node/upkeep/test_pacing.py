@@ -1,0 +1,60 @@
+"""Small writes share an upkeep, and nothing else waits for one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from appliance.node.upkeep.pacing import BYTES_MAX, PERIOD_NS, READINGS_MAX, UpkeepPacing
+from appliance.state import Applied
+from tests.node.harness import Cluster, FakeClock, cluster, put
+from tests.state.fakes import write
+
+
+@pytest.fixture
+def made(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
+    """Yield a cluster that has just run its last upkeep."""
+    with cluster() as made:
+        made.elect()
+        made.run_for(20)
+        for machine in made.machines.values():
+            machine.core.upkeep()
+            monkeypatch.setattr(machine.core, "upkeep", lambda: None)
+        yield made
+
+
+def due(made: Cluster) -> list[bool]:
+    return [machine.core.is_upkeep_due() for machine in made.machines.values()]
+
+
+def test_the_upkeep_after_a_reading_waits_for_the_end_of_the_period(made: Cluster) -> None:
+    end_ns = made.clock.now_ns + PERIOD_NS
+    made.followers[0].core.submit(write([1], [1.0]), end_ns, lambda _: None)
+    made.settle()
+    assert [machine.core.next_wake_ns() for machine in made.machines.values()] == [end_ns] * 3
+    made.clock.now_ns = end_ns - 1
+    assert due(made) == [False] * 3
+    made.clock.now_ns = end_ns
+    assert due(made) == [True] * 3
+
+
+def test_the_upkeep_follows_another_operation_at_once(made: Cluster) -> None:
+    made.followers[0].core.submit(put(), made.clock.now_ns + PERIOD_NS, lambda _: None)
+    made.settle()
+    assert due(made) == [True] * 3
+
+
+def test_a_requested_checkpoint_does_not_wait(made: Cluster) -> None:
+    made.leader.core.checkpoint(lambda _: None)
+    assert made.leader.core.is_upkeep_due()
+
+
+@pytest.mark.parametrize("over", [-1, 0, 1])
+def test_the_upkeep_follows_many_readings_or_bytes_at_once(over: int) -> None:
+    for count, size in ((READINGS_MAX + over, 2), (2, BYTES_MAX + over)):
+        pacing = UpkeepPacing(FakeClock())
+        pacing.began()
+        pacing.applied(Applied(1, 1, reading_count=1), bytes(1))
+        pacing.applied(Applied(2, 1, reading_count=count - 1), bytes(size - 1))
+        assert pacing.is_due() == (over > 0)
