@@ -17,6 +17,11 @@ VALUES: Final = ROOT / "tests" / "data" / "real-sensors"
 Result = dict[str, float]
 
 
+def build() -> None:
+    """Compile the client. That needs Debian's packages g++, make and libnghttp2-dev."""
+    subprocess.run(["make", "--silent", "-C", ROOT / "benchmarks" / "client"], check=True)
+
+
 class ClientFailed(Exception):
     """A load that did not come to its end: what the client said."""
 

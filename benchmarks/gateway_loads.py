@@ -12,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
@@ -30,7 +29,7 @@ from benchmarks.gateways import (
     time_of,
     values_of,
 )
-from benchmarks.machine import usages
+from benchmarks.machine import disk_bytes, usages
 from benchmarks.systems.influxdb import Influxdb
 from raftberry.v1 import (
     key_value_pb2,
@@ -128,7 +127,7 @@ def kept(cluster: Cluster, sizes: Sizes) -> Rows:
     empty_ms = [_read_ms(leader, series, range(sizes.readings, sizes.readings)) for series in sampled]
     yield f"{name}: a query that finds nothing, ms", statistics.median(empty_ms)
     _checkpoint(leader)
-    yield f"{name}: disk with journal, bytes a reading", _disk_bytes(leader.data) / count
+    yield f"{name}: disk with journal, bytes a reading", disk_bytes(leader.data) / count
 
 
 def waits(cluster: Cluster, sizes: Sizes) -> Rows:
@@ -243,7 +242,3 @@ def _memory_mib(cluster: Cluster) -> float:
     """Return the memory of the largest node, without the files that it maps."""
     sizes = [psutil.Process(pid).memory_info() for pid in _pids(cluster)]
     return max(size.rss - size.shared for size in sizes) / MIB
-
-
-def _disk_bytes(folder: Path) -> int:
-    return sum(path.stat().st_blocks * 512 for path in folder.rglob("*") if path.is_file())

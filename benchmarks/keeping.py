@@ -50,7 +50,7 @@ def measure_kept(figures: Figures, system: System, folder: Path, *, readings: in
             node.request_checkpoint()
     time.sleep(2)
     os.sync()
-    sizes = [_allocated_bytes(system.data(position)) for position in range(len(system.endpoints))]
+    sizes = [machine.disk_bytes(system.data(position)) for position in range(len(system.endpoints))]
     figures.note(load.key, title, "rest", system.name, max(sizes) / readings)
     if isinstance(system, Raftberry):
         _measure_start(figures, system, f"start-{readings}", f"start-up after {title}")
@@ -94,8 +94,3 @@ def _is_voter_again(node: Node, old_id: str) -> bool:
 
 def _worst_rss_mib(system: System) -> float:
     return max(usage.rss_anon_bytes for usage in machine.usages(system.pids())) / (1 << 20)
-
-
-def _allocated_bytes(folder: Path) -> int:
-    """As the file system counts them: files reserved ahead weigh what they weigh."""
-    return sum(path.stat().st_blocks * 512 for path in folder.rglob("*") if path.is_file())

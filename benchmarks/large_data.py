@@ -11,6 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.state.columns import Columns
 from benchmarks.at_rest import real_series
 from raftberry.internal.v1 import wire_pb2
 
@@ -39,28 +40,33 @@ class TwoYears:
     """Two years of some series, with the values of real sensors. Each reading is up to a second late."""
 
     series: int
-    per_series: int
+    per_series: int = 100_000
 
     @property
     def count(self) -> int:
         return self.series * self.per_series
 
+    def columns(self) -> Iterator[tuple[int, Columns]]:
+        """Yield the number of a series and its next readings."""
+        for number, times, places in self._places():
+            yield number, Columns(times, _recording(number % RECORDINGS)[places])
+
     def requests(self) -> Iterator[bytes]:
-        columns = (
-            _column(number, times, _recording(number % RECORDINGS)[places])
-            for number, times, places in self._columns()
-        )
-        return _requests(columns, COLUMN_READINGS)
+        return _requests(self.columns(), COLUMN_READINGS)
 
     def bodies(self) -> Iterator[bytes]:
         """Yield the same readings as lines with times in milliseconds."""
-        for number, times, places in self._columns():
+        for number, times, places in self._places():
             digits = (times // _MILLISECOND_NS)[:, None] // _TIME_DIGITS % 10 + ord("0")
             head = np.frombuffer(f"\nreadings,sensor={sensor_of(number)} {METRIC}=".encode(), np.uint8)
-            parts = (np.tile(head, (len(times), 1)), _texts(number % RECORDINGS)[places], digits.astype(np.uint8))
+            parts = (
+                np.tile(head, (len(times), 1)),
+                _texts(number % RECORDINGS)[places],
+                digits.astype(np.uint8),
+            )
             yield np.hstack(parts).tobytes().replace(b"\0", b"")
 
-    def _columns(self) -> Iterator[tuple[int, NDArray[np.int64], NDArray[np.int64]]]:
+    def _places(self) -> Iterator[tuple[int, NDArray[np.int64], NDArray[np.int64]]]:
         """Yield the number of a series, times, and the places of their values in its recording."""
         step_ms = (END_NS - START_NS) // _MILLISECOND_NS // self.per_series
         random = np.random.default_rng(0)
@@ -74,11 +80,11 @@ class TwoYears:
 def plain_requests(count: int) -> Iterator[bytes]:
     """Yield readings of 100 series that take almost no disk space: one value, every second."""
 
-    def columns() -> Iterator[wire_pb2.ReadingsColumns]:
+    def columns() -> Iterator[tuple[int, Columns]]:
         for place, begin in enumerate(range(0, count, PLAIN_COLUMN_READINGS)):
             turn, number = divmod(place, 100)
             steps = turn * PLAIN_COLUMN_READINGS + np.arange(min(PLAIN_COLUMN_READINGS, count - begin))
-            yield _column(number, START_NS + steps * 10**9, np.ones(len(steps)))
+            yield number, Columns(START_NS + steps * 10**9, np.ones(len(steps)))
 
     return _requests(columns(), PLAIN_COLUMN_READINGS)
 
@@ -87,17 +93,17 @@ def sensor_of(number: int) -> str:
     return f"sensor-{number:04}"
 
 
-def _column(number: int, times: NDArray[np.int64], values: NDArray[np.float64]) -> wire_pb2.ReadingsColumns:
+def _message(number: int, columns: Columns) -> wire_pb2.ReadingsColumns:
     return wire_pb2.ReadingsColumns(
         sensor=sensor_of(number).encode(),
         metric=METRIC.encode(),
-        time_unix_nano=[times.tobytes()],
-        value=[values.tobytes()],
+        time_unix_nano=[columns.times.tobytes()],
+        value=[columns.values.tobytes()],
     )
 
 
-def _requests(columns: Iterator[wire_pb2.ReadingsColumns], column_readings: int) -> Iterator[bytes]:
-    while some := list(islice(columns, REQUEST_READINGS // column_readings)):
+def _requests(columns: Iterator[tuple[int, Columns]], column_readings: int) -> Iterator[bytes]:
+    while some := [_message(*one) for one in islice(columns, REQUEST_READINGS // column_readings)]:
         yield wire_pb2.WriteRequestColumns(readings=some).SerializeToString()
 
 

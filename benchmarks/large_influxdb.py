@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 
 from benchmarks import machine, packages
 from benchmarks.large_data import END_NS, METRIC, START_NS, TwoYears
-from benchmarks.large_queries import Costs, Days, fill_once, median, memory_mib
+from benchmarks.large_queries import Costs, Days, fill_once, memory_mib
 from benchmarks.systems.influxdb import Influxdb
 from tests.process.nodes import wait_for
 
@@ -34,13 +34,15 @@ def fill(folder: Path, data: TwoYears) -> None:
         wait_for("an empty write-ahead log", lambda: _is_compressed(system), timeout_s=TIMEOUT_S)
 
 
-def measure(folder: Path, data: TwoYears, *, rounds: int) -> Costs:
+def measure(folder: Path, data: TwoYears) -> Costs:
     packages.fetch("influxdb")
     fill_once(folder, lambda: fill(folder, data))
     began = time.perf_counter()
     with _running(folder) as (system, connection):
-        costs = Costs(time.perf_counter() - began, memory_mib(system.pids()[0]), machine.disk_bytes(system.data(0)))
-        costs.days[""] = median([_by_day(connection) for _ in range(rounds)])
+        costs = Costs(
+            time.perf_counter() - began, memory_mib(system.pids()[0]), machine.disk_bytes(system.data(0))
+        )
+        costs.days[""] = _by_day(connection)
         return costs
 
 
@@ -63,9 +65,8 @@ def _is_compressed(system: Influxdb) -> bool:
 
 
 def _by_day(connection: HTTPConnection) -> Days:
-    statement = (
-        f"SELECT mean({METRIC}) FROM readings WHERE time >= {START_NS} AND time < {END_NS} GROUP BY time(1d), sensor"
-    )
+    span = f"time >= {START_NS} AND time < {END_NS}"
+    statement = f"SELECT mean({METRIC}) FROM readings WHERE {span} GROUP BY time(1d), sensor"
     began = time.perf_counter()
     answer = _post(connection, "/query?" + urlencode({"db": "bench", "epoch": "ms", "q": statement}), b"")
     seconds = time.perf_counter() - began

@@ -1,27 +1,28 @@
-"""Queries and checks of one node with many readings: time, memory and disk.
-
-A folder that was filled before is used again, because filling takes much longer than measuring.
-"""
+"""Queries and checks of one node with many readings: time, memory and disk."""
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
-import os
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 from typing import Final
+from urllib.request import urlopen
 
 import grpc
 
 from appliance.limits import GIB, MIB, SCANS_MAX
+from appliance.state.chunks import pack_chunk
+from appliance.state.columns import unpack_chunks
 from benchmarks import machine
-from benchmarks.large_data import DAY_NS, METRIC, TwoYears, plain_requests
-from raftberry.v1 import cluster_pb2, reading_pb2, reading_pb2_grpc
+from benchmarks.large_data import DAY_NS, METRIC, TwoYears
+from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.nodes import CHANNEL_OPTIONS, Node, Program, wait_for
 
 ZONES: Final = ("", "Europe/Rome", "Asia/Kathmandu", "Australia/Lord_Howe")
@@ -30,6 +31,7 @@ ZONES: Final = ("", "Europe/Rome", "Asia/Kathmandu", "Australia/Lord_Howe")
 PRINTED_SENSORS: Final = "sensor-000*"
 """The ten series that `raftberry query` prints."""
 
+SAMPLED_COLUMNS: Final = 2_000
 OUTPUTS: Final = {"default output": (), "-o json": ("-o", "json")}
 
 
@@ -87,30 +89,28 @@ def fill_once(folder: Path, fill: Callable[[], None]) -> None:
 def fill(program: Program, folder: Path, requests: Iterator[bytes]) -> None:
     """Write the requests to a new node and stop it."""
     with _running(program, folder) as node:
-        write = node.channel.unary_unary("/raftberry.v1.ReadingService/Write")
+        write: Callable[..., bytes] = node.channel.unary_unary("/raftberry.v1.ReadingService/Write")
         for request in requests:
             write(request, timeout=600)
         node.terminate()
 
 
-def measure(program: Program, folder: Path, data: TwoYears, *, rounds: int, settle_s: float) -> Costs:
+def measure(program: Program, folder: Path, *, settle_s: float) -> Costs:
     """Measure one version. settle_s: the time that its memory is given to grow and to shrink."""
-    fill_once(folder, lambda: fill(program, folder, data.requests()))
     began = time.perf_counter()
     with _running(program, folder) as node:
         costs = Costs(time.perf_counter() - began, memory_mib(node.pid), machine.disk_bytes(node.data))
         for zone in ZONES:
             if not zone or _has_calendar(node):
-                costs.days[zone] = median([_by_day(node, zone) for _ in range(rounds)])
+                costs.days[zone] = _by_day(node, zone)
         costs.printed = {name: _print(node, options) for name, options in OUTPUTS.items()}
         costs.unread_mib = _leave_unread(node, settle_s)
-        costs.quota_gib = _status(node).quota_bytes / GIB
+        costs.quota_gib = _quota_bytes(node) / GIB
         return costs
 
 
-def verify(program: Program, folder: Path, readings: int) -> Verified:
+def verify(program: Program, folder: Path) -> Verified:
     """Run `raftberry verify` right after a start, on a terminal, where it shows its progress."""
-    fill_once(folder, lambda: fill(program, folder, plain_requests(readings)))
     with _running(program, folder) as node:
         screen, terminal = os.openpty()
         began = time.perf_counter()
@@ -123,12 +123,17 @@ def verify(program: Program, folder: Path, readings: int) -> Verified:
                     shown += more
             os.close(screen)
         steps = len(set(re.findall(rb"\d+%", shown)))
-        return Verified(_status(node).reading_count, time.perf_counter() - began, command.returncode, steps)
+        seconds = time.perf_counter() - began
+        return Verified(wait_for("the status", node.status).reading_count, seconds, command.returncode, steps)
 
 
-def median(answers: list[Days]) -> Days:
-    """Return the answer with the median time."""
-    return sorted(answers, key=lambda days: days.seconds)[len(answers) // 2]
+def decompress_s(data: TwoYears) -> float:
+    """Return the time that pcodec alone needs for the readings, from a sample: the floor of a query of them all."""
+    chunks = [pack_chunk(columns) for _, columns in islice(data.columns(), SAMPLED_COLUMNS)]
+    began = time.perf_counter()
+    for begin in range(0, len(chunks), 10):
+        unpack_chunks(chunks[begin : begin + 10], integer=False)
+    return (time.perf_counter() - began) * data.count / sum(chunk.count for chunk in chunks)
 
 
 def memory_mib(pid: int) -> float:
@@ -146,8 +151,10 @@ def _running(program: Program, folder: Path) -> Iterator[Node]:
         node.kill()
 
 
-def _status(node: Node) -> cluster_pb2.GetStatusResponse:
-    return wait_for("the status", node.status)
+def _quota_bytes(node: Node) -> float:
+    with urlopen(f"http://{node.web_address}/metrics") as response:
+        [quota] = re.findall(rb"\nraftberry_storage_limit_bytes (\S+)", response.read())
+    return float(quota)
 
 
 def _ask_days(node: Node, zone: str, sensor: str = "") -> list[reading_pb2.QueryResponse]:

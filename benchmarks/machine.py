@@ -52,6 +52,11 @@ def device_bytes_written(folder: Path) -> int | None:
     return None
 
 
+def disk_bytes(folder: Path) -> int:
+    """Return the disk space of a folder's files, with space that is reserved ahead."""
+    return sum(path.stat().st_blocks * 512 for path in folder.rglob("*") if path.is_file())
+
+
 def description() -> str:
     """One line that says where figures come from."""
     model = next(

@@ -2,6 +2,9 @@
 
 Three nodes on loopback take messages as gateways and Telegraf send them, eight in flight at the leader. Each load runs
 on empty nodes of each version in turn. CPU is that of all nodes. The client shares the machine with them.
+
+--tables prints other tables: single writes and watchers beside etcd, queries of 100 million readings, and `verify` of a
+billion. Their stores stay in build/large-data for the next run.
 """
 
 from __future__ import annotations
@@ -14,9 +17,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from benchmarks import gateway_loads, machine, packages
+from benchmarks import gateway_loads, machine, packages, speed_tables
 from benchmarks.checkouts import checkout
 from benchmarks.gateway_loads import SHAPES, Rows, Shape, Sizes
+from benchmarks.large_data import TwoYears
 from benchmarks.systems.influxdb import Influxdb
 from tests.process.nodes import ROOT, Cluster, Program
 
@@ -60,8 +64,12 @@ def parse_options() -> argparse.Namespace:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--against", metavar="COMMIT", help="measure this commit or checkout, too")
-    parser.add_argument("--influxdb", action="store_true", help="measure the rates of Debian's InfluxDB, too")
+    parser.add_argument("--influxdb", action="store_true", help="measure Debian's InfluxDB, too")
     parser.add_argument("--only", nargs="+", choices=LOADS, default=list(LOADS), help="loads")
+    parser.add_argument(
+        "--tables", nargs="+", choices=("series", "single", "large", "verify"), default=["series"]
+    )
+    parser.add_argument("--large-series", type=int, default=1_000, help="series of 100,000 readings to query")
     for size in fields(Sizes):
         parser.add_argument(
             f"--{size.name.replace('_', '-')}", type=int, default=size.default, help="default: %(default)s"
@@ -69,19 +77,36 @@ def parse_options() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def show_series(programs: list[Program], options: argparse.Namespace) -> None:
+    sizes = Sizes(**{size.name: getattr(options, size.name) for size in fields(Sizes)})
+    names = [program.name for program in programs] + ["influxdb"] * options.influxdb
+    print(f"| | {' | '.join(names)} |\n|---|{'--:|' * len(names)}")
+    for name in options.only:
+        columns = [measure(program, LOADS[name], sizes) for program in programs]
+        if options.influxdb:
+            columns.append(measure_influxdb(SHAPES[name], sizes) if name in SHAPES else {})
+        show(columns)
+
+
 def main() -> None:
     options = parse_options()
-    sizes = Sizes(**{size.name: getattr(options, size.name) for size in fields(Sizes)})
     (ROOT / "build").mkdir(exist_ok=True)
+    others: dict[str, Callable[[list[Program]], speed_tables.Table]] = {
+        "single": speed_tables.single,
+        "large": partial(
+            speed_tables.large, data=TwoYears(options.large_series), with_influxdb=options.influxdb
+        ),
+        "verify": speed_tables.verify,
+    }
     with tempfile.TemporaryDirectory() as folder:
         programs = [Program(), *([checkout(options.against, Path(folder))] if options.against else [])]
-        names = [program.name for program in programs] + ["influxdb"] * options.influxdb
-        print(f"{machine.description()}\n\n| | {' | '.join(names)} |\n|---|{'--:|' * len(names)}")
-        for name in options.only:
-            columns = [measure(program, LOADS[name], sizes) for program in programs]
-            if options.influxdb:
-                columns.append(measure_influxdb(SHAPES[name], sizes) if name in SHAPES else {})
-            show(columns)
+        print(machine.description())
+        for table in options.tables:
+            print(flush=True)
+            if table in others:
+                print(speed_tables.markdown(others[table](programs)))
+            else:
+                show_series(programs, options)
 
 
 if __name__ == "__main__":
