@@ -1,4 +1,4 @@
-"""Measures the cost of alarms: `python -m benchmarks.alarms [--rounds N] [--idle SECONDS]`.
+"""Measures the cost of alarms: `python -m benchmarks.alarms [--rounds N] [--idle SECONDS] [--silent]`.
 
 Two nodes, each a cluster of one, are written to in turn: one without alarms, one that watches all 1,000 series.
 Their CPU times are compared within each round, since the machine's speed changes from minute to minute. Without
@@ -84,8 +84,12 @@ def cpu_ns(cluster: Cluster) -> int:
     return sum(time.clock_gettime_ns(~node.pid << 3 | 2) for node in cluster)
 
 
-def watch_all(cluster: Cluster) -> None:
-    rule = alarm_pb2.Alarm(name="fire", sensor="*", metric="*", above=60)
+def watch_all(cluster: Cluster, *, is_silence: bool) -> None:
+    rule = alarm_pb2.Alarm(name="all", sensor="*", metric="*")
+    if is_silence:
+        rule.silent_nano = 3_600 * 1_000_000_000
+    else:
+        rule.above = 60
     stub = alarm_pb2_grpc.AlarmServiceStub(cluster.leader().channel)
     stub.SetAlarm(alarm_pb2.SetAlarmRequest(alarm=rule), timeout=CALL_TIMEOUT_S)
 
@@ -146,6 +150,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.alarms", description=__doc__)
     parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--idle", type=float, default=30.0, metavar="SECONDS")
+    parser.add_argument("--silent", action="store_true", help="watch for silence instead of a limit")
     arguments = parser.parse_args()
     BUILD.mkdir(exist_ok=True)
     with (
@@ -155,7 +160,7 @@ def main() -> int:
     ):
         plain.start()
         watching.start()
-        watch_all(watching)
+        watch_all(watching, is_silence=arguments.silent)
         is_within = compare(plain, watching, arguments.rounds)
         idle_bytes = written_while_idle(watching, arguments.idle)
     print(f"idle for {arguments.idle:g} s with {SERIES:,} watched series: {idle_bytes:,} bytes written")

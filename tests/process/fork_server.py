@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import socket
 import sys
 import time
@@ -19,6 +20,7 @@ REQUEST_BYTES_MAX = 1 << 20
 
 def serve(control: socket.socket) -> list[str]:
     """Fork until the socket is closed, then exit. Return only in a child, with the arguments of its command."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     pid = 0
     while True:
         request, outputs, _, _ = socket.recv_fds(control, REQUEST_BYTES_MAX, 2)
@@ -46,6 +48,7 @@ def _prepare_child(request: bytes, outputs: list[int]) -> list[str]:
     os.environ.clear()
     os.environ.update(environment)
     time.tzset()
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     return list(arguments)
 
 
