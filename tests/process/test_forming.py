@@ -158,12 +158,12 @@ def test_a_second_join_corrects_a_mistyped_port(
     advertised = ("--advertise", "127.0.0.1")
     nobody = second.command("join", "127.0.0.1:9", invite, *advertised, "--wait", "1s", "--timeout", "60s")
     assert nobody.returncode == 1
-    assert "if that is the wrong place, give the right line now" in nobody.stderr
-    status = wait_for("n2 to say what it does", second.status)
-    assert status.alarms[0] == "joining the cluster of 127.0.0.1:9; `raftberry join` shows how far it is"
+    joining = "joining the cluster of 127.0.0.1:9; `raftberry join` shows how far it is"
+    wait_for("n2 to say what it does", lambda: (status := second.status()) and status.alarms[:1] == [joining])
     watched = second.command("join", "--wait", "1s")
     assert watched.returncode == 1
     assert "127.0.0.1:9" in watched.stderr
+    assert "if that is the wrong place, give the right line now" in watched.stderr
     joined = second.join(first, invite)
     assert joined.returncode == 0, joined.stderr
     assert second.is_voter_of(2)
