@@ -1,7 +1,8 @@
 """The range of values that leaves each watch unchanged. It is kept in columns, to check a thousand series at once.
 
 Invariant: a value within the bounds of a watch does not change the watch's `is_bad`. The rule judges values beyond
-them, so bounds may be too narrow and never too wide. Loop thread only.
+them, so bounds may be too narrow and never too wide. The times of the watches are columns too, because every reading
+renews the time of a silence. Loop thread only.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.alarm_watches import Watch
+from appliance.state.alarm_watches import Now, Watch
 from appliance.state.facts import INTEGER, KIND, LAST_BITS, Facts
 from appliance.state.head import Rows
 from appliance.state.series_lists import Watched
@@ -29,6 +30,11 @@ class AlarmBounds:
     def __init__(self) -> None:
         self._low: NDArray[np.float64] = np.empty(_PLACES_MIN)
         self._high: NDArray[np.float64] = np.empty(_PLACES_MIN)
+        self._since: NDArray[np.object_] = np.zeros((_PLACES_MIN, 2), object)
+        self.is_renewable: NDArray[np.bool_] = np.zeros(_PLACES_MIN, bool)
+        """By place: a silence of which a reading changes only the time. It does not ring, and the next checkpoint
+        will write it anyway."""
+
         self._watches: list[Watch] = []
         self._free: list[int] = []
 
@@ -40,8 +46,22 @@ class AlarmBounds:
             watch.place = len(self._watches)
             self._watches.append(watch)
             if watch.place == len(self._low):
-                self._low, self._high = np.tile(self._low, 2), np.tile(self._high, 2)
+                self._grow()
+        self._share_time(watch)
+        self.is_renewable[watch.place] = False
         self.changed(watch)
+
+    def _grow(self) -> None:
+        self._low = np.tile(self._low, 2)
+        self._high = np.tile(self._high, 2)
+        self._since = np.tile(self._since, (2, 1))
+        self.is_renewable = np.tile(self.is_renewable, 2)
+        for watch in self._watches:
+            self._share_time(watch)
+
+    def _share_time(self, watch: Watch) -> None:
+        self._since[watch.place] = watch.since
+        watch.since = self._since[watch.place]
 
     def changed(self, watch: Watch) -> None:
         """Update the bounds of a watch whose is_bad changed."""
@@ -52,6 +72,20 @@ class AlarmBounds:
     def remove(self, watch: Watch) -> None:
         """Remove a watch. Callers that remember its place must forget it."""
         self._free.append(watch.place)
+        watch.since = watch.since.copy()
+
+    def renew_silences(self, watched: Watched, now: Now) -> Watched:
+        """Set the time of the renewable watches among these, and return the others."""
+        rows, places = watched
+        is_renewable = self.is_renewable[places]
+        if not is_renewable.any():
+            return watched
+        elapsed_ns, unix_ns = self._since.T
+        renewed = places[is_renewable]
+        renewed = renewed[elapsed_ns[renewed] != now.elapsed_ns]
+        elapsed_ns[renewed] = now.elapsed_ns
+        unix_ns[renewed] = now.unix_ns
+        return Watched(rows[~is_renewable], places[~is_renewable])
 
     def passed(self, watched: Watched, facts: Facts) -> Iterator[Watch]:
         """Yield the watches whose state the newest values may change, in the order of the list.

@@ -9,6 +9,9 @@ from dataclasses import dataclass
 from hashlib import sha256
 from typing import Final, NamedTuple
 
+import numpy as np
+from numpy.typing import NDArray
+
 from appliance.state.alarm_rules import END_AFTER_MIN_NS, Rule
 from raftberry.internal.v1 import command_pb2
 
@@ -47,15 +50,16 @@ class Watch:
     """
 
     __slots__ = (
-        "is_bad", "is_ringing", "is_told", "key", "muted_until_ns", "place", "rule", "since_ns", "since_unix_ns",
+        "is_bad", "is_ringing", "is_told", "key", "muted_until_ns", "place", "rule", "since",
     )  # fmt: skip
 
     def __init__(self, rule: Rule, sensor: str, metric: str, now: Now) -> None:
         self.rule = rule
         self.key: WatchKey = (rule.name, sensor, "" if rule.is_silence else metric)
         self.is_bad = False
-        self.since_ns = now.elapsed_ns
-        self.since_unix_ns = now.unix_ns
+        self.since: NDArray[np.object_] = np.array(now, object)
+        """The two times of a Now. While the watch has a place, this is a view of its row in AlarmBounds."""
+
         self.is_ringing = False
         self.is_told = False
         self.muted_until_ns = 0
@@ -63,8 +67,16 @@ class Watch:
 
     def set_bad(self, is_bad: bool, now: Now) -> None:
         self.is_bad = is_bad
-        self.since_ns = now.elapsed_ns
-        self.since_unix_ns = now.unix_ns
+        self.since[0] = now.elapsed_ns
+        self.since[1] = now.unix_ns
+
+    @property
+    def since_ns(self) -> int:
+        return int(self.since[0])
+
+    @property
+    def since_unix_ns(self) -> int:
+        return int(self.since[1])
 
     def is_muted(self, elapsed_ns: int) -> bool:
         return elapsed_ns < self.muted_until_ns

@@ -129,7 +129,11 @@ class AlarmTable:
             watches = (self._watches_for_series(names, now) for names in map(names_of, found.keys()))
             found.watched = watched_rows(zip(found.rows.tolist(), watches, strict=True))
             found.watched_version = self._version
-        for watch in self._bounds.passed(found.watched, self._series.facts):
+        # An open moment must be told of each watch before it changes.
+        watched = (
+            found.watched if self.moments.is_any_open else self._bounds.renew_silences(found.watched, now)
+        )
+        for watch in self._bounds.passed(watched, self._series.facts):
             self._tell(watch, now)
 
     def series_deleted(self, sensors: Collection[str], now: Now) -> None:
@@ -176,6 +180,8 @@ class AlarmTable:
         watch.set_bad(False, now)
         if watch.is_ringing:
             self.schedule.changed(watch)
+        else:
+            self._bounds.is_renewable[watch.place] = True
 
     def _watches_for_series(self, name: Names, now: Now) -> tuple[Watch, ...]:
         """Return the watches of a series that has just been written."""
@@ -395,6 +401,7 @@ class AlarmTable:
     def _ring(self, watch: Watch, now: Now, taker: int) -> None:
         muted_until_ns = self.rules[watch.rule.name].muted_until_ns
         self._change(watch)
+        self._bounds.is_renewable[watch.place] = False
         watch.is_ringing = True
         watch.is_bad = True
         watch.is_told = muted_until_ns <= now.elapsed_ns
@@ -507,3 +514,4 @@ class AlarmTable:
         self._dirty_rules = set()
         self._dirty_targets = set()
         self._dirty_watches = {}
+        self._bounds.is_renewable.fill(False)

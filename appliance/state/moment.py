@@ -44,6 +44,10 @@ class Moments(Generic[Item]):
         self._open.append(moment)
         return moment
 
+    @property
+    def is_any_open(self) -> bool:
+        return bool(self._open)
+
     def before_change(self, item: Item) -> None:
         for moment in self._open:
             moment.before_change(item)

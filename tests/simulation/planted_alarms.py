@@ -26,7 +26,7 @@ def time_lost_at_a_restart(patch: Patch) -> None:
 
     def forgetful(*arguments: object) -> object:
         watch = original(*arguments)  # type: ignore[arg-type]
-        watch.since_ns = 0
+        watch.since[0] = 0
         return watch
 
     patch.setattr(sys.modules[AlarmTable.__module__], "load_watch", forgetful)

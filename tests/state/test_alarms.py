@@ -454,6 +454,42 @@ def test_a_list_looks_only_at_series_whose_alarm_may_change() -> None:
             assert looked_at == [["5", "5", "5"], ["11"], [], ["8"]][time]
 
 
+def test_silences_of_a_list_are_renewed_together_and_still_stored_captured_and_ended() -> None:
+    home = Home(replace(SILENT, sensor="*", for_ns=MINUTE))
+    home.done(home.apply(raise_feature_level(features.NUMBERED_SERIES)))
+
+    def write_all(count: int) -> None:
+        for _ in range(count):
+            home.wait(SECOND)
+            together = write_readings([columns([1], [1.0], f"s{number}", "t") for number in range(70)])
+            home.done(home.apply(home.state.with_numbers(together)))
+
+    def states() -> set[tuple[int, bool]]:
+        return {(watch.since_ns, watch.is_bad) for watch in home.state.alarms.watches.values()}
+
+    write_all(2)
+    with patch.object(home.state.alarms, "_tell", side_effect=AssertionError):
+        write_all(1)
+    heard_ns = home.state.elapsed_ns
+    alarms = home.state.alarms
+    moment = alarms.moments.begin(alarms.watches.values(), lambda one: one.since_ns, lambda one: one.key)
+    write_all(1)
+    moment.capture_all()
+    assert set(moment.results()) == {heard_ns}
+
+    home.checkpoint()
+    write_all(1)
+    home.checkpoint()
+    home.restart()
+    assert states() == {(home.state.elapsed_ns, False)}
+
+    write_all(2)
+    home.wait(MINUTE)
+    assert home.state.alarms.state_counts(0) == {"ringing": 70}
+    write_all(1)
+    assert states() == {(home.state.elapsed_ns, False)}
+
+
 def test_a_list_of_series_keeps_its_alarms_when_more_names_come_than_are_remembered(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
