@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, tzinfo
+from datetime import datetime, timedelta, tzinfo
 from functools import partial
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from appliance.cli.spreadsheet_locales import Marks
 from appliance.cli.times import NANO, TIME_UNIX_NANO_MIN, format_time
@@ -21,6 +22,8 @@ BYTE_ORDER_MARK: Final = "\ufeff"
 
 QUARTER_NS: Final = 15 * 60 * NANO
 """A quarter of an hour. Time zones change their offset by multiples of it."""
+
+HOUR_MS: Final = 3_600_000
 
 _NO_TIME: Final = np.iinfo(np.int64).min
 """The value that numpy uses for a missing time."""
@@ -70,18 +73,32 @@ def _exact_times(times_unix_nano: Sequence[int]) -> list[str]:
 
 
 def _local_times(times_unix_nano: Sequence[int], *, zone: tzinfo, decimal: str) -> list[str]:
-    """Return each time to the millisecond, without a zone. Spreadsheets recognise no other form as a time."""
-    times = np.array(times_unix_nano, np.int64)
+    """Return ascending times to the millisecond, without a zone. Spreadsheets recognise no other form as a time.
+
+    A time gets its offset only if the clock shows it for the second time, and the rows before it do not reveal this.
+    """
+    times, rows = np.unique(np.array(times_unix_nano, np.int64), return_inverse=True)
     quarters, places = np.unique(times // QUARTER_NS, return_inverse=True)
-    offsets = [_offset_ms(int(quarter), zone) for quarter in quarters]
+    moments = [datetime.fromtimestamp(quarter * (QUARTER_NS // NANO), zone) for quarter in quarters.tolist()]
+    offsets = [(moment.utcoffset() or timedelta()) // timedelta(milliseconds=1) for moment in moments]
     local = times // 1_000_000 + np.array(offsets, np.int64)[places]
-    texts: list[str] = local.astype("datetime64[ms]").astype(str).tolist()
-    return [text.replace("T", " ").replace(".", decimal) for text in texts]
+    written: list[str] = local.astype("datetime64[ms]").astype(str).tolist()
+    texts = [text.replace("T", " ").replace(".", decimal) for text in written]
+    for place in _ambiguous(local, np.array([moment.fold for moment in moments], np.bool_)[places]):
+        texts[place] += f"{moments[places[place]]:%z}"
+    return [texts[row] for row in rows.tolist()]
 
 
-def _offset_ms(quarter: int, zone: tzinfo) -> int:
-    offset = datetime.fromtimestamp(quarter * (QUARTER_NS // NANO), UTC).astimezone(zone).utcoffset()
-    return int(offset.total_seconds() * 1000) if offset else 0
+def _ambiguous(local_ms: NDArray[np.int64], is_second: NDArray[np.bool_]) -> Iterator[int]:
+    """Yield the places of times in the second pass of a repeated hour that `import` would take for the first."""
+    steps_ms = np.diff(local_ms, prepend=local_ms[:1] - 1)
+    is_revealed = False
+    for place in np.flatnonzero(is_second).tolist():
+        step_ms = steps_ms[place]
+        if not is_second[place - 1] or step_ms >= HOUR_MS:
+            is_revealed = step_ms < 0 or (step_ms == 0 and steps_ms[place - 1] >= HOUR_MS)
+        if not is_revealed:
+            yield place
 
 
 def _format_with_comma(value: int | float) -> str:

@@ -122,3 +122,28 @@ def test_a_wide_table_has_a_row_for_each_time(raftberry: Raftberry, nodes: list[
         "2026-01-01T12:00:00.000000000Z,1.5,3.0\n"
         "2026-01-01T12:00:01.000000000Z,,4.0\n"
     )
+
+
+@pytest.mark.parametrize(
+    ("minutes", "offset_count"),
+    [
+        ((-90, -40, -10, 20, 50, 80), 0),
+        ((-120, -60, 0, 60), 0),
+        ((10, 20, 70), 2),
+        ((-50, 20), 1),
+        ((-60, 0), 1),
+    ],
+    ids=["dense", "hourly", "second pass only", "sparse", "two rows alike"],
+)
+def test_the_repeated_hour_has_an_offset_only_where_the_order_of_rows_does_not_tell(
+    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, minutes: tuple[int, ...], offset_count: int
+) -> None:
+    clocks_go_back_s = 1_761_440_400
+    readings = {(clocks_go_back_s + 60 * minute) * SECOND: 1.5 for minute in minutes}
+    nodes[0].memory.series["door", "open"] = dict(readings)
+    file = tmp_path / "all.csv"
+    assert raftberry("export", str(file), "--for-excel", "de", "--timezone", "Europe/Rome").status == 0
+    nodes[0].memory.series.clear()
+    assert raftberry("import", str(file), "--timezone", "Europe/Rome").status == 0
+    assert nodes[0].memory.series["door", "open"] == readings
+    assert file.read_text("utf-8").count("+0100") == offset_count
