@@ -29,9 +29,11 @@ from appliance.importing.refusal import FileRefused
 from appliance.spelling import composed
 from raftberry.v1 import reading_pb2
 
-BATCH_READINGS: Final = 4_000
-BATCHES_IN_FLIGHT: Final = 3
-"""More make an import no faster, and sensors wait longer for their own writes."""
+BATCH_READINGS: Final = 8_000
+"""The size of a batch. Only one is on its way, so the write of a sensor waits behind one at most."""
+
+BATCH_SERIES: Final = 1_000
+"""The most series in a batch. A series costs a node far more than a reading."""
 
 Known = Mapping[tuple[str, str], reading_pb2.Series]
 
@@ -87,7 +89,7 @@ class ImportWriter:
         writer = ResumingWriter(
             self._connection,
             producer_id=producer_id,
-            capacity=BATCHES_IN_FLIGHT,
+            capacity=1,
             give_up_s=self._give_up_s,
             on_trouble=self._on_trouble,
         )
@@ -103,8 +105,8 @@ class ImportWriter:
         self._set_units()
 
     def _producer_of_readings(self) -> str:
-        """Return an id that is the same for the same readings of the same series."""
-        digest = hashlib.sha256()
+        """Return an id that is the same for the same readings of the same series, in the same batches."""
+        digest = hashlib.sha256(f"{BATCH_READINGS} {BATCH_SERIES}".encode())
         for series, is_integer in zip(self._collected.series, self._are_integers, strict=True):
             digest.update(f"{series.sensor}\0{series.metric}\0{is_integer}\0".encode())
         for readings in self._collected.readings():
@@ -113,14 +115,10 @@ class ImportWriter:
         return f"import-{digest.hexdigest()[:32]}"
 
     def _skip_applied(self, producer_id: str) -> None:
-        """Skip batches that were certainly applied.
-
-        Several are in flight at once, so a later one may be applied before an earlier one.
-        """
+        """Skip the batches that were applied."""
         request = reading_pb2.GetProducerRequest(producer_id=producer_id)
-        highest = self._connection.call(GET_PRODUCER, request).highest_sequence
-        self._skipped = max(0, highest - BATCHES_IN_FLIGHT)
-        if highest:
+        self._skipped = self._connection.call(GET_PRODUCER, request).highest_sequence
+        if self._skipped:
             self._on_trouble(
                 "this import was begun before, and this token may not read: what was written then is not written "
                 "again, also if it was deleted since; --again writes all"
@@ -145,7 +143,7 @@ class ImportWriter:
                 held.append(self._message(number, part))
                 start += part.size
                 room -= part.size
-                if not room:
+                if not room or len(held) == BATCH_SERIES:
                     yield Batch(sequence, held)
                     sequence += 1
                     held = []

@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import pytest
 
-from appliance.cli.import_writing import BATCH_READINGS
+from appliance.cli.import_writing import BATCH_READINGS, BATCH_SERIES
 from raftberry.v1 import policy_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode, abort
@@ -133,6 +133,18 @@ def test_readings_that_retention_will_drop_are_counted(
     assert "warning: 2 readings are older than their retention policy keeps them" in result.err
     assert "  cellar warmth: 2 of 3\n" in result.err
     assert result.err.endswith("  2 readings will be dropped by their retention policy\n")
+
+
+@pytest.mark.parametrize(
+    ("count", "batches"), [(BATCH_SERIES - 1, 1), (BATCH_SERIES, 1), (BATCH_SERIES + 1, 2)]
+)
+def test_a_batch_holds_a_bounded_number_of_series(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], count: int, batches: int
+) -> None:
+    path = tmp_path / "many.csv"
+    path.write_text("time,sensor,t\n" + "".join(f"2026-01-01,s{number},1\n" for number in range(count)))
+    assert raftberry("import", str(path)).out.endswith(f" {count} written now\n")
+    assert len(nodes[0].memory.log) == batches
 
 
 def test_an_import_ends_with_what_is_stored_and_what_is_not(raftberry: Raftberry, tmp_path: Path) -> None:
