@@ -122,15 +122,15 @@ class Alarms:
     def _describe(self, watch: Watch, elapsed_ns: int) -> dict[str, Any]:
         alarm, sensor, metric = watch.key
         rule = watch.rule
-        info = next(iter(self._node.state.series(sensor, metric)), None) if metric else None
-        unit = info.unit if info else ""
+        series = self._node.state.find_series(sensor, metric) if metric else None
+        unit = series.unit if series else ""
         condition = rule.condition.name.lower()
         limit = f" {number_text(rule.limit)} {unit}".rstrip()
         return {
             "alarm": alarm,
             "sensor": sensor,
             "metric": metric,
-            "value": newest_reading(self._node, (sensor, metric)).get("value") if metric else None,
+            "value": newest_reading(series).get("value"),
             "unit": unit,
             "condition": condition,
             "limit": None if rule.is_silence else rule.limit,

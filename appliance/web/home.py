@@ -80,14 +80,14 @@ def _rows(node: Node, alarms: Alarms, names: Sequence[Name]) -> list[dict[str, A
 
 def _row(node: Node, alarms: Alarms, name: Name) -> dict[str, Any] | None:
     """Return a series with its newest reading. None if the series was deleted or has no reading."""
-    info = next(iter(node.state.series(*name)), None)
-    reading = newest_reading(node, name)
-    if info is None or not reading:
+    series = node.state.find_series(*name)
+    reading = newest_reading(series)
+    if series is None or not reading:
         return None
     return {
-        "sensor": info.sensor,
-        "metric": info.metric,
-        "unit": info.unit,
+        "sensor": name[0],
+        "metric": name[1],
+        "unit": series.unit,
         **reading,
         **alarms.of_series(name),
     }

@@ -15,7 +15,7 @@ from appliance.node.access.access import EVERYONE, Caller
 from appliance.node.status.figures import Figures
 from appliance.node.status.observing import Observer
 from appliance.node.status.status import NodeStatus
-from appliance.state import QueryChunk, QuerySpec, SeriesInfo, SeriesLatest
+from appliance.state import QueryChunk, QuerySpec, SeriesInfo
 from appliance.state.alarm_watches import Watch, WatchKey
 from appliance.state.series import Series
 from raftberry.internal.v1 import command_pb2
@@ -42,7 +42,6 @@ class State(Protocol):
     def series_version(self) -> tuple[int, int]: ...
     def find_series(self, sensor: str, metric: str) -> Series | None: ...
     def series_names(self) -> Iterator[tuple[str, str]]: ...
-    def latest(self, sensor: str, metric: str) -> Iterable[SeriesLatest]: ...
     def series(self, sensor: str, metric: str) -> Iterable[SeriesInfo]: ...
 
 

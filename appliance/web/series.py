@@ -71,5 +71,5 @@ def _row(node: Node, name: Name) -> dict[str, Any] | None:
         "reading_count": info.reading_count,
         "size_bytes": info.size_bytes,
         "first_time_ms": (info.first_time or 0) / NS_PER_MS,
-        **newest_reading(node, name),
+        **newest_reading(node.state.find_series(*name)),
     }

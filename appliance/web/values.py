@@ -5,19 +5,18 @@ from __future__ import annotations
 import math
 from typing import Any, Final
 
-from appliance.web.names import Name
-from appliance.web.port import Node
+from appliance.state.series import Series
 
 NS_PER_MS: Final = 1_000_000
 SAFE_INTEGER_MAX: Final = 1 << 53
 """The highest number up to which JavaScript holds every whole number. A higher one is sent as text."""
 
 
-def newest_reading(node: Node, name: Name) -> dict[str, Any]:
+def newest_reading(series: Series | None) -> dict[str, Any]:
     """Return the value and the time of the newest reading of a series. Empty if it has none."""
-    for latest in node.state.latest(*name):
-        return {"value": as_json_number(latest.value), "time_ms": latest.time / NS_PER_MS}
-    return {}
+    if series is None or series.integer is None:
+        return {}
+    return {"value": as_json_number(series.last_value), "time_ms": series.last_time / NS_PER_MS}
 
 
 def as_json_number(value: float | int) -> float | int | str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any
 
 import httpx
@@ -19,7 +20,7 @@ from appliance.node.status.figures import Figures
 from appliance.node.status.histogram import COMMIT_BOUNDS_NS, Histogram
 from appliance.node.status.observing import Observing
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.state import Aggregation, QueryChunk, QuerySpec, SeriesInfo, SeriesLatest, StateOptions
+from appliance.state import Aggregation, QueryChunk, QuerySpec, SeriesInfo, StateOptions
 from appliance.state.alarms import AlarmTable
 from appliance.state.series_table import SeriesTable
 from appliance.web.app import make_app
@@ -92,9 +93,11 @@ class FakeState:
     def _match(self, sensor: str, metric: str) -> list[tuple[str, str]]:
         return [name for name in self.names if sensor in ("", name[0]) and metric in ("", name[1])]
 
-    def latest(self, sensor: str, metric: str) -> Iterable[SeriesLatest]:
-        for name in self._match(sensor, metric):
-            yield SeriesLatest(*name, integer=isinstance(self.value, int), time=2_000 * MS, value=self.value)
+    def find_series(self, sensor: str, metric: str) -> SimpleNamespace | None:
+        if (sensor, metric) not in self.names:
+            return None
+        is_integer = isinstance(self.value, int)
+        return SimpleNamespace(integer=is_integer, unit="°C", last_time=2_000 * MS, last_value=self.value)
 
     def series(self, sensor: str, metric: str) -> Iterable[SeriesInfo]:
         for name in self._match(sensor, metric):
