@@ -22,6 +22,8 @@ from appliance.__main__ import main
 LONG_MS: Final = 0.5
 
 VARIABLE: Final = "RAFTBERRY_TURNS"
+ABOVE_VARIABLE: Final = "RAFTBERRY_TURNS_ABOVE_MS"
+"""Replaces LONG_MS."""
 
 
 @dataclass(frozen=True, order=True, slots=True)
@@ -45,7 +47,7 @@ def what_runs(handle: Any) -> str:
     return getattr(running, "__qualname__", type(running).__name__)
 
 
-def note_turns(path: Path) -> None:
+def note_turns(path: Path, above_ms: float = LONG_MS) -> None:
     """Note the long turns of every loop from now on."""
     run: Any = events.Handle._run
     notes = path.open("a", buffering=1)
@@ -55,13 +57,13 @@ def note_turns(path: Path) -> None:
         cpu_s = time.thread_time()
         run(handle)
         took_ms = 1_000 * (time.thread_time() - cpu_s)
-        if took_ms > LONG_MS:
-            notes.write(f"{begun:.3f} {took_ms:.1f} {what_runs(handle)}\n")
+        if took_ms > above_ms:
+            notes.write(f"{begun:.3f} {took_ms:.3f} {what_runs(handle)}\n")
 
     setattr(events.Handle, "_run", timed)  # noqa: B010
 
 
 if __name__ == "__main__":
-    note_turns(Path(os.environ.pop(VARIABLE)))
+    note_turns(Path(os.environ.pop(VARIABLE)), float(os.environ.pop(ABOVE_VARIABLE, LONG_MS)))
     setattr(uvloop, "run", asyncio.run)  # noqa: B010
     main()

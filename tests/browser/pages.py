@@ -140,6 +140,7 @@ class Tour:
         with self.page(f"{self.dev.web(2)}/", look) as page:
             expect(page.get_by_role("heading", name="office")).to_be_visible()
             expect(page.locator(".cluster-line")).to_have_text("All 3 nodes work.")
+            expect(page.locator(".newest-reading")).to_have_text("Newest reading: now.")
             row = (
                 page.locator("section.group", has=page.get_by_role("heading", name="pi-1"))
                 .locator("tbody tr")

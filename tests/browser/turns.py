@@ -15,9 +15,9 @@ from typing import Final
 
 import httpx
 
-from benchmarks.timed_turns import LONG_MS, VARIABLE, turns_since
+from benchmarks.timed_turns import ABOVE_VARIABLE, LONG_MS, VARIABLE, Turn, turns_since
 from tests.browser import loads
-from tests.process.nodes import ROOT, Cluster, Program
+from tests.process.nodes import ROOT, Cluster, Node, Program
 
 SERIES: Final = 100_000
 ROUNDS: Final = 3
@@ -38,6 +38,16 @@ REQUESTS: Final = (
 )
 
 
+def time_turns(node: Node, notes: Path, above_ms: float = LONG_MS) -> None:
+    """Make a node note its turns, from its next start on."""
+    node.program = Program(command=(*Program().command[:-1], "benchmarks.timed_turns"))
+    node.settings |= {VARIABLE: str(notes), ABOVE_VARIABLE: str(above_ms)}
+
+
+def is_for_pages(turn: Turn) -> bool:
+    return any(part in turn.what for part in OF_PAGES)
+
+
 def ask(http: httpx.Client, path: str, notes: Path) -> tuple[float, float]:
     """Return the milliseconds of a request, and those of the longest turn for pages meanwhile."""
     begin_s = time.monotonic()
@@ -45,7 +55,7 @@ def ask(http: httpx.Client, path: str, notes: Path) -> tuple[float, float]:
     took_ms = 1_000 * (time.monotonic() - begin_s)
     # A turn is noted after it has sent its answer.
     http.get("session")
-    turns = [turn for turn in turns_since(notes, begin_s) if any(part in turn.what for part in OF_PAGES)]
+    turns = [turn for turn in turns_since(notes, begin_s) if is_for_pages(turn)]
     return took_ms, max((turn.took_ms for turn in turns), default=LONG_MS)
 
 
@@ -55,8 +65,7 @@ def measure(folder: Path) -> dict[str, list[tuple[float, float]]]:
     notes = folder / "turns"
     with Cluster(folder, size=1) as cluster:
         (node,) = cluster
-        node.program = Program(command=(*Program().command[:-1], "benchmarks.timed_turns"))
-        node.settings[VARIABLE] = str(notes)
+        time_turns(node, notes)
         cluster.start()
         loads.fill(node, loads.series(SERIES), minutes=1)
         for _ in range(ROUNDS):

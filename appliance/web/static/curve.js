@@ -31,9 +31,9 @@ export function drawCurve(path, means, isSwitch = false) {
       const [begin, end] = [place - 0.5, place + 0.5].map((each) => x(each).toFixed(1));
       return `${isFirst ? `M${begin} ` : "V"}${y(mean).toFixed(1)}H${end}`;
     }
-    // A lone window is a dot: a line of no length with round ends.
-    const dot = isFirst && (means[place + 1] ?? null) === null ? "h.01" : "";
-    return `${isFirst ? "M" : "L"}${x(place).toFixed(1)} ${y(mean).toFixed(1)}${dot}`;
+    // A lone window is a dash, because a dot is too small to be seen.
+    if (isFirst && (means[place + 1] ?? null) === null) return `M${(x(place) - 2).toFixed(1)} ${y(mean).toFixed(1)}h3`;
+    return `${isFirst ? "M" : "L"}${x(place).toFixed(1)} ${y(mean).toFixed(1)}`;
   });
   path.setAttribute("d", parts.join(""));
 }

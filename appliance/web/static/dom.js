@@ -30,7 +30,8 @@ export function setClass(element, name) {
   if (element.getAttribute("class") !== name) element.setAttribute("class", name);
 }
 
-const NODE_COLOURS = 9;
+// Green and red come last: beside the name of a node they would read as well and failed.
+const NODE_COLOURS = [1, 5, 6, 4, 9, 8, 7, 3, 2];
 const order = [];
 
 // A node keeps its colour on every page, as long as the page is open.
@@ -39,7 +40,7 @@ export function colourOf(node) {
     order.push(node);
     order.sort();
   }
-  return `var(--n${(order.indexOf(node) % NODE_COLOURS) + 1})`;
+  return `var(--n${NODE_COLOURS[order.indexOf(node) % NODE_COLOURS.length]})`;
 }
 
 export const cssColour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();

@@ -2,8 +2,14 @@
 
 export const MISSING = "–";
 
-const numbers = (options) => new Intl.NumberFormat(undefined, options);
-const times = (options) => new Intl.DateTimeFormat(undefined, options);
+// A format is made at its first use, because that loads the data of the language and delays the first page.
+function lazy(Format, options) {
+  let made = null;
+  return { format: (value) => (made ??= new Format(undefined, options)).format(value) };
+}
+
+const numbers = (options) => lazy(Intl.NumberFormat, options);
+const times = (options) => lazy(Intl.DateTimeFormat, options);
 
 const whole = numbers({ maximumFractionDigits: 0 });
 const short = numbers({ maximumSignificantDigits: 4 });

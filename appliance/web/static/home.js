@@ -11,6 +11,7 @@ import { chartLink, firstOf, keyOf, labelIn, nameOf } from "./series.js";
 import { SeriesRows } from "./series-rows.js";
 
 const REFRESH_MS = 5000;
+const NOW_MS = 15000;
 const GROUPS = 30;
 const SEARCH_AFTER_MS = 150;
 
@@ -31,6 +32,7 @@ class HomePage {
     this.missing = [];
     this.alarms = new AlarmBox(() => this.load());
     this.line = h("a", { href: "#/cluster", class: "cluster-line" });
+    this.newest = h("span", { class: "newest-reading" });
     this.search = h("input", {
       type: "search",
       id: "search",
@@ -40,7 +42,7 @@ class HomePage {
     });
     this.error = h("p", { class: "error", role: "alert" });
     this.pinned = h("div", {});
-    this.groups = h("div", { class: "groups" });
+    this.groups = h("div", { class: "groups first-screen" });
     this.back = h("button", { type: "button", onclick: () => this.turn(-GROUPS) }, `‹ Previous ${GROUPS}`);
     this.on = h("button", { type: "button", onclick: () => this.turn(GROUPS) }, `Next ${GROUPS} ›`);
     this.pages = h("div", { class: "bar after", hidden: true }, this.back, this.on);
@@ -53,6 +55,7 @@ class HomePage {
         "form",
         { class: "bar", role: "search", onsubmit: (event) => event.preventDefault() },
         this.line,
+        this.newest,
         h("label", { class: "sr", for: "search" }, "Search sensors"),
         this.search,
       ),
@@ -127,6 +130,16 @@ class HomePage {
     const found = new Set(series.map(keyOf));
     this.missing = this.rows.keys.filter((key) => !found.has(key));
     this.rows.update(series, answer.now_ms);
+    this.showNewest(series, answer);
+  }
+
+  // An age is told only if no series that is left off this page can have a newer reading.
+  showNewest(series, { now_ms, series_count }) {
+    const newest_ms = Math.max(...series.map((each) => each.time_ms).filter((time_ms) => time_ms <= now_ms + NOW_MS));
+    const hasAll = !this.search.value && new Set(series.map(keyOf)).size === series_count;
+    if (now_ms - newest_ms < NOW_MS) setText(this.newest, "Newest reading: now.");
+    else
+      setText(this.newest, hasAll && newest_ms > -Infinity ? `Newest reading: ${format.ago(newest_ms, now_ms)}.` : "");
   }
 
   build(answer) {
@@ -149,6 +162,8 @@ class HomePage {
     this.groups.replaceChildren(
       ...(answer.groups.length ? answer.groups.map((group, place) => this.group(group, place)) : [this.nothing()]),
     );
+    // The groups further down are laid out after the first ones are painted.
+    requestAnimationFrame(() => setTimeout(() => setClass(this.groups, "groups")));
     this.back.disabled = this.offset === 0;
     this.on.disabled = this.offset + GROUPS >= answer.group_count;
     this.pages.hidden = this.back.disabled && this.on.disabled;
@@ -225,6 +240,7 @@ class HomePage {
   showLine() {
     const { text, look } = clusterLine(this.live);
     setText(this.line, text);
+    this.newest.hidden = look === "bad";
     setClass(this.line, `cluster-line ${look}`);
     setClass(this.element, this.live.isCutOff ? "home unheard" : "home");
   }

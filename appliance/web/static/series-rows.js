@@ -39,6 +39,9 @@ export class SeriesRows {
     const key = keyOf(each);
     Object.assign(parts, { element, look, onShow });
     this.byKey.set(key, [...(this.byKey.get(key) ?? []), parts]);
+    element.addEventListener("pointermove", () => {
+      if (parts.each?.time_ms !== undefined) element.title = format.when(parts.each.time_ms);
+    });
     this.curves.watch(element, key);
     if (this.curveOf.has(key)) this.draw(parts, each, this.curveOf.get(key));
     return element;
@@ -60,7 +63,6 @@ export class SeriesRows {
       parts.element,
       [parts.look, old ? "stale" : "", each.alarm === "ringing" ? "rings" : ""].filter(Boolean).join(" "),
     );
-    if (hasReading) parts.element.title = format.when(each.time_ms);
     parts.onShow(each, old);
   }
 
