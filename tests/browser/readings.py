@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 
 NASTY: Final = "<script>alert(1)</script>".ljust(200, "x")
 PEOPLE: Final = {
-    "german": ("-7,2 °C", re.compile(r"since \d\d:\d\d(?! ?[AP]M)")),
-    "american": ("-7.2 °C", re.compile(r"since \d{1,2}:\d\d\s[AP]M")),
+    "german": ("-7,2 °C", re.compile(r"since [^(]*\d:\d\d \(")),
+    "american": ("-7.2 °C", re.compile(r"since [^(]*\d:\d\d\s[AP]M")),
 }
 SHOWN: Final = {
     "home": "section.group",
