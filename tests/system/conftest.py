@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from tests.process.nodes import ROOT
-from tests.system.machines import Machine, Network
+from tests.system.machines import Machine, Network, wait_until
 
 FULL_DISK_BYTES = 640 << 20
 """The size of a data disk: above storage.disk_free_min, below which a node takes no writes."""
@@ -64,10 +64,15 @@ class Site:
         return f"{self.network.addresses[name]}:7440"
 
     def writes(self, seconds: float = 0.0) -> dict[str, Any]:
-        """Return the sensor's acknowledged writes since the last call, after a wait of `seconds`."""
+        """Return the sensor's counts, after a wait of `seconds`."""
         assert self.sensor is not None
         time.sleep(seconds)
         return self.sensor.ask("counts")
+
+    def wait_for_writes(self) -> None:
+        """Wait until writes that begin now are acknowledged: more than can be under way already."""
+        wanted = self.writes()["acknowledged"] + 50
+        wait_until("writes are acknowledged", lambda: self.writes()["acknowledged"] >= wanted)
 
     def leader(self) -> str:
         for name, machine in self.machines.items():

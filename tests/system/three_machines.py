@@ -91,7 +91,7 @@ def test_the_unit_is_locked_down(site: Site) -> None:
     shown = site.machines["pi-1"].sh("systemd-analyze", "security", "raftberry", "--no-pager")
     exposure = float(shown.rsplit("raftberry.service: ", 1)[1].split()[0])
     site.note(f"systemd-analyze security: exposure {exposure}")
-    assert exposure <= 1.8
+    assert exposure <= 1.6
 
 
 def test_the_unit_hides_nothing_that_the_node_reports(site: Site) -> None:
@@ -144,7 +144,7 @@ def test_three_machines_found_a_cluster(site: Site) -> None:
     for machine in site.machines.values():
         wait_until_back(machine)
     site.sensor = Sensor([site.endpoint(name) for name in NAMES])
-    assert site.writes(3)["acknowledged"] > 0
+    site.wait_for_writes()
     site.note(site.machines["pi-1"].sh("systemctl", "status", "raftberry", "--no-pager"))
 
 
@@ -197,7 +197,7 @@ def test_a_full_disk_stops_one_node_until_there_is_space(site: Site) -> None:
     machine = site.machines["pi-3"]
     machine.sh("sh", "-c", "cat /dev/zero > /var/lib/raftberry/ballast", is_checked=False)
     wait_until("a commit fails", lambda: int(machine.unit("NRestarts")["NRestarts"]) > 0)
-    assert site.writes(3)["acknowledged"] > 0, "the two others go on"
+    site.wait_for_writes()
     machine.sh("rm", "/var/lib/raftberry/ballast")
     took = wait_until_back(machine)
     journal = machine.sh("journalctl", "-u", "raftberry", "--no-pager", "-o", "cat", "-p", "crit")
@@ -221,7 +221,7 @@ def test_a_clock_that_jumps_a_year_and_back_loses_nothing(site: Site) -> None:
     wait_until_back(machine)
     for jump_s in (A_YEAR_S, -A_YEAR_S, 0):
         machine.write("/etc/raftberry/time", f"{jump_s:+d}")
-        assert site.writes(3)["acknowledged"] > 0
+        site.wait_for_writes()
         wait_until_back(machine)
     (machine.root / "etc/systemd/system/raftberry.service.d/time.conf").unlink()
     machine.sh("systemctl", "daemon-reload")
