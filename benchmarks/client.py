@@ -1,6 +1,6 @@
-"""The load client, built from benchmarks/client: one process for each load, which says when to look at the counters.
+"""Runs the load client, built from benchmarks/client. One process per load reports when to read the counters.
 
-Invariant: the client writes only between its "ready" and "written"; what it reads back comes later.
+Invariant: the client writes only between its events "ready" and "written". It reads back afterwards.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ def build() -> None:
 
 
 class ClientFailed(Exception):
-    """A load that did not come to its end: what the client said."""
+    """The error of a load that did not finish. Its text is the client's output."""
 
 
 class Load:
-    """A client that runs; wait_for its events in their order, then take the result."""
+    """A running load client. Call `wait_for` for each of its events in order, then `result`."""
 
     def __init__(self, system: str, workload: str, endpoints: Sequence[str], *options: str | float) -> None:
         command = [str(PROGRAM), workload, "--system", system, "--values", str(VALUES)]
@@ -35,7 +35,7 @@ class Load:
             command += ["--endpoint", endpoint]
         self._what = f"{system}: {workload} {' '.join(str(option) for option in options)}"
         self.remarks = ""
-        """What the client said beside its result."""
+        """The client's output other than its result."""
 
         self._process = subprocess.Popen(
             [*command, *(str(option) for option in options)],
@@ -46,7 +46,7 @@ class Load:
         )
 
     def wait_for(self, event: str) -> None:
-        """Until the client says so; it goes on at go_on."""
+        """Wait until the client reports this event. It then pauses until `go_on`."""
         assert self._process.stdout is not None
         line = self._process.stdout.readline().strip()
         if line != event:
@@ -58,7 +58,7 @@ class Load:
         self._process.stdin.flush()
 
     def result(self) -> Result:
-        """Waits for the end."""
+        """Wait for the client to end, and return its result."""
         out, errors = self._process.communicate()
         if self._process.returncode != 0:
             raise ClientFailed(f"{self._what} failed: {errors.strip()[-2000:]}")

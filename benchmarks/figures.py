@@ -1,7 +1,7 @@
-"""What was measured: for each figure and system one value per round.
+"""The measured figures: for each figure and system one value per round.
 
-Invariant: a figure is named by its load and its quantity ("unary-64", "rate"); titles and units belong to the names, so
-that a run in slices, its tables, charts and goals speak of the same thing.
+Invariant: a figure is named by its load and its quantity ("unary-64", "rate"); titles and units belong to the names,
+so that a run in slices, its tables, charts and goals agree.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 Key = tuple[str, str]
-"""(load, quantity)."""
+"""The name of a figure: (load, quantity)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,11 +47,11 @@ QUANTITIES: Final = {
 
 @dataclass(slots=True)
 class Figures:
-    """Values gather here while a run goes on; each is also told to who watches."""
+    """The values that a run has measured so far. Each new value is also reported to an observer."""
 
     values: dict[Key, dict[str, list[float]]] = field(default_factory=dict)
     titles: dict[str, str] = field(default_factory=dict)
-    """Load -> what it is, in words."""
+    """The description of each load."""
 
     failures: dict[str, dict[str, str]] = field(default_factory=dict)
     """Load -> system -> why there is no figure."""
@@ -68,7 +68,7 @@ class Figures:
         )
 
     def fail(self, load: str, title: str, system: str, reason: str) -> None:
-        """A load that a system did not bear, or does not offer."""
+        """Record that a system failed under a load, or does not support it."""
         self.titles[load] = title
         self.failures.setdefault(load, {})[system] = reason
         print(f"  {system:12} {title}: {reason}", file=sys.stderr, flush=True)
@@ -78,7 +78,7 @@ class Figures:
         return statistics.median(values) if values else None
 
     def systems(self) -> list[str]:
-        """In the order in which they first appeared."""
+        """Return the systems in the order of their first appearance."""
         return list(dict.fromkeys(name for values in self.values.values() for name in values))
 
     def as_json(self) -> dict[str, Any]:
@@ -102,7 +102,7 @@ class Figures:
 
 
 def merge(slices: Iterable[Figures]) -> Figures:
-    """Of slices in the order of time: a load's later figures take the place of its earlier ones."""
+    """Merge the slices of a run, given oldest first. A load's later figures replace its earlier ones."""
     merged = Figures()
     for one in slices:
         for load in one.titles:

@@ -51,7 +51,10 @@ PUTS_IN_FLIGHT: Final = 64
 
 @dataclass(frozen=True, slots=True)
 class Sizes:
-    """rated: the readings over which a rate is measured. rest_s: the wait before memory counts as at rest."""
+    """The sizes of the loads.
+
+    `rated` is the number of readings over which a rate is measured. Memory counts as at rest after `rest_s`.
+    """
 
     series: int = 99_000
     readings: int = 600
@@ -62,7 +65,7 @@ class Sizes:
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """Messages that each have `per_message` of `series`, drawn anew for each message if that is not all."""
+    """The shape of a load: each message has `per_message` of `series` series. A subset is drawn anew each time."""
 
     name: str
     series: int
@@ -110,7 +113,7 @@ def one_series(cluster: Cluster, sizes: Sizes) -> Rows:
 
 
 def kept(cluster: Cluster, sizes: Sizes) -> Rows:
-    """Measure what many series with many readings take, and compare the last hour of some with what was written."""
+    """Measure the cost of storing many long series, and compare the last hour of some with what was written."""
     leader = cluster.leader()
     messages = messages_of(sizes.series, PER_MESSAGE)
     requests = (message.at(step) for step in range(sizes.readings) for message in messages)
@@ -179,7 +182,7 @@ def _column(series: int, first: int, count: int) -> bytes:
 
 
 def _read_ms(node: Node, series: int, steps: range) -> float:
-    """Read a series from the first of its last steps on, and return how long that took."""
+    """Read the last steps of a series, and return how long that took."""
     sensor, metric = names_of(series)
     request = reading_pb2.QueryRequest(
         sensor=sensor,

@@ -1,4 +1,4 @@
-"""What it costs to keep readings: idle nodes, memory, bytes at rest, start-up, and a node that lost its data."""
+"""Measures the cost of keeping readings: idle nodes, memory, bytes at rest, start-up, and a node that lost its data."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MILLION: Final = 1_000_000
 
 
 def measure_rest(figures: Figures, system: System, folder: Path, *, seconds: float) -> None:
-    """A cluster that nobody calls. What its start left in the kernel's cache is written before."""
+    """Measure an idle cluster. The pages that its start left in the kernel's cache are flushed first."""
     time.sleep(3)
     os.sync()
     before, device, began = (
@@ -40,7 +40,7 @@ def measure_rest(figures: Figures, system: System, folder: Path, *, seconds: flo
 
 
 def measure_kept(figures: Figures, system: System, folder: Path, *, readings: int) -> None:
-    """Fills an empty cluster; then looks at what is kept, starts a node again, and lets one be rebuilt."""
+    """Fill an empty cluster. Then measure its size, the restart of a node, and the rebuilding of a node."""
     title = f"{readings / MILLION:g} million readings in {SERIES} series"
     load = WriteLoad(f"kept-{readings}", title, 1, 8, 1000, SERIES, 1, True, True)
     measure(figures, system, folder, load, ["--readings", readings], first_series=0)
@@ -60,7 +60,7 @@ def measure_kept(figures: Figures, system: System, folder: Path, *, readings: in
 
 
 def _measure_start(figures: Figures, system: Raftberry, key: str, title: str) -> None:
-    """From kill -9 of a follower: its process, until it serves linearizable requests."""
+    """Kill a follower with SIGKILL, and measure how long its new process takes to serve linearizable requests."""
     node = system.cluster.followers()[0]
     node.kill()
     began = time.monotonic()
@@ -70,7 +70,7 @@ def _measure_start(figures: Figures, system: Raftberry, key: str, title: str) ->
 
 
 def _measure_catch_up(figures: Figures, system: Raftberry, key: str, title: str) -> None:
-    """A follower that lost its data: it is in doubt, is taken in anew after 1 s, and gets everything from its peers."""
+    """Measure the recovery of a follower that lost its data. It rejoins after 1 s and copies all from its peers."""
     node = system.cluster.followers()[0]
     status = node.status()
     assert status is not None
@@ -85,7 +85,7 @@ def _measure_catch_up(figures: Figures, system: Raftberry, key: str, title: str)
 
 
 def _is_voter_again(node: Node, old_id: str) -> bool:
-    """As another member: the old one is gone for good."""
+    """Return whether the node is a voter again, under a new member id."""
     status = node.status(timeout_s=2)
     if status is None or status.member_id in ("", old_id):
         return False

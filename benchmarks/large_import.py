@@ -1,8 +1,8 @@
 """A large CSV file into three nodes, beside `influx -import`: `python -m benchmarks.large_import [--rows N]`.
 
 Both commands get the same readings of five sensors, and both systems are asked afterwards how many they hold. A
-sensor writes single readings to the leader before, during and after our import. Its p99 is told for the whole import,
-and for the part in which the import writes.
+sensor writes single readings to the leader before, during and after our import. Its p99 is printed for the whole
+import, and for the part in which the import writes.
 """
 
 from __future__ import annotations

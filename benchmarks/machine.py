@@ -1,4 +1,4 @@
-"""What Linux counts: memory and CPU of processes, bytes written to a device."""
+"""The counters of Linux: memory and CPU of processes, bytes written to a device."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ SECTOR_BYTES = 512
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Of one node's process and its children since they began."""
+    """The resources that a node's process and its children have used since their start."""
 
     cpu_s: float
     rss_anon_bytes: int
 
 
 def usage(pid: int) -> Usage:
-    """From /proc: stat (user + system) and status (RssAnon)."""
+    """Read the usage from /proc: user and system time from `stat`, RssAnon from `status`."""
     process = psutil.Process(pid)
     cpu_s, rss_anon_bytes = 0.0, 0
     assert process.status() != psutil.STATUS_ZOMBIE, f"process {pid} has ended"
@@ -42,7 +42,7 @@ def usages(pids: Sequence[int]) -> list[Usage]:
 
 
 def device_bytes_written(folder: Path) -> int | None:
-    """Bytes written to the device that holds folder since boot, by everyone; None if it has no such count."""
+    """Return the bytes that all processes wrote to the folder's device since boot, or None without a counter."""
     device = folder.stat().st_dev
     number = (str(os.major(device)), str(os.minor(device)))
     for line in Path("/proc/diskstats").read_text().splitlines():
@@ -58,7 +58,7 @@ def disk_bytes(folder: Path) -> int:
 
 
 def description() -> str:
-    """One line that says where figures come from."""
+    """Return one line that describes this machine."""
     model = next(
         (
             line.partition(":")[2].strip()

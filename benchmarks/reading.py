@@ -1,4 +1,4 @@
-"""The loads that read, on a million readings that were written before: latest, range, aggregate; and watchers.
+"""The read loads (latest, range, aggregate) on a million stored readings, and the loads with watchers.
 
 Invariant: the client compares what it is given with what was written.
 """
@@ -25,7 +25,7 @@ WATCH_SERIES: Final = 90_000
 
 
 def measure_reads(figures: Figures, system: System, folder: Path, *, readings: int, seconds: float) -> None:
-    """Fills an empty cluster first."""
+    """Fill an empty cluster, then measure reads."""
     load = WriteLoad("fill", f"{readings:,} readings in {SERIES} series", 1, 4, 1000, SERIES, 1, True, True)
     measure(figures, system, folder, load, ["--readings", readings], first_series=0)
     each = readings // SERIES
@@ -74,7 +74,7 @@ def _between_looks(figures: Figures, system: System, load: str, title: str, *opt
 def measure_watchers(
     figures: Figures, system: System, *, events: int, key: str = "", title: str = ""
 ) -> None:
-    """key and title: what those of each load begin with."""
+    """Measure the time from a write to its last watch event. `key` and `title` are prefixes for each load's names."""
     for number, watchers in enumerate(WATCHERS):
         measure_watch(
             figures, system, watchers, events=events, series=WATCH_SERIES + number, key=key, title=title

@@ -137,15 +137,16 @@ class Core(SyncObj):  # type: ignore[misc]
         conf = SyncObjConf(
             autoTick=False,
             appendEntriesUseBatch=False,
-            appendEntriesBatchSizeBytes=ENTRY_BYTES_MAX + 1,  # H12: no entry is ever sent in parts
+            appendEntriesBatchSizeBytes=ENTRY_BYTES_MAX + 1,  # no entry is ever sent in parts (hazard H12)
             appendEntriesPeriod=heartbeat,
             raftMinTimeout=options.election_timeout_min_ns / SECOND_NS,
             raftMaxTimeout=options.election_timeout_max_ns / SECOND_NS,
             connectionTimeout=options.election_timeout_max_ns / SECOND_NS,
-            leaderFallbackTimeout=options.leader_fallback_ns / SECOND_NS,  # H17
+            # A leader without a majority must step down soon (hazard H17).
+            leaderFallbackTimeout=options.leader_fallback_ns / SECOND_NS,
             logCompactionMinEntries=1 << 62,
             logCompactionMinTime=1 << 62,
-            useFork=False,  # H19
+            useFork=False,  # never fork for a snapshot (hazard H19)
             pollerType="select",
             onStateChanged=on_state_changed,
         )
@@ -229,7 +230,7 @@ class Core(SyncObj):  # type: ignore[misc]
         ends (H15)."""
         self._SyncObj__raftNextIndex[node] = self._log.last_index + 1
 
-    # what the guard reads --------------------------------------------------------------------------------
+    # read by the guard -----------------------------------------------------------------------------------
 
     @property
     def is_idle(self) -> bool:
@@ -273,7 +274,7 @@ class Core(SyncObj):  # type: ignore[misc]
         """Return the seconds until this leader's next AppendEntries are due."""
         return float(self._SyncObj__newAppendEntriesTime) - float(syncobj.monotonicTime())
 
-    # what the guard changes ------------------------------------------------------------------------------
+    # changed by the guard --------------------------------------------------------------------------------
 
     def set_members(self, others: Iterable[MemberId], learners: Iterable[MemberId]) -> None:
         """Set the other voters and the learners (H13: PySyncObj's own membership is off).
@@ -369,7 +370,8 @@ class Core(SyncObj):  # type: ignore[misc]
         index = self._log.last_index + 1
         self._applyCommand(command, None)
         while self._log.last_index < index:
-            self._checkCommandsToApply()  # PySyncObj's loop ends by the clock: a paused process needs a second turn
+            # PySyncObj's loop has a time limit, so a process that was paused needs another call.
+            self._checkCommandsToApply()
         return Position(index, self.term)
 
 
@@ -387,5 +389,5 @@ class _rebound:
 
     def __exit__(self, *_: object) -> None:
         for name, value in self._kept.items():
-            if name != "PIPE_NOTIFIER_ENABLED":  # read at each proposal: stays off
+            if name != "PIPE_NOTIFIER_ENABLED":  # PySyncObj reads this flag at each proposal, so it stays off
                 setattr(syncobj, name, value)

@@ -150,7 +150,7 @@ class Engine:
         news_due_ns = self._guard.news.due_ns()
         return due if news_due_ns is None else min(due, news_due_ns)
 
-    # what happens ----------------------------------------------------------------------------------------
+    # events ----------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
         """Process what is due by now. AppendEntries without entries are held until `release_held_messages`."""
@@ -224,7 +224,7 @@ class Engine:
     def propose_configuration(self, configuration: Configuration) -> Position:
         """Append a configuration as the leader. It is in effect at once.
 
-        H13: one change at a time, and only behind a committed entry of this term.
+        H13: one change at a time, and only after a committed entry of this term.
         """
         assert self.has_committed_in_term
         assert not self.is_configuration_pending
@@ -306,7 +306,7 @@ class Engine:
     def install(self, position: Position, configuration: Configuration) -> None:
         """Continue from the snapshot at position, which the store now holds, with this configuration.
 
-        H7: a log that holds the snapshot's last entry keeps the entries behind it.
+        H7: a log that holds the snapshot's last entry keeps the entries after it.
         """
         if not self._replica.log.holds(position):
             self._replica.log.reset(position, configuration)

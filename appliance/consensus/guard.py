@@ -71,7 +71,7 @@ class Guard:
         self.reads = reads
         self.flow = flow
 
-    # what PySyncObj wants to send ------------------------------------------------------------------------
+    # outgoing messages of PySyncObj ----------------------------------------------------------------------
 
     def on_library_message(self, member: MemberId, message: Message) -> None:
         kind = message["type"]
@@ -166,7 +166,7 @@ class Guard:
         self._replica.record("requested_vote", message["last_log_index"], member)
         self._promises.make(member, frame)
 
-    # what arrives ----------------------------------------------------------------------------------------
+    # incoming frames -------------------------------------------------------------------------------------
 
     def receive(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         kind = frame.WhichOneof("kind")
@@ -283,7 +283,7 @@ class Guard:
     def _on_heartbeat(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         """Answer a round of ReadIndex, or a sign of life of a leader that waits for acks."""
         if frame.term > self._replica.log.term:
-            return  # the entries of the new term follow at once and announce it
+            return  # the entries of the new term follow at once, and announce the term
         if self.core.leader == member:
             self.election.heard_leader()
         self._reply_alive(member, frame.heartbeat.round)

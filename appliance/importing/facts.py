@@ -34,8 +34,7 @@ class ColumnFacts:
 
     first_above_12: Example | None = None
     second_above_12: Example | None = None
-    """Examples of dates that begin with the day or the month, whose first or second part is above 12 and so is no
-    month."""
+    """Examples of dates whose first or second part is above 12, and so cannot be the month."""
 
     numbers: NumberRange = field(default_factory=NumberRange)
     """The range of the numbers, in columns that may hold times."""

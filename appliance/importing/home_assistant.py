@@ -60,13 +60,13 @@ class HistoryReport:
 
 @dataclass(frozen=True, slots=True)
 class _Target:
-    """The series for the numbers of states that have the same attributes."""
+    """The series that receive the values of all states with one set of attributes."""
 
     series: int
     """The series of the state itself. It is not used if the state is text."""
 
     others: tuple[tuple[int, float], ...]
-    """The series and the number of each attribute."""
+    """The series and the value of each numeric attribute."""
 
 
 class _Column:
@@ -185,7 +185,7 @@ class _HistoryReader:
             found.add(series, time_s, number)
 
     def _find_target(self, entity_id: int, attributes_id: int | None, form: Form) -> _Target:
-        """Return the series for the numbers of states with these attributes."""
+        """Return the series that receive the values of states with these attributes."""
         row = self._database.execute(
             "SELECT shared_attrs FROM state_attributes WHERE attributes_id = ?", (attributes_id,)
         ).fetchone()

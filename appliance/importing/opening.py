@@ -22,7 +22,7 @@ from appliance.importing.refusal import FileRefused
 HEAD_BYTES: Final = 4096
 
 LINE_CHARACTERS_MAX: Final = 1 << 22
-"""The greatest length of a line. A longer one is no row of a table, and would fill the memory."""
+"""The greatest length of a line. A longer one is not a row of a table, and would fill the memory."""
 
 FALLBACK_ENCODING: Final = "cp1252"
 """The encoding that spreadsheets on Windows use. No byte-order mark identifies it."""
@@ -76,7 +76,8 @@ class OpenText:
         """
         try:
             text = ""
-            # Zero bytes do not count, because text that consists only of them is not the end of the file.
+            # Keep reading past zero bytes. Otherwise a run of them would give empty text, which means the end of the
+            # file.
             while len(text) < characters and (more := self.lines.read(characters - len(text))):
                 text += self._without_zeros(more)
             while not text.endswith("\n") and (more := self.lines.readline(LINE_CHARACTERS_MAX)):

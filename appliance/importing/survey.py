@@ -48,7 +48,7 @@ class Survey:
             self._time_columns = find_time_columns(self._layout.names, facts, self._options)
         cells = block.columns[self._time_columns[0]]
         name = self._layout.names[self._time_columns[0]]
-        # Only cells that do not begin with a digit can be something else than a time.
+        # Fast path: all cells begin with a digit, so each counts as a time.
         if cells and min(cells) >= "0" and max(cells)[0] <= "9":
             return block
         others = {

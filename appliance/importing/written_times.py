@@ -51,7 +51,7 @@ class TimeShape:
 
 @lru_cache(maxsize=4096)
 def time_shape(shape: str) -> TimeShape | None:
-    """Return how to read cells of this shape as times. None if they are no times."""
+    """Return how to read cells of this shape as times. None if they are not times."""
     match = _TIME.fullmatch(shape) or _BASIC.fullmatch(shape)
     if match is None:
         return None

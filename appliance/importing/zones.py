@@ -143,8 +143,8 @@ class WallClock:
             descends = step_ns < 0
             is_second = descends
         elif step_ns == 0:
-            # With hourly readings, a repeated time is the second one. A series with more readings may repeat
-            # a time for other reasons.
+            # With hourly readings, a repeated time means that the clock went back. With more frequent ones it may
+            # not.
             is_second = not descends if abs(last.step_ns) >= HOUR_NS else last.is_second
         else:
             # The clock changed where the times go against their usual direction.

@@ -187,7 +187,7 @@ class _Unpacker:
         self._packed += part
 
     def next_piece(self) -> bytes:
-        """Return up to UNPACK_BYTES more; empty: feed it. Raise Unreadable."""
+        """Return up to UNPACK_BYTES more, or no bytes if more input is needed. Raise Unreadable."""
         while self._packed:
             if self._stream.eof or not self._member_count:
                 self._begin_member()

@@ -68,7 +68,7 @@ Steps = Generator[None, None, None]
 
 
 class _TextGoesOn(Exception):
-    """A text is not closed, and more follows the body."""
+    """A quoted text is still open at the end of this part of the input."""
 
 
 Found = list[tuple[Series, float]]
@@ -88,8 +88,8 @@ class LineReader:
     ) -> None:
         """Take the body of a request, whose times have the unit unit_ns, one of PRECISIONS.
 
-        now_ns: returns the time of lines without one; called once, if at all. goes_on: more lines follow the body. A
-        line whose text the body does not close is left in `rest`.
+        `now_ns` gives the time for lines without one, and is called at most once. `goes_on` says that more lines
+        follow the body; a last line with an unclosed quote is then left in `rest`.
         """
         self._body = body.replace(b"\r\n", b"\n") if b"\r" in body else body
         self._cursor = 0
@@ -106,7 +106,7 @@ class LineReader:
         """The line and what is wrong with it."""
 
     def read(self) -> Steps:
-        """Read everything, a slice at each step. Raises what now_ns raises."""
+        """Parse the body, one slice per step. Errors of `now_ns` are passed on."""
         body = self._body
         while self._cursor < len(body):
             self._cache.bound()
@@ -134,7 +134,7 @@ class LineReader:
                     self._set_aside(line, error)
 
     def _read_some(self, end: int) -> Steps:
-        """Read lines of any kind up to `end`, or up to the end of a text that goes on over it."""
+        """Read lines of any kind up to `end`. A quoted text that crosses `end` is read to its close."""
         body, slow_count = self._body, 0
         while (start := self._cursor) < end:
             line_end = body.find(b"\n", start)
@@ -202,7 +202,7 @@ class LineReader:
         return head
 
     def _scan_fields(self, head: Head, found: Found) -> Generator[None, None, int]:
-        """Read the fields into `found`. Return how many more are text. The cursor is behind them then."""
+        """Read the fields into `found`. Return how many more are text. The cursor is after them then."""
         body, text_count = self._body, 0
         while True:
             start = self._cursor
@@ -235,7 +235,7 @@ class LineReader:
         return number(self._body[start : self._cursor])
 
     def _scan_text(self) -> Steps:
-        """Move the cursor behind the closing quote of the text that it is at. If there is none, the cursor stays."""
+        """Move the cursor past the closing quote of the current text. If there is none, the cursor stays."""
         position, escape_count = self._cursor + 1, 0
         while position < len(self._body):
             found = _IN_TEXT.search(self._body, position, position + TEXT_SLICE_BYTES)
@@ -301,7 +301,7 @@ def _end_of(found: re.Match[bytes] | None) -> int:
 
 
 def is_plain_number(text: bytes) -> bool:
-    """Return whether the text has only what Python's numbers have, too. So it is for several texts together."""
+    """Return whether the text has only characters of a plain number. Also works for several joined texts."""
     return not text.strip(_NUMERIC)
 
 

@@ -33,7 +33,7 @@ Columns = dict[Series, Column]
 Item = tuple[Series, Column]
 
 READINGS_PER_ITEM_MAX: Final = 8_192
-"""Encoding them takes about a millisecond."""
+"""The most readings in one item. Encoding them takes about a millisecond."""
 
 COST_PER_TURN: Final = 250
 """The work of one turn of the loop, in series of one reading. READINGS_PER_COST readings cost as much as a series."""
@@ -176,7 +176,7 @@ def _add_floats(built: Built, series: Series, times: list[int], values: list[flo
 
 
 def _add_integers(built: Built, series: Series, times: list[int], values: list[float]) -> None:
-    """Add the whole numbers. Fractions, and what has more than 64 bits, are refused."""
+    """Add the whole numbers. Fractions, and numbers beyond 64 bits, are refused."""
     kept_times, kept_values = array("q"), array("q")
     for time_ns, value in zip(times, values, strict=True):
         if _is_whole(value):

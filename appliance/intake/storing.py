@@ -55,7 +55,7 @@ class SetAside:
 
 @dataclass(frozen=True, slots=True)
 class Sequence:
-    """The device's own name and number of a write, by which a write without times counts once."""
+    """The producer name and sequence that a device gives a write, so that a retry without times counts once."""
 
     producer: str
     number: int
@@ -114,7 +114,7 @@ async def try_once(
 
 
 async def compose_names(node: Node, columns: Columns) -> None:
-    """Move the readings of new series to composed names, behind readings that have these names already."""
+    """Move the readings of new series to composed names, after readings that have these names already."""
     renamed: list[tuple[Series, Series]] = []
     for place, series in enumerate(columns, start=1):
         kept = kept_name(node.state.keeps_spelling, *series)

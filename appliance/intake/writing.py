@@ -1,8 +1,7 @@
 """`POST /write` and `POST /api/v2/write`: lines of InfluxDB's line protocol, answered when they are on disk.
 
-Invariant: 204 means that every number and boolean of the body is on disk on a majority. What may work later is never
-answered with JSON or a 4xx, because Telegraf drops such a batch.
-Loop thread only.
+Invariant: 204 means that every number and boolean of the body is on disk on a majority. A temporary failure is never
+answered with JSON or a 4xx, because Telegraf drops such a batch. Loop thread only.
 """
 
 from __future__ import annotations

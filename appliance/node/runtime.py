@@ -104,7 +104,7 @@ class Node:
         self.other_problems: list[Callable[[], str]] = []
         """Functions of other parts of the process that return a problem for the status, or an empty text."""
 
-    # life ------------------------------------------------------------------------------------------------
+    # start and stop --------------------------------------------------------------------------------------
 
     def start(self) -> None:
         self._tasks = [asyncio.create_task(self._beat()), asyncio.create_task(self.turns.sample_lag())]
@@ -219,7 +219,7 @@ class Node:
             for listener in self.on_serving_change:
                 listener(is_serving)
 
-    # the port: writes ------------------------------------------------------------------------------------
+    # client API: writes ----------------------------------------------------------------------------------
 
     @property
     def name(self) -> str:
@@ -252,7 +252,7 @@ class Node:
             )
         return now
 
-    # the port: reads -------------------------------------------------------------------------------------
+    # client API: reads -----------------------------------------------------------------------------------
 
     async def read_barrier(self, consistency: int, *, deadline_ns: int | None) -> Position:
         if consistency == LOCAL:
@@ -316,7 +316,7 @@ class Node:
             deadline_ns = min(deadline_ns, self._core.clock.monotonic_ns() + REPORT_AFTER_NS)
         return await compare_states(self._core, position, deadline_ns)
 
-    # the port: operating ---------------------------------------------------------------------------------
+    # client API: administration --------------------------------------------------------------------------
 
     def status(self) -> NodeStatus:
         status = with_security(report(self._core, self, self.pace.per_second()), self._security())

@@ -41,7 +41,7 @@ class _Abandoned(Exception):
 
 @dataclass(slots=True, eq=False)
 class PreparedQuery:
-    """A query. Capture all of it, a slice a turn of the loop. Then run it once, or close it.
+    """A query. Capture all of it, one slice per turn of the loop. Then run it once, or close it.
 
     position: that of the state that it shows.
     """

@@ -40,7 +40,7 @@ def read_ascending(
     for batch in _batches(_within(runs, first, last, check), at_once):
         check()
         run = batch[0]
-        # Nothing that is still to come lies before this run: all below it is complete.
+        # No later run starts before this one, so all earlier readings are complete.
         if opened and run.chunk.min_time > first:
             complete, opened = _split(opened, run.chunk.min_time - 1)
             if complete:
@@ -105,7 +105,7 @@ def rechunk(pieces: Iterator[Columns], size: int) -> Iterator[Columns]:
 
 
 def _memory_runs(view: SeriesView) -> list[Run]:
-    """Return what memory held. It was written later than what the store has, or is the same."""
+    """Return the runs from memory. They are newer than the store's readings, or equal to them."""
     chunks = view.head.chunks(view.row, view.cuts, integer=bool(view.integer))
     return sorted((Run(memory_order(place), chunk) for place, chunk in enumerate(chunks)), key=begin_of)
 

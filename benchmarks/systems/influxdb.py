@@ -13,7 +13,7 @@ from tests.process.nodes import free_port, wait_for
 
 
 class Influxdb(Processes):
-    """A single node; defaults, but for addresses, directories and one line of log for each request."""
+    """A single node with default settings, except for addresses, directories and the logging of requests."""
 
     name = "influxdb"
     protocol = "influxdb"

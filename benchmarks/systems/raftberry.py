@@ -11,7 +11,7 @@ from tests.process.nodes import Cluster, Program
 
 
 class Raftberry:
-    """Defaults but for --insecure: the peers run without TLS too."""
+    """A cluster with default settings and --insecure, because the other systems also run without TLS."""
 
     protocol = "raftberry"
 

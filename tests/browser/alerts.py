@@ -1,6 +1,6 @@
-"""Every alert of docs/prometheus seen firing in a real Prometheus, each over real nodes in its situation.
+"""Checks that every alert of docs/prometheus fires in a real Prometheus when real nodes have its problem.
 
-Run by script/test-web. Spans and some bounds are scaled down (SCALED): nobody waits for 20 GB in a day.
+Run by script/test-web. Durations and some limits are scaled down (SCALED): a test cannot wait for 20 GB in a day.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SCALED: Final = (
     ("[1d]) > 20e9", "[1d]) > 2e6"),
     ("< 14 * 86400", "< 36500 * 86400"),
 )
-"""(shipped, tried). The spans of `for` become a second."""
+"""Replacements in the rules, as (shipped text, tested text). Each duration of `for` becomes one second."""
 
 UNSET_CLOCK: Final = """
 import sys
@@ -37,7 +37,7 @@ def adjtimex(answer):
 kernel._LIBC.adjtimex = adjtimex
 sys.exit(run(sys.argv[1:]))
 """
-"""A node whose kernel says what it says before any time service has set the clock."""
+"""A node whose kernel reports that no time service has set the clock yet."""
 
 SMALL_DISK: Final = 'mount -t tmpfs -o size=96m tmpfs "$0" && exec "$@"'
 JOBS: Final = """
@@ -57,7 +57,7 @@ class Watch:
         self.fired: set[str] = set()
 
     def expect(self, name: str, instance: str = "") -> None:
-        """Wait until the alert fires; instance: for this node."""
+        """Wait until the alert fires, for the node `instance` if one is given."""
         key = (name, instance)
         seconds = wait_for(f"{name} {instance}", lambda: self._prometheus.alerts().get(key) == "firing")
         print(f"  {name} fires {'for ' + instance if instance else ''} after {seconds:.0f} s", flush=True)

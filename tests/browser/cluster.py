@@ -1,4 +1,4 @@
-"""A `raftberry dev` cluster with real sensor data and a sensor that goes on, for the pages to show."""
+"""A `raftberry dev` cluster with real sensor data and a sensor that keeps writing, for the pages to show."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ SERIES: Final = (
 
 @dataclass
 class Dev:
-    """The running cluster. base: the first node's client port."""
+    """The running cluster. `base` is the first node's client port."""
 
     base: int
     log: Path
@@ -58,7 +58,7 @@ class Dev:
         return ",".join(f"127.0.0.1:{self.base + 10 * number}" for number in range(3))
 
     def pid(self, name: str) -> int:
-        """Of the node's last life."""
+        """Return the id of the node's latest process."""
         found = re.findall(rf"^{name} +\| started as process (\d+)$", self.log.read_text(), re.MULTILINE)
         return int(found[-1])
 
@@ -91,7 +91,7 @@ def raftberry(*arguments: str) -> list[str]:
 
 
 def free_base() -> int:
-    """Thirty ports in a row begin here; dev takes nine of them."""
+    """Return the first of thirty consecutive ports. `raftberry dev` uses nine of them."""
     while True:
         base = free_port()
         if all(free_port() == base + place for place in range(1, 30)):
@@ -102,7 +102,7 @@ def free_base() -> int:
 def dev_cluster(
     folder: Path, series: Iterable[tuple[str, str, str]] = SERIES, *, own_sensors: bool = True
 ) -> Iterator[Dev]:
-    """Three nodes, real series, and this machine's own sensors four times a second."""
+    """Run three nodes with real series. This machine's own sensors write four times per second."""
     folder.mkdir(parents=True, exist_ok=True)
     base = free_base()
     dev = Dev(base, folder / "dev.log")

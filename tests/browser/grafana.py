@@ -1,7 +1,8 @@
-"""docs/prometheus/grafana-dashboard.json against Grafana's own types: read into them, written again, nothing is lost.
+"""Checks that docs/prometheus/grafana-dashboard.json survives a round trip through Grafana's own types.
 
-Grafana itself is in no Debian. Its foundation SDK (PyPI) has the types of its dashboards, panels and queries, generated
-from Grafana's schema: a field that Grafana does not know is dropped there, and named here. Run by script/test-web.
+Debian does not package Grafana. Its foundation SDK (PyPI) has the types of its dashboards, panels and queries,
+generated from Grafana's schema: a field that Grafana does not know is dropped there, and named here. Run by
+script/test-web.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ FILE = Path(__file__).resolve().parents[2] / "docs" / "prometheus" / "grafana-da
 
 
 def unknown(written: Any, read: Any, path: str = "") -> Iterator[str]:
-    """Where something of ours is missing or different once Grafana's types have had it."""
+    """Find the fields that are missing or changed after the round trip through Grafana's types."""
     if isinstance(written, dict) and isinstance(read, dict):
         for key, value in written.items():
             if key not in read:
@@ -41,7 +42,7 @@ def main() -> None:
     plugins.register_default_plugins()
     document = json.loads(FILE.read_text("utf-8"))
     assert not (found := list(unknown(document, through_grafana(document)))), found
-    # That it would be noticed: a field of a panel, of a query and of an option that do not exist.
+    # Test the check itself, with an unknown field in a panel, in a query and in an option.
     wrong = json.loads(FILE.read_text("utf-8"))
     wrong["panels"][0]["nosuch"] = wrong["panels"][0]["targets"][0]["nosuch"] = 1
     wrong["panels"][0]["options"]["nosuch"] = 1

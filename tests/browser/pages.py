@@ -1,6 +1,6 @@
-"""Every page in Chromium: works, breaks no policy, can be read by everybody; a picture of each to look at.
+"""Checks every page in Chromium for function, security policy and accessibility, and takes a screenshot.
 
-Run by script/test-web; a condition that does not come within WAIT_MS fails with what was waited for.
+Run by script/test-web. A wait fails after WAIT_MS and names its condition.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ DRAWN_S: Final = """() => {
   const drawn = columns.filter((x) => Array.from({ length: height }, (_, y) => 4 * (y * width + x)).some(isColoured));
   return 300 * (drawn.at(-1) - drawn[0]) / width;
 }"""
-"""How many seconds the lines of the first graph of Cluster span: more than the page is old."""
+"""A script that returns the seconds that the first graph on Cluster spans. They must exceed the page's age."""
 
 ANNOUNCED: Final = """(region) => {
   window.announced = [];
@@ -108,7 +108,7 @@ class Tour:
             yield page
 
     def attempt(self, name: str, visit: Callable[[], None]) -> None:
-        """Run a part of the tour. A failure is a trouble, and the tour goes on."""
+        """Run a part of the tour. A failure is recorded, and the tour goes on."""
         try:
             visit()
         except (AssertionError, Error):
@@ -125,7 +125,7 @@ class Tour:
         page.screenshot(path=self.pictures / f"{name}.png", full_page=full)
 
     def check_accessibility(self, page: Page, name: str) -> None:
-        """axe-core's rules of WCAG 2.1 A and AA, contrast included."""
+        """Check axe-core's rules of WCAG 2.1 A and AA, contrast included."""
         if self.axe is None:
             return
         page.evaluate(self.axe.read_text())
@@ -207,7 +207,7 @@ class Tour:
                 self.zoom_by_mouse(page)
 
     def units(self, look: str) -> None:
-        """Series of two units stand one below the other; one is pinned, and found on Home."""
+        """Check that series of two units are drawn one below the other, and that a pinned one appears on Home."""
         with self.page(f"{self.dev.web(3)}/{UNITS}", look) as page:
             expect(page.locator(".u-over")).to_have_count(2)
             lefts = [box.bounding_box() or {} for box in page.locator(".u-over").all()]
@@ -248,7 +248,7 @@ class Tour:
         expect(page.locator("p[role=status]")).to_contain_text("2013")
 
     def nothing_there(self, look: str) -> None:
-        """A series and a page that do not exist are said not to."""
+        """Check the messages for a series and a page that do not exist."""
         with self.page(f"{self.dev.web(3)}/#/chart?s=nosuch%0Ax", look) as page:
             expect(page.locator("p[role=status]")).to_contain_text("There is no series nosuch x.")
             expect(page.locator("canvas")).to_have_count(0)
@@ -274,7 +274,7 @@ class Tour:
             self.check_accessibility(page, f"raft {look}")
 
     def alarm(self) -> None:
-        """Begins, is muted and ends while the keyboard is on a row."""
+        """Let an alarm begin, be muted and end while a row has the keyboard focus."""
         with self.page(f"{self.dev.web(3)}/#/home") as page:
             held = page.get_by_role("link", name="travel_time")
             page.set_viewport_size({"width": 700, "height": 400})
@@ -304,12 +304,12 @@ class Tour:
             assert page.evaluate("announced") == [f"Alarm: {MEMORY}.", f"Alarm over: {MEMORY}."]
 
     def mute_from_another_origin(self) -> None:
-        """A page at another port sends a request to mute, and the node refuses it."""
+        """Check that the node refuses a request to mute from a page at another port."""
         url = f"{self.dev.web(3)}/api/v1/alarms/mute"
         body = json.dumps(
             {"alarm": "memory", "sensor": "pi-1", "metric": "memory_used_percent", "seconds": 0}
         )
-        # The other page is one of another node. A foreign site would not have our policy.
+        # Another node's page plays the foreign site. Bypass our policy, which such a site would not have.
         with self.browser.new_page(bypass_csp=True) as page:
             page.goto(f"{self.dev.web(1)}/healthz")
             with page.expect_response(url) as answer:
@@ -323,7 +323,7 @@ class Tour:
     # faults ----------------------------------------------------------------------------------------------
 
     def election(self) -> None:
-        """The leader is killed while somebody watches on another node."""
+        """Kill the leader while another node's page is open."""
         leader = self.dev.leader()
         watcher = next(number for number in (1, 2, 3) if number != leader)
         with self.page(f"{self.dev.web(watcher)}/#/raft") as page:
@@ -358,7 +358,7 @@ class Tour:
             expect(page.locator(".player .when")).to_have_text("now")
 
     def node_down(self) -> None:
-        """A follower hangs: it is stopped, so that nothing starts it again."""
+        """Freeze a follower. Unlike a killed one, it is not restarted."""
         leader = self.dev.leader()
         hanging, watcher = (number for number in (1, 2, 3) if number != leader)
         pid = self.dev.pid(f"node-{hanging}")
@@ -384,7 +384,7 @@ class Tour:
             expect(page.locator("li.node.away")).to_have_count(0)
 
     def majority_lost(self) -> None:
-        """The leader freezes, then another node: each page says so, and the values stay."""
+        """Freeze the leader, then another node. Each page must report it and keep its values."""
         frozen = self.dev.leader()
         watcher, other = (number for number in (1, 2, 3) if number != frozen)
         pids = [self.dev.pid(f"node-{number}") for number in (frozen, other)]
@@ -420,7 +420,7 @@ class Tour:
             expect(line).to_have_text("All 3 nodes work.")
 
     def node_of_the_page_down(self) -> None:
-        """A node hangs, and then is killed. Its own page and that of another node say so, until it is back."""
+        """Freeze a node, then kill it. Its own page and another node's must report it until it is back."""
         leader = self.dev.leader()
         name = f"node-{leader}"
         with (

@@ -111,7 +111,7 @@ def house(now_s: int) -> dict[str, Iterator[tuple[object, ...]]]:
 
 
 def renamed(rows: Iterator[tuple[object, ...]]) -> Iterator[tuple[object, ...]]:
-    """Call the one column a temperature."""
+    """Rename the table's only value column to a temperature."""
     next(rows)
     yield ("time", "temperature_celsius")
     yield from rows

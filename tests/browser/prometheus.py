@@ -1,4 +1,4 @@
-"""docs/prometheus against a real Prometheus: three nodes scraped, one killed, the alert seen firing.
+"""Tests docs/prometheus with a real Prometheus: it scrapes three nodes, one is killed, and the alert must fire.
 
 Run by script/test-web. Prints a transcript.
 """
@@ -25,10 +25,10 @@ WAIT_S: Final = 180.0
 
 
 class Prometheus:
-    """The process, with the documented configuration pointed at our nodes and asked once a second."""
+    """A Prometheus process with the documented configuration. It scrapes our nodes once per second."""
 
     def __init__(self, folder: Path, targets: list[str], *, rules: str = "", jobs: str = "") -> None:
-        """rules: instead of the documented ones. jobs: more of them, as YAML."""
+        """Start Prometheus. `rules` replaces the documented rules; `jobs` adds scrape jobs, as YAML."""
         self.url = f"http://127.0.0.1:{free_port()}"
         text = (DOCS / "prometheus.yml").read_text().replace("15s", "1s")
         for number, target in enumerate(targets, start=1):
@@ -62,7 +62,7 @@ class Prometheus:
         return result
 
     def alerts(self) -> dict[tuple[str, str], str]:
-        """(name, instance) to its state."""
+        """Return the state of each alert, by (name, instance)."""
         return {
             (alert["labels"]["alertname"], alert["labels"].get("instance", "")): alert["state"]
             for alert in self.get("alerts")["data"]["alerts"]
@@ -70,7 +70,7 @@ class Prometheus:
 
 
 def wait_for(what: str, probe: Callable[[], object]) -> float:
-    """Seconds until the probe was true."""
+    """Wait until the probe is true, and return the seconds that it took."""
     begun = time.monotonic()
     while time.monotonic() - begun < WAIT_S:
         try:
@@ -96,7 +96,7 @@ def write(cluster: Cluster) -> None:
 
 
 def check_dashboard(prometheus: Prometheus) -> None:
-    """Each expression is understood and has values; drops by the guard are the one thing that may not have happened."""
+    """Check that each expression is valid and has values. Only the guard's drops may have none."""
     panels = json.loads((DOCS / "grafana-dashboard.json").read_text())["panels"]
     expressions = [target["expr"] for panel in panels for target in panel["targets"]]
     expressions = [
@@ -136,7 +136,7 @@ def watch_one_be_lost(cluster: Cluster, prometheus: Prometheus) -> None:
         print(f"  {found['metric']['instance']} up=1 leader={found['value'][1]}")
     wait_for("a failed call", lambda: prometheus.query('rate(raftberry_requests_total{code!="OK"}[1m])'))
     check_dashboard(prometheus)
-    # The clock of a test machine is its own matter.
+    # Ignore the clock alert: a test machine's clock may not be synchronised.
     ringing = {name for name, _ in prometheus.alerts()} - {"RaftberryClockNotSynchronized"}
     print(f"alerts: {sorted(ringing) or 'none'}")
     assert not ringing

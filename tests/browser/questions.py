@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 CLICKS_MAX: Final = 3
 STEP_S: Final = 1_800
 DAYS: Final = 400
-"""So that there is a whole March."""
+"""Enough days to include a whole March."""
 
 SILENT_DAYS: Final = 2
 KWH_PER_STEP: Final = 0.25
 MARCH_KWH: Final = re.compile(r"37[12]")
-"""31 days; what was counted before the month's first reading is not seen."""
+"""The energy of March's 31 days. The increase before the month's first reading is not included."""
 
 
 class Owner:
-    """An owner at the first page, who counts every click, key and choice."""
+    """An owner of sensors who starts at the first page. Every click, key and choice is counted."""
 
     def __init__(self, page: Page) -> None:
         self.page = page

@@ -1,4 +1,4 @@
-"""Whatever sensors send, shown as text and in the language of the browser, on every page that lists it.
+"""Checks that every page shows any input of sensors as plain text, in the browser's locale.
 
 Run by script/test-web.
 """
@@ -29,7 +29,7 @@ SHOWN: Final = {
     "cluster": "li.node",
     "raft": ".stage svg",
 }
-"""What each page is there for."""
+"""The main element of each page."""
 
 
 def visit_all(tour: Tour) -> None:
@@ -38,7 +38,7 @@ def visit_all(tour: Tour) -> None:
 
 
 def languages(tour: Tour) -> None:
-    """Numbers and times are those of the reader, not of the node."""
+    """Check that numbers and times follow the browser's locale, not the node's."""
     tour.command("alarm", "set", "freezer", "freezer/temperature_celsius", "--above=-10")
     tour.command("write", "freezer", "temperature_celsius", "--", "-7.2")
     for look, (value, since) in PEOPLE.items():
@@ -56,7 +56,7 @@ def languages(tour: Tour) -> None:
 
 
 def strange_readings(tour: Tour) -> None:
-    """A name like a script, a value past any scale, none at all, a clock that is ahead: nothing overflows."""
+    """Check that nothing overflows with a name like a script, a huge or missing value, or a time in the future."""
     tour.command("write", NASTY, "huge", "1e300")
     tour.command("write", "odd", "broken", "nan")
     tour.command("write", "odd", "early", "3", "--time", str(int(time.time()) + 600))
@@ -76,7 +76,7 @@ def strange_readings(tour: Tour) -> None:
 
 
 def slow_answers(tour: Tour) -> None:
-    """An answer is shown even if it comes after the page's next refresh was due."""
+    """Check that an answer is shown even if it comes after the page's next refresh was due."""
     for name, path in (("home", "home"), ("sensors", "series")):
         with tour.page("about:blank") as page:
             held: list[Route] = []
@@ -101,7 +101,7 @@ def count_held(page: Page, held: list[Route]) -> int:
 
 
 def zoomed(tour: Tour) -> None:
-    """At 400 % a desktop has 320 px: everything is there, and nothing scrolls sideways."""
+    """Check that all is shown without sideways scrolling at 320 px, the width of a desktop at 400 % zoom."""
     with tour.page(f"{tour.dev.web(2)}/") as page:
         page.set_viewport_size({"width": 320, "height": 256})
         visit_pages(tour, page, "zoomed")

@@ -1,6 +1,6 @@
-"""Login by token on a secured cluster, in Chromium, by keyboard alone: wrong, scoped, read-only, revoked, ended.
+"""Login by token on a secured cluster, in Chromium, by keyboard alone: wrong, scoped, read-only, revoked, expired.
 
-What breaks the Content-Security-Policy is a trouble like any other.
+A violation of the Content-Security-Policy counts as a failure.
 
 Run by script/test-web.
 """
@@ -22,10 +22,10 @@ from tests.process.secured import SecuredCluster, SecuredNode, token_of
 
 WAIT_MS: Final = 60_000
 NASTY: Final = "<img src=x onerror=alert(1)>"
-"""Names are whatever sensors send."""
+"""A hostile name. Sensors may send any name."""
 
 EXPECTED: Final = re.compile(r"the server responded with a status of (401|429)")
-"""Chromium reports each refused request itself; those are what is tried here."""
+"""Console errors to ignore: Chromium logs each refused request, and these tests cause refusals on purpose."""
 
 _WATCH_POLICY: Final = """
 document.addEventListener("securitypolicyviolation", (event) => {
@@ -43,7 +43,7 @@ class Desk:
 
     @contextmanager
     def page(self, look: str = "login") -> Iterator[Page]:
-        """A fresh browser on the page of the nodes. On loopback it is HTTP; script/test-walk goes by HTTPS."""
+        """Open the page of the nodes in a fresh browser. On loopback it uses HTTP; script/test-walk tests HTTPS."""
         context = self.browser.new_context(viewport={"width": 1280, "height": 860})
         context.add_init_script(_WATCH_POLICY)
         page = context.new_page()
@@ -62,7 +62,7 @@ class Desk:
         page.screenshot(path=self.pictures / f"{name}.png")
 
     def try_token(self, page: Page, token: str) -> None:
-        """Types it where the keyboard is after tabbing there, and sends it by Enter."""
+        """Move to the token field with Tab, type the token, and press Enter."""
         tab_to(page, "Token")
         page.keyboard.press("Control+A")
         page.keyboard.type(token)
@@ -74,7 +74,7 @@ class Desk:
 
 
 def tab_to(page: Page, name: str) -> None:
-    """Presses Tab until what has this name has the keyboard, as somebody without a mouse does."""
+    """Press Tab until the element with this name has the focus, like a user without a mouse."""
     for _ in range(40):
         found = page.evaluate(
             "() => { const e = document.activeElement;"
@@ -87,7 +87,7 @@ def tab_to(page: Page, name: str) -> None:
 
 
 def refused(desk: Desk) -> None:
-    """Each with its reason, and the page still asks."""
+    """Check that each bad token is refused with its reason, and that the login stays open."""
     cases = {
         "no-token": ("rbt1_nonsense", "not known here"),
         "another-cluster": (f"rbt1_{secrets.token_urlsafe(32)}", "not known here"),
@@ -111,7 +111,7 @@ def refused(desk: Desk) -> None:
 
 
 def read_only(desk: Desk) -> None:
-    """Every page by keyboard; nothing of the token is left where a script or the address bar could show it."""
+    """Visit every page by keyboard. Check that neither a script nor the address bar can reveal the token."""
     token = token_of(desk.node, "display", "--read", "*")
     with desk.page() as page:
         desk.log_in(page, token)
@@ -148,7 +148,7 @@ def read_only(desk: Desk) -> None:
 
 
 def revoked(desk: Desk) -> None:
-    """While the page is open: it goes back to the login by itself, and shows nothing any more."""
+    """Check that an open page hides its data and returns to the login when its token is revoked."""
     token = token_of(desk.node, "visitor", "--read", "*")
     with desk.page() as page:
         desk.log_in(page, token)
@@ -162,7 +162,7 @@ def revoked(desk: Desk) -> None:
 
 
 def ended(desk: Desk) -> None:
-    """--expires, while the page is open."""
+    """Let a token with --expires run out while the page is open."""
     token = token_of(desk.node, "guest", "--read", "*", "--expires", "20s")
     with desk.page() as page:
         desk.log_in(page, token)
@@ -172,7 +172,7 @@ def ended(desk: Desk) -> None:
 
 
 def slow_token(desk: Desk) -> None:
-    """A small rate is enough for a page that is open, under load: what streams to it is one request."""
+    """Check that a low rate limit suffices for an open page under load: its stream counts as one request."""
     token = token_of(desk.node, "clock", "--read", "*", "--rate", "3/s")
     with desk.page() as page:
         desk.log_in(page, token)
@@ -191,7 +191,7 @@ def write(node: SecuredNode, sensor: str, value: float) -> None:
 
 
 def tour(browser: Browser, build: Path, pictures: Path) -> list[str]:
-    """All of it; what went wrong."""
+    """Run all checks and return the failures."""
     expect.set_options(timeout=WAIT_MS)
     with SecuredCluster(build / "cluster" / f"secured-{os.getpid()}") as cluster:
         cluster.form()

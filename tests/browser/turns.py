@@ -1,4 +1,5 @@
-"""How long the dashboard's requests hold the loop of a node with 100,000 series, while sensors write to it.
+"""Measures how long the dashboard's requests block the loop of a node with 100,000 series, while sensors write to
+it.
 
 Run by script/test-web turns. Each round starts the node anew, so that it has kept nothing. Figures are medians of the
 rounds. The command fails if the longest turn of a request takes more than 5 ms of CPU.
@@ -23,7 +24,7 @@ SERIES: Final = 100_000
 ROUNDS: Final = 3
 TURN_MS_MAX: Final = 5.0
 OF_PAGES: Final = ("run_asgi", "_EventStream", "Observing")
-"""Parts of the names of the tasks that work for pages."""
+"""Substrings that identify the tasks that serve pages, by their names."""
 
 REQUESTS: Final = (
     "series",
@@ -49,11 +50,11 @@ def is_for_pages(turn: Turn) -> bool:
 
 
 def ask(http: httpx.Client, path: str, notes: Path) -> tuple[float, float]:
-    """Return the milliseconds of a request, and those of the longest turn for pages meanwhile."""
+    """Return the milliseconds that a request took, and the longest turn of the loop that served pages meanwhile."""
     begin_s = time.monotonic()
     http.get(path).raise_for_status()
     took_ms = 1_000 * (time.monotonic() - begin_s)
-    # A turn is noted after it has sent its answer.
+    # The node logs a turn only after it has sent the answer, so wait for one more request.
     http.get("session")
     turns = [turn for turn in turns_since(notes, begin_s) if is_for_pages(turn)]
     return took_ms, max((turn.took_ms for turn in turns), default=LONG_MS)

@@ -1,4 +1,4 @@
-"""A node for the tests of what comes in: the real state machine, and errors in the order that a test wants."""
+"""A fake node for the intake tests. It has the real state machine, and fails in the order that a test sets."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NOW_NS = 1_767_607_200_000_000_000
 
 
 class FakeNode:
-    """failures: what the next writes end with, one each; None: applied."""
+    """A fake node. `failures` holds the error for each of the next writes, or None for a write that succeeds."""
 
     def __init__(self, *, series_max: int = 100_000) -> None:
         self.state = StateMachine(StateOptions(series_max=series_max))

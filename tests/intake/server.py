@@ -19,7 +19,7 @@ from tests.intake.fake_node import FakeNode
 
 
 class Server:
-    """The routes over one node. With tokens if some are added."""
+    """The routes over one node. They require a token once the test has added one."""
 
     def __init__(
         self, node: FakeNode | None = None, *, is_token_required: bool = False, is_write_only: bool = False

@@ -75,7 +75,7 @@ async def test_the_second_body_is_written_by_number_and_gives_the_same_readings(
         lambda text: text.replace("air", " air", 1),
     ],
 )
-async def test_lines_that_differ_have_the_answer_and_the_effect_that_they_have_alone(change):
+async def test_changed_lines_get_the_same_result_as_without_the_cache(change):
     server, plain = numbering_server(), Server()
     for step in range(3):
         await write(server, body(step))

@@ -84,7 +84,7 @@ async def test_an_integer_series_takes_whole_numbers_and_refuses_fractions() -> 
     assert server.node.readings("a", "y") == [(THEN, 0.5)]
 
 
-async def test_a_series_that_changes_its_kind_meanwhile_is_written_as_it_is_then() -> None:
+async def test_a_write_adapts_to_a_series_whose_kind_changed_meanwhile() -> None:
     server = Server()
 
     class Racing(FakeNode):
@@ -121,7 +121,7 @@ async def test_a_write_waits_for_the_next_leader() -> None:
 
 
 @pytest.mark.parametrize("error", [NoLeader("no majority"), Overloaded("disk full"), OutcomeUnknown("doubt")])
-async def test_an_error_that_may_pass_is_not_json(error: Exception, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_temporary_error_is_not_json(error: Exception, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(writing, "STORE_NS", 0)
     server = Server()
     server.node.failures.append(error)
@@ -183,7 +183,7 @@ async def test_without_a_known_token_nothing_is_written(headers: dict[str, str])
     assert server.node.operations == []
 
 
-async def test_a_node_that_does_not_serve_judges_no_token() -> None:
+async def test_a_node_that_is_not_serving_does_not_call_a_token_invalid() -> None:
     server = Server(is_token_required=True)
     server.node.serving = False
     assert (await server.write("a x=1", headers={"authorization": "Token secret"})).status_code == 503
@@ -224,7 +224,7 @@ async def test_without_encryption_a_token_may_write_readings_and_nothing_else(
     assert "revoke name-large" in warnings[0]
 
 
-async def test_a_rate_that_is_used_up_is_told_to_retry() -> None:
+async def test_a_rate_limited_client_is_told_to_retry() -> None:
     server = Server(is_token_required=True)
     server.add_token("secret", write=("*",), requests_per_second=1)
     headers = {"authorization": "Token secret"}
@@ -314,7 +314,7 @@ async def test_bodies_are_bounded_together(monkeypatch: pytest.MonkeyPatch) -> N
     assert room.is_free
 
 
-async def test_more_requests_than_may_be_under_way_wait_and_are_refused_then(
+async def test_requests_above_the_limit_wait_and_are_then_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(bodies, "BODIES_MAX", 1)

@@ -122,7 +122,7 @@ def test_a_read_at_the_leader_waits_for_no_timer() -> None:
             assert answers == [None]
 
 
-def test_followers_learn_of_a_commit_within_the_hold() -> None:
+def test_followers_learn_of_a_commit_within_the_hold_time() -> None:
     with cluster() as made:
         leader = made.elect()
         for _ in range(20):
@@ -397,7 +397,7 @@ def test_the_leaders_own_commit_wakes_it_and_earlier_acks_do_not() -> None:
         assert (leader.cycle_count - began, len(outcomes)) == (2, 1)
 
 
-def test_writes_that_wait_for_a_commit_without_entries_continue_when_it_ends() -> None:
+def test_writes_continue_after_a_commit_that_has_no_entries() -> None:
     with cluster() as made:
         leader = made.elect()
         made.run_for(20)

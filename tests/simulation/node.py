@@ -131,7 +131,7 @@ class Machine:
         """The phone that gets its messages about alarms."""
 
         self.is_removed = False
-        """True if it was told that it is no member any more. It remembers this after a restart."""
+        """True if it was told that it is not a member any more. It remembers this after a restart."""
 
     @property
     def is_up(self) -> bool:
@@ -330,7 +330,7 @@ class Process:
     def _on_event(self, event: ConsensusEvent) -> None:
         self.watcher.traced(self.machine, str(event))
 
-    # what the disk calls ---------------------------------------------------------------------------------
+    # called by the disk ----------------------------------------------------------------------------------
 
     def on_job(self, name: str, phase: str) -> None:
         self.watcher.passing_job(self, name, phase)
@@ -341,7 +341,7 @@ class Process:
         self.machine.crash()
         self.watcher.ended_by_itself(self)
 
-    # what the network calls, within `call` ---------------------------------------------------------------
+    # called by the network, within `call` ----------------------------------------------------------------
 
     def hello(self, to_member: MemberId) -> bytes:
         return self.core.hello(to_member).SerializeToString(deterministic=True)

@@ -220,7 +220,7 @@ def test_an_abandoned_aggregate_ends_within_a_run(monkeypatch: pytest.MonkeyPatc
     assert prepared.reader.is_closed  # type: ignore[attr-defined]
 
 
-def test_descending_over_crowds_and_deserts_is_complete() -> None:
+def test_a_descending_query_over_dense_and_sparse_ranges_is_complete() -> None:
     node = Cluster()
     crowd = list(range(150_000))
     node.apply(write(crowd, [0.0] * len(crowd)))
@@ -230,7 +230,7 @@ def test_descending_over_crowds_and_deserts_is_complete() -> None:
     assert [time for time, _ in found] == [10**18, 10**15, *reversed(crowd), -(10**18)]
 
 
-def test_series_come_in_order_of_their_names_and_kinds_are_told() -> None:
+def test_series_come_in_order_of_name_and_with_their_kind() -> None:
     node = Cluster()
     node.apply(
         write([1], [1], "b", "y", integer=True), write([1], [1.5], "b", "x"), write([1], [1.5], "a", "z")
@@ -311,7 +311,7 @@ def test_percentile_over_too_many_readings_says_what_to_do(monkeypatch: pytest.M
         list(aggregator.run(iter(pieces)))
 
 
-def test_a_meter_that_began_again_goes_on_counting() -> None:
+def test_a_meter_that_restarted_goes_on_counting() -> None:
     node = Cluster()
     minute = 60 * 10**9
     times = [number * minute for number in range(5)]
@@ -331,14 +331,14 @@ def test_a_meter_that_began_again_goes_on_counting() -> None:
     assert increase(start=2 * minute) == [(2 * minute, 25.0)]
 
 
-def test_a_meter_that_falls_by_a_little_did_not_begin_again() -> None:
+def test_a_meter_that_falls_by_a_little_did_not_restart() -> None:
     node = Cluster()
     node.apply(write([1, 2, 3], [100.0, 99.5, 101.0]))
     spec = QuerySpec("", "", aggregations=(Aggregation.INCREASE,))
     assert readings(run(node, spec), Aggregation.INCREASE) == [(1, 1.0)]
 
 
-def test_one_reading_a_window_has_a_rate_from_the_second_window_on() -> None:
+def test_one_reading_per_window_gives_a_rate_from_the_second_window_on() -> None:
     node = Cluster()
     minute = 60 * 10**9
     node.apply(write([number * minute for number in range(4)], [0.0, 6.0, 12.0, 18.0]))

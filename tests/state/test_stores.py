@@ -1,4 +1,4 @@
-"""The state machine on the real stores: what the fake does, they do."""
+"""The state machine behaves on the real stores as it does on the fake one."""
 
 from __future__ import annotations
 

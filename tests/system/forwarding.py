@@ -35,7 +35,7 @@ Figures = dict[str, tuple[int, int]]
 
 
 class VictoriaMetrics(Processes):
-    """One victoria-metrics with its own settings but for addresses, and for a month after which it drops data."""
+    """One victoria-metrics with default settings, except for its addresses and its retention of one month."""
 
     def __init__(self, folder: Path) -> None:
         shutil.rmtree(folder, ignore_errors=True)
@@ -78,7 +78,7 @@ def in_victoriametrics(http: httpx.Client, address: str) -> Figures:
     text = http.get(f"http://{address}/api/v1/export", params={"match[]": "count_value"}).text
     times: dict[str, dict[int, float]] = defaultdict(dict)
     for one in map(json.loads, text.splitlines()):
-        # What was sent twice may be there twice, until files are merged.
+        # A reading that was sent twice may appear twice until the database merges its files.
         times[one["metric"]["sensor"]] |= dict(zip(one["timestamps"], one["values"], strict=True))
     return {sensor: (len(found), int(sum(found.values()))) for sensor, found in times.items()}
 

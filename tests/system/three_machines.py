@@ -65,7 +65,7 @@ def test_apt_installs_by_name_from_the_signed_repository(site: Site) -> None:
         assert machine.is_active()
 
 
-def test_what_is_installed_is_a_usable_cluster_of_one(site: Site) -> None:
+def test_a_fresh_installation_is_a_usable_cluster_of_one(site: Site) -> None:
     machine = site.machines["pi-1"]
     wait_until_back(machine)
     machine.sh("raftberry", "write", "kitchen", "temperature", "21.5")
@@ -207,7 +207,7 @@ def test_a_full_disk_stops_one_node_until_there_is_space(site: Site) -> None:
 
 
 def test_a_clock_that_jumps_a_year_and_back_loses_nothing(site: Site) -> None:
-    """The kernel's clock belongs to all machines: one node's own is moved, under it, by libfaketime."""
+    """All machines share the kernel's clock, so libfaketime moves the clock of one running node."""
     machine = site.machines["pi-2"]
     library = machine.sh("sh", "-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1").strip()
     machine.write("/etc/raftberry/time", "+0")

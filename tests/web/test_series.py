@@ -126,7 +126,7 @@ def test_windows_are_round_and_never_more_than_asked(span_ms: int, points: int, 
     assert span_ms / step_ms <= points
 
 
-async def test_windows_of_a_chart_are_those_of_the_readers_clock() -> None:
+async def test_chart_windows_follow_the_browsers_time_zone() -> None:
     node = FakeNode(readings=[1.0] * 1_000)
     week = {"start": "1774738800000", "end": "1775343600000", "points": "10", "timezone": "Europe/Rome"}
     async with client(node) as http:
@@ -155,7 +155,7 @@ async def test_windows_of_a_chart_are_those_of_the_readers_clock() -> None:
         ({"points": "٣٣"}, "points: '٣٣' is not a whole number from 10 to 2000"),
     ],
 )
-async def test_a_wrong_question_is_answered_with_the_field(changes: dict[str, str], error: str) -> None:
+async def test_an_invalid_request_names_its_field(changes: dict[str, str], error: str) -> None:
     async with client() as http:
         answer = await http.get("/api/v1/chart", params={**CHART, **changes})
     assert (answer.status_code, answer.json()) == (400, {"error": error})
@@ -189,7 +189,7 @@ async def test_a_chart_says_what_a_meter_counted_and_which_limits_are_watched(me
     async with client(StateNode(home)) as http:
         answer = (await http.get("/api/v1/chart", params=asked)).json()
         other = (await http.get("/api/v1/chart", params=CHART)).json()
-    # After 8 the meter began again: 3, then 1, 3 and 2.
+    # The meter restarted after 8, so the increases are 3, then 1, 3 and 2.
     assert answer["increase"] == 9
     assert answer["limits"] == [{"alarm": "high", "condition": "above", "limit": 100}]
     assert "increase" not in other

@@ -13,7 +13,7 @@ SENSORS = 500
 METRICS = 10
 CALLS_MAX = 6_000
 BLOCKS_MAX = 4_000
-"""Each far less than what 5,000 series need at once."""
+"""The limits per turn. Each is far below the work for 5,000 series at once."""
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +45,7 @@ async def test_no_turn_of_the_loop_looks_at_every_series(
         await http.get("/api/v1/home?limit=0")
         with counted_turns() as most:
             for visit in range(2):
-                # Another series: every name is read anew, and what was kept is let go of.
+                # A new series makes the node read all names again and free the cached ones.
                 cluster.apply(write([1_000], [1.5], f"other-{cluster.state.series_count}", "m"))
                 assert (await http.get(path)).status_code == 200, visit
     assert most.calls < CALLS_MAX, most

@@ -49,7 +49,7 @@ def test_a_member_that_has_all_it_acknowledged_is_accepted() -> None:
     assert people.memory()[PEER] == PeerMemory(4, 100)
 
 
-def test_fewer_entries_than_acknowledged_are_amnesia() -> None:
+def test_a_peer_with_fewer_entries_than_it_acknowledged_has_amnesia() -> None:
     people = make(PeerMemory(boot_count=3, high_index=100))
     refusal = people.check_hello(hello(boot=4, high=99))
     assert refusal is not None
@@ -59,7 +59,7 @@ def test_fewer_entries_than_acknowledged_are_amnesia() -> None:
     assert PEER in people.refused
 
 
-def test_an_earlier_boot_is_amnesia() -> None:
+def test_a_peer_with_an_earlier_boot_count_has_amnesia() -> None:
     assert (
         reason(make(PeerMemory(boot_count=3, high_index=100)), hello(boot=2, high=200))
         == Reason.REASON_AMNESIA

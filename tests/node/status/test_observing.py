@@ -93,7 +93,7 @@ async def test_a_page_is_told_status_and_recent_events_at_once_and_asks_the_peer
     world.observing.close()
 
 
-async def test_a_peer_that_asked_is_told_and_its_lease_ends(world: World) -> None:
+async def test_a_peer_gets_observations_until_its_lease_ends(world: World) -> None:
     world.observe_frame()
     await world.until_sent("observation")
     world.events.record("committed", 3, 10)
@@ -132,7 +132,7 @@ async def test_a_peers_observation_is_shown_under_its_own_name(world: World) -> 
 
 
 @pytest.mark.parametrize("status", [b"{", b"[]", b"\xff", b"x" * (module.STATUS_BYTES_MAX + 1)])
-async def test_a_peers_status_that_is_no_object_is_ignored(world: World, status: bytes) -> None:
+async def test_a_peers_status_that_is_not_an_object_is_ignored(world: World, status: bytes) -> None:
     observer = world.observing.observe()
     world.observation_frame(status=status)
     assert [observation.node for observation in observer._queue] == ["node-1"]
