@@ -1,9 +1,8 @@
 """The series' part of a checkpoint: the readings and figures that changed since the last one.
 
 Below feature level 6, both are written to each series' record in `heads`. From level 6 on, the figures of all series
-are in `facts`. Readings of series that got few go into one segment (segments.py), a slice per transaction, which is
-not read before the last transaction names it. Series that got many, or whose readings were dropped, have heads and
-blocks.
+are in `facts`. Series with few new readings share one segment (segments.py). It is written in several transactions,
+and the last one makes it visible. Series with many new readings, or with dropped ones, get heads and blocks.
 
 Invariant: the records show the state at the moment when the checkpoint began. It is begun, captured and released on
 the loop thread, a slice per turn. Any thread can make the records while no other writes to the store.
