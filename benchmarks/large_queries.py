@@ -46,7 +46,7 @@ class Days:
 
 @dataclass(frozen=True, slots=True)
 class Printed:
-    """What a command printed, and the most memory that it used."""
+    """The output of a command, and its peak memory."""
 
     rows: int
     peak_mib: float

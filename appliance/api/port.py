@@ -246,7 +246,7 @@ class Node(Protocol):
         """
 
     async def serve_watch(self, *, after_index: int, watcher: Watcher) -> None:
-        """Give the watcher every applied entry after after_index. Never returns by itself."""
+        """Give the watcher every applied entry that follows `after_index`. Never returns by itself."""
 
     def status(self) -> NodeStatus: ...
 

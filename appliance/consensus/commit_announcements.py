@@ -27,7 +27,7 @@ class News:
         return self._held_since_ns + self._replica.options.news_hold_ns if self._held else None
 
     def hold(self, member: MemberId, make_frame: Callable[[], peer_pb2.Frame]) -> None:
-        """Hold a frame. It is made when it is sent, because entries overtake most."""
+        """Hold a frame. It is built only when it is sent, because most held frames are replaced by entries."""
         if not self._held:
             self._held_since_ns = self._replica.now_ns()
         self._held[member] = make_frame

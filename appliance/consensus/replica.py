@@ -1,7 +1,7 @@
-"""The state that the parts of the guard share: this not ade's id, log, clocks and way to send.
+"""The state that the parts of the guard share: this node's id, log, clocks and way to send.
 
 Invariant: `voters`, `others` and `members` are those of the configuration in effect, which is the log's last one. A
-node that is no voter counts no votes or acks, and no node counts its own.
+node that is not a voter counts no votes or acks, and no node counts its own.
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ SERIES_OVERHEAD_BYTES: Final = 24
 """The bytes that one series takes in an operation, besides names, times and values."""
 
 SHORT_LIST_MAX: Final = 500
-"""The encodings of lists of up to so many series are cached: for them, starting the compressor is the main cost."""
+"""The longest list of series whose encoding is cached. For short lists, starting the compressor is the main cost."""
 
 _TIME: Final = struct.Struct("<q")
 _FLOAT: Final = struct.Struct("<d")

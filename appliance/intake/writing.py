@@ -72,7 +72,7 @@ class Common:
 
 
 class _Arrival:
-    """The time of a body's lines that have none. Every try takes the same, so that the lines count once."""
+    """The time for a body's lines without one. Every attempt uses the same time, so that the lines count once."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

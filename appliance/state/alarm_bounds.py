@@ -32,8 +32,8 @@ class AlarmBounds:
         self._high: NDArray[np.float64] = np.empty(_PLACES_MIN)
         self._since: NDArray[np.object_] = np.zeros((_PLACES_MIN, 2), object)
         self.is_renewable: NDArray[np.bool_] = np.zeros(_PLACES_MIN, bool)
-        """By place: a silence of which a reading changes only the time. It does not ring, and the next checkpoint
-        will write it anyway."""
+        """Whether each watch, by place, is a silence for which a reading only renews the time. Such a watch does not
+        ring, and the next checkpoint will write it anyway."""
 
         self._watches: list[Watch] = []
         self._free: list[int] = []

@@ -184,7 +184,7 @@ def unpack_column(codec: int, count: int, dtype: np.dtype[Any], packed: bytes | 
 
 
 def unpack_chunks(chunks: Sequence[Chunk], *, integer: bool) -> Columns:
-    """Decode chunks, one behind the other, into one pair of columns. Raises ValueError like `unpack`."""
+    """Decode chunks, one after the other, into one pair of columns. Raises ValueError like `unpack`."""
     bounds = [0, *accumulate([chunk.count for chunk in chunks])]
     times = np.empty(bounds[-1], _INTEGERS)
     values = np.empty(bounds[-1], value_dtype(integer=integer))

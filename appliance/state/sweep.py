@@ -31,7 +31,7 @@ def read_ascending(
     """Yield the readings with first <= time <= last, in pieces of any length above 0.
 
     check: called before each run is decoded or skipped, some milliseconds apart. An exception from it ends the read.
-    at_once: up to so many readings are decoded together. That is faster for a caller that reads them all.
+    at_once: up to this many readings are decoded together. That is faster for a caller that reads them all.
     """
     integer = bool(view.integer)
     where = f"series {view.sensor}/{view.metric}"

@@ -27,7 +27,7 @@ class SteppedLoop(asyncio.SelectorEventLoop):
 
 
 def writes_of(clients: list[list[float]]) -> list[tuple[float, float]]:
-    """Return arrival and release of each write. A client is the pauses before its writes."""
+    """Return arrival and release of each write. Each client is given as the pauses before its writes."""
     writes = []
 
     async def write(gathering: Gathering, pauses_s: list[float]) -> None:

@@ -97,7 +97,7 @@ def test_strangers_are_told_why_they_are_refused() -> None:
     assert reason(make(), hello(protocol=PROTOCOL + 1)) == Reason.REASON_VERSION
 
 
-def test_what_peers_showed_during_single_writes_survives_a_restart() -> None:
+def test_the_progress_that_peers_showed_during_single_writes_survives_a_restart() -> None:
     with cluster() as made:
         leader = made.elect().core
         follower = made.followers[0].core.me.member_id
