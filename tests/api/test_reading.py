@@ -183,6 +183,7 @@ async def test_a_stalled_query_is_ended_with_advice_how_to_go_on(
     assert reason_of(caught.value) == ("CLIENT_STALLED", {"outcome": "NOT_APPLIED"})
 
 
+@pytest.mark.slow
 async def test_messages_that_a_stalled_client_never_takes_are_freed(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -246,6 +246,7 @@ def test_members_series_and_transfer_print_their_result(raftberry: Raftberry) ->
         (grpc.StatusCode.DEADLINE_EXCEEDED, {}, 1),
     ],
 )
+@pytest.mark.slow
 def test_the_exit_status_tells_the_outcome_of_a_write(
     raftberry: Raftberry, nodes: list[FakeNode], code: grpc.StatusCode, info: dict[str, str], status: int
 ) -> None:

@@ -133,6 +133,7 @@ def influxdb() -> Iterator[FakeInfluxdb]:
         thread.join()
 
 
+@pytest.mark.slow
 def test_every_number_is_there_once(
     raftberry: Raftberry, influxdb: FakeInfluxdb, nodes: list[FakeNode]
 ) -> None:
@@ -160,6 +161,7 @@ def test_an_import_can_start_at_a_given_time(
     assert nodes[0].memory.series == {("pi", "cpu.usage"): {THEN + 400 * DAY: 21}}
 
 
+@pytest.mark.slow
 def test_the_password_is_in_the_environment(
     raftberry: Raftberry, influxdb: FakeInfluxdb, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,6 +20,7 @@ def configured(**settings: str) -> Config:
     return load(path=Path(os.devnull), environment=environment, flags={})
 
 
+@pytest.mark.slow
 def test_preview_shows_what_would_be_stored_until_the_broker_ends(tmp_path: Path) -> None:
     broker = Mosquitto(tmp_path)
     broker.start()

@@ -126,6 +126,7 @@ def test_a_body_that_is_too_large_is_sent_in_halves():
 
 
 @pytest.mark.parametrize("status", [401, 403, 404, 500, 503])
+@pytest.mark.slow
 def test_readings_wait_while_a_node_does_not_take_them(status, caplog):
     with fake_node() as node, Writer(node.address) as writer:
         node.status = status
@@ -187,6 +188,7 @@ def test_a_damaged_spool_is_put_aside(tmp_path):
     assert [one.read_bytes()[:11] for one in tmp_path.glob("spool.db.damaged-*")] == [b"no database"]
 
 
+@pytest.mark.slow
 def test_readings_taken_before_the_clock_was_set_get_their_time_afterwards(monkeypatch):
     wall = [5 * 10**9]
     monkeypatch.setattr(raftberry_client.time, "time_ns", lambda: wall[0])
@@ -233,6 +235,7 @@ with Writer(sys.argv[1], spool=sys.argv[2]) as writer:
 """
 
 
+@pytest.mark.slow
 def test_a_program_that_is_terminated_in_an_outage_loses_nothing(tmp_path):
     """systemd terminates a program in this way when the service or the machine restarts."""
     port = free_port()

@@ -30,6 +30,7 @@ def thawed() -> Iterator[None]:
     gc.collect()
 
 
+@pytest.mark.slow
 def test_survivors_of_a_full_pass_are_frozen_and_young_cycles_are_still_found() -> None:
     survivors = Survivors()
     gc.collect()
@@ -40,6 +41,7 @@ def test_survivors_of_a_full_pass_are_frozen_and_young_cycles_are_still_found() 
     assert lost() is None
 
 
+@pytest.mark.slow
 def test_a_frozen_cycle_that_became_garbage_is_freed_when_memory_in_use_has_doubled_for_good() -> None:
     now_s = 0.0
     survivors = Survivors(lambda: now_s)
@@ -77,6 +79,7 @@ def test_memory_that_a_query_needs_for_a_while_causes_no_pass_over_everything() 
         now_s += LASTING_S
 
 
+@pytest.mark.slow
 def test_memory_that_has_doubled_twice_causes_a_full_pass_at_once() -> None:
     survivors = Survivors(lambda: 0.0)
     gc.collect()
@@ -86,6 +89,7 @@ def test_memory_that_has_doubled_twice_causes_a_full_pass_at_once() -> None:
     assert gc.get_freeze_count() == 0, len(kept)
 
 
+@pytest.mark.slow
 def test_freed_objects_neither_count_nor_cause_a_walk_through_the_frozen_ones(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -105,6 +109,7 @@ def test_freed_objects_neither_count_nor_cause_a_walk_through_the_frozen_ones(
     assert gc.get_freeze_count() > frozen + len(kept) // 2, "what survives is still set aside"
 
 
+@pytest.mark.slow
 def test_the_memory_after_a_start_sets_the_next_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     survivors = Survivors()
     monkeypatch.setattr(memory, "_survivors", survivors)
@@ -124,6 +129,7 @@ def test_the_memory_after_a_start_sets_the_next_limit(monkeypatch: pytest.Monkey
         gc.callbacks.remove(survivors.collected)
 
 
+@pytest.mark.slow
 def test_objects_created_after_a_start_are_visited_in_small_passes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Python alone would wait until new objects number a quarter of those from the start, then visit all at once."""
     survivors = Survivors()

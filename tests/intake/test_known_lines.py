@@ -133,6 +133,7 @@ async def test_a_write_that_fails_is_tried_again(error: Exception):
     assert server.node.readings("room=r0", "air.fans")[-1][0] == (THEN + 3) * 10**9
 
 
+@pytest.mark.slow
 async def test_random_bodies_have_the_same_answers_and_readings_as_line_by_line():
     rng = random.Random(0)
     server, plain = numbering_server(), Server()

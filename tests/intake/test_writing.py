@@ -256,6 +256,7 @@ async def test_a_body_that_cannot_be_unpacked_is_refused_whole(body: bytes, enco
 
 
 @pytest.mark.parametrize("encoding", ["identity", "gzip"])
+@pytest.mark.slow
 async def test_a_body_has_a_largest_size(encoding: str) -> None:
     server = Server()
     for size, status in ((bodies.BODY_BYTES_MAX, 204), (bodies.BODY_BYTES_MAX + 1, 413)):
@@ -266,6 +267,7 @@ async def test_a_body_has_a_largest_size(encoding: str) -> None:
     assert answer.json()["code"] == "request too large"
 
 
+@pytest.mark.slow
 async def test_a_gzip_bomb_is_not_unpacked() -> None:
     layer = gzip.compress(bytes(100 << 20))
     answer = await Server().write(layer, headers={"content-encoding": "gzip"})

@@ -109,6 +109,7 @@ def test_an_invalid_answer_is_a_failure_with_a_reason(said: bytes, reason: str) 
         post(port)
 
 
+@pytest.mark.slow
 def test_a_receiver_that_sends_byte_by_byte_is_given_up() -> None:
     ended = threading.Event()
 

@@ -60,6 +60,7 @@ async def kept(broker: Mosquitto) -> dict[str, Arrival]:
     return found
 
 
+@pytest.mark.slow
 async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> None:
     cold, damp = message("mqtt", "hall", ringing=False), message("mqtt", "attic", alarm="damp +5 #1")
     both = Message(TARGET, cold.events + damp.events, (0, 0))
@@ -75,6 +76,7 @@ async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> 
     assert not json.loads((await kept(broker))["home/alarms/freezer"].payload)["ringing"]
 
 
+@pytest.mark.slow
 async def test_a_test_message_is_published_but_not_retained(broker: Mosquitto) -> None:
     reader = connection(broker.port, "home/#")
     await reader.connected.wait()
@@ -86,6 +88,7 @@ async def test_a_test_message_is_published_but_not_retained(broker: Mosquitto) -
     assert await kept(broker) == {}
 
 
+@pytest.mark.slow
 async def test_a_former_leader_publishes_nothing(broker: Mosquitto) -> None:
     delivery = await send(broker.port, replace(message("mqtt", "hall"), target=TARGET), may_send=False)
     assert delivery == Delivery(Verdict.WITHHELD)

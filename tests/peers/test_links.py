@@ -214,6 +214,7 @@ async def link_to(peer: SilentPeer, node: RecordingNode) -> AsyncIterator[PeerLi
     listening.close()
 
 
+@pytest.mark.slow
 async def test_a_peer_that_reads_nothing_is_sent_no_more_than_the_bound() -> None:
     peer, node = SilentPeer(Lane.LIVE, Lane.BULK), RecordingNode(1)
     async with link_to(peer, node) as links:

@@ -141,6 +141,7 @@ def accepted_from(client: socket.socket) -> socket.socket:
 
 
 @pytest.mark.parametrize("port", PORTS)
+@pytest.mark.slow
 async def test_a_message_above_the_bound_is_refused_and_one_at_it_is_not(port: str) -> None:
     async with (
         serving(port, max_receive_message_length=1_000) as where,

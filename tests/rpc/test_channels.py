@@ -52,6 +52,7 @@ async def test_a_node_is_reached_without_the_proxy_of_the_environment() -> None:
 
 
 @pytest.mark.parametrize("answered_ping_count", [0, 4])
+@pytest.mark.slow
 async def test_an_idle_watch_notices_a_node_that_freezes(answered_ping_count: int) -> None:
     """The second case freezes after four answered pings: by default gRPC sends only two on an idle stream."""
     node = FreezingServer(answered_ping_count)

@@ -50,6 +50,7 @@ def choose(node: Cluster) -> Oldest:
 
 
 @pytest.mark.parametrize("outlier", [None, 5, NOW + YEAR, -YEAR], ids=["none", "1970", "ahead", "1969"])
+@pytest.mark.slow
 def test_one_reading_of_a_wrong_clock_does_not_move_the_time(outlier: int | None) -> None:
     before = time_to_free(filled(outlier=outlier))
     assert before is not None

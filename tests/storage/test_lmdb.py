@@ -350,6 +350,7 @@ def test_a_pointer_that_names_no_store_is_corrupt(tmp_path: Path) -> None:
         LmdbStore.open(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_store_with_puts_and_deletes_of_all_sizes_passes_the_walk(tmp_path: Path) -> None:
     store = LmdbStore.create(tmp_path, map_bytes=64 * MIB)
     for step in range(60):

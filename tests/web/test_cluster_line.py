@@ -38,6 +38,7 @@ function answer() {
     ],
     ids=["well", "just opened", "one fails", "a second fails later", "the page's node hangs"],
 )
+@pytest.mark.slow
 def test_the_line_derives_the_state_from_when_each_node_was_last_heard(
     tmp_path: Path, heard: dict[str, int], has_quorum: bool, opened: int, text: str
 ) -> None:

@@ -35,6 +35,7 @@ def cluster() -> Cluster:
         "/api/v1/series?sort=time&rollups=0",
     ],
 )
+@pytest.mark.slow
 async def test_no_turn_of_the_loop_looks_at_every_series(
     cluster: Cluster, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -66,6 +66,7 @@ def has(node: FakeNode, sensor: str, metric: str) -> bool:
     return node.state.find_series(sensor, metric) is not None
 
 
+@pytest.mark.slow
 async def test_a_message_becomes_readings(broker: Mosquitto) -> None:
     node = FakeNode()
     leader = Leader(broker, node)
@@ -77,6 +78,7 @@ async def test_a_message_becomes_readings(broker: Mosquitto) -> None:
     await leader.stop()
 
 
+@pytest.mark.slow
 async def test_a_message_that_was_not_stored_is_sent_to_the_next_leader(broker: Mosquitto) -> None:
     first, second = FakeNode(), FakeNode()
     first.failures.extend([NoLeader("no leader")] * 10_000)
@@ -93,6 +95,7 @@ async def test_a_message_that_was_not_stored_is_sent_to_the_next_leader(broker: 
     await successor.stop()
 
 
+@pytest.mark.slow
 async def test_the_broker_keeps_messages_through_its_restart(broker: Mosquitto) -> None:
     node = FakeNode()
     leader = Leader(broker, node)
@@ -108,6 +111,7 @@ async def test_the_broker_keeps_messages_through_its_restart(broker: Mosquitto) 
     await leader.stop()
 
 
+@pytest.mark.slow
 async def test_no_message_is_lost_when_the_network_drops_all_packets(broker: Mosquitto) -> None:
     network = Proxy("127.0.0.1", random.Random(1), lambda _: "node")
     port = int(network.listen("broker", ("127.0.0.1", broker.port)).rpartition(":")[2])
@@ -127,6 +131,7 @@ async def test_no_message_is_lost_when_the_network_drops_all_packets(broker: Mos
     await asyncio.to_thread(network.close)
 
 
+@pytest.mark.slow
 async def test_a_retained_message_is_not_stored(broker: Mosquitto) -> None:
     await asyncio.to_thread(broker.publish, "home/hall/temperature", "19", retain=True)
     node = FakeNode()
@@ -138,6 +143,7 @@ async def test_a_retained_message_is_not_stored(broker: Mosquitto) -> None:
     await leader.stop()
 
 
+@pytest.mark.slow
 async def test_mqtt_does_not_create_the_last_tenth_of_the_series(broker: Mosquitto) -> None:
     node = FakeNode()
     made = [raise_feature_level(features.ROLL_UP_ALLOWANCE), set_series("a", "b@1m.mean", unit="", labels={})]

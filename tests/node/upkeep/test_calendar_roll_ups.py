@@ -52,6 +52,7 @@ def hours(made: Cluster, days: int) -> list[int]:
     return list(range(now - days * DAY_NS, now, HOUR_NS))
 
 
+@pytest.mark.slow
 def test_all_nodes_have_the_days_weeks_months_and_years_of_the_zone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(roll_ups, "WINDOWS_READ_MAX", 300)
     monkeypatch.setattr(roll_ups, "WINDOWS_MAX", 200)
