@@ -257,12 +257,12 @@ class Tour:
             expect(page.get_by_role("heading", name="No such page")).to_be_visible()
 
     def live_chart(self) -> None:
-        with self.page(f"{self.dev.web(1)}/#/chart?s=pi-1%0Amemory_used_percent", "desktop") as page:
+        self.command("write", "pump", "flow", "11.25")
+        with self.page(f"{self.dev.web(1)}/#/chart?s=pump%0Aflow") as page:
             page.get_by_role("button", name="15 min").click()
-            expect(page.locator("tbody tr td").nth(6)).not_to_have_text("–")
-            count = page.locator("tbody tr td").nth(6)
-            before = count.text_content() or ""
-            expect(count).not_to_have_text(before)
+            expect(page.locator("tbody tr")).to_contain_text("11.25")
+            self.command("write", "pump", "flow", "22.75")
+            expect(page.locator("tbody tr")).to_contain_text("22.75")
             self.shoot(page, "chart-live")
 
     def raft(self, look: str) -> None:

@@ -95,8 +95,8 @@ def test_a_rows_label_omits_its_groups_name(tmp_path: Path) -> None:
     assert said(tmp_path, f"[{', '.join(calls)}]") == ["north temperature", "door", "value"]
 
 
-def test_curve_has_gaps_dots_and_a_flat_line_in_the_middle(tmp_path: Path) -> None:
-    assert said(tmp_path, "drawn([0, 1, null, 1])") == "M12.0 22.0L36.0 2.0M84.0 2.0h.01"
+def test_curve_has_gaps_dashes_and_a_flat_line_in_the_middle(tmp_path: Path) -> None:
+    assert said(tmp_path, "drawn([0, 1, null, 1])") == "M12.0 22.0L36.0 2.0M82.0 2.0h3"
     assert said(tmp_path, "drawn([5, 5])") == "M24.0 12.0L72.0 12.0"
     assert said(tmp_path, "drawn([null, null])") == ""
 
