@@ -1,7 +1,7 @@
 """A large CSV file into three nodes, beside `influx -import`: `python -m benchmarks.large_import [--rows N]`.
 
 Both commands get the same readings of five sensors, and both systems are asked afterwards how many they hold. A
-sensor writes single readings to the leader before, during and after our import. Its p99 is printed for the whole
+sensor writes single readings to the leader before and during both imports. Its p99 is printed for the whole
 import, and for the part in which the import writes.
 """
 
@@ -94,32 +94,35 @@ def run(command: Sequence[str]) -> Run:
     return Run(begin_s, time.monotonic(), usage.ru_maxrss * 1024 / 1e6, lines)
 
 
-def into_raftberry(folder: Path, table: Path, row_count: int) -> Run:
-    """Import the table, and print how long the sensor waited."""
+def compare(folder: Path, table: Path, lines: Path, row_count: int) -> None:
+    """Run both imports, and print their times and how long the sensor waited."""
     reading = reading_pb2.Readings(sensor="door", metric="open", value=[1])
-    with Cluster(folder) as cluster:
+    with Cluster(folder / "cluster") as cluster:
         cluster.start()
         leader = cluster.leader()
         with SteadyWriter(leader, [reading_pb2.WriteRequest(readings=[reading])], WRITES_PER_S) as sensor:
             time.sleep(1 + ALONE_S)
             done = run([*Program().command, "import", str(table), "--yes", "-e", leader.client_address])
             time.sleep(1 + ALONE_S)
+            theirs = into_influxdb(folder / "influxdb", lines, row_count)
         answers = reading_pb2_grpc.ReadingServiceStub(leader.channel).ListSeries(
             reading_pb2.ListSeriesRequest(sensor="*", metric="temperature"), timeout=60
         )
         assert sum(series.reading_count for answer in answers for series in answer.series) == row_count
     read_s = next(at_s for at_s, line in done.lines if "between columns" in line)
     alone = sensor.waits_ms(done.begin_s - ALONE_S, done.begin_s)
-    alone += sensor.waits_ms(done.end_s + 1, time.monotonic())
+    alone += sensor.waits_ms(done.end_s + 1, done.end_s + 1 + ALONE_S)
     print(f"{'a sensor':<36}{'writes':>7}{'median ms':>11}{'p99 ms':>8}{'ratio':>7}")
     for title, waits in {
         "alone": alone,
         "during the import": sensor.waits_ms(done.begin_s, done.end_s),
         f"while the import writes, {done.end_s - read_s:.1f} s": sensor.waits_ms(read_s, done.end_s),
+        "beside influx -import": sensor.waits_ms(theirs.begin_s, theirs.end_s),
     }.items():
         median, p99 = np.percentile(waits, [50, 99])
         print(f"{title:<36}{len(waits):>7}{median:>11.1f}{p99:>8.1f}{p99 / np.percentile(alone, 99):>7.2f}")
-    return done
+    print(f"raftberry import: {done.took_s:.1f} s, {done.memory_mb:.0f} MB")
+    print(f"influx -import: {theirs.took_s:.1f} s; ratio {done.took_s / theirs.took_s:.2f}")
 
 
 def into_influxdb(folder: Path, lines: Path, row_count: int) -> Run:
@@ -152,10 +155,7 @@ def main() -> None:
     folder.mkdir(parents=True, exist_ok=True)
     table, lines = make_files(folder, row_count)
     with tempfile.TemporaryDirectory(dir=folder) as name:
-        ours = into_raftberry(Path(name) / "cluster", table, row_count)
-        print(f"raftberry import: {ours.took_s:.1f} s, {ours.memory_mb:.0f} MB", flush=True)
-        theirs = into_influxdb(Path(name) / "influxdb", lines, row_count)
-    print(f"influx -import: {theirs.took_s:.1f} s; ratio {ours.took_s / theirs.took_s:.2f}")
+        compare(Path(name), table, lines, row_count)
 
 
 if __name__ == "__main__":

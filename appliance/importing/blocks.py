@@ -12,11 +12,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+import numpy as np
+
+from appliance.importing.cells import Distinct, distinct_cells
+from appliance.importing.cutting import cut_columns
 from appliance.importing.opening import LINE_CHARACTERS_MAX, OpenText
 from appliance.importing.refusal import FileRefused
 
 BLOCK_CHARACTERS: Final = 1 << 20
-COLUMN_CHARACTERS: Final = 1 << 17
+COLUMN_CHARACTERS: Final = 1 << 18
 """The size of a block per column, up to BLOCK_CHARACTERS. Small blocks stay in the processor's cache."""
 
 QUOTED_CHARACTERS_MAX: Final = 1 << 20
@@ -27,7 +31,7 @@ QUOTED_CHARACTERS_MAX: Final = 1 << 20
 class Block:
     """Rows of a table as columns of equal length."""
 
-    columns: list[Sequence[str]]
+    columns: list[Distinct[str]]
     lines: Sequence[int]
     """The line of the file in which each row ends, counted from 1."""
 
@@ -38,12 +42,13 @@ class Block:
 
     def at(self, places: Sequence[int]) -> Block:
         """Return a block of the rows at these places."""
-        columns: list[Sequence[str]] = [[column[place] for place in places] for column in self.columns]
+        rows = np.array(places, np.intp)
+        columns = [distinct_cells(Distinct(one.cells, one.rows[rows]).by_row()) for one in self.columns]
         return Block(columns, [self.lines[place] for place in places])
 
     def row(self, place: int) -> list[str]:
         """Return the cells of one row."""
-        return [column[place] for column in self.columns]
+        return [column.cells[column.rows[place]] for column in self.columns]
 
 
 def read_blocks(text: OpenText, *, separator: str, width: int, skipped_lines: int) -> Iterator[Block]:
@@ -56,7 +61,10 @@ def read_blocks(text: OpenText, *, separator: str, width: int, skipped_lines: in
     line = text.line_count
     while content := text.read(min(BLOCK_CHARACTERS, width * COLUMN_CHARACTERS)):
         content = _with_closed_quotes(text, content, line)
-        yield _cut(content, separator, width, line) or _parse(content, separator, width, line)
+        if columns := cut_columns(content, separator, width):
+            yield Block(columns, range(line + 1, text.line_count + 1))
+        else:
+            yield _parse(content, separator, width, line)
         line = text.line_count
 
 
@@ -91,21 +99,6 @@ def _with_closed_quotes(text: OpenText, content: str, line: int) -> str:
     raise FileRefused(f'line {opened}: a quote (") is opened and never closed')
 
 
-def _cut(content: str, separator: str, width: int, line: int) -> Block | None:
-    """Split text at its separators. Return None if it has quotes, or rows of another width."""
-    if '"' in content:
-        return None
-    content = content.removesuffix("\n")
-    row_count = content.count("\n") + 1
-    # Each end of a line becomes a cell. These cells form one column if all rows have the right width.
-    cells = content.replace("\n", f"{separator}\n{separator}").split(separator)
-    step = width + 1
-    if len(cells) != row_count * step - 1 or cells[width::step].count("\n") != row_count - 1:
-        return None
-    columns: list[Sequence[str]] = [cells[place::step] for place in range(width)]
-    return Block(columns, range(line + 1, line + 1 + row_count))
-
-
 def _parse(content: str, separator: str, width: int, line: int) -> Block:
     """Parse text with the csv module."""
     lines: list[int] = []
@@ -115,7 +108,8 @@ def _parse(content: str, separator: str, width: int, line: int) -> Block:
             row = _fitted(row, width, number)
         rows.append(row)
         lines.append(number)
-    return Block(list(zip(*rows, strict=True)) or [()] * width, lines)
+    columns = list(zip(*rows, strict=True)) or [()] * width
+    return Block([distinct_cells(column) for column in columns], lines)
 
 
 def _fitted(row: list[str], width: int, line: int) -> list[str]:

@@ -31,6 +31,10 @@ class Distinct(NamedTuple, Generic[Cell]):
     cells: list[Cell]
     rows: NDArray[np.intp]
 
+    def by_row(self) -> list[Cell]:
+        """Return the cell of each row."""
+        return list(map(self.cells.__getitem__, self.rows.tolist()))
+
 
 class Group(NamedTuple):
     """Cells of one shape, and their indices among the distinct cells."""

@@ -6,7 +6,6 @@ import numpy as np
 
 from appliance.importing.bad_cells import BadCells
 from appliance.importing.blocks import Block
-from appliance.importing.cells import Distinct
 from appliance.importing.collected import Collected
 from appliance.importing.mixing import MixingGuard
 from appliance.importing.numbers import CellState, read_values
@@ -36,16 +35,16 @@ class Converter:
         names = " + ".join(plan.layout.names[place] for place in plan.times.columns)
         self._times = RowTimes(plan.times, f"column {names or 'of times'}", self.bad)
 
-    def add(self, block: Block, columns: list[Distinct[str]]) -> None:
+    def add(self, block: Block) -> None:
         """Convert the rows of the next block."""
-        sources = self._sources.number(block, columns)
-        times, is_good = self._times.read(block, columns, sources)
+        sources = self._sources.number(block)
+        times, is_good = self._times.read(block, sources)
         is_good &= self._sources.has_names(sources)
         self.row_count += int(is_good.sum())
         good = np.flatnonzero(is_good)
-        self._mixing.check(block, columns, good, sources, times)
+        self._mixing.check(block, good, sources, times)
         for number, column in enumerate(self.plan.columns.values):
-            cells = columns[column.place]
+            cells = block.columns[column.place]
             values = read_values(
                 cells, self.plan.columns.decimal, takes_switches=self._options.takes_switches
             )
@@ -66,9 +65,9 @@ class Converter:
                 self._sources.series(sources[good], number), times[good], values.at(cells.rows[good])
             )
 
-    def try_to_add(self, block: Block, columns: list[Distinct[str]]) -> None:
+    def try_to_add(self, block: Block) -> None:
         """Convert the next block. Keep a FileRefused in `failure` instead of raising it."""
         try:
-            self.add(block, columns)
+            self.add(block)
         except FileRefused as error:
             self.failure = error

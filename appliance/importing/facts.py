@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from appliance.importing.blocks import Block
-from appliance.importing.cells import Distinct, Group, distinct_cells, group_by_shape
+from appliance.importing.cells import Distinct, Group, group_by_shape
 from appliance.importing.number_times import NUMBER_SHAPE, NumberRange
 from appliance.importing.numbers import COMMA, POINT, Kind, separator_in, value_shape
 from appliance.importing.written_times import first_parts, time_shape
@@ -91,15 +91,10 @@ class TableFacts:
 
     now_unix_nano: int
 
-    def add(self, block: Block, columns: list[Distinct[str]]) -> None:
+    def add(self, block: Block) -> None:
         """Add the next block."""
-        for place, (facts, column) in enumerate(zip(self.columns, columns, strict=True)):
+        for place, (facts, column) in enumerate(zip(self.columns, block.columns, strict=True)):
             facts.add(column, block, is_time=place in self.time_places, now_unix_nano=self.now_unix_nano)
-
-
-def distinct_columns(block: Block) -> list[Distinct[str]]:
-    """Return the distinct cells of each column."""
-    return [distinct_cells(column) for column in block.columns]
 
 
 def _example(column: Distinct[str], block: Block, place: int) -> Example:

@@ -6,14 +6,12 @@ after the other. A hash of the time chooses the sample, so that it has the same 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.importing.blocks import Block
-from appliance.importing.cells import Distinct
 from appliance.importing.columns import ROW_NUMBERS
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused, quoted
@@ -43,7 +41,6 @@ class MixingGuard:
     def check(
         self,
         block: Block,
-        columns: Sequence[Distinct[str]],
         good: NDArray[np.intp],
         sources: NDArray[np.intp],
         times: NDArray[np.int64],
@@ -58,7 +55,7 @@ class MixingGuard:
         self._sample = rows[:, :SAMPLE_ROWS]
         repeated = np.flatnonzero((np.diff(rows[1:]) == 0).all(axis=0))
         for place, sample in self._sample_cells.items():
-            column = columns[place]
+            column = block.columns[place]
             cells = np.concatenate((sample, np.array(column.cells, object)[column.rows[good]]))[order]
             self._sample_cells[place] = cells[:SAMPLE_ROWS].copy()
             if not _describes_rows(self._names[place], cells, len(repeated)):

@@ -40,7 +40,7 @@ class RowSources:
 
         self._source_of_series: dict[int, tuple[str, ...]] = {}
 
-    def number(self, block: Block, columns: list[Distinct[str]]) -> NDArray[np.intp]:
+    def number(self, block: Block) -> NDArray[np.intp]:
         """Return the number of the source of each row."""
         keys = [block.columns[place] for place in self._plan.keys]
         if not keys:
@@ -48,10 +48,10 @@ class RowSources:
                 raise FileRefused("it names no sensor, and a pipe has no name: give --sensor")
             return np.zeros(block.row_count, np.intp)
         if len(keys) == 1:
-            only = columns[self._plan.keys[0]]
+            only = keys[0]
             found: Distinct[tuple[str, ...]] = Distinct([(cell,) for cell in only.cells], only.rows)
         else:
-            found = distinct_cells(list(zip(*keys, strict=True)))
+            found = distinct_cells(list(zip(*(key.by_row() for key in keys), strict=True)))
         # Cells are numbered in the order of their first rows.
         first_rows = np.searchsorted(np.maximum.accumulate(found.rows), np.arange(len(found.cells))).tolist()
         numbers = [

@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from appliance.importing.bad_cells import BadCells
 from appliance.importing.blocks import Block
-from appliance.importing.cells import Distinct, distinct_cells, group_by_shape
+from appliance.importing.cells import distinct_cells, group_by_shape
 from appliance.importing.number_times import NUMBER_SHAPE, WALL_UNITS, read_number_times
 from appliance.importing.refusal import FileRefused, quoted
 from appliance.importing.time_plan import TimePlan
@@ -25,14 +25,12 @@ class RowTimes:
         self._bad = bad
         self._clock = WallClock(plan.zone)
 
-    def read(
-        self, block: Block, columns: list[Distinct[str]], sources: NDArray[np.intp]
-    ) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
+    def read(self, block: Block, sources: NDArray[np.intp]) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
         """Return the time of each row, and whether it is valid. `sources` holds the source number of each row."""
         places = self._plan.columns
-        cells = columns[places[0]]
+        cells = block.columns[places[0]]
         if len(places) == 2:
-            pairs = zip(block.columns[places[0]], block.columns[places[1]], strict=True)
+            pairs = zip(cells.by_row(), block.columns[places[1]].by_row(), strict=True)
             cells = distinct_cells([f"{date.strip()} {clock.strip()}" for date, clock in pairs])
         nano = np.zeros(len(cells.cells), np.int64)
         is_good = np.zeros(len(cells.cells), np.bool_)
@@ -71,7 +69,7 @@ class RowTimes:
         skipped = np.flatnonzero(self._clock.skipped(wall))
         if len(skipped):
             row = int(rows[skipped[0]])
-            cell = " ".join(block.columns[place][row].strip() for place in self._plan.columns)
+            cell = " ".join(block.row(row)[place].strip() for place in self._plan.columns)
             raise FileRefused(
                 f"line {block.lines[row]}: {quoted(cell)} does not exist in {self._clock.zone.name}, where clocks were "
                 "put forward; a device that keeps winter time needs a fixed offset, such as --timezone +01:00"

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from appliance.importing.blocks import Block
-from appliance.importing.cells import Distinct
 from appliance.importing.columns import ColumnPlan, plan_columns, plan_wide_columns
-from appliance.importing.facts import ColumnFacts, TableFacts, distinct_columns
+from appliance.importing.facts import ColumnFacts, TableFacts
 from appliance.importing.layout import Layout, names_time
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused
@@ -44,31 +43,32 @@ class Survey:
         """
         if not self._time_columns:
             facts = self._no_facts()
-            facts.add(block, distinct_columns(block))
+            facts.add(block)
             self._time_columns = find_time_columns(self._layout.names, facts, self._options)
-        cells = block.columns[self._time_columns[0]]
+        column = block.columns[self._time_columns[0]]
+        cells = column.cells
         name = self._layout.names[self._time_columns[0]]
         # Fast path: all cells begin with a digit, so each counts as a time.
         if cells and min(cells) >= "0" and max(cells)[0] <= "9":
             return block
         others = {
             cell
-            for cell in set(cells)
+            for cell in cells
             if not cell[:1].isdigit() and (is_no_reading(cell.strip()) or cell.strip() == name)
         }
         if not others:
             return block
         kept = []
-        for place, cell in enumerate(cells):
+        for place, cell in enumerate(column.by_row()):
             if cell not in others:
                 kept.append(place)
             else:
                 self._leave_out(block, place)
         return block.at(kept)
 
-    def add(self, block: Block, columns: list[Distinct[str]]) -> None:
+    def add(self, block: Block) -> None:
         """Add the facts of the next block."""
-        self._facts.add(block, columns)
+        self._facts.add(block)
 
     def plan(self) -> TablePlan:
         """Return how to read the table. Raise FileRefused if there is no way, or more than one."""

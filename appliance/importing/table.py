@@ -15,7 +15,6 @@ from appliance.importing.bad_cells import BadCells
 from appliance.importing.blocks import Block, read_blocks
 from appliance.importing.collected import Collected
 from appliance.importing.conversion import Converter
-from appliance.importing.facts import distinct_columns
 from appliance.importing.layout import Layout, find_layout
 from appliance.importing.opening import FALLBACK_ENCODING, encoding_name, open_text
 from appliance.importing.options import ImportOptions
@@ -98,7 +97,7 @@ class _TableReader:
             collected.undo_source()
             converter = Converter(plan, self.options, self.file_sensor, collected)
             for block in self._blocks(layout, encoding, survey):
-                converter.add(block, distinct_columns(block))
+                converter.add(block)
         elif converter.failure:
             raise converter.failure
         return TableReport(
@@ -115,13 +114,12 @@ class _TableReader:
         converter: Converter | None = None
         is_first = True
         for block in self._blocks(layout, encoding, survey):
-            columns = distinct_columns(block)
-            survey.add(block, columns)
+            survey.add(block)
             if is_first:
                 converter = self._guess(survey, collected)
                 is_first = False
             if converter and not converter.failure:
-                converter.try_to_add(block, columns)
+                converter.try_to_add(block)
         return converter
 
     def _guess(self, survey: Survey, collected: Collected) -> Converter | None:
