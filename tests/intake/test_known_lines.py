@@ -75,6 +75,7 @@ async def test_the_second_body_is_written_by_number_and_gives_the_same_readings(
         lambda text: text.replace("air", " air", 1),
     ],
 )
+@pytest.mark.slow
 async def test_changed_lines_get_the_same_result_as_without_the_cache(change):
     server, plain = numbering_server(), Server()
     for step in range(3):

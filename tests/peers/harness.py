@@ -16,8 +16,8 @@ from raftberry.internal.v1 import peer_pb2
 QUICK = PeerOptions(
     reconnect_delay_s_min=0.01,
     reconnect_delay_s_max=0.05,
-    hello_timeout_s=2.0,
-    # Longer than any test, so that no test depends on keepalive.
+    # Longer than any test, so that no test depends on these timeouts.
+    hello_timeout_s=600.0,
     keepalive_s=600.0,
     keepalive_timeout_s=600.0,
 )

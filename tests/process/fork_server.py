@@ -19,7 +19,7 @@ REQUEST_BYTES_MAX = 1 << 20
 
 
 def serve(control: socket.socket) -> list[str]:
-    """Serve requests until the socket is closed, then exit. Return only in a child, with the arguments of its command."""
+    """Serve requests until the socket is closed, then exit. Return only in a child, with its arguments."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     pid = 0
     while True:
