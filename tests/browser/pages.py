@@ -429,6 +429,7 @@ class Tour:
         ):
             line = own.locator(".cluster-line")
             expect(line).to_have_text("All 3 nodes work.")
+            expect(other.locator(".cluster-line")).to_have_text("All 3 nodes work.")
             for number in (signal.SIGSTOP, signal.SIGKILL):
                 pid = self.dev.pid(name)
                 with self.dev.no_restarts():

@@ -15,7 +15,7 @@ import { Live } from "./live.js";
 function answer() {
   const [heard, hasQuorum, openedMinute] = CASE;
   const live = Object.assign(new Live(), { own: "a", state: "open", opened_ms: openedMinute * 60e3 });
-  const peers = ["b", "c"].map((name) => ({ name, voter: true }));
+  const peers = ["a", "b", "c"].map((name) => ({ name, voter: true }));
   const status = { has_quorum: hasQuorum, peers };
   for (const [node, minute] of Object.entries(heard)) {
     Date.now = () => minute * 60e3;

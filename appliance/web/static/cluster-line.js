@@ -21,7 +21,7 @@ export function clusterLine(live) {
   const since = (name) => live.silentSince(name);
   if (!own.has_quorum) {
     // The majority ended with the first voter that it could not spare.
-    const voters = own.peers.filter((peer) => peer.voter).map((peer) => peer.name);
+    const voters = own.peers.filter((peer) => peer.voter && peer.name !== live.own).map((peer) => peer.name);
     const losses = voters
       .filter((name) => silent.includes(name))
       .map(since)

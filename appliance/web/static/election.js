@@ -17,6 +17,7 @@ const nothing = () => ({
   candidate: "",
   term: 0,
   votes: new Set(),
+  ballots: new Map(),
   leader: "",
 });
 
@@ -26,6 +27,13 @@ export function electionAt(live, time) {
   for (let place = placeOf(events, time - SHOWN_MS); place < events.length && events[place].at_ms <= time; place += 1)
     found = after(found, events[place], live);
   return found;
+}
+
+// The voters of one candidate in one term: several may stand at once.
+function votesFor({ ballots }, candidate, term) {
+  const key = `${term} ${candidate}`;
+  if (!ballots.has(key)) ballots.set(key, new Set([candidate]));
+  return ballots.get(key);
 }
 
 function after(found, event, live) {
@@ -41,6 +49,8 @@ function after(found, event, live) {
     case "asked_to_take_over":
       return { ...nothing(), step: 1, gone: node, isHandedOver: true };
     case "started_pre_vote": {
+      // The former leader may ask when it is back, before it has heard of the new one.
+      if (found.step === 4 && node === found.gone) return found;
       // Two may ask at once; the first is shown until one of them has won.
       const under = isUnderWay(found) ? found : { ...nothing(), gone: found.step === 1 ? found.gone : "" };
       under.would.set(node, new Set([node]));
@@ -51,13 +61,23 @@ function after(found, event, live) {
       return found;
     case "won_pre_vote":
       return found.step === 2 ? { ...found, asker: node } : found;
-    case "became_candidate":
-      return { ...(found.step === 4 ? nothing() : found), step: 3, candidate: node, term, votes: new Set([node]) };
+    case "became_candidate": {
+      if (term <= found.term) return found;
+      const under = found.step === 4 ? nothing() : found;
+      return { ...under, step: 3, candidate: node, term, votes: votesFor(under, node, term) };
+    }
     case "granted_vote":
-      if (peer === found.candidate && term === found.term) found.votes.add(node);
+      votesFor(found, peer, term).add(node);
       return found;
     case "became_leader":
-      return { ...found, step: 4, leader: node, term };
+      return {
+        ...found,
+        step: 4,
+        leader: node,
+        term,
+        candidate: found.candidate && node,
+        votes: votesFor(found, node, term),
+      };
     default:
       return found;
   }

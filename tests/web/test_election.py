@@ -1,0 +1,28 @@
+"""The four steps in which the Raft page tells an election."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.web.page_scripts import run_script
+
+RIVALS = """
+import { electionAt } from "./election.js";
+
+function answer() {
+  const events = [
+    { kind: "stepped_down", node: "c" },
+    { kind: "became_candidate", node: "a" },
+    { kind: "became_candidate", node: "b" },
+    { kind: "granted_vote", node: "c", peer: "a" },
+    { kind: "became_leader", node: "a" },
+    { kind: "started_pre_vote", node: "c" },
+  ].map((event, at_ms) => ({ ...event, at_ms, term: 4 }));
+  const { step, candidate, votes } = electionAt({ events }, 10);
+  return [step, candidate, [...votes]];
+}
+"""
+
+
+def test_the_votes_of_the_winner_are_shown_despite_a_rival_and_the_former_leader(tmp_path: Path) -> None:
+    assert run_script(tmp_path, RIVALS) == [4, "a", ["a", "c"]]
