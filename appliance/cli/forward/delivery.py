@@ -6,8 +6,10 @@ Invariant: `deliver` returns when each line was accepted, or was refused as inva
 from __future__ import annotations
 
 import random
+import threading
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from typing import Final, Protocol
 
 from appliance import errors
@@ -60,6 +62,25 @@ class Delivery:
     def break_count(self) -> int:
         """How often the receiver may have restarted."""
         return self._receiver.break_count
+
+    def begin(self, requests: Sequence[Sequence[str]]) -> Future[None]:
+        """Deliver the lines of each request in a thread. Wait for the result before the next call.
+
+        An executor is not used: its thread would keep the process from ending while the receiver is away.
+        """
+        done: Future[None] = Future()
+
+        def deliver_all() -> None:
+            try:
+                for lines in requests:
+                    self.deliver(lines)
+            except BaseException as error:  # noqa: BLE001
+                done.set_exception(error)
+            else:
+                done.set_result(None)
+
+        threading.Thread(target=deliver_all, name="delivery", daemon=True).start()
+        return done
 
     def deliver(self, lines: Sequence[str]) -> None:
         """Send lines. Raise ConfigurationError if the receiver refuses the very first ones."""

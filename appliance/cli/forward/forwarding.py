@@ -11,6 +11,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Final
 
@@ -90,6 +91,9 @@ class Forwarding:
         self._lines: list[str] = []
         self._held: dict[tuple[str, str], int] = {}
         """The last time of each series in `_lines`."""
+
+        self._under_way: tuple[Future[None], dict[tuple[str, str], int]] | None = None
+        """The lines that the receiver works on while the next ones are read, and their last times."""
 
         self._break_count = delivery.break_count
         self._reached: deque[tuple[float, Position]] = deque()
@@ -240,16 +244,29 @@ class Forwarding:
             self._held[name] = max(self._held.get(name, last_time_ns), last_time_ns)
             self._lines += self._format.lines(readings)
             if len(self._lines) >= LINES_PER_REQUEST:
-                self._flush()
+                self._send_lines()
 
     def _flush(self) -> None:
         """Wait until all lines were taken. Raise ReceiverRestarted if the receiver was away meanwhile."""
-        for first in range(0, len(self._lines), LINES_PER_REQUEST):
-            self._delivery.deliver(self._lines[first : first + LINES_PER_REQUEST])
-        self._lines.clear()
-        for (sensor, metric), last_time_ns in self._held.items():
-            self._sent.add(sensor, metric, last_time_ns)
-        self._held.clear()
+        if self._held:
+            self._send_lines()
+        self._wait_for_receiver()
+
+    def _send_lines(self) -> None:
+        """Begin to send the lines, once those before them were taken."""
+        self._wait_for_receiver()
+        starts = range(0, len(self._lines), LINES_PER_REQUEST)
+        requests = [self._lines[first : first + LINES_PER_REQUEST] for first in starts]
+        self._under_way = self._delivery.begin(requests), dict(self._held)
+        self._forget_lines()
+
+    def _wait_for_receiver(self) -> None:
+        if self._under_way is not None:
+            done, last_times = self._under_way
+            self._under_way = None
+            done.result()
+            for (sensor, metric), last_time_ns in last_times.items():
+                self._sent.add(sensor, metric, last_time_ns)
         if self._delivery.break_count != self._break_count:
             self._break_count = self._delivery.break_count
             raise ReceiverRestarted
