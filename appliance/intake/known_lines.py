@@ -7,13 +7,15 @@ lines. Every other body is left to them. Loop thread only.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable
 from typing import Final
 
 from appliance import limits
 from appliance.errors import PermissionDenied
 from appliance.intake.line_columns import Unusual, fields_of, slices_of, times_of, values_of
-from appliance.intake.operations import by_number
+from appliance.intake.line_protocol import number, time_of
+from appliance.intake.operations import SHORT_LIST_MAX, by_number, one_by_number
 from appliance.intake.port import State
 from appliance.intake.series_cache import LineError, SeriesCache
 from appliance.node.access.access import Caller
@@ -25,6 +27,8 @@ LEARNED_PER_TURN: Final = 32
 KNOWN_BYTES_MAX: Final = 32 * limits.MIB
 NAME_BYTES: Final = 130
 """The estimated memory of a known name, besides its text."""
+
+_SINGLE: Final = re.compile(rb"([^ ]{1,1000}+ [^=]{1,1000}+)=([-+.\w]{1,40}+)(?: (\d{1,19}+))?\n?")
 
 Numbers = dict[bytes, int]
 """Series as a write by number lists them, by `MEASUREMENT,TAGS FIELD`."""
@@ -43,6 +47,8 @@ class KnownLines:
     ) -> list[command_pb2.Operation]:
         """Return the operations that write the body. Raises Unusual, and what now_ns raises."""
         numbers = self._numbers_of(caller, state)
+        if single := _single(body, numbers, unit_ns, now_ns):
+            return [single]
         seen: set[int] = set()
         field_count = 0
         is_over = begin_slice()
@@ -71,6 +77,8 @@ class KnownLines:
             if is_over():
                 await asyncio.sleep(0)
                 is_over = begin_slice()
+        if len(listed) > SHORT_LIST_MAX:
+            await asyncio.sleep(0)
         return [*operations, _operation(listed, times, values)]
 
     def _numbers_of(self, caller: Caller, state: State) -> Numbers:
@@ -97,6 +105,21 @@ class KnownLines:
             self._size_bytes += sum(map(len, some)) + NAME_BYTES * len(some)
             await asyncio.sleep(0)
         return [numbers[name] for name in names]
+
+
+def _single(
+    body: bytes, numbers: Numbers, unit_ns: int, now_ns: Callable[[], int]
+) -> command_pb2.Operation | None:
+    """Return the write of a body that is one field of a known name, as most boards send it. Otherwise None."""
+    found = _SINGLE.fullmatch(body)
+    if found is None or found[1] not in numbers:
+        return None
+    name, text, stamp = found.groups()
+    try:
+        value = number(text)
+        return one_by_number(numbers[name], time_of(stamp, unit_ns) if stamp else now_ns(), value)
+    except LineError:
+        return None
 
 
 def _key(name: bytes, cache: SeriesCache, caller: Caller) -> bytes:

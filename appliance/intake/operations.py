@@ -129,6 +129,8 @@ async def build_by_number(items: Sequence[Item], start: int, state: State) -> Bu
 
 def by_number(listed: list[int], times: list[int], values: list[float]) -> command_pb2.Operation | None:
     """Return the write of one reading of each listed series, or None if a series cannot hold its value."""
+    if len(listed) == 1:
+        return one_by_number(listed[0], times[0], values[0])
     encode = _encode_short_list if len(listed) <= SHORT_LIST_MAX else _encode_list
     series, integer_places = encode(struct.pack(f"{len(listed)}q", *listed))
     bits = array("q", struct.pack(f"{len(values)}d", *values))
@@ -136,14 +138,20 @@ def by_number(listed: list[int], times: list[int], values: list[float]) -> comma
         if not _is_whole(values[place]):
             return None
         bits[place] = int(values[place])
-    if len(listed) > 1:
-        write = listed_write(series, np.array(times, np.int64), np.frombuffer(bits, np.int64))
-        return command_pb2.Operation(write_listed=write)
+    write = listed_write(series, np.array(times, np.int64), np.frombuffer(bits, np.int64))
+    return command_pb2.Operation(write_listed=write)
+
+
+def one_by_number(listed: int, time_ns: int, value: float) -> command_pb2.Operation | None:
+    """Return the write of a single reading, or None if the series cannot hold the value."""
+    is_integer = listed & 1
+    if is_integer and not _is_whole(value):
+        return None
     operation = command_pb2.Operation()
     one = operation.write_one
-    one.series = listed[0]
-    one.time_unix_nano = times[0]
-    one.value = bits[0] % (1 << 64)
+    one.series = listed
+    one.time_unix_nano = time_ns
+    one.value = int(value) % (1 << 64) if is_integer else int.from_bytes(_FLOAT.pack(value), "little")
     return operation
 
 

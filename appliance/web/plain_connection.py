@@ -72,7 +72,7 @@ class PlainConnection(asyncio.Protocol):
         if self._head is None:
             self.transport.close()
         else:
-            self._head.is_last = True
+            self._head = self._head._replace(is_last=True)
 
     def data_received(self, data: bytes) -> None:
         self._received += data
@@ -118,6 +118,7 @@ class PlainConnection(asyncio.Protocol):
             answer = await self._port.posts.answer(head, body)
         finally:
             self._port.tasks.discard(self._answering)
+        is_last = self._head is not None and self._head.is_last
         self._answering = None
         self._head = None
         self._is_idle = True
@@ -125,7 +126,7 @@ class PlainConnection(asyncio.Protocol):
         if self.transport.is_closing():
             return
         self.transport.write(answer)
-        if head.is_last:
+        if is_last:
             self.transport.close()
         elif self._received:
             self.transport.resume_reading()

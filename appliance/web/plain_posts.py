@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
 from functools import lru_cache
 from http import HTTPStatus
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import parse_qsl
 
 from starlette.responses import Response
@@ -34,8 +33,7 @@ _SECURITY_LINES: Final = b"\r\n".join(map(b": ".join, SECURITY_HEADERS.items()))
 _is_own_host: Final = lru_cache(maxsize=16)(is_own_host)
 
 
-@dataclass(slots=True)
-class PostHead:
+class PostHead(NamedTuple):
     """The head of a plain request. The names of its headers are in lower case."""
 
     path: str
@@ -55,8 +53,10 @@ class PlainPosts:
     def __init__(self, endpoints: Mapping[str, Endpoint], *, is_any_host_allowed: bool) -> None:
         self._endpoints = endpoints
         self._is_any_host_allowed = is_any_host_allowed
+        self.recognise = lru_cache(maxsize=128)(self._recognise)
+        """A program sends the same few heads again and again."""
 
-    def recognise(self, head: str) -> PostHead | None:
+    def _recognise(self, head: str) -> PostHead | None:
         """Return the parts of a head that ends with its empty line, or None if it is not plain."""
         found = _HEAD.fullmatch(head)
         if found is None or found[1] not in self._endpoints:

@@ -112,6 +112,10 @@ async def test_a_series_of_whole_numbers_stays_exact_and_refuses_fractions():
     assert kinds(server)[-1] == "write_listed"
     assert server.node.readings("room=r0", "m.x")[-1] == ((THEN + 4) * 10**9, 2**60 + 4)
     assert await write(server, lines(5, "0.5")) == 400
+    assert await write(server, f"m,room=r0 x=0.5 {THEN + 6}") == 400
+    assert await write(server, f"m,room=r0 x={-(2**60) - 1}i {THEN + 6}") == 204
+    assert kinds(server)[-1] == "write_one"
+    assert server.node.readings("room=r0", "m.x")[-1][1] == -(2**60) - 1
 
 
 async def test_deleted_series_come_back_under_their_names():
@@ -142,6 +146,8 @@ async def test_random_bodies_have_the_same_answers_and_readings_as_line_by_line(
         lines = rng.sample(body(step, rooms=3).splitlines(), rng.randint(1, 3))
         stamps = rng.choice([[""], [f" {THEN + step}"], [f" {THEN + step}", f" {THEN - step}"]])
         text = "\n".join(line.rpartition(" ")[0] + rng.choice(stamps) for line in lines)
+        if step % 3 == 2:
+            text = lines[0].partition(",fans")[0] + rng.choice(stamps)
         if step % 2:
             place = rng.randrange(len(text))
             text = text[:place] + rng.choice(' ,=\n\r\t#"\\-_e') + text[place + rng.randrange(2) :]
@@ -152,7 +158,8 @@ async def test_random_bodies_have_the_same_answers_and_readings_as_line_by_line(
             written = [one.node.named(operation) for operation in one.node.operations[count:]]
             outcomes.append((answer.status_code, answer.text, written))
         assert outcomes[0] == outcomes[1], text
-    assert kinds(server).count("write_listed") >= 195
+    assert kinds(server).count("write_listed") >= 125
+    assert kinds(server).count("write_one") >= 60
 
 
 @pytest.mark.parametrize("more", ["", '\nsystem uptime="1:02"'])
