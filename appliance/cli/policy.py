@@ -138,7 +138,7 @@ def list_policies(endpoints: tuple[str, ...], timeout: Duration, output: str) ->
     with connect(endpoints, timeout) as connection:
         response = connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest())
     columns = (*COLUMNS, "time_zone") if any(one.time_zone for one in response.policies) else COLUMNS
-    emit([_row(one) for one in response.policies], columns, output)
+    emit([_row(one) | {"time_zone": one.time_zone} for one in response.policies], columns, output)
     if response.held:
         note(f"retention is held: {response.held}")
 
@@ -250,7 +250,7 @@ def _row(one: policy_pb2.Policy) -> Row:
             f"{each.step or format_duration(each.width_nano)}:{_time(each.keep_nano)}"
             for each in one.roll_ups
         ],
-        "time_zone": one.time_zone,
+        **({"time_zone": one.time_zone} if one.time_zone else {}),
     }
 
 
