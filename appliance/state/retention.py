@@ -40,10 +40,10 @@ from appliance.state.roll_up_names import (
     CalendarWidth,
     Width,
     roll_up_metric,
+    rolled_from,
     usual_ns,
     width_key,
 )
-from appliance.state.roll_up_names import rolled_from as rolled_from
 from appliance.state.roll_up_windows import first_whole
 from appliance.state.series import Series
 from appliance.state.series_table import SeriesTable, decode_columns_of, is_lone

@@ -18,7 +18,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.retention import rolled_from
+from appliance.state.roll_up_names import is_roll_up
 from appliance.web.port import Node
 from appliance.web.sliced import AT_ONCE, in_order, slices
 
@@ -163,11 +163,6 @@ def group_of(sensor: str) -> str:
     return sensor.partition("/")[0]
 
 
-def is_rollup(metric: str) -> bool:
-    """Return whether a retention policy has made this metric from another."""
-    return rolled_from(metric)[1] is not None
-
-
 def _name_in(line: str) -> Name:
     sensor, _, metric = line.partition("\t")
     return sensor, metric
@@ -175,7 +170,7 @@ def _name_in(line: str) -> Name:
 
 async def _grouped(names: SortedNames) -> GroupedNames:
     keys = (
-        None if is_rollup(metric) else (group_of(sensor), metric.endswith("_total"), place)
+        None if is_roll_up(metric) else (group_of(sensor), metric.endswith("_total"), place)
         for place, (sensor, metric) in enumerate(names)
     )
     places = array("I")

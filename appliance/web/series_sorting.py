@@ -19,7 +19,8 @@ from typing import Any, Final
 
 import numpy as np
 
-from appliance.web.names import Name, Names, Selection, is_rollup
+from appliance.state.roll_up_names import is_roll_up
+from appliance.web.names import Name, Names, Selection
 from appliance.web.port import Node, State
 from appliance.web.sliced import in_order
 
@@ -104,7 +105,7 @@ class Orders:
         last = array("I")
 
         def ranked(place: int, name: Name) -> tuple[Any, int] | None:
-            if not order.with_rollups and is_rollup(name[1]):
+            if not order.with_rollups and is_roll_up(name[1]):
                 return None
             rank = COLUMNS[order.column](self._node.state, name)
             if rank is None:

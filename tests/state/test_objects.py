@@ -29,9 +29,9 @@ from appliance.state.retention import (
     delete_policy,
     drop_readings,
     mark_roll_ups,
-    roll_up_metric,
     set_policy,
 )
+from appliance.state.roll_up_names import roll_up_metric
 from appliance.state.segments import SegmentSizes
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import FakeStore, columns

@@ -24,10 +24,9 @@ from appliance.state.retention import (
     encode_policy,
     mark_roll_ups,
     policy_of,
-    roll_up_metric,
-    rolled_from,
     set_policy,
 )
+from appliance.state.roll_up_names import roll_up_metric, rolled_from
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns, write
 
