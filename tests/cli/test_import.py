@@ -196,6 +196,8 @@ def test_more_series_than_there_is_room_for_are_refused_before_writing(
     assert refused.status == 1
     assert "this would add 1: 100000 at most" in refused.err
     assert not nodes[0].memory.series
+    nodes[0].memory.exempt_series_count = 1
+    assert raftberry("import", str(file), *SERIES).status == 0
 
 
 def test_a_dry_run_shows_the_series_and_writes_nothing(
