@@ -34,6 +34,9 @@ REFUSALS: Final = {
 }
 """Codes that are raised at once. Retrying them would hide a defect."""
 
+BySeries = dict[str, dict[str, str]]
+"""Values by series and time. They are texts, so that NaN equals itself, and 1 differs from 1.0."""
+
 
 def plain_channel(endpoint: str) -> grpc.Channel:
     return grpc.insecure_channel(endpoint, options=CHANNEL_OPTIONS)
@@ -128,6 +131,25 @@ def readings_of(
         for readings in response.readings
         for reading in zip(readings.time_unix_nano, readings.value or readings.int_value, strict=True)
     ]
+
+
+def by_series(messages: Iterable[reading_pb2.Readings]) -> BySeries:
+    """Return what a node holds after these readings were written in their order."""
+    found: BySeries = {}
+    for one in messages:
+        readings = zip(map(str, one.time_unix_nano), map(repr, one.value or one.int_value), strict=True)
+        found.setdefault(f"{one.sensor}/{one.metric}", {}).update(readings)
+    return found
+
+
+def all_readings(channel: grpc.Channel, sensor: str, metric: str) -> BySeries:
+    """Read all readings of the matching series, and assert that none comes twice."""
+    request = reading_pb2.QueryRequest(sensor=sensor, metric=metric)
+    responses = reading_pb2_grpc.ReadingServiceStub(channel).Query(request, timeout=60)
+    messages = [one for response in responses for one in response.readings]
+    found = by_series(messages)
+    assert sum(map(len, found.values())) == sum(len(one.time_unix_nano) for one in messages)
+    return found
 
 
 def key_of(channel: grpc.Channel, key: str, *, is_local: bool = False) -> key_value_pb2.KeyValue:

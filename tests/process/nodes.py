@@ -258,6 +258,11 @@ class Node:
         )
         return answer
 
+    def checkpoint(self) -> None:
+        """Write a checkpoint, and wait until it is on disk."""
+        stub = maintenance_pb2_grpc.MaintenanceServiceStub(self.channel)
+        stub.Checkpoint(maintenance_pb2.CheckpointRequest(), timeout=READY_TIMEOUT_S)
+
     def request_checkpoint(self) -> None:
         """Request a checkpoint. A failed call is ignored, because a failpoint may kill the node meanwhile."""
         try:
