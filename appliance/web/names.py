@@ -86,7 +86,7 @@ class Selection:
         return self.names.at(self.places[offset : offset + limit])
 
     async def find(self, text: str) -> Selection:
-        """Return those that contain each word of the text."""
+        """Return the names that contain each word of the text."""
         if not text:
             return self
         return Selection(self.names, self.places[(await self.names.containing(text))[self.places]])
@@ -109,7 +109,7 @@ class GroupedNames:
         return Selection(self.names, self.places[self.begins[number] : self.begins[number + 1]])
 
     async def find(self, text: str) -> GroupedNames:
-        """Return those that contain each word of the text."""
+        """Return the names that contain each word of the text."""
         if not text:
             return self
         is_found = (await self.names.containing(text))[self.places]

@@ -173,7 +173,7 @@ def test_readings_that_retention_will_drop_are_asked_about_before_writing(
     assert len(nodes[0].memory.series[NAMES]) == ROWS
 
 
-def test_what_exceeds_the_store_is_refused_before_writing(
+def test_an_import_too_large_for_the_store_is_refused_before_writing(
     raftberry: Raftberry, file: Path, nodes: list[FakeNode]
 ) -> None:
     memory = nodes[0].memory

@@ -1,7 +1,7 @@
 """The programs of docs/connect.md, set up as the page says, write to three secured nodes; one is killed meanwhile.
 
 Run by script/test-connect, in a network of its own: the nodes listen on every address there, as their web ports
-speak TLS only then. What was answered 204 must be there afterwards, all of it, once.
+speak TLS only then. Every write that was answered with 204 must be stored exactly once.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from tests.system.shared_address import Expected, SharedAddress
 
 NAME: Final = "raftberry-cluster.local"
 WRITES: Final = 3
-"""Answered 204 before the node is killed, and as many after."""
+"""The number of acknowledged writes before the node is killed, and again after it."""
 
 HOME_ASSISTANT_SENSORS: Final = """
 template:
@@ -51,7 +51,7 @@ sensor:
 
 
 class Trial:
-    """What a program needs: a folder with the CA's certificate, a token, and the address."""
+    """The setting for one program: a folder with the CA's certificate, a token, and the address."""
 
     def __init__(
         self, folder: Path, build: Path, token: str, reading_token: str, address: SharedAddress
@@ -72,7 +72,7 @@ class Trial:
 
     @contextmanager
     def running(self, *command: str | Path) -> Iterator[None]:
-        """A program of its own, until the block ends."""
+        """Run a program in its own process until the block ends."""
         with (self.folder / "output").open("ab") as output:
             process = subprocess.Popen(
                 [str(part) for part in command],
@@ -116,7 +116,7 @@ def replay(trial: Trial, path: str, headers: dict[str, str], lines: str, unit_ns
 
 
 def telegraf(trial: Trial) -> None:
-    """Send as its output influxdb_v2 does by its source, http.go: in pieces, and again until it is answered 204."""
+    """Send like Telegraf's output influxdb_v2 (http.go): in chunks, with retries until the answer is 204."""
     settings = tomllib.loads(trial.program("telegraf.conf"))["outputs"]["influxdb_v2"][0]
     assert settings["token"] == "$RAFTBERRY_TOKEN"
     headers = {
@@ -257,7 +257,7 @@ PROGRAMS: Final[dict[str, Callable[[Trial], None]]] = {
 
 
 def check(expected: Expected, node: SecuredNode) -> int:
-    """All is stored, once: how many readings. What had no time of its own may be there again after a retry."""
+    """Check that every reading is stored once, and return their number. A retry may repeat one without a time."""
     count = 0
     for (sensor, metric), times in expected.items():
         readings = readings_of(node.channel, sensor, metric)
