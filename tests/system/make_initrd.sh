@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # make_initrd.sh KERNEL INIT OUT: builds a small initrd, without running any program of the target machine.
 #   KERNEL holds the unpacked linux-image and busybox-static, of any architecture; INIT becomes /init. Kernel modules
-# for virtio's
-#   disks and network and for ext4 are in /modules, in the order in which they depend on each other.
+#   for virtio's disks and network and for ext4 are in /modules, in the order in which they depend on each other.
 set -euo pipefail
 kernel=$(realpath "$1")
 init=$(realpath "$2")
