@@ -24,7 +24,7 @@ END_NS: Final = START_NS + DAYS * DAY_NS
 METRIC: Final = "value"
 
 COLUMN_READINGS: Final = 2_500
-"""About as many real readings as fill a block of a series that is written reading by reading."""
+"""The approximate number of real readings in a full block of a series that is written one reading at a time."""
 
 PLAIN_COLUMN_READINGS: Final = 25_000
 REQUEST_READINGS: Final = 200_000
