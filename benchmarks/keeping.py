@@ -23,14 +23,13 @@ def measure_rest(figures: Figures, system: System, folder: Path, *, seconds: flo
     """Measure an idle cluster. The pages that its start left in the kernel's cache are flushed first."""
     time.sleep(3)
     os.sync()
-    before, device, began = (
-        machine.usages(system.pids()),
-        machine.device_bytes_written(folder),
-        time.monotonic(),
-    )
+    before = machine.usages(system.pids())
+    device = machine.device_bytes_written(folder)
+    began = time.monotonic()
     time.sleep(seconds)
     elapsed = time.monotonic() - began
-    after, device_after = machine.usages(system.pids()), machine.device_bytes_written(folder)
+    after = machine.usages(system.pids())
+    device_after = machine.device_bytes_written(folder)
     busy = max(late.cpu_s - early.cpu_s for early, late in zip(before, after, strict=True)) / elapsed
     title = "idle cluster"
     figures.note("idle", title, "busy", system.name, busy * 100)

@@ -25,7 +25,8 @@ class Usage:
 def usage(pid: int) -> Usage:
     """Read the usage from /proc: user and system time from `stat`, RssAnon from `status`."""
     process = psutil.Process(pid)
-    cpu_s, rss_anon_bytes = 0.0, 0
+    cpu_s = 0.0
+    rss_anon_bytes = 0
     assert process.status() != psutil.STATUS_ZOMBIE, f"process {pid} has ended"
     for one in (process, *process.children(recursive=True)):
         folder = Path(f"/proc/{one.pid}")

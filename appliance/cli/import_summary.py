@@ -54,7 +54,9 @@ def describe_lines(name: str, report: LinesReport) -> Iterator[str]:
 
 def describe_file(name: str, report: TableReport) -> Iterator[str]:
     """Yield lines that say how a file was understood, and which parts of it are not read."""
-    layout, times, columns = report.plan.layout, report.plan.times, report.plan.columns
+    layout = report.plan.layout
+    times = report.plan.times
+    columns = report.plan.columns
     separator = _SEPARATORS.get(layout.separator, repr(layout.separator))
     decimal = ", decimal comma" if columns.decimal == COMMA else ""
     yield f"{name}: {report.row_count} rows, {encoding_name(report.encoding)}, {separator} between columns{decimal}"

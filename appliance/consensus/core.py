@@ -129,7 +129,9 @@ class Core(SyncObj):  # type: ignore[misc]
     ) -> None:
         self._log = log
         self._apply = apply
-        self.is_leader = self._is_sending = self._is_applying = False
+        self.is_leader = False
+        self._is_sending = False
+        self._is_applying = False
         self._applying: list[Entry] = []
         transport = _Transport(outlet)
         serializer = _NoSerializer(outlet)

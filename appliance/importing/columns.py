@@ -251,7 +251,8 @@ def _decimal(columns: Sequence[ColumnFacts], options: ImportOptions) -> str:
     for facts in columns:
         found = {**facts.decimals, **found}
     if len(found) == 2:
-        point, comma = found[POINT], found[COMMA]
+        point = found[POINT]
+        comma = found[COMMA]
         raise FileRefused(
             f"{quoted(point.cell)} in line {point.line} has a decimal point, {quoted(comma.cell)} in line {comma.line} "
             "a decimal comma: --decimal comma|point, with --skip-bad for the others"

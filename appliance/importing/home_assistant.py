@@ -193,7 +193,8 @@ class _HistoryReader:
             attributes = json.loads(row[0]) if row and row[0] else {}
         except ValueError as error:
             raise FileRefused(f"attributes {attributes_id} are damaged: {error}") from error
-        entity, unit = self._entities[entity_id], unit_of(attributes)
+        entity = self._entities[entity_id]
+        unit = unit_of(attributes)
 
         def series(field: str) -> int:
             return self._collected.number_of(*name_field(entity, unit, field))

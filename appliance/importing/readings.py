@@ -54,13 +54,15 @@ def sort_once(readings: Readings) -> tuple[Readings, Readings]:
 
     Return the kept readings and, separately, those that a later one replaced.
     """
-    series, times = readings.series, readings.times
+    series = readings.series
+    times = readings.times
     if readings.size > 1 and not _is_sorted(series, times):
         order = np.argsort(series, kind="stable")
         if not _is_sorted(series[order], times[order]):
             order = np.lexsort((times, series))
         readings = readings.at(order)
-        series, times = readings.series, readings.times
+        series = readings.series
+        times = readings.times
     is_replaced = np.zeros(readings.size, np.bool_)
     is_replaced[:-1] = (series[1:] == series[:-1]) & (times[1:] == times[:-1])
     if not is_replaced.any():

@@ -219,7 +219,8 @@ def _is_day_first(columns: Sequence[ColumnFacts], options: ImportOptions) -> boo
 def _two_dates(cell: str) -> str:
     """Return a question with both meanings of a date: `03/04/2026: 3 April or 4 March?`."""
     numbers = re.findall(r"\d+", cell)
-    first, second = int(numbers[0]), int(numbers[1])
+    first = int(numbers[0])
+    second = int(numbers[1])
     if not (1 <= first <= 12 and 1 <= second <= 12):
         return f"{quoted(cell)}: day or month first?"
     return f"{quoted(cell)}: {first} {month_name[second]} or {second} {month_name[first]}?"

@@ -129,7 +129,8 @@ class _Held:
     """The memory that one body takes."""
 
     def __init__(self, bodies: Bodies) -> None:
-        self._bodies, self.size_bytes = bodies, 0
+        self._bodies = bodies
+        self.size_bytes = 0
 
     def add(self, size_bytes: int) -> None:
         if self.size_bytes + size_bytes > BODY_BYTES_MAX:

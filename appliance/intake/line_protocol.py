@@ -93,11 +93,14 @@ class LineReader:
         """
         self._body = body.replace(b"\r\n", b"\n") if b"\r" in body else body
         self._cursor = 0
-        self._unit_ns, self._cache, self._now_ns = unit_ns, cache, now_ns
+        self._unit_ns = unit_ns
+        self._cache = cache
+        self._now_ns = now_ns
         self._arrived_ns: int | None = None
         self._goes_on = goes_on
         self.rest = b""
-        self._stamp, self._time_ns = b"", 0
+        self._stamp = b""
+        self._time_ns = 0
         self.columns: Columns = {}
         self.text_count = 0
         self.first_text = b""
@@ -135,7 +138,8 @@ class LineReader:
 
     def _read_some(self, end: int) -> Steps:
         """Read lines of any kind up to `end`. A quoted text that crosses `end` is read to its close."""
-        body, slow_count = self._body, 0
+        body = self._body
+        slow_count = 0
         while (start := self._cursor) < end:
             line_end = body.find(b"\n", start)
             line = body[start : line_end if line_end >= 0 else len(body)]
@@ -158,7 +162,8 @@ class LineReader:
         if len(parts) == 3:
             raw_head, fields, stamp = parts
         elif len(parts) == 2:
-            (raw_head, fields), stamp = parts, b""
+            (raw_head, fields) = parts
+            stamp = b""
         else:
             raise LineError("it is not MEASUREMENT,TAG=VALUE FIELD=VALUE TIME")
         head = self._cache.heads.get(raw_head) or self._cache.head(raw_head)
@@ -175,7 +180,8 @@ class LineReader:
             if self._body[start : start + 1] not in (b"", b"\n", b"#"):
                 found: Found = []
                 text_count = yield from self._scan_fields(self._scan_head(), found)
-                stamp_start, self._cursor = self._cursor, self._line_end()
+                stamp_start = self._cursor
+                self._cursor = self._line_end()
                 self._take(found, self._body[stamp_start : self._cursor].strip(b" "))
                 self.text_count += text_count
                 if text_count and not self.first_text:
@@ -203,7 +209,8 @@ class LineReader:
 
     def _scan_fields(self, head: Head, found: Found) -> Generator[None, None, int]:
         """Read the fields into `found`. Return how many more are text. The cursor is after them then."""
-        body, text_count = self._body, 0
+        body = self._body
+        text_count = 0
         while True:
             start = self._cursor
             key_end = _KEY_END.search(body, start, start + HEAD_BYTES_MAX + 1)
@@ -236,7 +243,8 @@ class LineReader:
 
     def _scan_text(self) -> Steps:
         """Move the cursor past the closing quote of the current text. If there is none, the cursor stays."""
-        position, escape_count = self._cursor + 1, 0
+        position = self._cursor + 1
+        escape_count = 0
         while position < len(self._body):
             found = _IN_TEXT.search(self._body, position, position + TEXT_SLICE_BYTES)
             if found is None:
@@ -263,7 +271,8 @@ class LineReader:
         columns = self.columns
         if stamp:
             if stamp != self._stamp:
-                self._time_ns, self._stamp = time_of(stamp, self._unit_ns), stamp
+                self._time_ns = time_of(stamp, self._unit_ns)
+                self._stamp = stamp
             time_ns = self._time_ns
             for series, value in found:
                 column = columns.get(series)
@@ -323,7 +332,8 @@ def number(text: bytes) -> float:
 
 def _integer(text: bytes) -> int:
     """Return the value of `1i` (signed) and `1u` (unsigned)."""
-    kind, digits = text[-1:], text[:-1]
+    kind = text[-1:]
+    digits = text[:-1]
     if kind == b"i" and digits.startswith(b"-"):
         digits = digits[1:]
     if kind not in (b"i", b"u") or not digits.isdigit():

@@ -77,7 +77,9 @@ def items_of(columns: Columns) -> list[Item]:
 async def build(items: Sequence[Item], start: int, is_integer: Callable[[Series], bool]) -> Built:
     """Make one operation of as many items from `start` on as fit. At least one item is covered."""
     built = Built(command_pb2.Operation())
-    size_bytes = reading_count = cost = 0
+    size_bytes = 0
+    reading_count = 0
+    cost = 0
     for place in range(start, min(len(items), start + limits.SERIES_PER_REQUEST_MAX)):
         series, (times, values) = items[place]
         size_bytes += (
@@ -185,7 +187,8 @@ def _add_floats(built: Built, series: Series, times: list[int], values: list[flo
 
 def _add_integers(built: Built, series: Series, times: list[int], values: list[float]) -> None:
     """Add the whole numbers. Fractions, and numbers beyond 64 bits, are refused."""
-    kept_times, kept_values = array("q"), array("q")
+    kept_times = array("q")
+    kept_values = array("q")
     for time_ns, value in zip(times, values, strict=True):
         if _is_whole(value):
             kept_times.append(time_ns)

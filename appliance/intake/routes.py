@@ -62,7 +62,9 @@ class _Counted:
     """An endpoint whose answers are counted."""
 
     def __init__(self, respond: Respond, path: str, requests: Counter[tuple[str, str]]) -> None:
-        self._respond, self._path, self._requests = respond, path, requests
+        self._respond = respond
+        self._path = path
+        self._requests = requests
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:

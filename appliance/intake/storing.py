@@ -80,7 +80,8 @@ async def store(
     while start < len(items):
         built = await build_by_number(items, start, node.state) or await build(items, start, is_integer)
         if sequence is not None:
-            built.operation.producer_id, built.operation.sequence = sequence.producer, sequence.number
+            built.operation.producer_id = sequence.producer
+            built.operation.sequence = sequence.number
         try:
             if built.operation.write.columns or built.operation.HasField("write_listed"):
                 await node.write(built.operation, deadline_ns=deadline_ns)

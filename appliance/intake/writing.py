@@ -91,8 +91,11 @@ class Writing:
     ) -> None:
         """Create the endpoints. With `gathering`, plain requests wait for each other."""
         self._gathering = gathering
-        self._node, self._access = node, access
-        self._bodies, self._cache, self._tallies = common.bodies, common.cache, common.tallies
+        self._node = node
+        self._access = access
+        self._bodies = common.bodies
+        self._cache = common.cache
+        self._tallies = common.tallies
         self._known = common.known
 
     async def respond(self, request: Request) -> Response:
@@ -151,7 +154,8 @@ class Writing:
         headers = {LEFT_OUT_HEADER: str(reader.text_count)} if reader.text_count else {}
         reason = set_aside.reason
         if reader.first_unreadable is not None:
-            line, complaint = _shown(reader.first_unreadable[0]), reader.first_unreadable[1]
+            line = _shown(reader.first_unreadable[0])
+            complaint = reader.first_unreadable[1]
             reason = f"unable to parse '{line}': {complaint}"
             left_out.add(SOURCE, UNREADABLE, reader.unreadable_count, line)
             if not reader.columns and not reader.text_count:
@@ -188,7 +192,8 @@ def _sequence_of(request: RequestHead) -> Sequence | None:
 
     Raises InvalidArgument.
     """
-    producer, number = request.headers.get("producer", ""), request.headers.get("sequence", "")
+    producer = request.headers.get("producer", "")
+    number = request.headers.get("sequence", "")
     if not producer and not number:
         return None
     if not producer or sensor_name(producer) != producer:

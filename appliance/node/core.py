@@ -350,7 +350,8 @@ class NodeCore:
         self.writes.cycle(now, founded=bool(self.state.members()))
         # A caller of another node waits for an entry that was committed here.
         is_urgent = self.writes.has_applied_for_others or self._has_answered_read
-        self.writes.has_applied_for_others = self._has_answered_read = False
+        self.writes.has_applied_for_others = False
+        self._has_answered_read = False
         self.engine.release_held_messages(is_urgent=is_urgent)
         self.barriers.cycle(now)
         self.engine.begin_reads()

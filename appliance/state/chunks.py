@@ -92,7 +92,8 @@ def without(columns: Columns, spans: Sequence[Span]) -> Columns:
     """Return the readings that lie in none of the spans. columns ascend."""
     for span in spans:
         times = columns.times
-        begin, end = np.searchsorted(times, span.first), np.searchsorted(times, span.last, side="right")
+        begin = np.searchsorted(times, span.first)
+        end = np.searchsorted(times, span.last, side="right")
         if begin == 0:
             columns = Columns(times[end:], columns.values[end:])
         elif begin < end:

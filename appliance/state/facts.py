@@ -145,7 +145,8 @@ class Facts(FactColumns):
     def __init__(self) -> None:
         self.count = 0
         self.deleted_count = 0
-        self.keys, self.extras = [], []
+        self.keys = []
+        self.extras = []
         self.head = Head()
         self._copies: list[FrozenFacts] = []
         self._use(np.empty((len(COLUMNS), _ROWS_MIN), np.int64))
@@ -176,7 +177,9 @@ class Facts(FactColumns):
     def load(self, columns: NDArray[np.int64], keys: list[SeriesKey], extras: list[Extra]) -> None:
         """Load all rows of a checkpoint."""
         assert not self.count
-        self.count, self.keys, self.extras = len(keys), keys, extras
+        self.count = len(keys)
+        self.keys = keys
+        self.extras = extras
         array = np.empty((len(COLUMNS), max(len(keys), _ROWS_MIN)), np.int64)
         array[:, : len(keys)] = columns
         self._use(array)
@@ -233,9 +236,12 @@ class Facts(FactColumns):
         moved = np.full(self.count, -1, np.int64)
         moved[kept] = np.arange(len(kept))
         places = kept.tolist()
-        columns, changed = self.array[:, kept], self.changed[kept]
-        keys, extras = [self.keys[row] for row in places], [self.extras[row] for row in places]
-        self.count = self.deleted_count = 0
+        columns = self.array[:, kept]
+        changed = self.changed[kept]
+        keys = [self.keys[row] for row in places]
+        extras = [self.extras[row] for row in places]
+        self.count = 0
+        self.deleted_count = 0
         self.load(columns, keys, extras)
         self.changed[: len(kept)] = changed
         return moved
@@ -254,7 +260,8 @@ class FrozenFacts(FactColumns):
         self.count = facts.count
         self.keys = facts.keys
         self.extras = [NOTHING_ELSE] * facts.count
-        self._head, self._stored_place = facts.head.view(), facts.head.stored_place
+        self._head = facts.head.view()
+        self._stored_place = facts.head.stored_place
         self._facts: Facts | None = facts
         self._leave = leave
         self._waiting = bytearray(b"\1") * -(-facts.count >> GROUP_BITS)
@@ -276,7 +283,8 @@ class FrozenFacts(FactColumns):
         """Copy a group unless it is copied already. Ignores groups of rows that were added later."""
         if group < len(self._waiting) and self._waiting[group] and self._facts is not None:
             self._waiting[group] = 0
-            begin, end = group << GROUP_BITS, min((group + 1) << GROUP_BITS, self.count)
+            begin = group << GROUP_BITS
+            end = min((group + 1) << GROUP_BITS, self.count)
             self.array[:, begin:end] = self._facts.array[:, begin:end]
             self.extras[begin:end] = self._facts.extras[begin:end]
 

@@ -60,7 +60,8 @@ class _Part:
     __slots__ = ("bits", "bits_view", "count", "place", "row_view", "rows", "time_view", "times")
 
     def __init__(self, place: int) -> None:
-        self.place, self.count = place, 0
+        self.place = place
+        self.count = 0
         self.rows = np.empty(PART_READINGS, np.uint32)
         self.times = np.empty(PART_READINGS, np.int64)
         self.bits = np.empty(PART_READINGS, np.int64)
@@ -81,7 +82,8 @@ class Head:
         self._chunk_place = 0
         """The number of the first chunk in _chunks, among all that this process has seen."""
 
-        self._frozen_parts = self._frozen_chunks = 0
+        self._frozen_parts = 0
+        self._frozen_chunks = 0
         self.stored_place = -1
         """Cuts up to this place are void, because the last stored checkpoint includes them."""
 
@@ -105,12 +107,15 @@ class Head:
         if part.count == PART_READINGS:
             part = self._add_part()
         at = part.count
-        part.row_view[at], part.time_view[at], part.bits_view[at] = row, time, bits
+        part.row_view[at] = row
+        part.time_view[at] = time
+        part.bits_view[at] = bits
         part.count = at + 1
 
     def append(self, rows: Rows | int, times: Times, bits: Bits) -> None:
         """Append single readings. rows: one for each reading, or one for all."""
-        done, count = 0, len(times)
+        done = 0
+        count = len(times)
         while done < count:
             part = self._part
             if part.count == PART_READINGS:
@@ -143,10 +148,12 @@ class Head:
 
     def release(self) -> None:
         """Release the frozen readings, which are stored now."""
-        self._parts, self._frozen_parts = self._parts[self._frozen_parts :], 0
+        self._parts = self._parts[self._frozen_parts :]
+        self._frozen_parts = 0
         self.stored_place = self._parts[0].place - 1
         self._chunk_place += self._frozen_chunks
-        self._chunks, self._frozen_chunks = self._chunks[self._frozen_chunks :], 0
+        self._chunks = self._chunks[self._frozen_chunks :]
+        self._frozen_chunks = 0
         self._earlier_count = sum(part.count for part in self._parts[:-1])
         self._chunked_count = sum(placed.chunk.count for placed in self._chunks)
 
@@ -158,8 +165,10 @@ class Head:
             part = _Part(old.place)
             part.count = old.count
             part.rows[: old.count] = rows.take(old.rows[: old.count], mode="clip")
-            part.times, part.bits = old.times, old.bits
-            part.time_view, part.bits_view = old.time_view, old.bits_view
+            part.times = old.times
+            part.bits = old.bits
+            part.time_view = old.time_view
+            part.bits_view = old.bits_view
             self._parts[place] = part
         self._part = self._parts[-1]
         self._chunks = [
@@ -193,19 +202,24 @@ class HeadView:
         self, parts: Sequence[tuple[_Part, int]], chunks: list[PlacedChunk], chunk_place: int
     ) -> None:
         self._parts = parts
-        self._chunks, self._chunk_count, self._chunk_place = chunks, len(chunks), chunk_place
+        self._chunks = chunks
+        self._chunk_count = len(chunks)
+        self._chunk_place = chunk_place
         self._sorted: Sorted | None = None
         self._chunks_by_row: dict[int, list[tuple[int, PlacedChunk]]] | None = None
         self._was_asked = False
 
     def chunks(self, row: int, cuts: Sequence[Cut], *, integer: bool) -> list[Chunk]:
         """Return the readings of a series in the order of writing."""
-        is_many, self._was_asked = self._was_asked, True
+        is_many = self._was_asked
+        self._was_asked = True
         times, bits, places = self._singles(row) if is_many else self._look_for(row)
         placed = self._placed_by_row().get(row, ()) if is_many else self._placed_of(row)
         for cut in cuts:
             is_kept = outside(times, cut.span) | (places >= cut.place)
-            times, bits, places = times[is_kept], bits[is_kept], places[is_kept]
+            times = times[is_kept]
+            bits = bits[is_kept]
+            places = places[is_kept]
         found: list[Chunk] = []
         done = 0
         for number, one in placed:

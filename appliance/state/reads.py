@@ -107,7 +107,8 @@ class StateReads:
 
     def begin_survey(self) -> Survey:
         """Begin a survey of the size of each series, and of what can be dropped."""
-        table, retention = self._tables.series, self._tables.retention
+        table = self._tables.series
+        retention = self._tables.retention
         return Survey(list(table.rows), table.by_key, retention.droppable_before)
 
     def producer_highest(self, producer_id: str) -> int:

@@ -91,12 +91,15 @@ def rechunk(pieces: Iterator[Columns], size: int) -> Iterator[Columns]:
     waiting: list[Columns] = []
     missing = size
     for piece in pieces:
-        begin, count = 0, len(piece.times)
+        begin = 0
+        count = len(piece.times)
         while count - begin >= missing:
             end = begin + missing
             waiting.append(Columns(piece.times[begin:end], piece.values[begin:end]))
             yield concatenate(waiting)
-            waiting, missing, begin = [], size, end
+            waiting = []
+            missing = size
+            begin = end
         if begin < count:
             waiting.append(Columns(piece.times[begin:], piece.values[begin:]))
             missing -= count - begin

@@ -52,7 +52,8 @@ class Gate:
 
         `is_any_host_allowed` is true if the port needs tokens, or is meant to be reached by public names.
         """
-        self._app, self._allows = app, allows
+        self._app = app
+        self._allows = allows
         self._is_any_host_allowed = is_any_host_allowed
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
