@@ -1,61 +1,20 @@
-"""The first words of docstrings, in the packages listed here: a function's is a verb, no other's is a pronoun."""
+"""The first words of all docstrings and test names: verbs for functions, and no pronoun or field name for the rest."""
 
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[1]
 
-PACKAGES = (
-    *(
-        f"appliance/{name}"
-        for name in (
-            "api",
-            "cli",
-            "client",
-            "consensus",
-            "daemon",
-            "host",
-            "importing",
-            "influxql",
-            "intake",
-            "node",
-            "notices",
-            "peers",
-            "rpc",
-            "security",
-            "state",
-            "storage",
-            "web",
-        )
-    ),
-    *(
-        f"tests/{name}"
-        for name in (
-            "api",
-            "cli",
-            "cluster",
-            "consensus",
-            "daemon",
-            "fuzz",
-            "host",
-            "importing",
-            "influxql",
-            "intake",
-            "node",
-            "notices",
-            "peers",
-            "process",
-            "rpc",
-            "security",
-            "simulation/checkers",
-            "storage",
-            "web",
-        )
-    ),
-)
+FOLDERS = ("appliance", "benchmarks", "clients", "docs", "packaging", "tests")
+
+FROZEN = ROOT / "tests/state/objects"
+"""An earlier state machine, which tests use as a model. It is never edited."""
 
 VERBS = frozenset(
     [
@@ -73,6 +32,7 @@ VERBS = frozenset(
         "Assert",
         "Begin",
         "Bind",
+        "Boot",
         "Break",
         "Bring",
         "Build",
@@ -84,8 +44,10 @@ VERBS = frozenset(
         "Choose",
         "Clear",
         "Close",
+        "Collect",
         "Commit",
         "Compare",
+        "Compile",
         "Complete",
         "Compress",
         "Compute",
@@ -103,6 +65,7 @@ VERBS = frozenset(
         "Delay",
         "Delete",
         "Deliver",
+        "Describe",
         "Detach",
         "Dial",
         "Discard",
@@ -112,6 +75,7 @@ VERBS = frozenset(
         "Drop",
         "Encode",
         "End",
+        "Escape",
         "Examine",
         "Exchange",
         "Extend",
@@ -123,16 +87,23 @@ VERBS = frozenset(
         "Flip",
         "Follow",
         "Forget",
+        "Fork",
+        "Format",
         "Forward",
         "Found",
         "Free",
         "Freeze",
         "Give",
+        "Group",
         "Handle",
         "Hide",
         "Hold",
         "Ignore",
+        "Imitate",
+        "Implement",
+        "Import",
         "Inject",
+        "Install",
         "Issue",
         "Join",
         "Judge",
@@ -148,6 +119,7 @@ VERBS = frozenset(
         "Lose",
         "Make",
         "Mark",
+        "Match",
         "Measure",
         "Merge",
         "Move",
@@ -158,7 +130,9 @@ VERBS = frozenset(
         "Pass",
         "Post",
         "Prepare",
+        "Press",
         "Print",
+        "Probe",
         "Process",
         "Propose",
         "Publish",
@@ -166,13 +140,16 @@ VERBS = frozenset(
         "Queue",
         "Raise",
         "Read",
+        "Reconnect",
         "Record",
         "Recover",
         "Refuse",
+        "Regenerate",
         "Relay",
         "Release",
         "Reload",
         "Remove",
+        "Rename",
         "Renew",
         "Repair",
         "Replace",
@@ -194,9 +171,11 @@ VERBS = frozenset(
         "Serve",
         "Set",
         "Show",
+        "Shut",
         "Skip",
         "Sort",
         "Split",
+        "Spool",
         "Spread",
         "Stall",
         "Start",
@@ -212,10 +191,13 @@ VERBS = frozenset(
         "Treat",
         "Trim",
         "Truncate",
+        "Try",
         "Turn",
+        "Type",
         "Update",
         "Upgrade",
         "Verify",
+        "Visit",
         "Wait",
         "Wake",
         "Watch",
@@ -266,6 +248,14 @@ PREPOSITIONS_AND_PRONOUNS = frozenset(
     ]
 )
 
+FIELD_NAME = re.compile(r"`?[a-z_]\w*`?(, `?\w+`?)*( None| 0)?:|`?[a-z]+_\w+`? ")
+"""An opening that explains a field, such as `rows: by key`, before the text has said what the whole is."""
+
+VAGUE_SUBJECT = re.compile(
+    r"test_(who|what|it|they|those)_|\w*_(whoever|nobody|somebody|anybody|everybody)(_|$)|test_whatever_"
+)
+"""A test name that has a pronoun where it should name the thing that acts."""
+
 COMMAND_HELP = "\b"
 """The mark of click before lines that it must not wrap. It stands in the help of commands, which is text for users."""
 
@@ -281,45 +271,69 @@ def is_value(node: ast.AST) -> bool:
     return "property" in decorators or getattr(node, "name", "").startswith("test_")
 
 
-def docstrings(tree: ast.AST) -> Iterator[tuple[int, str, bool]]:
-    """Yield line, text, and whether it must begin with a verb. Texts below values are docstrings too."""
-    for node in ast.walk(tree):
-        is_function = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
-        for statement in getattr(node, "body", ()) if isinstance(getattr(node, "body", ()), list) else ():
+def blocks(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield a node and all statements within it. Skipping the expressions saves most of the time."""
+    yield node
+    for field in ("body", "orelse", "finalbody", "handlers", "cases"):
+        for inner in getattr(node, field, ()):
+            yield from blocks(inner)
+
+
+def begins_well(text: str, owner: ast.AST | None) -> bool:
+    """Return whether a docstring has an allowed opening. The text below a value has no owner."""
+    if COMMAND_HELP in text:
+        return True
+    if isinstance(owner, ast.FunctionDef | ast.AsyncFunctionDef) and not is_value(owner):
+        return first_word(text) in VERBS
+    # A module has no fields. That of a command begins with the command's name and a colon.
+    if not isinstance(owner, ast.Module) and FIELD_NAME.match(text):
+        return False
+    return first_word(text) not in PREPOSITIONS_AND_PRONOUNS
+
+
+def complaints(source: str) -> Iterator[tuple[int, str]]:
+    """Yield the line and first word of each docstring that begins badly, and the line and name of each such test."""
+    for node in blocks(ast.parse(source)):
+        for place, statement in enumerate(getattr(node, "body", ())):
             match statement:
                 case ast.Expr(value=ast.Constant(value=str() as text)):
-                    is_first = is_function and statement is node.body[0]  # type: ignore[attr-defined]
-                    needs_verb = is_first and not is_value(node)
-                    yield statement.lineno, text, needs_verb
+                    if not begins_well(text, node if place == 0 else None):
+                        yield statement.lineno, first_word(text)
+                case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
+                    if name.startswith("test_") and VAGUE_SUBJECT.match(name):
+                        yield statement.lineno, name
 
 
-def complaints(source: str) -> list[tuple[int, str]]:
-    """Return line and first word of each docstring that begins with the wrong kind of word."""
-    found = (
-        (line, first_word(text), needs_verb)
-        for line, text, needs_verb in docstrings(ast.parse(source))
-        if COMMAND_HELP not in text
-    )
-    return [
-        (line, word)
-        for line, word, needs_verb in found
-        if (word not in VERBS if needs_verb else word in PREPOSITIONS_AND_PRONOUNS)
-    ]
-
-
-def test_docstrings_begin_with_a_verb_or_a_noun() -> None:
-    files = [path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
-    files += sorted((ROOT / "appliance").glob("*.py"))
-    assert len(files) > len(PACKAGES)
+@pytest.mark.parametrize("folder", FOLDERS)
+def test_docstrings_and_test_names_begin_with_a_verb_or_a_noun(folder: str) -> None:
+    files = [path for path in sorted((ROOT / folder).rglob("*.py")) if not path.is_relative_to(FROZEN)]
+    assert files
     wrong = [
         f"{path.relative_to(ROOT)}:{line}: {word}"
         for path in files
-        for line, word in complaints(path.read_text())
+        for line, word in complaints(path.read_text(encoding="utf-8"))
     ]
-    assert wrong == []
+    assert not wrong, "\n".join(["reword these, or add a missing verb to VERBS:", *wrong])
 
 
-def test_a_wrong_first_word_is_found() -> None:
-    source = '"""What is here."""\nX = 1\n"""For all."""\n'
-    source += 'def f():\n    """The value."""\ndef g():\n    """Return it."""\n'
-    assert complaints(source) == [(1, "What"), (3, "For"), (5, "The")]
+@pytest.mark.parametrize(
+    ("source", "words"),
+    [
+        ('"What is here."', ["What"]),
+        ('"serve: runs a node."', []),
+        ('X = 1; "For all."', ["For"]),
+        ('def f(): "The value."', ["The"]),
+        ('def f(): "Return it."', []),
+        ('class A:\n    def f(self): "The value."', ["The"]),
+        ('class A: "rows: by key."', ["rows"]),
+        ('class A: "sensor, metric: globs."', ["sensor"]),
+        ('class A: "keep_ns 0: for ever."', ["keep_ns"]),
+        ('class A: "`row_count` counts rows."', ["row_count"]),
+        ('class A: "A table. rows: by key."', []),
+        ("def test_what_is_old_goes(): ...", ["test_what_is_old_goes"]),
+        ("async def test_a_stop_wakes_nobody(): ...", ["test_a_stop_wakes_nobody"]),
+        ("def test_an_error_says_what_to_do(): ...", []),
+    ],
+)
+def test_only_bad_openings_are_reported(source: str, words: list[str]) -> None:
+    assert [word for _, word in complaints(source)] == words
