@@ -16,6 +16,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import IO, Any, Final, TypeVar
 
@@ -45,6 +46,7 @@ CHANNEL_OPTIONS: Final = (
 
 Value = TypeVar("Value")
 PORTS_PER_WORKER: Final = 1_500
+PORTS_PER_RESERVATION: Final = 50
 
 _base_port = int(os.environ.get("RAFTBERRY_TEST_BASE_PORT", "17800"))
 _worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
@@ -55,10 +57,13 @@ def free_port() -> int:
     """Return a loopback port on which nothing listens.
 
     Ports only rise, and each worker of pytest has a range of its own, so that no two nodes of a run share one.
+    Ports that another run on this machine has reserved are left out: a test would talk to that run's nodes.
     """
     while True:
         port = _ports["next"]
         _ports["next"] += 1
+        if _reservation(port // PORTS_PER_RESERVATION) is None:
+            continue
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
@@ -66,6 +71,18 @@ def free_port() -> int:
             except OSError:
                 continue
         return port
+
+
+@cache
+def _reservation(block: int) -> socket.socket | None:
+    """Return a socket whose name reserves a block of ports until this process ends. None: another process has it."""
+    holder = socket.socket(socket.AF_UNIX)
+    try:
+        holder.bind(f"\0raftberry-test-ports-{block}")
+    except OSError:
+        holder.close()
+        return None
+    return holder
 
 
 def wait_for(what: str, probe: Callable[[], Value | None], *, timeout_s: float = READY_TIMEOUT_S) -> Value:
