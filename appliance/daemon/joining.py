@@ -155,7 +155,7 @@ class Joiner:
                     forget_intent(self._config.data)
                     return str(error)
                 if str(error) not in self.progress.state:
-                    log.warning("not joined yet, trying on: %s", error)
+                    log.warning("not joined yet, trying again: %s", error)
                 self.progress = replace(self.progress, state=f"trying on: {error}")
                 await asyncio.sleep(delay_s.take() * self._rng.uniform(0.5, 1.0))
         if self._intent.answer:

@@ -187,7 +187,7 @@ class Trust:
         try:
             authority = Authority.parse(pem)
         except ValueError as error:
-            log.warning("a member gave a CA that makes no sense: peer=%s reason=%s", peer.name, error)
+            log.warning("a member sent an invalid CA: peer=%s reason=%s", peer.name, error)
             return
         if authority.pem == self.keyring.authority.pem and authority.key is not None:
             self.keyring.set_authority(authority)

@@ -87,7 +87,7 @@ class Rebuilder:
                 return reason
             if reason != told:
                 told = reason
-                log.warning("not rebuilt yet, asking on: %s", reason)
+                log.warning("not rebuilt yet, asking again: %s", reason)
             await asyncio.sleep(delay_s.take() * self._rng.uniform(0.5, 1.0))
 
     async def _ask_all(self) -> list[peer_pb2.ReplaceResponse]:

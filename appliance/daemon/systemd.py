@@ -126,7 +126,7 @@ class Reload:
         options = options_of(fresh)
         apply(options)
         if ignored := needing_restart(self._config, fresh):
-            log.warning("a restart is needed for what changed in: %s", ", ".join(ignored))
+            log.warning("a restart is needed for changes in: %s", ", ".join(ignored))
         log.info("reloaded level=%s size_max=%d", fresh.log.level, options.store_bytes_max)
         self._notifier.ready("reloaded")
 

@@ -46,7 +46,7 @@ class MemoryBound:
             usual = self._usual_score or self._score.read_text("ascii").strip()
             self._score.write_text(FIRST_TO_END if is_high else usual)
         except OSError as error:
-            log.warning("the kernel's choice of what to end is not changed: reason=%s", error)
+            log.warning("could not change this node's out-of-memory score: reason=%s", error)
             usual = self._usual_score or "0"
         self._usual_score = usual if is_high else ""
         if is_high:

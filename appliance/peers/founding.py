@@ -135,8 +135,7 @@ class FoundingDesk:
         if known and known != request.member_id and self._warned != (request.name, request.member_id):
             self._warned = (request.name, request.member_id)
             log.warning(
-                "a node asks to found that the cluster knows by another id, it lost its data: "
-                "peer=%s member=%s known=%s",
+                "a founding node has a new id, so it lost its data: peer=%s member=%s known=%s",
                 request.name,
                 hex_id(request.member_id),
                 hex_id(known),

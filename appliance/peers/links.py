@@ -110,7 +110,7 @@ class PeerLinks:
             name = inbound.name if inbound else stream.peer()
             host = stream.peer().rpartition(":")[0]
             if self._remarks.is_new(host, str(error)):
-                log.warning("ended a stream that carried no frame of ours: peer=%s reason=%s", name, error)
+                log.warning("ended a stream that carried no valid frame: peer=%s reason=%s", name, error)
         except NotWhoItClaims as error:
             reason = f"refused: {error}"
             log.warning("refused a stranger: peer=%s reason=%s", stream.peer(), error)

@@ -104,7 +104,7 @@ class PeerPort:
                     "refused a connection without a certificate of ours: peer=%s reason=%s", host, error
                 )
         except OSError as error:  # the other end left, or said nothing
-            log.debug("a connection to the peer port came to nothing: reason=%s", error)
+            log.debug("a connection to the peer port failed: reason=%s", error)
         finally:
             if stream is None:
                 connection.close()

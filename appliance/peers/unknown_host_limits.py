@@ -66,7 +66,7 @@ class Remarks:
         self._is_full = len(self._said) >= REMARKS_MAX
         if self._is_full:
             if not was_full:
-                log.warning("many hosts that are no peers: what they do is not told for an hour")
+                log.warning("many hosts that are no peers connect: they are not logged for an hour")
             return False
         self._said[key] = now_s
         return True

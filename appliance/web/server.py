@@ -49,7 +49,7 @@ STOP_S: Final = 2.0
 
 
 class _Protocol(H11Protocol):
-    """One connection, from its first request on that is not plain.
+    """A connection that h11 serves, beginning with its first request that is not a plain write.
 
     It is being answered, or idle for at most KEEP_ALIVE_S, or sending a request within REQUEST_S.
     """
@@ -212,5 +212,5 @@ class WebServer:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS)
             await loop.connect_accepted_socket(make, connection, ssl=self._tls, **limits)
         except OSError as error:
-            log.debug("a connection to a web port came to nothing: reason=%s", error)
+            log.debug("a connection to a web port failed: reason=%s", error)
             connection.close()

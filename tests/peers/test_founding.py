@@ -142,7 +142,7 @@ def test_the_desk_reports_a_wiped_node_once(caplog: pytest.LogCaptureFixture) ->
         for _ in range(3):
             desk.answer(peer_pb2.FoundRequest(name="node-2", member_id=0x99))
     assert [record.getMessage() for record in caplog.records] == [
-        "a node asks to found that the cluster knows by another id, it lost its data: "
+        "a founding node has a new id, so it lost its data: "
         "peer=node-2 member=0000000000000099 known=0000000000000022"
     ]
 

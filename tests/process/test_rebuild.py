@@ -117,7 +117,7 @@ def test_a_rebuild_keeps_the_old_data_until_there_is_a_majority(cluster: Cluster
     cut_journal_short(first)
     first.rebuild_after = "1s"
     first.start()
-    wait_for("the node to ask its peers", lambda: "not rebuilt yet, asking on" in first.log)
+    wait_for("the node to ask its peers", lambda: "not rebuilt yet, asking again" in first.log)
     old_id = (first.data / "identity").read_bytes()
     assert (first.data / "journal").exists()
     second.start()

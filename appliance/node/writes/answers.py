@@ -48,7 +48,7 @@ class Answers:
                 try:
                     tell(outcome)
                 except Exception as error:
-                    log.error("a caller was not told error=%r", error, exc_info=error)
+                    log.error("could not answer a caller error=%r", error, exc_info=error)
                 if is_over():
                     break
         finally:
