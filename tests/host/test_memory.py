@@ -25,9 +25,11 @@ class Ring:
 
 @pytest.fixture(autouse=True)
 def thawed() -> Iterator[None]:
+    gc.unfreeze()
     yield
     gc.unfreeze()
     gc.collect()
+    gc.freeze()
 
 
 @pytest.mark.slow
