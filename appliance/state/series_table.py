@@ -171,20 +171,13 @@ class SeriesTable:
         for message, decoded in columns:
             row = self._writable(message)
             bits = bits_of(decoded.values)
+            span = Span(int(decoded.times.min()), int(decoded.times.max()))
             if message.count >= CHUNK_READINGS_MIN:
-                times = decoded.times
-                chunk = Chunk(
-                    message.codec,
-                    message.count,
-                    message.times,
-                    message.values,
-                    int(times.min()),
-                    int(times.max()),
-                )
+                chunk = Chunk(message.codec, message.count, message.times, message.values, *span)
                 self.facts.head.add_chunk(row, chunk)
             else:
                 self.facts.head.append(row, decoded.times, bits)
-            self._note_written(row, decoded.times, bits)
+            self._note_written(row, decoded.times, bits, span)
 
     def write_lone(self, written: Sequence[command_pb2.SeriesColumns]) -> bool:
         """Write single readings, many times as fast as `write`.
@@ -292,12 +285,11 @@ class SeriesTable:
             facts.written_from[row] = time
         self.reading_count += 1
 
-    def _note_written(self, row: int, times: Times, bits: Bits) -> None:
+    def _note_written(self, row: int, times: Times, bits: Bits, span: Span) -> None:
         """Update the figures of a row from `_writable`."""
         facts = self.facts
         count = len(times)
-        min_time = int(times.min())
-        max_time = int(times.max())
+        min_time, max_time = span
         place = count - 1
         if times[place] != max_time:
             place -= int(np.argmax(times[::-1]))
