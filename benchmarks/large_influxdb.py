@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -22,16 +23,19 @@ from tests.process.nodes import wait_for
 TIMEOUT_S: Final = 600
 SERIES_PER_BODY: Final = 20
 
-COMPRESS_SOON: Final = 'cache-snapshot-write-cold-duration = "20s"\n'
-"""InfluxDB is measured when it has compressed its write-ahead log. By default it waits ten minutes with that."""
+COMPRESS_SOON: Final = 'cache-snapshot-write-cold-duration = "1s"\n'
+"""InfluxDB is measured when it has compressed its write-ahead log. By default it waits ten minutes with that.
+
+The setting is used only after all writes: with 20 s during the writes, InfluxDB 1.6.7 lacked readings afterwards.
+"""
 
 
 def fill(folder: Path, data: TwoYears) -> None:
-    with _running(folder) as (system, connection):
+    with _running(folder) as (_, connection):
         bodies = data.bodies()
         while body := b"".join(islice(bodies, SERIES_PER_BODY)):
             _post(connection, "/write?db=bench&precision=ms", body)
-        wait_for("an empty write-ahead log", lambda: _is_compressed(system), timeout_s=TIMEOUT_S)
+    _compress(folder)
 
 
 def measure(folder: Path, data: TwoYears) -> Costs:
@@ -47,8 +51,8 @@ def measure(folder: Path, data: TwoYears) -> Costs:
 
 
 @contextmanager
-def _running(folder: Path) -> Iterator[tuple[Influxdb, HTTPConnection]]:
-    system = Influxdb(folder, keeps_data=True, data_settings=COMPRESS_SOON)
+def _running(folder: Path, data_settings: str = "") -> Iterator[tuple[Influxdb, HTTPConnection]]:
+    system = Influxdb(folder, keeps_data=True, data_settings=data_settings)
     try:
         system.start()
         with closing(HTTPConnection(system.endpoints[0], timeout=TIMEOUT_S)) as connection:
@@ -57,16 +61,21 @@ def _running(folder: Path) -> Iterator[tuple[Influxdb, HTTPConnection]]:
         system.stop()
 
 
-def _is_compressed(system: Influxdb) -> bool:
-    try:
-        return not any(path.stat().st_size for path in system.data(0).rglob("*.wal"))
-    except FileNotFoundError:
-        return False
+def _compress(folder: Path) -> None:
+    with _running(folder, COMPRESS_SOON) as (system, connection):
+        wait_for("empty caches", lambda: _cached_bytes(connection) == 0, timeout_s=TIMEOUT_S)
+    # InfluxDB keeps the files of the log that it found at its start, although it has stored their readings.
+    shutil.rmtree(system.data(0) / "wal")
+
+
+def _cached_bytes(connection: HTTPConnection) -> int:
+    figures = json.loads(_post(connection, "/debug/vars", b""))
+    return sum(one["values"]["memBytes"] for name, one in figures.items() if name.startswith("tsm1_cache"))
 
 
 def _by_day(connection: HTTPConnection) -> Days:
     span = f"time >= {START_NS} AND time < {END_NS}"
-    statement = f"SELECT mean({METRIC}) FROM readings WHERE {span} GROUP BY time(1d), sensor"
+    statement = f"SELECT mean({METRIC}) FROM readings WHERE {span} GROUP BY time(1d), sensor fill(none)"
     began = time.perf_counter()
     answer = _post(connection, "/query?" + urlencode({"db": "bench", "epoch": "ms", "q": statement}), b"")
     seconds = time.perf_counter() - began
