@@ -68,4 +68,4 @@ def test_one_host_does_not_silence_remarks_about_others(caplog: pytest.LogCaptur
     assert caplog.text == ""
     told = sum(remarks.is_new(f"host {number}", "x") for number in range(1_000))
     assert told == unknown_host_limits.REMARKS_MAX - unknown_host_limits.REMARKS_OF_HOST_MAX - 1
-    assert caplog.text.count("what they do is not told for an hour") == 1
+    assert caplog.text.count("they are not logged for an hour") == 1
