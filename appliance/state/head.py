@@ -102,6 +102,11 @@ class Head:
         """The number of readings that are not compressed."""
         return self._earlier_count + self._part.count
 
+    @property
+    def weight(self) -> int:
+        """The memory in use, counted in single readings. A compressed one takes about a quarter."""
+        return self.single_count + self._chunked_count // 4
+
     def append_one(self, row: int, time: int, bits: int) -> None:
         part = self._part
         if part.count == PART_READINGS:

@@ -279,7 +279,7 @@ class StateMachine(StateReads):
     @property
     def is_memory_full(self) -> bool:
         """Whether memory holds so many readings that a checkpoint is due, however short the log is."""
-        held = self._tables.series.facts.head.count
+        held = self._tables.series.facts.head.weight
         is_segmented = self.feature_level >= features.SEGMENTS
         return is_segmented and held >= self._options.segments.memory_readings_max
 
