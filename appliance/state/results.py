@@ -173,6 +173,13 @@ class EntryEffects:
     readings: tuple[command_pb2.SeriesColumns | NamedList, ...] = ()
     key_events: tuple[KeyEvent, ...] = ()
 
+    def columns(self) -> list[command_pb2.SeriesColumns]:
+        """Return all readings as writes by name have them. It makes a message of each reading of a list."""
+        parts = [
+            written.columns() if isinstance(written, NamedList) else [written] for written in self.readings
+        ]
+        return [columns for part in parts for columns in part]
+
 
 class Aggregation(IntEnum):
     """The numbers of raftberry.v1.Aggregation; RAW is its UNSPECIFIED."""

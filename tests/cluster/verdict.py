@@ -154,7 +154,7 @@ def _note_effects(told: Told, applied: Applied, machine: StateMachine) -> None:
         partial(machine.find_keys, reader=MemoryStore(MemoryDisk()).snapshot()),
     )
     readings = []
-    for columns in brought.readings:
+    for columns in brought.columns():
         decoded = decode_columns(columns)
         readings.append(
             (columns.sensor, columns.metric, tuple(decoded.times.tolist()), tuple(decoded.values.tolist()))

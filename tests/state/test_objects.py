@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 
 from appliance import features
 from appliance.state import EntryEffects, EntryOutcome, QuerySpec, StateMachine, StateOptions, effects, facts
-from appliance.state.listed_writes import NamedList
 from appliance.state.operations import (
     delete_series,
     encode_columns,
@@ -95,8 +94,7 @@ class Node:
     def effects(self, outcome: EntryOutcome) -> EntryEffects:
         find_keys = partial(self.state.find_keys, reader=self.store.reader())
         found = effects(self.commands[outcome.index], outcome, find_keys)
-        by_name = [one.columns() if isinstance(one, NamedList) else [one] for one in found.readings]
-        return EntryEffects(tuple(columns for one in by_name for columns in one), found.key_events)
+        return EntryEffects(tuple(found.columns()), found.key_events)
 
     def answers(self) -> Iterator[object]:
         yield self.state.hash(self.store.reader())

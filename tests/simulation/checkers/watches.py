@@ -18,7 +18,6 @@ from appliance.errors import HistoryGone, IndexNotReached, NotApplied
 from appliance.node.reads.watches import AppliedEffects, Watches
 from appliance.node.workers import ThreadWorkers
 from appliance.state import KeyEventKind
-from appliance.state.listed_writes import NamedList
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.reference import Reference
 from tests.simulation.failure import CheckFailed, require
@@ -167,11 +166,7 @@ class WatchChecker(Checker):
     def check_content(self, item: AppliedEffects) -> None:
         """Check that every reader sees the same effects of an entry, and that they agree with the reference."""
         self.counts["seen"] += 1
-        told = [
-            columns
-            for written in item.effects.readings
-            for columns in (written.columns() if isinstance(written, NamedList) else [written])
-        ]
+        told = item.effects.columns()
         content = (
             tuple(columns.SerializeToString(deterministic=True) for columns in told),
             item.effects.key_events,
