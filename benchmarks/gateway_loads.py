@@ -60,7 +60,7 @@ class Sizes:
     readings: int = 600
     keys: int = 100_000
     rated: int = 10_000_000
-    rest_s: float = 12.0
+    rest_s: float = 7.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +121,7 @@ def kept(cluster: Cluster, sizes: Sizes) -> Rows:
     count = sizes.series * sizes.readings
     with _repeating(lambda: _memory_mib(cluster), pause_s=0.05) as memory_mib:
         yield from _rated(name, count, _pids(cluster), lambda: send(leader, requests))
-        time.sleep(sizes.rest_s)
+        _wait_for_rest(cluster, sizes.rest_s)
     yield f"{name}: peak of a node, MiB", max(memory_mib)
     yield f"{name}: a node at rest, MiB", _memory_mib(cluster)
     sampled = random.Random(0).sample(range(sizes.series), SAMPLED_SERIES)
@@ -154,6 +154,13 @@ def stored_count(node: Node) -> int:
     request = reading_pb2.QueryRequest(sensor="*", metric="*", aggregations=[reading_pb2.AGGREGATION_COUNT])
     answers = reading_pb2_grpc.ReadingServiceStub(node.channel).Query(request, timeout=CALL_TIMEOUT_S)
     return sum(readings.int_value[0] for answer in answers for readings in answer.readings)
+
+
+def _wait_for_rest(cluster: Cluster, rest_s: float) -> None:
+    """Wait until no node has written for this long. Merges go on after the last reading."""
+    written = None
+    while written != (written := [psutil.Process(pid).io_counters().write_bytes for pid in _pids(cluster)]):
+        time.sleep(rest_s)
 
 
 def _rated(name: str, count: int, pids: Sequence[int], work: Callable[[], object]) -> Rows:
