@@ -9,7 +9,7 @@ holds back only its own watch (the node then reads for it from the journal).
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from typing import Final
 
@@ -21,6 +21,7 @@ from appliance.api.port import AppliedEffects, Node
 from appliance.errors import Unauthenticated
 from appliance.limits import KIB, MIB, STREAM_STALL_S_MAX
 from appliance.rpc import CallOver
+from appliance.state.bounded_cache import BoundedCache
 
 PROGRESS_SECONDS: Final = 5.0
 
@@ -44,8 +45,7 @@ class FanOut:
     """Messages for many watchers, made and encoded once for all watchers with the same filter."""
 
     def __init__(self) -> None:
-        self._kept: OrderedDict[tuple[Hashable, int], tuple[bytes, ...]] = OrderedDict()
-        self._size_bytes = 0
+        self._kept: BoundedCache[tuple[Hashable, int], tuple[bytes, ...]] = BoundedCache(FAN_OUT_BYTES_MAX)
 
     def shared(self, key: Hashable, make: Callable[[AppliedEffects], Sequence[Message]]) -> Responses:
         """Return a function that gives all watchers with an equal key the same encoded messages.
@@ -57,20 +57,10 @@ class FanOut:
             found = self._kept.get((key, applied.index))
             if found is None:
                 found = tuple(message.SerializeToString() for message in make(applied))
-                self._keep((key, applied.index), found)
+                self._kept.put((key, applied.index), found, _KEPT_OVERHEAD + sum(map(len, found)))
             return found
 
         return responses
-
-    def _keep(self, key: tuple[Hashable, int], found: tuple[bytes, ...]) -> None:
-        self._kept[key] = found
-        self._size_bytes += _size(found)
-        while self._size_bytes > FAN_OUT_BYTES_MAX:
-            self._size_bytes -= _size(self._kept.popitem(last=False)[1])
-
-
-def _size(messages: tuple[bytes, ...]) -> int:
-    return _KEPT_OVERHEAD + sum(map(len, messages))
 
 
 class _Outbox:

@@ -1,4 +1,4 @@
-"""Where the windows of a roll-up begin and end. Immutable, so any thread may ask."""
+"""The bounds of a roll-up's windows. They never change, so any thread may read them."""
 
 from __future__ import annotations
 

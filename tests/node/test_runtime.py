@@ -19,7 +19,7 @@ from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.options import NodeOptions
-from appliance.node.reads import scan, watches
+from appliance.node.reads import scan
 from appliance.node.reads.scan import RunningScan
 from appliance.node.runtime import Node
 from appliance.node.workers import ThreadWorkers
@@ -329,7 +329,7 @@ async def test_a_cancelled_watch_leaves_nothing_behind(alone: Alone) -> None:
 
 
 async def test_decoded_entries_are_kept_by_size(alone: Alone, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watches, "WATCH_QUEUE_BYTES_MAX", 50 * KIB)
+    monkeypatch.setattr(alone.node.watches._decoded, "_bytes_max", 50 * KIB)
     watch = alone.node.watches.watch(alone.core.state.position.index)
     for _ in range(10):
         await alone.node.write(put(value=bytes(16 * KIB)), deadline_ns=None)

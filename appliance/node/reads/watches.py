@@ -7,7 +7,7 @@ and a few KiB. It only falls behind, and gets HistoryGone if the log that it nee
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from functools import partial
@@ -18,6 +18,7 @@ from appliance.model import Entry
 from appliance.node.core import NodeCore
 from appliance.node.workers import ThreadWorkers
 from appliance.state import Applied, EntryEffects, effects
+from appliance.state.bounded_cache import BoundedCache
 from appliance.state.entry import command_of
 from appliance.storage.store import StoreReader
 
@@ -64,8 +65,7 @@ class Watches:
         self._pausing: deque[asyncio.Future[None]] = deque()
         """The watchers that have reached their limit for a turn. One of them continues in each turn."""
 
-        self._decoded: OrderedDict[int, tuple[EntryEffects, int]] = OrderedDict()
-        self._decoded_bytes = 0
+        self._decoded: BoundedCache[int, EntryEffects] = BoundedCache(WATCH_QUEUE_BYTES_MAX)
         self.count = 0
         core.applied_listeners.append(self._on_applied)
         core.interruption_listeners.append(self._wake_all)
@@ -195,7 +195,7 @@ class Watches:
         looked_at.size_bytes += _EFFECTS_OVERHEAD
         kept = self._decoded.get(index)
         if kept is not None:
-            return kept[0]
+            return kept
         command = command_of(index, encoded)
         if not command:
             return EntryEffects()
@@ -215,13 +215,8 @@ class Watches:
 
         The oldest are dropped when their size passes the bound.
         """
-        if index in self._decoded:
-            return
-        size += _EFFECTS_OVERHEAD
-        self._decoded[index] = (found, size)
-        self._decoded_bytes += size
-        while self._decoded_bytes > WATCH_QUEUE_BYTES_MAX:
-            self._decoded_bytes -= self._decoded.popitem(last=False)[1][1]
+        if self._decoded.get(index) is None:
+            self._decoded.put(index, found, size + _EFFECTS_OVERHEAD)
 
     def _on_applied(self, applied: Applied) -> None:
         if self.count and applied.command is not None:

@@ -62,12 +62,12 @@ async def test_a_thousand_watchers_see_everything_and_the_slow_ones_hold_no_memo
     indexes = await write(alone, ENTRIES)
     assert await asyncio.gather(*fast) == [indexes] * (WATCHERS - SLOW)
     found = alone.node.watches
-    assert found._decoded_bytes <= BOUND_BYTES
+    assert found._decoded.size_bytes <= BOUND_BYTES
     assert len(found._decoded) < ENTRIES / 2
     assert not found._waiting
     caught_up = await asyncio.gather(*(take(watch, ENTRIES) for watch in open_watches[:SLOW]))
     assert caught_up == [indexes] * SLOW
-    assert found._decoded_bytes <= BOUND_BYTES
+    assert found._decoded.size_bytes <= BOUND_BYTES
     await end(alone)
 
 
