@@ -38,6 +38,9 @@ wait_for "the reading is still there" has_reading
 show raftberry latest --timeout 60s
 pid=$(systemctl show raftberry -p MainPID --value)
 show sh -c "nsenter -t $pid -m ls /dev/shm; nsenter -t $pid -m df -h /dev/shm | tail -n 1; ls /dev/shm | wc -l"
+unpacked=$(nsenter -t "$pid" -m df -B1 --output=used /dev/shm | tail -n 1)
+say "unpacked: $((unpacked)) bytes"
+((0 < unpacked && unpacked <= 60000000)) || finish "FAILED: the unpacked executable must take at most 60 MB"
 
 # Test a memory limit that is really too small. Containers cannot, as they have no memory controller.
 group=/sys/fs/cgroup$(systemctl show raftberry -p ControlGroup --value)
