@@ -33,8 +33,9 @@ EVERYWHERE = {"google.protobuf", "raftberry", "api"}
 
 OUTSIDE = {
     "storage": {"lmdb"},
-    "state": {"numpy", "pcodec"},
-    "consensus": {"pysyncobj"},
+    # msgspec's Struct is for values that are made for each write or block: a frozen dataclass takes 8 times as long.
+    "state": {"numpy", "pcodec", "msgspec"},
+    "consensus": {"pysyncobj", "msgspec"},
     "node": set[str](),
     "rpc": {"grpc"},
     "api": {"grpc", "grpc_health", "grpc_reflection", "grpc_status", "google.rpc", "numpy"},

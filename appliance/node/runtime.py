@@ -272,8 +272,10 @@ class Node:
             await capture(prepared)
             share.keep(prepared.views.taken_count)
             give_back = held.pop_all().close
+        # Reading ahead takes some megabytes, and several queries use several cores without it.
+        is_alone = self._scan_room.taken_count == 1
         return RunningScan(
-            prepared.run(),
+            prepared.run(self._workers.begin_beside if is_alone else None),
             prepared.reader,
             self._workers,
             position=prepared.position,

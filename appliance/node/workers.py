@@ -58,6 +58,7 @@ class ThreadWorkers:
         self._thread = threading.Thread(target=self._run, name="committer", daemon=True)
         self._thread.start()
         self.pool = ThreadPoolExecutor(max_workers=2, thread_name_prefix="reader")
+        self._helper = ThreadPoolExecutor(max_workers=1, thread_name_prefix="decoder")
 
     def write(self, name: str, work: Callable[[], Result], done: Callable[[Result], None]) -> None:
         self._jobs.put(
@@ -78,12 +79,17 @@ class ThreadWorkers:
             self.guarded(partial(_raise, error))
             raise Quarantined(str(error)) from error
 
+    def begin_beside(self, work: Callable[[], Result]) -> Callable[[], Result]:
+        """Begin `work` for a reader of the pool in another thread. Return a function that waits for the result."""
+        return self._helper.submit(work).result
+
     def stop(self) -> None:
         """Finish the given work, then end the threads."""
         self._jobs.put(None)
         self._thread.join()
         self._store_writer.shutdown()
         self.pool.shutdown()
+        self._helper.shutdown()
 
     def _deadly(self, name: str, work: Callable[[], Result], failpoints: Failpoints) -> Callable[[], Result]:
         def passing() -> Result:

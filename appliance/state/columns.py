@@ -10,16 +10,16 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
-from itertools import accumulate, pairwise
 from typing import Any, Final
 
 import numpy as np
+from msgspec import Struct
 from numpy.typing import NDArray
 from pcodec import ChunkConfig, DeltaSpec, ModeSpec, standalone
 
 from appliance import limits
 from appliance.errors import InvalidArgument
+from appliance.state.joined_columns import join_columns
 from raftberry.internal.v1 import command_pb2
 
 Times = NDArray[np.int64]
@@ -39,6 +39,10 @@ _QUICK: Final = ChunkConfig(
 """The configuration for readings that are encoded again when they go into a block. 128 readings take 12 us instead of
 90, and 7.4 bytes each instead of 4."""
 
+_EVEN_TIMES_PER_BYTE: Final = 4
+"""Times count as evenly spaced if the quick configuration gets this many into a byte. pcodec's own search then takes
+eight times as long, and its result for 1,000 times has 316 bytes instead of 36."""
+
 _COMPRESSED_MIN: Final = 8
 """The least number of figures worth compressing. Fewer are smaller as they are."""
 
@@ -46,16 +50,14 @@ _INTEGERS: Final[np.dtype[Any]] = np.dtype(np.int64)
 _FLOATS: Final[np.dtype[Any]] = np.dtype(np.float64)
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Columns:
+class Columns(Struct, frozen=True, eq=False, gc=False):
     """Readings of one series in the order they were written; both arrays have the same length."""
 
     times: Times
     values: Values
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Chunk:
+class Chunk(Struct, frozen=True, eq=False, gc=False):
     """Readings of one series as written, packed. The codec is that of SeriesColumns."""
 
     codec: int
@@ -80,11 +82,19 @@ def pack(times: Times, values: Values, *, is_quick: bool = False) -> tuple[int, 
     """Return codec, times and values. The codec is pcodec if there are enough readings and it is smaller."""
     if len(times) >= limits.ENCODE_READINGS_MIN:
         config = _QUICK if is_quick else _CONFIG
-        packed_times: bytes = standalone.simple_compress(np.ascontiguousarray(times), config)
+        packed_times = _pack_times(np.ascontiguousarray(times), is_quick=is_quick)
         packed_values: bytes = standalone.simple_compress(np.ascontiguousarray(values), config)
         if len(packed_times) + len(packed_values) < RAW_BYTES_PER_READING * len(times):
             return CODEC_PCODEC, packed_times, packed_values
     return CODEC_RAW, times.tobytes(), values.tobytes()
+
+
+def _pack_times(times: Times, *, is_quick: bool) -> bytes:
+    quick: bytes = standalone.simple_compress(times, _QUICK)
+    if is_quick or len(quick) * _EVEN_TIMES_PER_BYTE <= len(times):
+        return quick
+    searched: bytes = standalone.simple_compress(times, _CONFIG)
+    return min(quick, searched, key=len)
 
 
 def pack_column(column: NDArray[Any], config: ChunkConfig = _QUICK) -> tuple[int, bytes]:
@@ -178,31 +188,29 @@ def unpack_column(codec: int, count: int, dtype: np.dtype[Any], packed: bytes | 
         if len(packed) != 8 * count:
             raise ValueError(f"{len(packed)} bytes for {count} readings of 8 bytes")
         return np.frombuffer(packed, dtype)
+    if codec != CODEC_PCODEC:
+        raise ValueError(f"codec {codec} is not known to this version")
     column = np.empty(count, dtype)
-    _unpack_into(column, codec, packed)
+    try:
+        progress = standalone.simple_decompress_into(packed, column)
+    except (RuntimeError, TypeError) as error:
+        raise ValueError(f"{len(packed)} bytes are no pcodec column: {error}") from error
+    if progress.n_processed != count or not progress.finished:
+        raise ValueError(f"the column does not hold {count} readings")
     return column
 
 
 def unpack_chunks(chunks: Sequence[Chunk], *, integer: bool) -> Columns:
     """Decode chunks, one after the other, into one pair of columns. Raises ValueError like `unpack`."""
-    bounds = [0, *accumulate([chunk.count for chunk in chunks])]
-    times = np.empty(bounds[-1], _INTEGERS)
-    values = np.empty(bounds[-1], value_dtype(integer=integer))
-    for chunk, (begin, end) in zip(chunks, pairwise(bounds), strict=True):
-        _unpack_into(times[begin:end], chunk.codec, chunk.times)
-        _unpack_into(values[begin:end], chunk.codec, chunk.values)
-    return Columns(times, values)
+    return Columns(
+        _unpack_joined(chunks, [chunk.times for chunk in chunks], _INTEGERS),
+        _unpack_joined(chunks, [chunk.values for chunk in chunks], value_dtype(integer=integer)),
+    )
 
 
-def _unpack_into(column: Values, codec: int, packed: bytes | memoryview) -> None:
-    if codec == CODEC_RAW:
-        column[:] = unpack_column(codec, len(column), column.dtype, packed)
-        return
-    if codec != CODEC_PCODEC:
-        raise ValueError(f"codec {codec} is not known to this version")
-    try:
-        progress = standalone.simple_decompress_into(packed, column)
-    except (RuntimeError, TypeError) as error:
-        raise ValueError(f"{len(packed)} bytes are no pcodec column: {error}") from error
-    if progress.n_processed != len(column) or not progress.finished:
-        raise ValueError(f"the column does not hold {len(column)} readings")
+def _unpack_joined(chunks: Sequence[Chunk], packed: Sequence[bytes], dtype: np.dtype[Any]) -> Values:
+    """Decode the times, or the values, of all chunks. packed: that column of each chunk."""
+    if all(chunk.codec == CODEC_PCODEC for chunk in chunks) and (joined := join_columns(packed)):
+        return unpack_column(CODEC_PCODEC, sum([chunk.count for chunk in chunks]), dtype, joined)
+    pairs = zip(chunks, packed, strict=True)
+    return np.concatenate([unpack_column(chunk.codec, chunk.count, dtype, one) for chunk, one in pairs])

@@ -34,6 +34,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from appliance import limits
 from appliance.errors import CorruptData
 from appliance.model import Member, MemberId
@@ -80,8 +82,7 @@ class Meta:
     has_facts: bool = False
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Block:
+class Block(Struct, frozen=True, eq=False, gc=False):
     """Readings in the store. The chunks are in order of time and do not overlap.
 
     Within a chunk, readings may be unsorted.
@@ -309,14 +310,16 @@ def decode_block(key: bytes, record: bytes) -> Block:
     def read(cursor: Cursor) -> Block:
         series_id, _, sequence = _BLOCK_KEY.unpack(key)
         integer, chunk_count = cursor.unpack(_BLOCK)
-        headers = [cursor.unpack(CHUNK) for _ in range(chunk_count)]
-        if not headers or not all(0 < header[1] <= limits.BLOCK_READINGS_MAX for header in headers):
-            raise ValueError(f"{[header[1] for header in headers]} readings")
-        chunks = tuple(
-            Chunk(codec, count, cursor.take(times_size), cursor.take(values_size), min_time, max_time)
-            for codec, count, min_time, max_time, times_size, values_size in headers
-        )
-        return Block(series_id, sequence, bool(integer), chunks)
+        if not chunk_count:
+            raise ValueError("no readings")
+        chunks: list[Chunk] = []
+        for header in CHUNK.iter_unpack(cursor.take(chunk_count * CHUNK.size)):
+            codec, count, min_time, max_time, times_size, values_size = header
+            if not 0 < count <= limits.BLOCK_READINGS_MAX:
+                raise ValueError(f"{count} readings")
+            times = cursor.take(times_size)
+            chunks.append(Chunk(codec, count, times, cursor.take(values_size), min_time, max_time))
+        return Block(series_id, sequence, bool(integer), tuple(chunks))
 
     if record[:1] == _FORMAT:
         return _decode_block_1(key, record)

@@ -1,7 +1,7 @@
 """Queries: captured on the loop, then run in a pool thread while apply goes on.
 
 Invariant: every chunk shows the state at `position`, whatever is applied or checkpointed meanwhile. Memory is bounded
-by QUERY_CHUNK_READINGS, AGGREGATED_READINGS and SEGMENT_READINGS_MAX, not by the range.
+by QUERY_CHUNK_READINGS, COARSE_READINGS and SEGMENT_READINGS_MAX, not by the range.
 """
 
 from __future__ import annotations
@@ -21,13 +21,17 @@ from appliance.state.series_moment import Found
 from appliance.state.series_table import SeriesTable
 from appliance.state.series_view import SeriesView, view_series
 from appliance.state.stored_readings import StoredReadings
-from appliance.state.sweep import read_ascending, rechunk
+from appliance.state.sweep import Helper, one_ahead, read_ascending, rechunk
 from appliance.state.windows import WindowGrid
 from appliance.storage.store import StoreReader
 
 QUERY_CHUNK_READINGS: Final = 8_192
 AGGREGATED_READINGS: Final = 32_000
-"""The most readings that are decoded and aggregated at once. malloc would map a longer column, at a cost per page."""
+"""The most readings that are decoded and aggregated at once."""
+
+COARSE_READINGS: Final = 128_000
+COARSE_STEP_NS_MIN: Final = 3_600 * 10**9
+"""The least width of windows for which COARSE_READINGS are aggregated at once: a fifth faster, with few results."""
 
 SEGMENT_READINGS_MAX: Final = 65_536
 """The most readings that a descending query reverses at once."""
@@ -57,20 +61,24 @@ class PreparedQuery:
         """Capture another slice. Return True when the query can be run."""
         return self.views.capture_some()
 
-    def run(self) -> Iterator[QueryChunk]:
+    def run(self, helper: Helper | None = None) -> Iterator[QueryChunk]:
         """Yield chunks in order of (sensor, metric), and for each aggregation in order of time (or reverse).
 
         Aggregations of one series take turns. Closes the reader at the end, or when the query is closed or abandoned.
+        helper: decodes the next readings of long series meanwhile.
         """
+        if self.spec.descending or not (self.spec.aggregations and self.spec.has_steps):
+            helper = None
         try:
             assert self.views.is_over, "captured in part"
             store = StoredReadings(self.reader)
             first = TIME_MIN if self.spec.start is None else self.spec.start
             last = TIME_MAX if self.spec.end is None else self.spec.end - 1
-            for view in store.gathered(self.views.results(), lambda view: view, first=first, last=last):
+            views = store.gathered(self.views.results(), lambda view: view, first=first, last=last)
+            begun = ((view, self._begin_series(view, store, helper)) for view in views)
+            for view, results in one_ahead(begun) if helper else begun:
                 self.check_wanted()
-                if view.integer is not None:
-                    yield from self._run_series(view, store)
+                yield from self._chunks_of(view, results)
         except _Abandoned:
             return
         finally:
@@ -92,18 +100,19 @@ class PreparedQuery:
         self.views.close()
         self.reader.close()
 
-    def _run_series(self, view: SeriesView, store: StoredReadings) -> Iterator[QueryChunk]:
+    def _begin_series(self, view: SeriesView, store: StoredReadings, helper: Helper | None) -> Segment:
         spec = self.spec
         first = view.first_time if spec.start is None else max(view.first_time, spec.start)
         last = view.last_time if spec.end is None else min(view.last_time, spec.end - 1)
-        if first > last:
-            return
-        read = _Read(view, spec, self.grid, store, self.check_wanted)
+        if view.integer is None or first > last:
+            return iter(())
+        read = _Read(view, spec, self.grid, store, self.check_wanted, helper)
         if spec.descending and (spec.has_steps or not spec.aggregations):
-            results = _descending(read, view, first=first, last=last)
-        else:
-            results = read.ascending(first, last)
-        for aggregation, columns in _limited(results, spec):
+            return _descending(read, view, first=first, last=last)
+        return read.ascending(first, last)
+
+    def _chunks_of(self, view: SeriesView, results: Segment) -> Iterator[QueryChunk]:
+        for aggregation, columns in _limited(results, self.spec):
             is_sum = aggregation in (Aggregation.SUM, Aggregation.INCREASE)
             values = exact_floats(columns.values) if is_sum else columns.values
             yield QueryChunk(
@@ -133,12 +142,19 @@ class _Read:
     grid: WindowGrid
     store: StoredReadings
     check: Callable[[], None]
+    helper: Helper | None
 
     def ascending(self, first: int, last: int) -> Segment:
         spec = self.spec
-        at_once = AGGREGATED_READINGS if spec.aggregations else 0
+        at_once = self._aggregated_at_once(first) if spec.aggregations else 0
         pieces = read_ascending(
-            self.view, self.store, first=first, last=last, check=self.check, at_once=at_once
+            self.view,
+            self.store,
+            first=first,
+            last=last,
+            check=self.check,
+            at_once=at_once,
+            helper=self.helper,
         )
         if spec.aggregations:
             aggregator = Aggregator(
@@ -148,10 +164,12 @@ class _Read:
                 label=spec.start,
                 previous=None if CHANGES.isdisjoint(spec.aggregations) else self._last_before(first),
             )
-            yield from aggregator.run(self._checked(rechunk(pieces, AGGREGATED_READINGS)))
-        else:
-            for piece in pieces:
-                yield {Aggregation.RAW: piece}
+            return aggregator.run(self._checked(rechunk(pieces, at_once)))
+        return ({Aggregation.RAW: piece} for piece in pieces)
+
+    def _aggregated_at_once(self, first: int) -> int:
+        is_coarse = self.spec.has_steps and self.grid.width_at(first) >= COARSE_STEP_NS_MIN
+        return COARSE_READINGS if is_coarse else AGGREGATED_READINGS
 
     def _last_before(self, time: int) -> Columns | None:
         """Return the last reading that has a value before a time. Searches ever longer spans backwards."""

@@ -29,12 +29,16 @@ class Cursor:
         self._place = 1
 
     def unpack(self, layout: struct.Struct) -> tuple[int, ...]:
-        return layout.unpack(self.take(layout.size))
+        place = self._place
+        self._place = place + layout.size
+        if self._place > len(self._record):
+            raise self._too_short()
+        return layout.unpack_from(self._record, place)
 
     def take(self, size: int) -> bytes:
         taken = self._record[self._place : self._place + size]
         if len(taken) != size:
-            raise ValueError(f"ends after {len(self._record)} bytes")
+            raise self._too_short()
         self._place += size
         return taken
 
@@ -49,6 +53,9 @@ class Cursor:
     def end(self) -> None:
         if self._place != len(self._record):
             raise ValueError(f"{len(self._record) - self._place} bytes too many")
+
+    def _too_short(self) -> ValueError:
+        return ValueError(f"ends after {len(self._record)} bytes")
 
 
 def check_countable(*figures: int) -> None:
@@ -66,12 +73,11 @@ def encode_text(text: str) -> bytes:
 
 
 def decode(table: str, key: bytes, record: bytes, read: Callable[[Cursor], T], *, wanted: int = FORMAT) -> T:
-    where = f"store {table} {key!r}"
     if not record:
-        raise CorruptData(where, "the record is empty; rebuild this node from its peers")
+        raise CorruptData(_where(table, key), "the record is empty; rebuild this node from its peers")
     if record[0] != wanted:
         raise WrittenByNewer(
-            f"{where}: format {record[0]} is not known to this version ({wanted}); start the version that "
+            f"{_where(table, key)}: format {record[0]} is not known to this version ({wanted}); start the version that "
             "wrote it, or a later one"
         )
     cursor = Cursor(record)
@@ -79,5 +85,9 @@ def decode(table: str, key: bytes, record: bytes, read: Callable[[Cursor], T], *
         value = read(cursor)
         cursor.end()
     except (ValueError, struct.error) as error:
-        raise CorruptData(where, f"{error}; rebuild this node from its peers") from error
+        raise CorruptData(_where(table, key), f"{error}; rebuild this node from its peers") from error
     return value
+
+
+def _where(table: str, key: bytes) -> str:
+    return f"store {table} {key!r}"

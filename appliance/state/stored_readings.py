@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVar
+
+from msgspec import Struct
 
 from appliance.state.chunks import TIME_MIN, Span, load_chunk, raw_chunk
 from appliance.state.columns import Chunk
@@ -38,8 +39,7 @@ GATHERED_READINGS_MAX: Final = 1 << 18
 Item = TypeVar("Item")
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Run:
+class Run(Struct, frozen=True, eq=False, gc=False):
     """Readings that were written together. Those within the spans of `dropped` are not valid."""
 
     order: Order

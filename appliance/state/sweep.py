@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterator
-from itertools import chain, pairwise
+from functools import partial
+from itertools import chain, islice, pairwise
+from typing import Final, TypeVar
 
 import numpy as np
 
@@ -17,6 +19,15 @@ from appliance.state.chunks import TIME_MAX, TIME_MIN, clip, load_chunks, withou
 from appliance.state.columns import Columns, concatenate, sort_keep_last
 from appliance.state.series_view import SeriesView
 from appliance.state.stored_readings import Order, Run, StoredReadings, begin_of, memory_order
+
+AHEAD_READINGS_MIN: Final = 50_000
+"""The fewest readings that are worth two changes of threads."""
+
+Decoding = Callable[[], Columns]
+Helper = Callable[[Decoding], Decoding]
+"""Begins a decoding in another thread, and returns a function that waits for its result."""
+
+Item = TypeVar("Item")
 
 
 def read_ascending(
@@ -27,26 +38,53 @@ def read_ascending(
     last: int,
     check: Callable[[], None] = lambda: None,
     at_once: int = 0,
+    helper: Helper | None = None,
 ) -> Iterator[Columns]:
-    """Yield the readings with first <= time <= last, in pieces of any length above 0.
+    """Return the readings with first <= time <= last, in pieces of any length above 0.
 
     check: called before each run is decoded or skipped, some milliseconds apart. An exception from it ends the read.
     at_once: up to this many readings are decoded together. That is faster for a caller that reads them all.
+    helper: decodes the next readings while the caller works. It gets the first ones during this call.
     """
-    integer = bool(view.integer)
     where = f"series {view.sensor}/{view.metric}"
-    opened: Opened = []
+
+    def begin(batch: list[Run]) -> tuple[Run, Decoding]:
+        chunks = [run.chunk for run in batch]
+        decode = partial(load_chunks, chunks, integer=bool(view.integer), where=where)
+        if helper is None or sum([chunk.count for chunk in chunks]) < AHEAD_READINGS_MIN:
+            return batch[0], decode
+        return batch[0], helper(decode)
+
     runs = heapq.merge(store.runs(view, first, last), _memory_runs(view), key=begin_of)
-    for batch in _batches(_within(runs, first, last, check), at_once):
+    batches = map(begin, _batches(_within(runs, first, last, check), at_once))
+    return _merged(batches if helper is None else one_ahead(batches), first, last, check)
+
+
+def one_ahead(items: Iterator[Item]) -> Iterator[Item]:
+    """Return the same items. The first is made now, and each other before the caller gets the one before it."""
+    waiting = list(islice(items, 1))
+
+    def delayed() -> Iterator[Item]:
+        while waiting:
+            waiting.extend(islice(items, 1))
+            yield waiting.pop(0)
+
+    return delayed()
+
+
+def _merged(
+    batches: Iterator[tuple[Run, Decoding]], first: int, last: int, check: Callable[[], None]
+) -> Iterator[Columns]:
+    """Yield the readings of the batches in order of time. Each batch comes with its first run."""
+    opened: Opened = []
+    for run, decode in batches:
         check()
-        run = batch[0]
         # No later run starts before this one, so all earlier readings are complete.
         if opened and run.chunk.min_time > first:
             complete, opened = _split(opened, run.chunk.min_time - 1)
             if complete:
                 yield _merge(complete)
-        columns = load_chunks([one.chunk for one in batch], integer=integer, where=where)
-        opened.append((run.order, without(clip(columns, first, last), run.dropped)))
+        opened.append((run.order, without(clip(decode(), first, last), run.dropped)))
     complete, _ = _split(opened, TIME_MAX)
     if complete:
         yield _merge(complete)

@@ -69,6 +69,10 @@ class WindowGrid:
         run = self._runs_between(time, time)[0]
         return run.begin + (time - run.begin) // run.width_ns * run.width_ns
 
+    def width_at(self, time: int) -> int:
+        """Return the width of the window that holds a time."""
+        return self._runs_between(time, time)[0].width_ns
+
     def _runs_between(self, first: int, last: int) -> list[Run]:
         if self.calendar is None:
             return [Run(first // self.step_ns * self.step_ns, self.step_ns)]

@@ -73,7 +73,7 @@ def test_only_scattered_bursts_make_late_blocks() -> None:
     assert node.store.count("late") == 0
     assert node.the_series().span_max < 24 * HOUR
     for number in range(10):
-        times = burst(number * 30 * HOUR, 600)
+        times = burst(number * 100 * HOUR, 600)
         node.apply(write(times, noisy(times)))
         node.checkpoint()
     assert node.store.count("late") > 0

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from appliance import limits
 from appliance.errors import InvalidArgument
+from appliance.state.chunks import pack_chunk
 from appliance.state.columns import (
     CODEC_PCODEC,
     CODEC_RAW,
@@ -16,7 +17,9 @@ from appliance.state.columns import (
     decode_columns,
     encode_columns,
     sort_keep_last,
+    unpack_chunks,
 )
+from appliance.state.joined_columns import join_columns
 from raftberry.internal.v1 import command_pb2
 
 
@@ -37,6 +40,35 @@ def test_raw_columns_are_little_endian() -> None:
     message = encode_columns("s", "m", np.array([1], np.int64), np.array([1.0]), integer=False)
     assert message.times == bytes.fromhex("0100000000000000")
     assert message.values == bytes.fromhex("000000000000f03f")
+
+
+def test_evenly_spaced_times_take_a_few_bytes() -> None:
+    times = 1_766_000_000 * 10**9 + np.arange(1_000) * 10**9
+    assert len(encode_columns("s", "m", times, times, integer=True).times) < 50
+
+
+def test_uneven_whole_milliseconds_are_not_stored_as_nanoseconds() -> None:
+    times = np.random.default_rng(0).integers(1, 1_000, 1_000).cumsum() * 10**6
+    assert len(encode_columns("s", "m", times, times, integer=True).times) < 1_800
+
+
+@pytest.mark.parametrize("counts", [(100, 1_023, 1_024), (300_000, 100), (100, 2, 100)])
+def test_chunks_that_are_decoded_together_come_back_bit_for_bit(counts: tuple[int, ...]) -> None:
+    rng = np.random.default_rng(0)
+    parts = [Columns(np.arange(count), rng.normal(size=count).round(count % 3)) for count in counts]
+    chunks = list(map(pack_chunk, parts))
+    is_joined = join_columns([chunk.values for chunk in chunks]) is not None
+    assert is_joined == (min(counts) >= limits.ENCODE_READINGS_MIN)
+    found = unpack_chunks(chunks, integer=False)
+    assert found.times.tobytes() == b"".join(part.times.tobytes() for part in parts)
+    assert found.values.tobytes() == b"".join(part.values.tobytes() for part in parts)
+
+
+@pytest.mark.parametrize("place", [0, 4, 5, 8, 9, -1])
+def test_a_column_of_another_format_is_not_joined(place: int) -> None:
+    other = bytearray(packed().times)
+    other[place] += 1
+    assert join_columns([packed().times, bytes(other)]) is None
 
 
 def packed(count: int = 100) -> command_pb2.SeriesColumns:

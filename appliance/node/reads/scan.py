@@ -74,10 +74,15 @@ class ScanRoom:
 
     def __init__(self, size: int, holders: str) -> None:
         """Set a limit of this size. `holders` names its users in the message of a refusal."""
+        self._size = size
         self._free = size
         self._holders = holders
         self._turn = asyncio.Lock()
         self._has_more = asyncio.Event()
+
+    @property
+    def taken_count(self) -> int:
+        return self._size - self._free
 
     async def take(self, count: int = 1) -> Share:
         """Wait for capacity and reserve `count` of it, at most the size. A count of 0 never waits. Raises
