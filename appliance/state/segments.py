@@ -40,8 +40,11 @@ class SegmentSizes:
     memory_readings_max: int = 1 << 19
     """The number of readings in memory at which a checkpoint is due. With eight times as many, leaders were lost."""
 
-    own_head_readings_min: int = 512
-    """The number of readings in a checkpoint or merge from which a series gets its own head and blocks."""
+    own_head_readings_min: int = 2_048
+    """The number of readings in a checkpoint or merge from which a series gets its own head and blocks.
+
+    About a block's worth. Fewer would wait in a head, which each checkpoint writes again.
+    """
 
     merged_count: int = 16
     """Segments of one level that are merged into one of the next."""
