@@ -74,6 +74,9 @@ class WritePath:
         self._hold_until_ns = 0
         self._applied_term = 0
         self._last_command_ns = clock.monotonic_ns()
+        self._carried_ns = 0
+        """The idle time under earlier leaders."""
+
         self._leader_seen: tuple[MemberId | None, int] = (None, 0)
         self._founding_proposed_in = 0
         self.has_applied_for_others = False
@@ -108,6 +111,15 @@ class WritePath:
     def needs_cycle(self) -> bool:
         """Return whether a new operation can be sent or begins a window. Nothing else may wake the node for it."""
         return self._window.concerns(self._queued_count()) and self._may_send()
+
+    @property
+    def is_gathering(self) -> bool:
+        """True while queued operations wait for more to share their entry."""
+        return self._window.ends_ns is not None
+
+    @property
+    def has_callers(self) -> bool:
+        return bool(self._proposals)
 
     def next_deadline_ns(self) -> int | None:
         going_on_ns = self._window.ends_ns if self._may_send() else None
@@ -158,7 +170,7 @@ class WritePath:
             self._entered_term(applied.term)
             return
         self._entered_term(applied.term)
-        self._last_command_ns = self._clock.monotonic_ns()
+        self._set_idle_time(0)
         self.reading_count += applied.reading_count
         member = self._me.member_id
         boot = self._me.boot_nonce
@@ -176,15 +188,19 @@ class WritePath:
 
         The time without a leader that had a majority does not count: no client could have renewed a key.
         """
-        now_ns = self._clock.monotonic_ns()
         confirmed_ns = self._engine.confirmed_before_ns(term)
-        idle_ns = 0 if confirmed_ns is None else max(0, confirmed_ns - self._last_command_ns)
-        self._last_command_ns = now_ns - idle_ns
+        idle_ns = 0 if confirmed_ns is None else confirmed_ns - self._last_command_ns
+        # A leader that this node never saw confirmed adds nothing, and takes nothing away.
+        self._set_idle_time(max(idle_ns, self._carried_ns))
+
+    def _set_idle_time(self, idle_ns: int) -> None:
+        self._carried_ns = idle_ns
+        self._last_command_ns = self._clock.monotonic_ns() - idle_ns
 
     def lost_trail(self, position: Position, is_remembered: Callable[[str], bool]) -> None:
         """Handle an installed snapshot, which does not say which operations it holds. is_remembered: see Proposals."""
         self._applied_term = max(self._applied_term, position.term)
-        self._last_command_ns = self._clock.monotonic_ns()
+        self._set_idle_time(0)
         self._proposals.lost_trail(is_remembered)
 
     def _entered_term(self, term: int) -> None:
@@ -237,7 +253,7 @@ class WritePath:
 
     def _propose(self, batch: Batch) -> None:
         elapsed = self.idle_ns()
-        self._last_command_ns = self._clock.monotonic_ns()
+        self._set_idle_time(0)
         entry = batch.encode(
             time_unix_nano=self._clock.wall_ns(),
             elapsed_ns=elapsed,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from appliance.consensus.confirmations import TERMS_KEPT, Confirmations
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import MILLISECOND_NS, Cluster, Machine, cluster
 
@@ -110,6 +111,30 @@ def test_a_key_that_no_client_could_renew_outlives_an_outage(seconds_before: flo
         assert old.core.state.key_count == 1
         made.run_for(3_000)
         assert old.core.state.key_count == 0
+
+
+def test_two_quick_changes_of_leader_after_an_outage_do_not_prolong_the_life_of_a_key() -> None:
+    with cluster() as made:
+        made.elect()
+        put_for_a_while(made)
+        made.run_for(25_000)
+        lose_all_connections(made)
+        made.run_for(60_000)
+        made.connect()
+        while not any(each.core.engine.has_committed_in_term for each in made.machines.values()):
+            made.run_for(1)
+        made.leader.core.handover.begin("")
+        made.run_for(3_000)
+        assert made.leader.core.state.key_count == 1
+        made.run_for(4_000)
+        assert made.leader.core.state.key_count == 0
+
+
+def test_a_node_that_applies_late_does_not_take_a_later_leader_for_an_earlier_one() -> None:
+    confirmations = Confirmations()
+    for term in range(1, TERMS_KEPT + 2):
+        confirmations.note(term, 100 * term)
+    assert [confirmations.before(term) for term in (2, 3, 4)] == [None, 200, 300]
 
 
 def test_a_write_during_an_outage_does_not_count_the_outage() -> None:
