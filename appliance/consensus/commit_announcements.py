@@ -1,7 +1,7 @@
 """AppendEntries that carry only a new commit index. They wait a moment for entries to go with.
 
 Invariant: at most one waits for each follower, the latest. Entries replace it, and none waits longer than
-`news_hold_ns`. A follower with watchers says so in its acks, and is told at once. Loop thread only.
+`news_hold_busy_ns`. A follower with watchers says so in its acks, and is told at once. Loop thread only.
 """
 
 from __future__ import annotations
@@ -18,13 +18,14 @@ class News:
         self._replica = replica
         self._held: dict[MemberId, Callable[[], peer_pb2.Frame]] = {}
         self._held_since_ns = 0
+        self._hold_ns = replica.options.news_hold_ns
         self._wanted_by: set[MemberId] = set()
         self.is_wanted_here = False
         """True on a follower that has watchers."""
 
     def due_ns(self) -> int | None:
         """Return when `release` sends what is held even if it is not urgent."""
-        return self._held_since_ns + self._replica.options.news_hold_ns if self._held else None
+        return self._held_since_ns + self._hold_ns if self._held else None
 
     def hold(self, member: MemberId, make_frame: Callable[[], peer_pb2.Frame]) -> None:
         """Hold a frame. It is built only when it is sent, because most held frames are replaced by entries."""
@@ -32,8 +33,10 @@ class News:
             self._held_since_ns = self._replica.now_ns()
         self._held[member] = make_frame
 
-    def release(self, *, is_urgent: bool) -> None:
+    def release(self, *, is_urgent: bool, is_entry_near: bool) -> None:
         """Send the held frames if they are due or urgent, else only those for followers with watchers."""
+        options = self._replica.options
+        self._hold_ns = options.news_hold_busy_ns if is_entry_near else options.news_hold_ns
         due_ns = self.due_ns()
         if due_ns is None:
             return

@@ -167,9 +167,13 @@ class Engine:
         self._reads.tick()
         self._heartbeat_paused()
 
-    def release_held_messages(self, *, is_urgent: bool) -> None:
+    def release_held_messages(self, *, is_urgent: bool, is_entry_near: bool = False) -> None:
         """Send the new commit index to the followers, unless entries will soon carry it."""
-        self._guard.news.release(is_urgent=is_urgent)
+        self._guard.news.release(is_urgent=is_urgent, is_entry_near=is_entry_near)
+
+    @property
+    def wants_commits_at_once(self) -> bool:
+        return self._guard.news.is_wanted_here
 
     def want_commits_at_once(self, *, is_wanted: bool) -> None:
         """Set whether the leader should send this follower each new commit index at once. The next answer tells it."""

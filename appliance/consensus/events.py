@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from appliance.limits import EVENTS_KEPT
 from appliance.model import MemberId, hex_id
 
 
-@dataclass(frozen=True, slots=True)
-class ConsensusEvent:
+class ConsensusEvent(Struct, frozen=True, gc=False):
     """One decision. str() is the line that is logged and compared."""
 
     number: int

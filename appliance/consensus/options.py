@@ -20,6 +20,9 @@ class ConsensusOptions:
     news_hold_ns: int = 5 * MILLISECOND_NS
     """How long a commit index waits for entries to go with, unless the follower has watchers."""
 
+    news_hold_busy_ns: int = 25 * MILLISECOND_NS
+    """The same while writes are being gathered for the next entry."""
+
     hot_bytes_max: int = 4 << 20
     """Bytes of log entries held in memory: as much as may be on its way to a follower. Older ones are read from the
     journal."""

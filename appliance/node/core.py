@@ -326,7 +326,24 @@ class NodeCore:
                     return
         if kind not in _ROUTINE_FRAMES:
             self._pacing.request()
-        self._hooks.wake()
+        if kind == "append_entries" and self._may_write_first():
+            self.pipeline.flush()
+        else:
+            self._hooks.wake()
+
+    def _may_write_first(self) -> bool:
+        """Return whether a follower may write new entries before it applies earlier ones.
+
+        The leader waits for the write, and no caller waits for the applying. The end of the write starts the cycle.
+        """
+        return (
+            self.log.has_queued
+            and self.engine.applied_index < self.engine.commit_index
+            and not (
+                self.pipeline.is_committing or self.writes.has_callers or self.engine.wants_commits_at_once
+            )
+            and self.barriers.next_deadline_ns() is None
+        )
 
     # the cycle -------------------------------------------------------------------------------------------
 
@@ -352,7 +369,7 @@ class NodeCore:
         is_urgent = self.writes.has_applied_for_others or self._has_answered_read
         self.writes.has_applied_for_others = False
         self._has_answered_read = False
-        self.engine.release_held_messages(is_urgent=is_urgent)
+        self.engine.release_held_messages(is_urgent=is_urgent, is_entry_near=self.writes.is_gathering)
         self.barriers.cycle(now)
         self.engine.begin_reads()
         self.pipeline.flush()

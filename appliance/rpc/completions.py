@@ -67,11 +67,16 @@ class Completions:
         poll = self.queue.poll
         # Without slices, opening a thousand watches at once blocks the loop for 50 ms (measured).
         is_over = begin_slice()
+        has_taken = False
         while not is_over():
             event = found.popleft() if found else poll(0)
             if event.completion_type in (core.FOUND_NOTHING, core.SHUT_DOWN):
+                if has_taken:
+                    # The handlers' callbacks run first and may complete more, which then needs no thread switch.
+                    break
                 self._is_all_taken.release()
                 return
+            has_taken = True
             try:
                 event.tag(event)
             except Exception as error:

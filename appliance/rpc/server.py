@@ -21,8 +21,8 @@ from appliance.rpc import core
 from appliance.rpc.call import Call, CallOver, Metadata
 from appliance.rpc.completions import Completions
 
-HEADS_AHEAD: Final = 16
-"""Calls whose headers the core may accept before the loop handles them."""
+HEADS_AHEAD: Final = 128
+"""Calls whose headers the core may accept before the loop handles them. With 16, 64 clients write 7% slower."""
 
 log = logging.getLogger(__name__)
 

@@ -9,6 +9,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum
 
+from msgspec import Struct
+
 from appliance import features, limits
 from appliance.calendar_windows import CalendarWindows
 from appliance.errors import NotApplied
@@ -37,8 +39,7 @@ class StateOptions:
     """The feature level that this software knows. Only tests set another."""
 
 
-@dataclass(frozen=True, slots=True)
-class OperationResult:
+class OperationResult(Struct, frozen=True):
     """The result of one operation. Its place in Applied.results is the operation's ordinal.
 
     `index` and `term` are those of the applied entry. `error` is raised to the caller of a REFUSED operation. A Put
@@ -61,8 +62,7 @@ class OperationResult:
         return self.verdict is Verdict.DUPLICATE
 
 
-@dataclass(frozen=True, slots=True)
-class KeyChange:
+class KeyChange(Struct, frozen=True, gc=False):
     """One change of one key, as far as the command itself does not tell it.
 
     `item` is its place in ExpireKeys.keys, or else 0. `create_revision` and `version` are 0 for a delete.
@@ -75,8 +75,7 @@ class KeyChange:
     version: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class EntryOutcome:
+class EntryOutcome(Struct, frozen=True, gc=False):
     """The operations of an entry that took effect: all except the skipped ordinals, which ascend."""
 
     index: int
@@ -134,8 +133,7 @@ class SeriesInfo:
     size_bytes: int
 
 
-@dataclass(frozen=True, slots=True)
-class KeyRecord:
+class KeyRecord(Struct, frozen=True, gc=False):
     """A key with its value and revisions. `deadline_ns` is in the state's elapsed time, or None without a ttl."""
 
     key: str

@@ -100,10 +100,11 @@ def advance(
             return replace(state, anchor=Position(index, term))
         case Reset(index, term):
             position = Position(index, term)
-            return _raise_high(replace(state, anchor=position, last=position), index)
+            return JournalState(position, position, _raise_high(state.hard_state, index))
         case SetHardState(hard_state):
-            high_index = max(hard_state.high_index, state.hard_state.high_index)
-            return replace(state, hard_state=replace(hard_state, high_index=high_index))
+            return JournalState(
+                state.anchor, state.last, _raise_high(hard_state, state.hard_state.high_index)
+            )
         case SetPeers():
             return state
 
@@ -121,14 +122,14 @@ def _append(state: JournalState, entries: tuple[Entry, ...]) -> JournalState:
             raise _unlike(index, term, f"followed by term {entry_term}")
         index = entry_index
         term = entry_term
-    return _raise_high(replace(state, last=Position(index, term)), index)
+    return JournalState(state.anchor, Position(index, term), _raise_high(state.hard_state, index))
 
 
 def _unlike(index: int, term: int, reason: str) -> CorruptData:
     return CorruptData(f"journal entry {index}", f"its term reads {term}, it is {reason}; {REBUILD_HINT}")
 
 
-def _raise_high(state: JournalState, index: int) -> JournalState:
-    if index <= state.hard_state.high_index:
-        return state
-    return replace(state, hard_state=replace(state.hard_state, high_index=index))
+def _raise_high(state: HardState, index: int) -> HardState:
+    return (
+        state if index <= state.high_index else HardState(state.term, state.vote, state.commit_index, index)
+    )

@@ -45,9 +45,8 @@ class Proposal:
 
 class Proposals:
     def __init__(self, member: MemberId, boot_nonce: int, with_names: WithNames) -> None:
-        self._member = member
         self._with_names = with_names
-        self._boot_nonce = boot_nonce
+        self._origin = command_pb2.Operation(origin_member=member, origin_boot=boot_nonce)
         self._queue: deque[Proposal] = deque()
         self._sent: dict[int, Proposal] = {}
         self._again: deque[int] = deque()
@@ -250,10 +249,8 @@ class Proposals:
 
     def _encode(self, proposal: Proposal) -> bytes:
         """Return the operation with its origin appended, which protobuf merges into it."""
-        origin = command_pb2.Operation(
-            origin_member=self._member, origin_boot=self._boot_nonce, origin_request=proposal.request
-        )
-        return proposal.body + origin.SerializeToString()
+        self._origin.origin_request = proposal.request
+        return proposal.body + self._origin.SerializeToString()
 
 
 def _finished(_outcome: Outcome) -> None:
