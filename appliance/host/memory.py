@@ -39,6 +39,9 @@ OLDEST: Final = 2
 LASTING_S: Final = 600.0
 """How long memory in use stays doubled before a full pass looks for garbage in it."""
 
+BRIEF_S: Final = 30.0
+"""The same for memory that has doubled twice. A checkpoint of 100,000 keys needs that much for some seconds."""
+
 YOUNG: Final = (700, 2, 2)
 """The collector's thresholds. A pass over the oldest generation sees about 6,000 objects with them.
 
@@ -82,17 +85,17 @@ class Survivors:
 
     With ten thousand series each such pass would hold the interpreter for 30 ms (measured) without finding a cycle. A
     cycle that is frozen and becomes garbage later waits for the next full pass, and full passes become ever rarer.
-    Memory that a query or a sorted list needs for a while causes none: it has to stay doubled for LASTING_S, or to
-    double twice. Memory is measured by the allocator's count of blocks, which takes 0.05 ms for two million. Counting
-    the frozen objects would walk through all of them: 25 ms for 240,000, in the middle of a query that creates and
-    drops as many.
+    Memory that a query or a checkpoint needs for a while causes none: see LASTING_S and BRIEF_S. Memory is measured by
+    the allocator's count of blocks, which takes 0.05 ms for two million. Counting the frozen objects would walk through
+    all of them: 25 ms for 240,000, in the middle of a query that creates and drops as many.
     """
 
     def __init__(self, clock_s: Callable[[], float] = time.monotonic) -> None:
         self._clock_s = clock_s
         self._is_full_pass_next = True
         self._blocks_max = 0
-        self._above_since_s: float | None = None
+        self._due_s: dict[int, float] = {}
+        """When a full pass is due, for each limit that memory in use is above."""
 
     def begin_anew(self) -> None:
         """Make the next pass a full one. It sets the limit to twice the memory that it leaves."""
@@ -107,20 +110,21 @@ class Survivors:
         if self._is_full_pass_next:
             self._is_full_pass_next = False
             self._blocks_max = 2 * blocks
-            self._above_since_s = None
+            self._due_s = {}
         elif self._has_grown(blocks):
             self._is_full_pass_next = True
             gc.unfreeze()
 
     def _has_grown(self, blocks: int) -> bool:
-        """Return whether memory in use has doubled for good, or twice."""
-        if blocks <= self._blocks_max:
-            self._above_since_s = None
-            return False
+        """Return whether memory in use has stayed doubled, or doubled twice, for long enough."""
         now_s = self._clock_s()
-        if self._above_since_s is None:
-            self._above_since_s = now_s
-        return now_s - self._above_since_s >= LASTING_S or blocks > 2 * self._blocks_max
+        waits_s = {self._blocks_max: LASTING_S, 2 * self._blocks_max: BRIEF_S}
+        self._due_s = {
+            limit: self._due_s.get(limit, now_s + wait_s)
+            for limit, wait_s in waits_s.items()
+            if blocks > limit
+        }
+        return any(now_s >= due_s for due_s in self._due_s.values())
 
 
 _survivors: Final = Survivors()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from appliance.host import memory
-from appliance.host.memory import LASTING_S, Survivors, give_back, settle
+from appliance.host.memory import BRIEF_S, LASTING_S, Survivors, give_back, settle
 from appliance.host.resources import read_resources
 from appliance.limits import MIB
 
@@ -82,11 +82,17 @@ def test_memory_that_a_query_needs_for_a_while_causes_no_pass_over_everything() 
 
 
 @pytest.mark.slow
-def test_memory_that_has_doubled_twice_causes_a_full_pass_at_once() -> None:
-    survivors = Survivors(lambda: 0.0)
+def test_memory_that_has_doubled_twice_causes_a_full_pass_unless_a_checkpoint_needed_it() -> None:
+    now_s = 0.0
+    survivors = Survivors(lambda: now_s)
     gc.collect()
     survivors.collected("stop", OLDEST)
     kept = [object() for _ in range(sys.getallocatedblocks() * 7 // 2)]
+    survivors.collected("stop", OLDEST)
+    now_s = BRIEF_S - 1
+    survivors.collected("stop", OLDEST)
+    assert gc.get_freeze_count() > 1_000
+    now_s = BRIEF_S
     survivors.collected("stop", OLDEST)
     assert gc.get_freeze_count() == 0, len(kept)
 
