@@ -6,7 +6,7 @@ hours. A week begins on Monday, a month on its first day, a year on 1 January.
 Windows shorter than a day begin on the wall clock's grid: those of 6 hours at 0, 6, 12 and 18 o'clock. An hour that
 the clock shows twice makes two windows of an hour, and lengthens a longer window.
 
-Time zones come from the system where it has them, else from the package tzdata. They change with laws, so nothing
+Time zones come from the system or from the package tzdata, whichever is newer. They change with laws, so nothing
 that every node must compute alike may depend on them. Such code uses ZoneOffsets from the replicated state.
 """
 
@@ -18,11 +18,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from difflib import get_close_matches
-from functools import cached_property, lru_cache
+from functools import cache, cached_property, lru_cache
 from importlib import resources
+from importlib.resources.abc import Traversable
 from itertools import groupby, pairwise
+from pathlib import Path
 from typing import Final, NamedTuple
-from zoneinfo import ZoneInfo
+from zoneinfo import TZPATH, ZoneInfo
 
 from appliance.units import DURATION_UNITS, format_duration, parse_duration
 
@@ -56,7 +58,7 @@ def find_zone(name: str) -> ZoneInfo:
     exact = known.get(name.strip().lower())
     if exact is None:
         raise ValueError(f"{name[:60]!r} is no time zone; {_suggestion(name[:60].strip().lower())}")
-    return ZoneInfo(exact)
+    return _load_zone(exact)
 
 
 def zone_names() -> tuple[str, ...]:
@@ -297,6 +299,25 @@ def _offset(zone: ZoneInfo, moment: datetime) -> timedelta:
     offset = moment.astimezone(zone).utcoffset()
     assert offset is not None, f"{zone} has no offset"
     return offset
+
+
+@cache
+def _load_zone(name: str) -> ZoneInfo:
+    """Read a zone from the newest database that has it. ZoneInfo itself takes the system's, however old it is."""
+    folders = [resources.files("tzdata") / "zoneinfo", *map(Path, TZPATH)]
+    newest = max((folder for folder in folders if (folder / name).is_file()), key=_version_of)
+    with (newest / name).open("rb") as file:
+        return ZoneInfo.from_file(file, key=name)
+
+
+def _version_of(folder: Traversable) -> bytes:
+    """Return the version of a database of zones, such as 2026f. It is empty if the database does not tell."""
+    try:
+        with (folder / "tzdata.zi").open("rb") as file:
+            found = re.match(rb"# version (\d{4}[a-z]+)", file.readline())
+    except OSError:
+        return b""
+    return found[1] if found else b""
 
 
 @lru_cache(maxsize=1)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from datetime import UTC, datetime
+from importlib import resources
 from itertools import pairwise
 from zoneinfo import ZoneInfo
 from zoneinfo import _zoneinfo as pure_zoneinfo  # type: ignore[attr-defined]
@@ -32,7 +34,7 @@ def at(text: str) -> int:
 
 
 def shown(time: int, zone: str) -> str:
-    return datetime.fromtimestamp(time // NANO, UTC).astimezone(ZoneInfo(zone)).strftime("%Y-%m-%d %H:%M")
+    return datetime.fromtimestamp(time // NANO, UTC).astimezone(find_zone(zone)).strftime("%Y-%m-%d %H:%M")
 
 
 def windows(step: str, zone: str = "UTC") -> CalendarWindows:
@@ -52,9 +54,9 @@ def test_a_day_has_23_24_or_25_hours() -> None:
 
 def test_a_day_begins_when_the_wall_clock_first_shows_its_date() -> None:
     # In Havana the clock shows midnight twice in November, and never in March.
-    assert hours_of("1d", "America/Havana", "2026-11-01T12:00Z") == 25
-    begin = windows("1d", "America/Havana").begin_of(at("2026-03-08T12:00Z"))
-    assert shown(begin, "America/Havana") == "2026-03-08 01:00"
+    assert hours_of("1d", "America/Havana", "2024-11-03T12:00Z") == 25
+    begin = windows("1d", "America/Havana").begin_of(at("2024-03-10T12:00Z"))
+    assert shown(begin, "America/Havana") == "2024-03-10 01:00"
 
 
 def test_hour_windows_are_aligned_to_the_wall_clock() -> None:
@@ -86,7 +88,7 @@ def test_weeks_begin_on_monday_months_on_the_first_and_years_on_new_years_day() 
 
 def expected_begins(step_minutes: int, zone: str, begin: int, end: int) -> list[int]:
     """Find the windows' starts minute by minute: where the window number changes, or a whole window repeats."""
-    clock = ZoneInfo(zone)
+    clock = find_zone(zone)
     found: list[int] = []
     previous: tuple[int, int] | None = None
     for time in range(begin, end, MINUTE):
@@ -108,7 +110,7 @@ def expected_begins(step_minutes: int, zone: str, begin: int, end: int) -> list[
         ("Europe/Rome", "2026-10-23T00:00Z", "2026-10-27T00:00Z"),
         ("Australia/Lord_Howe", "2026-04-03T00:00Z", "2026-04-07T00:00Z"),
         ("Australia/Lord_Howe", "2026-10-02T00:00Z", "2026-10-06T00:00Z"),
-        ("America/Havana", "2026-10-30T00:00Z", "2026-11-03T00:00Z"),
+        ("America/Havana", "2024-11-01T00:00Z", "2024-11-05T00:00Z"),
         ("Pacific/Apia", "2011-12-27T00:00Z", "2012-01-02T00:00Z"),
         ("Pacific/Kwajalein", "1969-09-28T00:00Z", "1969-10-03T00:00Z"),
         ("Asia/Kathmandu", "1985-12-30T00:00Z", "1986-01-02T00:00Z"),
@@ -138,11 +140,35 @@ def test_every_instant_lies_in_one_window_up_to_the_ends_of_time() -> None:
             assert found.begin_of(found.end_of(time)) == found.end_of(time)
 
 
+def changes_by_rule(pure, year: int) -> dict[int, int]:
+    """Return the changes after the end of a zone's table. Some files list them until 2037, others give a rule."""
+    rule = pure._tz_after
+    if not hasattr(rule, "transitions"):
+        return {}
+    begin, end = rule.transitions(year)
+    winter, summer = (int(info.utcoff.total_seconds()) for info in (rule.std, rule.dst))
+    changes = {begin - winter: summer, end - summer: winter}
+    return {time: offset for time, offset in changes.items() if time > pure._trans_utc[-1]}
+
+
+@pytest.mark.parametrize(("head", "hours"), [("# version 2020a", 1), ("", 1), ("# version 2999a", 9)])
+def test_the_zones_of_the_system_count_only_if_they_are_newer(tmp_path, head: str, hours: int) -> None:
+    (tmp_path / "tzdata.zi").write_text(f"{head}\n")
+    (tmp_path / "Poland").write_bytes((resources.files("tzdata") / "zoneinfo" / "Japan").read_bytes())
+    program = (
+        "from datetime import datetime; from appliance.calendar_windows import find_zone;"
+        "zone = find_zone('poland'); print(zone.key, zone.utcoffset(datetime(2024, 1, 1)))"
+    )
+    environment = os.environ | {"PYTHONTZPATH": str(tmp_path)}
+    printed = subprocess.check_output([sys.executable, "-c", program], env=environment, text=True)
+    assert printed == f"Poland {hours}:00:00\n"
+
+
 @pytest.mark.slow
 def test_no_change_of_any_zone_is_missed() -> None:
     for name in zone_names():
         pure = pure_zoneinfo.ZoneInfo(name)
-        zone = find_zone(name)
+        zone = ZoneInfo(name)
         expected = {}
         before = None
         for since, info in zip(pure._trans_utc, pure._ttinfos, strict=True):
@@ -150,6 +176,7 @@ def test_no_change_of_any_zone_is_missed() -> None:
                 expected[since] = int(info.utcoff.total_seconds())
             before = info.utcoff
         for year in (2011, 2026):
+            expected |= changes_by_rule(pure, year)
             start, end = (int(datetime(one, 1, 1, tzinfo=UTC).timestamp()) for one in (year, year + 1))
             found = {time // NANO: offset // NANO for time, offset in _changes_of_year(zone, year)[1:]}
             assert found == {time: off for time, off in expected.items() if start < time < end}, name

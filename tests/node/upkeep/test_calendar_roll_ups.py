@@ -118,7 +118,7 @@ def test_a_leader_with_other_tzdata_updates_a_zones_future_offsets_once(
 
 @pytest.mark.parametrize("name", ["Europe/Rome", "UTC"])
 def test_a_zone_stays_if_the_leader_has_the_same_tzdata_or_none(name: str) -> None:
-    assert zone_rules.amended(ZoneOffsets.of(ZoneInfo(name)), 20_000 * DAY_NS) is None
+    assert zone_rules.amended(ZoneOffsets.of(zone_rules.find_zone(name)), 20_000 * DAY_NS) is None
     assert zone_rules.amended(ZoneOffsets("Europe/Atlantis"), 20_000 * DAY_NS) is None
 
 
