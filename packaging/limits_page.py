@@ -54,7 +54,7 @@ ROWS: Final = (
         "Numbered writes that are known to be repeated",
         f"the last {limits.PRODUCER_WINDOW:,} of each of {limits.PRODUCERS_MAX:,} producers",
     ),
-    ("Memory of a node", "45 MiB idle, 100 MiB with 10 million readings; up to 60 MB more from the package"),
+    ("Memory of a node", "55 MiB idle, 70 MiB with 10 million readings; up to 60 MB more from the package"),
     (
         "Disk for readings and log (`storage.size_max`)",
         f"half of the smallest disk in the cluster, {size(QUOTA_BYTES_MIN)} to {size(QUOTA_BYTES_MAX)}. From 85% on "
