@@ -17,8 +17,8 @@ from numpy.typing import NDArray
 
 from appliance.state.chunks import Span, chunks_without, outside, raw_chunk
 from appliance.state.columns import Chunk, Times, Values
+from appliance.state.head_parts import PART_READINGS, OpenPart, Part, with_rows
 
-PART_READINGS: Final = 1 << 16
 CHUNK_READINGS_MIN: Final = 512
 """Fewer readings are smaller when they are encoded together with others."""
 
@@ -51,24 +51,6 @@ class PlacedChunk(NamedTuple):
     chunk: Chunk
 
 
-class _Part:
-    """Memory for single readings. `place` is the number of its first reading, counted since the process started.
-
-    Its memory is reserved at once, and used only as far as it is written.
-    """
-
-    __slots__ = ("bits", "bits_view", "count", "place", "row_view", "rows", "time_view", "times")
-
-    def __init__(self, place: int) -> None:
-        self.place = place
-        self.count = 0
-        self.rows = np.empty(PART_READINGS, np.uint32)
-        self.times = np.empty(PART_READINGS, np.int64)
-        self.bits = np.empty(PART_READINGS, np.int64)
-        self.row_view, self.time_view = self.rows.data, self.times.data
-        self.bits_view = self.bits.data
-
-
 class Head:
     """The readings in memory.
 
@@ -76,8 +58,8 @@ class Head:
     """
 
     def __init__(self) -> None:
-        self._part = _Part(0)
-        self._parts = [self._part]
+        self._part = OpenPart(0)
+        self._parts: list[Part] = [self._part]
         self._chunks: list[PlacedChunk] = []
         self._chunk_place = 0
         """The number of the first chunk in _chunks, among all that this process has seen."""
@@ -166,24 +148,19 @@ class Head:
         """Change the numbers of rows. Those of deleted series become void. Nothing may be frozen."""
         assert not self._frozen_parts
         rows = np.append(np.where(moved < 0, _VOID_ROW, moved), _VOID_ROW)
-        for place, old in enumerate(self._parts):
-            part = _Part(old.place)
-            part.count = old.count
-            part.rows[: old.count] = rows.take(old.rows[: old.count], mode="clip")
-            part.times = old.times
-            part.bits = old.bits
-            part.time_view = old.time_view
-            part.bits_view = old.bits_view
-            self._parts[place] = part
-        self._part = self._parts[-1]
+        copies = [with_rows(old, rows.take(old.first_rows(old.count), mode="clip")) for old in self._parts]
+        self._parts = list(copies)
+        self._part = copies[-1]
         self._chunks = [
             placed._replace(row=int(rows.take(placed.row, mode="clip"))) for placed in self._chunks
         ]
 
-    def _add_part(self, gap: int = 0) -> _Part:
+    def _add_part(self, gap: int = 0) -> OpenPart:
         """Add a part. gap: the number of places to skip, so that cuts before and after it differ."""
         self._earlier_count += self._part.count
-        self._part = _Part(self._part.place + self._part.count + gap)
+        if self._part.count == PART_READINGS:
+            self._parts[-1] = self._part.closed()
+        self._part = OpenPart(self._part.place + self._part.count + gap)
         self._parts.append(self._part)
         return self._part
 
@@ -204,7 +181,7 @@ class HeadView:
     """
 
     def __init__(
-        self, parts: Sequence[tuple[_Part, int]], chunks: list[PlacedChunk], chunk_place: int
+        self, parts: Sequence[tuple[Part, int]], chunks: list[PlacedChunk], chunk_place: int
     ) -> None:
         self._parts = parts
         self._chunks = chunks
@@ -250,12 +227,12 @@ class HeadView:
         return found.times[begin:end], found.bits[begin:end], found.places[begin:end]
 
     def _look_for(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
-        found = [(part, (part.rows[:count] == row).nonzero()[0]) for part, count in self._parts]
-        found = [(part, at) for part, at in found if len(at)]
+        found = [(part, *part.find(row, count)) for part, count in self._parts]
+        found = [(part, at, times) for part, at, times in found if len(at)]
         return (
-            _joined([part.times[at] for part, at in found]),
-            _joined([part.bits[at] for part, at in found]),
-            _joined([part.place + at for part, at in found]),
+            _joined([times for _, _, times in found]),
+            _joined([part.bits[at] for part, at, _ in found]),
+            _joined([part.place + at for part, at, _ in found]),
         )
 
     def _placed(self) -> Iterator[tuple[int, PlacedChunk]]:
@@ -275,7 +252,7 @@ class HeadView:
         return self._chunks_by_row
 
 
-def _sort(parts: Sequence[tuple[_Part, int]]) -> Sorted:
+def _sort(parts: Sequence[tuple[Part, int]]) -> Sorted:
     """Sort the readings of parts, without void ones.
 
     Row and place are sorted as one number, which is several times as fast as a stable sort of the rows.
@@ -284,19 +261,19 @@ def _sort(parts: Sequence[tuple[_Part, int]]) -> Sorted:
     spans = [slice(part.place - first_place, part.place - first_place + count) for part, count in parts]
     keys = np.full(spans[-1].stop, _VOID_ROW << 32, np.int64)
     for (part, count), span in zip(parts, spans, strict=True):
-        keys[span] = part.rows[:count].astype(np.int64) << 32 | np.arange(span.start, span.stop)
+        keys[span] = part.first_rows(count) << 32 | np.arange(span.start, span.stop)
     keys.sort()
     keys = keys[: keys.searchsorted(_VOID_ROW << 32)]
     order = keys & 0xFFFF_FFFF
     by_place = np.empty(spans[-1].stop, np.int64)
 
-    def in_order(pieces: list[NDArray[np.int64]]) -> NDArray[np.int64]:
+    def in_order(pieces: Iterator[NDArray[np.int64]]) -> NDArray[np.int64]:
         for piece, span in zip(pieces, spans, strict=True):
             by_place[span] = piece
         return np.asarray(by_place[order])
 
-    times = in_order([part.times[:count] for part, count in parts])
-    bits = in_order([part.bits[:count] for part, count in parts])
+    times = in_order(part.first_times(count) for part, count in parts)
+    bits = in_order(part.bits[:count] for part, count in parts)
     keys >>= 32
     order += first_place
     return Sorted(keys, times, bits, order)
