@@ -182,20 +182,26 @@ def concatenate(parts: list[Columns]) -> Columns:
     )
 
 
-def unpack_column(codec: int, count: int, dtype: np.dtype[Any], packed: bytes | memoryview) -> Values:
-    """Decode one column. Raises ValueError if the bytes are not `count` readings in this codec."""
+def unpack_column(
+    codec: int, count: int, dtype: np.dtype[Any], packed: bytes | memoryview, *, needed: int | None = None
+) -> Values:
+    """Decode one column, or its first `needed` figures.
+
+    Raises ValueError if the bytes are not `count` readings in this codec, as far as they are decoded.
+    """
+    needed = count if needed is None else needed
     if codec == CODEC_RAW:
         if len(packed) != 8 * count:
             raise ValueError(f"{len(packed)} bytes for {count} readings of 8 bytes")
-        return np.frombuffer(packed, dtype)
+        return np.frombuffer(packed, dtype, needed)
     if codec != CODEC_PCODEC:
         raise ValueError(f"codec {codec} is not known to this version")
-    column = np.empty(count, dtype)
+    column = np.empty(needed, dtype)
     try:
         progress = standalone.simple_decompress_into(packed, column)
     except (RuntimeError, TypeError) as error:
         raise ValueError(f"{len(packed)} bytes are no pcodec column: {error}") from error
-    if progress.n_processed != count or not progress.finished:
+    if progress.n_processed != needed or (needed == count and not progress.finished):
         raise ValueError(f"the column does not hold {count} readings")
     return column
 

@@ -132,21 +132,62 @@ def decode_sheet(key: bytes, record: bytes) -> Readings:
     """Decode a sheet. Raises CorruptData, WrittenByNewer."""
 
     def read(cursor: Cursor) -> Readings:
-        series_count, count = cursor.unpack(_COUNTS)
-        if not 0 < series_count <= count <= SHEET_READINGS_MAX:
-            raise ValueError(f"{count} readings of {series_count} series")
-        starting = _unpack(cursor, series_count)
-        counts = _unpack(cursor, series_count)
+        starting, counts, count = _read_series(cursor)
         steps = _unpack(cursor, count)
         values = _unpack(cursor, count, _FLOATS)
-        if (counts <= 0).any() or int(counts.sum()) != count or (starting[1:] <= starting[:-1]).any():
-            raise ValueError("its series make no sense")
         starts = counts.cumsum() - counts
         times = steps.cumsum()
         times += (steps[starts].cumsum() - times[starts]).repeat(counts)
         return Readings(starting.repeat(counts), times, values.view(np.int64))
 
     return decode("sheets", key, record, read)
+
+
+def decode_series_of(key: bytes, record: bytes, number: int) -> tuple[Times, Bits]:
+    """Decode a sheet only as far as one series needs, and return its readings. Raises like `decode_sheet`."""
+
+    def read(cursor: Cursor) -> tuple[Times, Bits]:
+        starting, counts, count = _read_series(cursor)
+        place = int(starting.searchsorted(number))
+        if place == len(starting) or starting[place] != number:
+            cursor.rest()
+            return NO_READINGS.times, NO_READINGS.bits
+        ends = counts[: place + 1].cumsum()
+        starts = ends - counts[: place + 1]
+        begin = int(starts[-1])
+        end = int(ends[-1])
+        steps = _unpack(cursor, count, needed=end)
+        values = _unpack(cursor, count, _FLOATS, needed=end)
+        return steps[begin:].cumsum() + steps[starts[:-1]].sum(), values[begin:].view(np.int64)
+
+    return decode("sheets", key, record, read)
+
+
+def extent_of(key: bytes, record: bytes) -> tuple[int, int]:
+    """Return the last series of a sheet and the number of its readings. Raises like `decode_sheet`."""
+
+    def read(cursor: Cursor) -> tuple[int, int]:
+        _, count = cursor.unpack(_COUNTS)
+        cursor.rest()
+        return _KEY.unpack(key)[2], count
+
+    return decode("sheets", key, record, read)
+
+
+def _read_series(cursor: Cursor) -> tuple[Numbers, NDArray[np.int64], int]:
+    """Return the series of a sheet, the number of readings of each, and the number of all."""
+    series_count, count = cursor.unpack(_COUNTS)
+    if not 0 < series_count <= count <= SHEET_READINGS_MAX:
+        raise ValueError(f"{count} readings of {series_count} series")
+    numbers = _unpack(cursor, series_count)
+    counts = _unpack(cursor, series_count)
+    if (
+        np.count_nonzero(counts <= 0)
+        or counts.sum() != count
+        or np.count_nonzero(numbers[1:] <= numbers[:-1])
+    ):
+        raise ValueError("its series make no sense")
+    return numbers, counts, count
 
 
 def cut_sheets(readings: Readings, size_max: int) -> Iterator[tuple[int, bytes]]:
@@ -177,9 +218,11 @@ def _best_config(bits: Bits) -> ChunkConfig:
     return min(_VALUE_CHOICES, key=lambda config: len(pack_column(sample, config)[1]))
 
 
-def _unpack(cursor: Cursor, count: int, dtype: np.dtype[Any] = _INTEGERS) -> NDArray[Any]:
+def _unpack(
+    cursor: Cursor, count: int, dtype: np.dtype[Any] = _INTEGERS, *, needed: int | None = None
+) -> NDArray[Any]:
     codec, size = cursor.unpack(_COLUMN)
-    return unpack_column(codec, count, dtype, cursor.take(size))
+    return unpack_column(codec, count, dtype, cursor.take(size), needed=needed)
 
 
 def check_sheet(key: bytes, record: bytes) -> None:

@@ -10,18 +10,27 @@ import heapq
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, TypeVar
 
+import numpy as np
 from msgspec import Struct
 
 from appliance.state.chunks import TIME_MIN, Span, load_chunk, raw_chunk
-from appliance.state.columns import Chunk
+from appliance.state.columns import Chunk, Times
 from appliance.state.fact_records import GROUP_BITS, StoredFacts, read_facts
 from appliance.state.facts import FOLDED_INDEX, NEXT_SEQUENCE, SEGMENT_COUNT, SPAN_MAX, WAITING_COUNT
+from appliance.state.head import Bits
 from appliance.state.head_records import decode_head
 from appliance.state.layouts import block_key, decode_block, encode_id, key_behind
 from appliance.state.segments import Segment, read_segments, segments_of
 from appliance.state.series import SPAN_LIMIT
 from appliance.state.series_view import SeriesView
-from appliance.state.sheets import Readings, check_sheet, decode_sheet, join_readings, sheet_key
+from appliance.state.sheets import (
+    Readings,
+    check_sheet,
+    decode_series_of,
+    decode_sheet,
+    join_readings,
+    sheet_key,
+)
 from appliance.storage.store import StoreReader, prefix_stop
 
 Order = tuple[int, int, int]
@@ -69,6 +78,7 @@ class StoredReadings:
 
         self._gathered: dict[int, list[Chunk]] = {}
         self._gathered_span = 0, -1
+        self._was_asked = False
 
     def runs(self, view: SeriesView, first: int, last: int) -> Iterator[Run]:
         """Yield the runs that may hold readings with first <= time <= last, in order of their first time."""
@@ -174,8 +184,22 @@ class StoredReadings:
         """Return the series' readings in the segments that meet a span of time, as one chunk or none."""
         segments = segments_of(self._all_segments(), number, folded_index)
         met = [one for one in segments if one.first_time <= last and one.last_time >= first]
+        if not self._was_asked:
+            # Most readers want one series only. Whole sheets pay from the second on.
+            self._was_asked = True
+            parts = [part for one in met for part in self._series_in(one, number)]
+            return raw_chunk(*map(np.concatenate, zip(*parts, strict=True))) if parts else []
         readings = join_readings([self.between(one, number, number) for one in met])
         return raw_chunk(readings.times, readings.bits)
+
+    def _series_in(self, segment: Segment, number: int) -> Iterator[tuple[Times, Bits]]:
+        """Yield the readings of a series from each of the segment's sheets that may hold it."""
+        start = sheet_key(segment.level, segment.newest, number, 0)
+        beyond = sheet_key(segment.level, segment.newest, number + 1, 0)
+        for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
+            yield decode_series_of(key, record, number)
+            if key >= beyond:
+                return
 
     def _all_segments(self) -> list[Segment]:
         if self._segments is None:

@@ -20,9 +20,11 @@ from appliance.state.sheets import (
     Readings,
     check_sheet,
     cut_sheets,
+    decode_series_of,
     decode_sheet,
     encode_sheet,
     sheet_key,
+    sort_readings,
 )
 
 SEGMENT = Segment(1, 9, reading_count=3, size_bytes=70, reached=5, first_time=-1, last_time=8)
@@ -142,3 +144,16 @@ def test_every_way_to_encode_values_keeps_all_bits(config: ChunkConfig) -> None:
     record = encode_sheet(readings, config)
     assert len(record) < bits.nbytes
     assert (decode_sheet(b"", record).bits == bits).all()
+
+
+@pytest.mark.parametrize("count", [1, 5, 300, 2_000])
+@pytest.mark.parametrize("time_max", [10**6, 1 << 63])
+def test_each_series_of_a_sheet_can_be_decoded_alone(count: int, time_max: int) -> None:
+    rng = np.random.default_rng(count)
+    numbers = 2 * rng.integers(1, 40, size=count)
+    bits = rng.normal(20, 3, count).round(1).view(np.int64)
+    readings = sort_readings(Readings(numbers, rng.integers(-time_max, time_max, size=count), bits))
+    record = encode_sheet(readings)
+    for number in range(82):
+        expected = readings.select(readings.numbers == number)
+        assert np.array_equal(decode_series_of(b"", record, number), expected[1:])
