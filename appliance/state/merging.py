@@ -9,7 +9,9 @@ Invariant: no checkpoint is written meanwhile. `merge_some` runs on any thread.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import heapq
+from collections.abc import Callable, Iterator
+from itertools import starmap
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -34,7 +36,7 @@ from appliance.state.segments import (
     Segment,
     read_segments,
 )
-from appliance.state.sheets import Readings, cut_sheets, join_readings, sheet_key, sort_readings
+from appliance.state.sheets import Readings, cut_sheets, extent_of, join_readings, sheet_key, sort_readings
 from appliance.state.stored_readings import StoredReadings
 from appliance.storage.store import StoreBatch, StoreReader
 
@@ -102,11 +104,36 @@ class _Merge:
             counts = facts.column(SEGMENT_COUNT)
             places = np.flatnonzero((facts.numbers >= first) & (counts > 0))
             if len(places):
-                fitting = int(
-                    np.searchsorted(np.cumsum(counts[places]), self._sizes.strip_readings_max, side="right")
-                )
-                return self._merge(facts, places[: max(fitting, 1)])
+                return self._merge(facts, places[: self._fitting_count(facts, places)])
         return self._end()
+
+    def _fitting_count(self, facts: StoredFacts, places: NDArray[np.intp]) -> int:
+        """Return how many of these series make a strip."""
+        count = self._foldable_count(facts, places)
+        if self._target.level == LEVEL_FOLDED or count == len(places):
+            return count
+        # Up to 15 of 16 readings are in segments that this merge leaves alone. Only the sheets tell.
+        numbers = facts.numbers[places]
+        room = self._sizes.strip_readings_max
+        reached = 0
+        extents = [self._extents(source, int(numbers[0]), int(numbers[-1])) for source in self._sources]
+        for last, reading_count in heapq.merge(*extents):
+            room -= reading_count
+            if room < 0:
+                return max(count, int(numbers.searchsorted(reached, side="right")))
+            reached = last
+        return len(places)
+
+    def _foldable_count(self, facts: StoredFacts, places: NDArray[np.intp]) -> int:
+        """Return how many of these series fit into a strip with their readings of all segments."""
+        totals = facts.column(SEGMENT_COUNT)[places].cumsum()
+        return max(int(totals.searchsorted(self._sizes.strip_readings_max, side="right")), 1)
+
+    def _extents(self, source: Segment, first: int, last: int) -> Iterator[tuple[int, int]]:
+        """Return last series and number of readings of the sheets that end with one of these series."""
+        start = sheet_key(source.level, source.newest, first, 0)
+        stop = sheet_key(source.level, source.newest, last + 1, 0)
+        return starmap(extent_of, self._reader.scan("sheets", start, stop))
 
     def _merge(self, facts: StoredFacts, places: NDArray[np.intp]) -> MergedStrip:
         columns = facts.columns()
@@ -115,6 +142,10 @@ class _Merge:
         readings = sort_readings(found)
         counts = _counts(readings, numbers)
         is_folded = counts >= (1 if self._target.level == LEVEL_FOLDED else self._sizes.own_head_readings_min)
+        older_count = (columns[SEGMENT_COUNT, places] - counts)[is_folded].sum()
+        if older_count > self._sizes.strip_readings_max and len(places) > 1:
+            # Series that get blocks take their readings of older segments along.
+            return self._merge(facts, places[: self._foldable_count(facts, places)])
         columns[SEGMENT_COUNT, places] += np.where(is_folded, 0, counts - _counts(found, numbers))
         for place in places[is_folded].tolist():
             self._fold(columns[:, place])

@@ -1,0 +1,53 @@
+"""The size of a merge's transactions."""
+
+from __future__ import annotations
+
+from appliance import features
+from appliance.state import StateOptions
+from appliance.state.operations import raise_feature_level, write_readings
+from appliance.state.segments import SegmentSizes
+from tests.state.fakes import Cluster, columns
+
+SERIES = 100
+SIZES = SegmentSizes(own_head_readings_min=32, merged_count=8, strip_readings_max=500)
+
+
+def new_cluster() -> Cluster:
+    cluster = Cluster(StateOptions(page_bytes=160, segments=SIZES))
+    cluster.apply(raise_feature_level(features.SEGMENTS))
+    return cluster
+
+
+def write_and_merge(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
+    """Write the segments of one merge. Return the number of series in each of its strips."""
+    for _ in range(SIZES.merged_count):
+        times = [10 * cluster.state.position.index + step for step in range(per_checkpoint)]
+        written = [
+            columns(times, [(time + one) ** 0.5 for time in times], f"s{one}") for one in range(SERIES)
+        ]
+        cluster.apply(write_readings(written))
+        cluster.checkpoint()
+    before = cluster.hash()
+    counts = []
+    while strip := cluster.state.merge_some(cluster.store.reader):
+        cluster.store.commit(strip.batch)
+        cluster.state.moved(strip)
+        counts.append(len(strip.numbers))
+    assert cluster.hash() == before
+    assert sum(counts) == SERIES
+    return counts
+
+
+def test_strips_keep_their_size_while_merged_segments_pile_up() -> None:
+    cluster = new_cluster()
+    first, *_, last = (write_and_merge(cluster, per_checkpoint=3) for _ in range(6))
+    assert len(last) <= len(first) + 1
+    assert max(last) * 3 * SIZES.merged_count <= 1.5 * SIZES.strip_readings_max
+
+
+def test_a_strip_counts_the_older_readings_of_series_that_get_blocks() -> None:
+    cluster = new_cluster()
+    for _ in range(5):
+        write_and_merge(cluster, per_checkpoint=3)
+    counts = write_and_merge(cluster, per_checkpoint=4)
+    assert max(counts) * 5 * 3 * SIZES.merged_count <= SIZES.strip_readings_max
