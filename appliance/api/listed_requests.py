@@ -11,6 +11,7 @@ Invariant: an operation made here has the effect of the one that write_request.p
 
 from __future__ import annotations
 
+import hashlib
 from typing import Final
 
 import numpy as np
@@ -41,12 +42,19 @@ FIRST_BYTES_MAX: Final = 2 * (limits.NAME_BYTES_MAX + 3) + READING_BYTES
 
 KNOWN_BYTES_MAX: Final = 16 * limits.MIB
 
+COPIES_BYTES_MAX: Final = limits.MIB // 2
+"""The size up to which known requests are kept as copies. Further ones are kept as hashes, which take a tenth of the
+memory and 0.07 us more per reading."""
+
 _KNOWN_OVERHEAD: Final = 1_000
 """The size of the Python objects of a known request."""
 
 _READINGS_TAG: Final = b"\x0a"
 
-Begins = NDArray[np.intp]
+_KEY: Final = slice(-READING_BYTES)
+_BLANK: Final = np.void(READING_BYTES)
+
+Begins = NDArray[np.int32]
 """The offsets in a request at which time and value of each Readings begin."""
 
 
@@ -56,32 +64,39 @@ class _Known:
     `series` holds its series, as the log lists them. `caller` is allowed to write all of them.
     """
 
-    __slots__ = ("_begins", "_template", "_value_tags", "caller", "length", "series", "size_bytes")
+    __slots__ = ("_begins", "_is_hashed", "_names", "_value_tags", "caller", "length", "series", "size_bytes")
 
-    def __init__(self, raw: bytes, begins: Begins, listed: Listed, caller: Caller) -> None:
+    def __init__(
+        self, raw: bytes, begins: Begins, listed: Listed, caller: Caller, *, is_hashed: bool
+    ) -> None:
         self.length = int(begins[-1]) + READING_BYTES
         self.series = encode_series(listed)
         self.caller = caller
         self._begins = begins
-        self._template = bytearray(memoryview(raw)[: self.length])
+        self._is_hashed = is_hashed
+        self._names = self._names_in(raw)
         self._value_tags = value_tags_of(listed)
         self.size_bytes = (
-            _KNOWN_OVERHEAD + self.length + len(self.series) + begins.nbytes + self._value_tags.nbytes
+            _KNOWN_OVERHEAD + len(self._names) + len(self.series) + begins.nbytes + self._value_tags.nbytes
         )
 
+    def has_series_of(self, raw: bytes) -> bool:
+        """Return whether a request begins with the same series."""
+        return len(raw) >= self.length and self._names_in(raw) == self._names
+
     def readings_of(self, raw: bytes) -> Readings | None:
-        """Return the times and values of a request for the same series. None: the request is for other series."""
-        if len(raw) < self.length:
-            return None
-        taken = at_each_byte(raw)[self._begins]
-        at_each_byte(self._template)[self._begins] = taken
-        readings = taken.view(READING)
-        is_same = (
-            raw.startswith(self._template)
-            and (readings["time_tag"] == TIME_TAG).all()
-            and (readings["value_tag"] == self._value_tags).all()
-        )
-        return readings if is_same else None
+        """Return the times and values of a request for the same series. None: it has other fields in their place."""
+        readings = at_each_byte(raw)[self._begins].view(READING)
+        is_plain = (readings["time_tag"] == TIME_TAG).all() and (
+            readings["value_tag"] == self._value_tags
+        ).all()
+        return readings if is_plain else None
+
+    def _names_in(self, raw: bytes) -> bytes | bytearray:
+        """Return a request with blanks for its times and values, or the hash of that."""
+        names = bytearray(memoryview(raw)[: self.length])
+        at_each_byte(names)[self._begins] = _BLANK
+        return hashlib.sha256(names).digest() if self._is_hashed else names
 
 
 class ListedRequests:
@@ -116,8 +131,7 @@ class ListedRequests:
         known = self._known.get(name)
         if known is None or (caller.is_limited and known.caller is not caller):
             return None
-        readings = known.readings_of(raw)
-        if readings is None:
+        if not known.has_series_of(raw) or (readings := known.readings_of(raw)) is None:
             return None
         rest = wire_pb2.WriteRequestParts.FromString(raw[known.length :])
         return None if rest.readings else _operation(known, readings, rest)
@@ -129,11 +143,12 @@ class ListedRequests:
         parts = request.readings[:]
         if len(parts) == 1:
             return self._single(parts[0], request, caller)
-        keys = [part[:-READING_BYTES] for part in parts]
+        keys = [part[_KEY] for part in parts]
         listed = self._node.state.listed(keys)
         if listed is None or (begins := _begins_in(raw, parts)) is None:
             return None
-        known = _Known(raw, begins, listed, caller)
+        is_hashed = self._known.size_bytes + len(raw) > COPIES_BYTES_MAX
+        known = _Known(raw, begins, listed, caller, is_hashed=is_hashed)
         readings = known.readings_of(raw)
         if readings is None:
             return None
@@ -147,7 +162,7 @@ class ListedRequests:
         self, part: bytes, request: wire_pb2.WriteRequestParts, caller: Caller
     ) -> command_pb2.Operation | None:
         """Return the operation of a request with one Readings. It uses no numpy, which is slow for one item."""
-        key = part[:-READING_BYTES]
+        key = part[_KEY]
         listed = self._node.state.listed_one(key)
         if listed is None:
             return None
@@ -179,7 +194,7 @@ def _begins_in(raw: bytes, parts: list[bytes]) -> Begins | None:
         and (whole[tags + 1] == np.where(is_long, sizes & 127 | 128, sizes)).all()
         and (whole[tags[is_long] + 2] == sizes[is_long] >> 7).all()
     )
-    return ends - READING_BYTES if is_plain else None
+    return (ends - READING_BYTES).astype(np.int32) if is_plain else None
 
 
 def _operation(known: _Known, readings: Readings, rest: wire_pb2.WriteRequestParts) -> command_pb2.Operation:

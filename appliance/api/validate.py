@@ -32,7 +32,7 @@ _ID: Final = re.compile(r"[0-9a-fA-F]{16}")
 _GLOB: Final = re.compile(r"[*?\[]")
 
 
-@lru_cache(maxsize=16_384)
+@lru_cache(maxsize=2_048)
 def _name_of(raw: bytes) -> tuple[str, str]:
     """Return (name, "") or ("", complaint). Cached, because a sensor sends the same two names with every reading."""
     try:

@@ -84,9 +84,10 @@ def single_column(key: SeriesKey, listed: int, time: int, value: int) -> command
 
 def encode_series(series: Listed) -> bytes:
     if len(series) > 1:
-        steps = np.diff(series)
-        if (steps == steps[0]).all():
-            return _EVEN + _FIRST_AND_STEP.pack(int(series[0]), int(steps[0]))
+        first, second = series[:2].tolist()
+        step = second - first
+        if series[-1] == first + step * (len(series) - 1) and (np.diff(series) == step).all():
+            return _EVEN + _FIRST_AND_STEP.pack(first, step)
     return _packed(series, _NUMBERS)
 
 

@@ -23,6 +23,7 @@ from appliance.state.results import KeyRecord, SeriesInfo, SeriesLatest
 from appliance.state.retention import Retention
 from appliance.state.series import Series
 from appliance.state.series_keys import SeriesKey, names_of
+from appliance.state.series_lists import has_repeats
 from appliance.state.series_moment import Found
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
@@ -195,10 +196,11 @@ class StateReads:
     def listed(self, keys: list[SeriesKey]) -> Listed | None:
         """Return series as a write by number lists them. None if one cannot be listed or occurs twice."""
         table = self._tables.series
-        rows = list(map(table.rows.get, keys))
-        if None in rows or len(set(rows)) < len(rows):
+        try:
+            rows = np.fromiter(map(table.rows.__getitem__, keys), np.intp, len(keys))
+        except KeyError:
             return None
-        return listed_of(table.facts, np.array(rows, np.intp))
+        return None if has_repeats(rows) else listed_of(table.facts, rows)
 
     def listed_one(self, key: SeriesKey) -> int | None:
         """Return one series as a write by number lists it. None if it cannot be listed."""

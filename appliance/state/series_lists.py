@@ -109,7 +109,12 @@ class SeriesLists:
 
 
 def _is_run(rows: Rows) -> bool:
-    return bool((np.diff(rows) == 1).all())
+    return bool(rows[-1] - rows[0] == len(rows) - 1 and (np.diff(rows) == 1).all())
+
+
+def has_repeats(rows: Rows) -> bool:
+    ordered = np.sort(rows)
+    return bool((ordered[1:] == ordered[:-1]).any())
 
 
 def rows_of(facts: Facts, listed: Listed) -> Rows:
@@ -123,8 +128,7 @@ def rows_of(facts: Facts, listed: Listed) -> Rows:
         raise _gone(int(numbers[0]))
     if (kinds != FLOAT + (listed & 1)).any():
         raise _mismatch()
-    ordered = np.sort(rows)
-    if (ordered[1:] == ordered[:-1]).any():
+    if has_repeats(rows):
         raise InvalidArgument("series", "one of them is listed twice; nothing was written")
     return rows
 

@@ -10,7 +10,8 @@ import numpy as np
 import pytest
 
 from appliance import features
-from appliance.api.listed_requests import KNOWN_BYTES_MAX, ListedRequests
+from appliance.api import listed_requests
+from appliance.api.listed_requests import ListedRequests
 from appliance.api.write_request import write_operation
 from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.node.access.access import EVERYONE
@@ -21,6 +22,12 @@ from raftberry.v1 import reading_pb2
 from tests.state.fakes import Cluster
 
 NAMES = [("kitchen", "temperature"), ("kitchen", "humidity"), ("käse" * 40, "temperature"), ("x", "m" * 130)]
+
+
+@pytest.fixture(autouse=True, params=["copies", "hashes"])
+def form_of_known_requests(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "hashes":
+        monkeypatch.setattr(listed_requests, "COPIES_BYTES_MAX", 0)
 
 
 def request(
@@ -69,6 +76,14 @@ def test_the_same_series_are_written_by_number_in_any_order() -> None:
         operation = home.take(request(names, turn, *rng.choice([("", 0), ("p", turn + 1)])))
         assert operation is not None
         assert operation.WhichOneof("kind") == ("write_one" if len(names) == 1 else "write_listed")
+
+
+def test_a_request_of_the_same_length_with_one_other_name_is_told_apart() -> None:
+    home = Home()
+    twin = [NAMES[0], ("kitchen", "pressure"), *NAMES[2:]]
+    home.apply(request(twin))
+    for names in (NAMES, NAMES, twin, twin, NAMES):
+        assert home.take(request(names)) is not None
 
 
 def test_new_series_and_several_readings_are_written_by_name() -> None:
@@ -158,14 +173,15 @@ def test_below_the_level_of_numbers_all_are_written_by_name() -> None:
 
 
 @pytest.mark.slow
-def test_the_remembered_requests_stay_below_their_limit() -> None:
+def test_the_remembered_requests_stay_below_their_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(listed_requests, "KNOWN_BYTES_MAX", 1_000_000)
     home = Home()
     names = [(f"sensor-{number:04}", "temperature") for number in range(4_000)]
     home.apply(request(names))
     for first in range(100):
         raw = request([*names[first:], *names[:first]]).SerializeToString()
         assert home.listed.operation(raw, EVERYONE) is not None
-    assert 0 < home.listed._known.size_bytes <= KNOWN_BYTES_MAX
+    assert 0 < home.listed._known.size_bytes <= 1_000_000
     assert len(home.listed._known) < 100
 
 
