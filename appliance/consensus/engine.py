@@ -25,6 +25,9 @@ from raftberry.internal.v1 import peer_pb2
 
 _ROLES = {0: Role.FOLLOWER, 1: Role.CANDIDATE, 2: Role.LEADER}
 
+_SETTLED_PARTS = 4
+"""One of this many parts of `hot_bytes_max` stays in memory for watches, and for the time after an election."""
+
 
 class Engine:
     def __init__(
@@ -218,6 +221,14 @@ class Engine:
         self._replica.log.made_durable(sequence)
         self._guard.on_durable()
         return not (self._guard.waits_for_acks if self.is_leader else self._core.is_idle)
+
+    def evict_entries(self) -> None:
+        """Release the memory of old entries. Few are kept of those that no follower needs from this node."""
+        log = self._replica.log
+        bytes_max = self._replica.options.hot_bytes_max
+        followers = self._replica.others + self._replica.learners if self.is_leader else ()
+        log.evict(min([self.applied_index, *map(self.match_index, followers)]), bytes_max // _SETTLED_PARTS)
+        log.evict(self.applied_index, bytes_max)
 
     def propose(self, command: bytes) -> Position:
         """Append an entry as the leader (its first byte is the type) and send it to the followers."""

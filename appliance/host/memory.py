@@ -29,8 +29,8 @@ MMAP_BYTES: Final = 2 * MIB
 Requests and the columns of a merge stay below it: a page fault for every 4 KiB costs more than the work on them.
 """
 
-ARENAS: Final = 2
-"""The default is 8 per core. Threads that take turns with one lock would leave free memory in each arena."""
+ARENAS: Final = 1
+"""The default is 8 per core. Each further arena keeps up to 4 MiB that `give_back` can't return."""
 
 
 OLDEST: Final = 2

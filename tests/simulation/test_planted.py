@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import islice
 
 import pytest
 
@@ -22,12 +21,14 @@ FOUND_AT_ONCE = tuple(name for name in BUGS if name in CHECKS)
 
 @pytest.mark.parametrize("name", FOUND_AT_ONCE)
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
-    with monkeypatch.context() as patch:
-        BUGS[name](patch)
-        reports = (run_seed(Plan(seed)) for seed in SEEDS)
-        failures = list(islice((report.failure for report in reports if report.failure), 1))
-    assert failures, f"{name} was not found by seeds {SEEDS}"
-    assert failures[0].partition(":")[0] in CHECKS[name], failures[0]
+    BUGS[name](monkeypatch)
+    failures = []
+    # Another check may end a run first: watches depend on the read barrier, too.
+    for seed in SEEDS:
+        failures.append(run_seed(Plan(seed)).failure or "")
+        if failures[-1].partition(":")[0] in CHECKS[name]:
+            return
+    pytest.fail(f"{CHECKS[name]} did not find {name}: {failures}")
 
 
 @pytest.mark.parametrize(

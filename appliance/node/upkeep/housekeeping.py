@@ -67,7 +67,7 @@ class Housekeeping:
         self._no_room = None
         self.checkpoints.cycle(is_dropping=self.retention.is_dropping)
         self._trim()
-        self._node.log.evict(self._node.engine.applied_index, self._node.consensus_options.hot_bytes_max)
+        self._node.engine.evict_entries()
         self.key_expiry.cycle()
         if not self._node.state.forget_some():
             self._node.request_wake()
