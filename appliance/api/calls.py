@@ -11,6 +11,7 @@ import asyncio
 import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
 from typing import Any, Final, NoReturn, TypeAlias
 
 import grpc
@@ -87,15 +88,23 @@ def immediate(
     The last argument of begin takes an error, or the value from which respond makes the response.
     """
 
-    def call(raw: bytes, context: Context) -> None:
-        def tell(outcome: Any) -> None:
-            if isinstance(outcome, Exception):
-                context.end(*_status(outcome))
-            else:
-                context.finish(respond(outcome).SerializeToString())
+    last_outcome: object = None
+    last_response = b""
 
+    def tell(context: Context, outcome: Any) -> None:
+        nonlocal last_outcome, last_response
+        if isinstance(outcome, Exception):
+            context.end(*_status(outcome))
+            return
+        # The writes of an entry share their outcome.
+        if outcome is not last_outcome:
+            last_response = respond(outcome).SerializeToString()
+            last_outcome = outcome
+        context.finish(last_response)
+
+    def call(raw: bytes, context: Context) -> None:
         try:
-            begin(raw, context, tell)
+            begin(raw, context, partial(tell, context))
         except Exception as error:  # noqa: BLE001 the top of a call (style rule 11)
             context.end(*_status(error))
 

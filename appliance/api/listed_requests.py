@@ -118,6 +118,8 @@ class ListedRequests:
             or not READING_BYTES < first_size <= FIRST_BYTES_MAX
         ):
             return None
+        if raw[first_size : first_size + 1] != _READINGS_TAG and len(raw) >= first_size:
+            return self._single(raw, first_size, caller)
         if state.numbering is not self._numbering:
             self._known.clear()
             self._numbering = state.numbering
@@ -141,8 +143,6 @@ class ListedRequests:
         if len(request.readings) > limits.SERIES_PER_REQUEST_MAX:
             return None
         parts = request.readings[:]
-        if len(parts) == 1:
-            return self._single(parts[0], request, caller)
         keys = [part[_KEY] for part in parts]
         listed = self._node.state.listed(keys)
         if listed is None or (begins := _begins_in(raw, parts)) is None:
@@ -158,23 +158,28 @@ class ListedRequests:
         self._known.put(name, known, known.size_bytes)
         return _operation(known, readings, request)
 
-    def _single(
-        self, part: bytes, request: wire_pb2.WriteRequestParts, caller: Caller
-    ) -> command_pb2.Operation | None:
-        """Return the operation of a request with one Readings. It uses no numpy, which is slow for one item."""
-        key = part[_KEY]
+    def _single(self, raw: bytes, end: int, caller: Caller) -> command_pb2.Operation | None:
+        """Return the operation of a request with one Readings, up to `end`. Uses no numpy, which is slow for one."""
+        key = raw[2 if raw[1] < 128 else 3 : end - READING_BYTES]
         listed = self._node.state.listed_one(key)
         if listed is None:
             return None
-        time_tag, time, value_tag, value = ONE_READING.unpack_from(part, len(key))
+        time_tag, time, value_tag, value = ONE_READING.unpack_from(raw, end - READING_BYTES)
         if time_tag != TIME_TAG or value_tag != VALUE_TAGS[listed & 1]:
+            return None
+        try:
+            rest = wire_pb2.WriteRequestParts.FromString(raw[end:]) if len(raw) > end else None
+        except DecodeError:
+            return None
+        if rest is not None and rest.readings:
             return None
         if caller.is_limited:
             caller.check_write(*names_of(key))
         # Setting fields takes 40% less time than passing them to nested constructors.
         operation = command_pb2.Operation()
-        operation.producer_id = validate.producer(request.producer_id, request.sequence)
-        operation.sequence = request.sequence
+        if rest is not None:
+            operation.producer_id = validate.producer(rest.producer_id, rest.sequence)
+            operation.sequence = rest.sequence
         one = operation.write_one
         one.series = listed
         one.time_unix_nano = time

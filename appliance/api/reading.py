@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
-from functools import lru_cache
 
 from google.protobuf.message import Message
 
@@ -246,9 +245,7 @@ def _delete_series(sensor: str, metric: str) -> command_pb2.Operation:
     return command_pb2.Operation(delete_series=command_pb2.DeleteMatchingSeries(sensor=sensor, metric=metric))
 
 
-@lru_cache(maxsize=1)
 def _write_response(outcome: OperationResult) -> reading_pb2.WriteResponse:
-    """Return the response to a write. All writes of an entry share it."""
     return reading_pb2.WriteResponse(index=outcome.index, term=outcome.term, duplicate=outcome.is_duplicate)
 
 

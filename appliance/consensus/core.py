@@ -89,14 +89,11 @@ class _NoPoller:
         """Do nothing: PySyncObj has no sockets."""
 
 
-class _MemberNode(PeerNode):  # type: ignore[misc]
-    """A node that hashes by its number, so that PySyncObj's sets have the same order in every process."""
+class _MemberNode(int, PeerNode):  # type: ignore[misc]
+    """A node that hashes and compares as its number, so that PySyncObj's sets have the same order in every process."""
 
     def __init__(self, member: MemberId) -> None:
-        super().__init__(hex_id(member), member=member)
-
-    def __hash__(self) -> int:
-        return int(self.member)
+        PeerNode.__init__(self, hex_id(member), member=member)
 
 
 def member_of(node: PeerNode) -> MemberId:

@@ -27,6 +27,9 @@ EOF: Final = None
 FOREVER_S: Final = 1e11
 """Seconds since 1970 (the year 5138). A later deadline counts as none."""
 
+_OK: Final = grpc.StatusCode.OK
+_OK_NUMBER: Final = core.CODES[_OK]
+
 
 class CallOver(Exception):
     """The call has its status or its client has left, so nothing more can be sent."""
@@ -71,7 +74,7 @@ class Call:
         self._is_over = False
         self._is_cancelled = False
         self._is_close_asked = False
-        self._code = grpc.StatusCode.OK
+        self._code = _OK
         self._details = ""
         self._initial: Metadata = ()
         self._trailing: Metadata = ()
@@ -218,7 +221,7 @@ class Call:
 
     def finish(self, message: bytes | None = None) -> None:
         """Send the status that `abort` or `set_code` set, or OK after the last message."""
-        is_ok = self._code is grpc.StatusCode.OK
+        is_ok = self._code is _OK
         self.end(self._code, self._details, self._trailing, message=message if is_ok else None)
 
     def end(
@@ -235,7 +238,9 @@ class Call:
         self._details = details
         closing = () if self._is_close_asked else (core.ReceiveClose(core.NO_FLAGS),)
         last = () if message is None else (self._sending(message),)
-        status = core.SendStatus(trailing or None, core.CODES[code], details.encode(), core.NO_FLAGS)
+        status = core.SendStatus(
+            trailing or None, _OK_NUMBER if code is _OK else core.CODES[code], details.encode(), core.NO_FLAGS
+        )
         self._call.start_server_batch((*closing, *self._opening(), *last, status), self._ended)
 
     def abandon(self) -> None:

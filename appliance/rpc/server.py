@@ -13,7 +13,7 @@ import logging
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import grpc
 
@@ -27,7 +27,8 @@ HEADS_AHEAD: Final = 128
 log = logging.getLogger(__name__)
 
 
-class CallHead(NamedTuple):
+@dataclass(slots=True)
+class CallHead:
     """The part of a call that is known before its body is read. Has the fields of grpc.HandlerCallDetails."""
 
     method: str
@@ -140,7 +141,7 @@ class Server:
             return
         call.serialize = handler.response_serializer
         if isinstance(handler, Immediate):
-            call.receive(lambda data: self._begin(call, handler, data, context))
+            call.receive(partial(self._begin, call, handler, context))
         elif isinstance(handler, ImmediateStream):
             call.watch_close()
             self._guard(call, context, handler.begin, call)
@@ -157,7 +158,7 @@ class Server:
         return None
 
     def _begin(
-        self, call: Call, handler: Immediate, data: bytes | None, context: contextvars.Context
+        self, call: Call, handler: Immediate, context: contextvars.Context, data: bytes | None
     ) -> None:
         if data is None:
             call.end(grpc.StatusCode.CANCELLED, "the request did not arrive whole")

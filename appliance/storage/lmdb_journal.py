@@ -53,6 +53,11 @@ class LmdbJournal:
         with lmdb_errors("journal"):
             self._newest = NewestLeaf(environment, names_behind=layout.NAMES_BEHIND_ENTRIES)
         self._has_failed = False
+        self._state: JournalState | None = None
+        """The state after the last commit."""
+
+        self._swept_index = -1
+        """An anchor at or below which no entry is left."""
 
     @classmethod
     def create(cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES) -> LmdbJournal:
@@ -96,15 +101,20 @@ class LmdbJournal:
             raise StorageFailed("journal: an earlier commit failed; the process must end")
         self._has_failed = True
         with lmdb_errors("journal commit"), self._begin_write() as transaction:
-            before = layout.decode_state(transaction.get(layout.STATE_KEY))
+            before = self._state or layout.decode_state(transaction.get(layout.STATE_KEY))
             state = before
             for operation in operations:
                 state = advance(state, operation, term_at=partial(_term_at, transaction))
                 self._apply(transaction, operation)
             if state != before:
                 transaction.put(layout.STATE_KEY, layout.encode_state(state))
-            if _sweep(transaction, state):
-                self._newest.forget()
+            if state.anchor.index != self._swept_index:
+                if _sweep(transaction, state):
+                    self._newest.forget()
+                    self._swept_index = -1
+                else:
+                    self._swept_index = state.anchor.index
+        self._state = state
         self._has_failed = False
 
     def read(self, first_index: int, *, count_max: int, bytes_max: int) -> list[Entry]:

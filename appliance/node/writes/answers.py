@@ -33,7 +33,8 @@ class Answers:
 
     def _put(self, tell: Done, outcome: Outcome) -> None:
         self._waiting.append((tell, outcome))
-        self._go_on()
+        if not self._is_due:
+            self._go_on()
 
     def _go_on(self) -> None:
         if self._waiting and not self._is_due:

@@ -69,9 +69,10 @@ class Proposals:
     def submit(self, operation: command_pb2.Operation, deadline_ns: int, done: Done) -> None:
         """Queue an operation; done is called once. Raises Overloaded at the bounds."""
         body = operation.SerializeToString()
-        if len(self) >= PROPOSALS_PENDING_MAX or self._bytes + len(body) > PROPOSALS_PENDING_BYTES_MAX:
+        count = len(self)
+        if count >= PROPOSALS_PENDING_MAX or self._bytes + len(body) > PROPOSALS_PENDING_BYTES_MAX:
             raise Overloaded(
-                f"{len(self)} writes of {self._bytes} bytes wait for their outcome on this node "
+                f"{count} writes of {self._bytes} bytes wait for their outcome on this node "
                 f"(limits {PROPOSALS_PENDING_MAX}, {PROPOSALS_PENDING_BYTES_MAX} bytes): this one was refused; "
                 "send fewer at a time or retry later"
             )
@@ -80,7 +81,7 @@ class Proposals:
         self._bytes += len(body)
         self._queue.append(proposal)
         self._order += 1
-        if len(self._deadlines) > DEADLINES_SPARE + 2 * len(self):
+        if len(self._deadlines) > DEADLINES_SPARE + 2 * (count + 1):
             self._deadlines = [item for item in self._deadlines if item[2].done is not _finished]
             heapq.heapify(self._deadlines)
         heapq.heappush(self._deadlines, (deadline_ns, self._order, proposal))
