@@ -3,7 +3,8 @@
 It takes Write and StreamWrite from clients. Followers forward to the leader, which replicates one batch at a time.
 LMDB commits on its own thread. When a majority has the batch, the node answers and notifies the watchers. It has no
 Raft, state, filters or checks, so no design with these libraries can be faster. Nodes speak over the product's own
-connections, or with --grpc through gRPC. For the benchmark only; node 0 leads.
+connections, or with --grpc through gRPC. With --pysyncobj each batch also passes through that library
+(bare_raft.py). For the benchmark only; node 0 leads.
 
 Invariant: an answer leaves after two of three nodes have the batch on disk, as in the product.
 """
@@ -30,6 +31,7 @@ import uvloop
 from appliance.daemon.serve import GIL_SWITCH_INTERVAL_S
 from appliance.peers.length_framing import MessageStream
 from appliance.rpc import Call, Immediate, ImmediateStream, Server
+from benchmarks.bare_raft import Raft
 from raftberry.internal.v1 import wire_pb2
 from raftberry.v1 import reading_pb2
 
@@ -105,7 +107,8 @@ class GrpcLink:
 
 
 class Bare:
-    def __init__(self, me: int, folder: Path) -> None:
+    def __init__(self, me: int, folder: Path, raft: Raft | None) -> None:
+        self._raft = raft
         self._me = me
         self._disk = Disk(folder)
         self._links: dict[int, Link | GrpcLink] = {}
@@ -141,9 +144,12 @@ class Bare:
         kind, sender, number = _HEAD.unpack_from(message)
         data = message[_HEAD.size :]
         if kind == b"A":
+            data, answer = self._raft.follow(data) if self._raft else (data, b"")
             self._uncommitted = (number, data)
-            self._disk.commit(number, data, partial(self._send, sender, b"K", number))
+            self._disk.commit(number, data, partial(self._send, sender, b"K", number, answer))
         elif kind == b"K":
+            if self._raft:
+                self._raft.take_answer(sender, data)
             self._is_durable(number)
         elif kind == b"F":
             self.submit(data, lambda index: self._send(sender, b"D", number, index.to_bytes(8, "little")))
@@ -175,8 +181,9 @@ class Bare:
             self._send(0, b"F", self._number, data)
             return
         self._round, self._durable_count, self._uncommitted = waiting, 0, (self._number, data)
-        for place in self._links:
-            self._send(place, b"A", self._number, data)
+        messages = self._raft.append(data) if self._raft else dict.fromkeys(self._links, data)
+        for place, message in messages.items():
+            self._send(place, b"A", self._number, message)
         self._disk.commit(self._number, data, partial(self._is_durable, self._number))
 
     def _is_durable(self, number: int) -> None:
@@ -184,6 +191,8 @@ class Bare:
             return
         self._durable_count += 1
         if self._durable_count == 2:
+            if self._raft:
+                self._raft.commit()
             waiting = self._round
             self._round = []
             for place in self._watching_places:
@@ -278,9 +287,11 @@ def _service(name: str, handlers: dict[str, Any]) -> grpc.GenericRpcHandler:
     return grpc.method_handlers_generic_handler(name, handlers)
 
 
-async def _serve(me: int, clients: str, peers: list[str], folder: Path, *, is_grpc: bool) -> None:
+async def _serve(
+    me: int, clients: str, peers: list[str], folder: Path, *, is_grpc: bool, has_raft: bool
+) -> None:
     loop = asyncio.get_running_loop()
-    node = Bare(me, folder)
+    node = Bare(me, folder, Raft(me, len(peers)) if has_raft else None)
     tasks = set[asyncio.Task[None]]()
     if is_grpc:
         exchange: dict[str, Any] = {
@@ -317,10 +328,20 @@ def main() -> None:
     parser.add_argument("--peers", required=True, help="HOST:PORT of each node for the others, with commas")
     parser.add_argument("--folder", type=Path, required=True)
     parser.add_argument("--grpc", action="store_true", help="between the nodes as well")
+    parser.add_argument("--pysyncobj", action="store_true", help="let it replicate the batches")
     arguments = parser.parse_args()
     sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     peers = arguments.peers.split(",")
-    uvloop.run(_serve(arguments.me, arguments.clients, peers, arguments.folder, is_grpc=arguments.grpc))
+    uvloop.run(
+        _serve(
+            arguments.me,
+            arguments.clients,
+            peers,
+            arguments.folder,
+            is_grpc=arguments.grpc,
+            has_raft=arguments.pysyncobj,
+        )
+    )
 
 
 if __name__ == "__main__":

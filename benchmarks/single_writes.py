@@ -24,6 +24,7 @@ LOADS: Final = (
     WriteLoad("unary-64-leader", "unary, 64 clients at the leader", 64, is_at_leader=True),
     writing.BULK[0],
 )
+FLOORS: Final = (PARTS, "bare-pysyncobj")
 WATCHERS: Final = 100
 EVENTS: Final = 100
 SECONDS: Final = 1.0
@@ -34,7 +35,7 @@ def measure(programs: Sequence[Program], folder: Path, *, rounds: int) -> Figure
     packages.fetch("etcd")
     systems: list[System] = [
         *(Raftberry(folder / str(place), program) for place, program in enumerate(programs)),
-        *(make(name, folder / name) for name in ("etcd", PARTS)),
+        *(make(name, folder / name) for name in ("etcd", *FLOORS)),
     ]
     figures = Figures()
     with ExitStack() as running:
@@ -53,7 +54,7 @@ def _measure_round(figures: Figures, systems: Sequence[System], folder: Path, nu
             # Bulk is compared between versions only.
             if load.is_stream and not isinstance(system, Raftberry):
                 continue
-            extent = ("--seconds", SECONDS, *(("--skip-read-back",) if system.name == PARTS else ()))
+            extent = ("--seconds", SECONDS, *(("--skip-read-back",) if system.name in FLOORS else ()))
             writing.measure(figures, system, folder, load, extent, first_series=first_series)
         first_series += load.series or load.clients
     for system in systems:

@@ -20,7 +20,8 @@ __all__ = ["Etcd", "System", "make"]
 MAKE: Final[dict[str, Callable[[Path], System]]] = {
     "raftberry": Raftberry,
     "bare": Bare,
-    "bare-grpc": lambda folder: Bare(folder, is_grpc=True),
+    "bare-grpc": lambda folder: Bare(folder, "grpc"),
+    "bare-pysyncobj": lambda folder: Bare(folder, "pysyncobj"),
     "etcd": Etcd,
     "etcd-500ms": lambda folder: Etcd(folder, election_ms=500),
     "nats": Nats,

@@ -17,9 +17,10 @@ class Bare(Processes):
 
     protocol = "raftberry"
 
-    def __init__(self, folder: Path, *, is_grpc: bool = False) -> None:
-        self.name = "bare-grpc" if is_grpc else "bare"
-        self._is_grpc = is_grpc
+    def __init__(self, folder: Path, *variants: str) -> None:
+        """Prepare the cluster. variants: flags of bare.py, without their dashes."""
+        self.name = "-".join(("bare", *variants))
+        self._flags = [f"--{variant}" for variant in variants]
         shutil.rmtree(folder, ignore_errors=True)
         super().__init__(folder, ["n0", "n1", "n2"])
         self.endpoints = [f"127.0.0.1:{free_port()}" for _ in self.names]
@@ -37,7 +38,7 @@ class Bare(Processes):
             [
                 *(sys.executable, "-m", "benchmarks.bare", "--me", str(position)),
                 *("--clients", self.endpoints[position], "--peers", ",".join(self._peers)),
-                *("--folder", str(self.data(position)), *(("--grpc",) if self._is_grpc else ())),
+                *("--folder", str(self.data(position)), *self._flags),
             ],
         )
 
