@@ -53,9 +53,6 @@ class LmdbJournal:
         with lmdb_errors("journal"):
             self._newest = NewestLeaf(environment, names_behind=layout.NAMES_BEHIND_ENTRIES)
         self._has_failed = False
-        self._state: JournalState | None = None
-        """The state after the last commit."""
-
         self._swept_index = -1
         """An anchor at or below which no entry is left."""
 
@@ -101,7 +98,7 @@ class LmdbJournal:
             raise StorageFailed("journal: an earlier commit failed; the process must end")
         self._has_failed = True
         with lmdb_errors("journal commit"), self._begin_write() as transaction:
-            before = self._state or layout.decode_state(transaction.get(layout.STATE_KEY))
+            before = layout.decode_state(transaction.get(layout.STATE_KEY))
             state = before
             for operation in operations:
                 state = advance(state, operation, term_at=partial(_term_at, transaction))
@@ -114,7 +111,6 @@ class LmdbJournal:
                     self._swept_index = -1
                 else:
                     self._swept_index = state.anchor.index
-        self._state = state
         self._has_failed = False
 
     def read(self, first_index: int, *, count_max: int, bytes_max: int) -> list[Entry]:
