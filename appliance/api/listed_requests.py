@@ -87,10 +87,8 @@ class _Known:
     def readings_of(self, raw: bytes) -> Readings | None:
         """Return the times and values of a request for the same series. None: it has other fields in their place."""
         readings = at_each_byte(raw)[self._begins].view(READING)
-        is_plain = (readings["time_tag"] == TIME_TAG).all() and (
-            readings["value_tag"] == self._value_tags
-        ).all()
-        return readings if is_plain else None
+        is_plain = (readings["time_tag"] == TIME_TAG) & (readings["value_tag"] == self._value_tags)
+        return readings if is_plain.all() else None
 
     def _names_in(self, raw: bytes) -> bytes | bytearray:
         """Return a request with blanks for its times and values, or the hash of that."""

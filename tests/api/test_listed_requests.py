@@ -131,6 +131,14 @@ def test_fields_may_come_in_another_order() -> None:
     assert home.take(first + second + producer) is not None
 
 
+def test_the_bytes_after_a_first_reading_are_not_overlooked() -> None:
+    home = Home()
+    first = request(NAMES[:1], producer="p", sequence=9).SerializeToString()
+    assert home.take(first) is not None
+    for rest in (request(NAMES[1:2]).SerializeToString(), b"\xff"):
+        assert home.take(first + rest) is None
+
+
 def test_numbers_are_looked_up_anew_when_a_series_was_deleted() -> None:
     home = Home()
     assert home.take(request(NAMES)) is not None
