@@ -33,8 +33,7 @@ class Answers:
 
     def _put(self, tell: Done, outcome: Outcome) -> None:
         self._waiting.append((tell, outcome))
-        if not self._is_due:
-            self._go_on()
+        self._go_on()
 
     def _go_on(self) -> None:
         if self._waiting and not self._is_due:
