@@ -22,13 +22,13 @@ FOUND_AT_ONCE = tuple(name for name in BUGS if name in CHECKS)
 @pytest.mark.parametrize("name", FOUND_AT_ONCE)
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     BUGS[name](monkeypatch)
-    failures = []
-    # Another check may end a run first: watches depend on the read barrier, too.
     for seed in SEEDS:
-        failures.append(run_seed(Plan(seed)).failure or "")
-        if failures[-1].partition(":")[0] in CHECKS[name]:
+        failure = run_seed(Plan(seed)).failure
+        # Watches depend on the read barrier, too, and their check may end a run first.
+        if failure and not (name == "read_barrier" and failure.startswith("watch:")):
+            assert failure.partition(":")[0] in CHECKS[name], failure
             return
-    pytest.fail(f"{CHECKS[name]} did not find {name}: {failures}")
+    pytest.fail(f"{name} was not found by seeds {SEEDS}")
 
 
 @pytest.mark.parametrize(
