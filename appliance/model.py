@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import NewType
 
+from msgspec import Struct
+
 MemberId = NewType("MemberId", int)
 """A random 64-bit number, never 0, drawn when a data directory is first used. As text: 16 hex digits."""
 
@@ -62,16 +64,14 @@ def hex_id(number: int) -> str:
     return f"{number:016x}"
 
 
-@dataclass(frozen=True, slots=True)
-class Position:
+class Position(Struct, frozen=True):
     """The position of a log or a state: index and term of its last (or first) entry."""
 
     index: int
     term: int
 
 
-@dataclass(frozen=True, slots=True)
-class HardState:
+class HardState(Struct, frozen=True):
     """The values besides the entries that must survive a crash (Raft paper, figure 2).
 
     commit_index is a hint: it may be lower than the real commit index.
@@ -85,8 +85,7 @@ class HardState:
     high_index: int = 1
 
 
-@dataclass(frozen=True, slots=True)
-class PeerMemory:
+class PeerMemory(Struct, frozen=True):
     """The highest state that this node has seen of a peer.
 
     It exposes a peer that returns with less (design: amnesia).

@@ -32,12 +32,13 @@ TOP_FLOOR = 6
 EVERYWHERE = {"google.protobuf", "raftberry", "api"}
 
 OUTSIDE = {
-    "storage": {"lmdb"},
     # msgspec's Struct is for values that are made for each write or block: a frozen dataclass takes 8 times as long.
+    "model": {"msgspec"},
+    "storage": {"lmdb", "msgspec"},
     "state": {"numpy", "pcodec", "msgspec"},
     "consensus": {"pysyncobj", "msgspec"},
-    "node": set[str](),
-    "rpc": {"grpc"},
+    "node": {"msgspec"},
+    "rpc": {"grpc", "msgspec"},
     "api": {"grpc", "grpc_health", "grpc_reflection", "grpc_status", "google.rpc", "numpy"},
     "peers": {"grpc"},
     "security": {"cryptography"},

@@ -9,7 +9,9 @@ committed on the committer's thread. Raft paper, figure 2 (state that must survi
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from appliance.errors import CorruptData
 from appliance.model import Entry, HardState, MemberId, PeerMemory, Position
@@ -21,45 +23,39 @@ LOG_START = Position(index=1, term=0)
 _NO_HARD_STATE = HardState()
 
 
-@dataclass(frozen=True, slots=True)
-class Append:
+class Append(Struct, frozen=True):
     """Add entries; the first follows the last index of the log."""
 
     entries: tuple[Entry, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class TruncateFrom:
+class TruncateFrom(Struct, frozen=True):
     """Drop entries from index on: they conflict with the leader's. high_index stays."""
 
     index: int
 
 
-@dataclass(frozen=True, slots=True)
-class TrimTo:
+class TrimTo(Struct, frozen=True):
     """Drop entries up to index, which becomes the anchor; term is that entry's term."""
 
     index: int
     term: int
 
 
-@dataclass(frozen=True, slots=True)
-class Reset:
+class Reset(Struct, frozen=True):
     """Drop all entries and start over after (index, term): a snapshot was installed."""
 
     index: int
     term: int
 
 
-@dataclass(frozen=True, slots=True)
-class SetHardState:
+class SetHardState(Struct, frozen=True):
     """Replace term, vote and commit hint. high_index is raised to what the journal knows."""
 
     hard_state: HardState
 
 
-@dataclass(frozen=True, slots=True)
-class SetPeers:
+class SetPeers(Struct, frozen=True):
     """Replace the stored facts about the peers."""
 
     peers: Mapping[MemberId, PeerMemory]
@@ -68,8 +64,7 @@ class SetPeers:
 JournalOperation = Append | TruncateFrom | TrimTo | Reset | SetHardState | SetPeers
 
 
-@dataclass(frozen=True, slots=True)
-class JournalState:
+class JournalState(Struct, frozen=True):
     """The journal without its entries: anchor < retained entries <= last, and the hard state."""
 
     anchor: Position = LOG_START

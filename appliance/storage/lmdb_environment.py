@@ -12,8 +12,6 @@ other process can share it.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -83,22 +81,32 @@ def used_bytes(environment: lmdb.Environment) -> int:
     return stat["psize"] * (stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"])
 
 
-@contextmanager
-def lmdb_errors(where: str) -> Iterator[None]:
-    """Translate LMDB's errors: damage is CorruptData, everything else StorageFailed.
+class lmdb_errors:  # noqa: N801 - used like a function
+    """A context that translates LMDB's errors: damage is CorruptData, everything else StorageFailed.
 
     PanicError does not mean damage: a commit has failed, and LMDB then refuses all further work in this process.
     """
-    try:
-        yield
-    except _CORRUPT as error:
+
+    def __init__(self, where: str) -> None:
+        self._where = where
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if error is not None:
+            _translate(self._where, error)
+
+
+def _translate(where: str, error: BaseException) -> None:
+    if isinstance(error, _CORRUPT):
         raise CorruptData(where, f"{error}; {REBUILD_HINT}") from error
-    except lmdb.MapFullError as error:
+    if isinstance(error, lmdb.MapFullError):
         raise StorageFailed(
             f"{where}: {error}: the map is full, nothing of this commit was written; raise the size "
             f"limit in the configuration or shorten retention, then start again"
         ) from error
-    except lmdb.Error as error:
+    if isinstance(error, lmdb.Error):
         raise StorageFailed(
             f"{where}: {error}; check the card and its free space, then start again"
         ) from error

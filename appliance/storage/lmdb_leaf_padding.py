@@ -92,4 +92,4 @@ def _gather(
 
 
 def _node_bytes(key: bytes, value: bytes) -> int:
-    return NODE_BYTES + len(key) + len(value) + len(key + value) % 2
+    return NODE_BYTES + len(key) + len(value) + (len(key) + len(value)) % 2

@@ -9,7 +9,9 @@ before the journal's reset, and a store behind the log's start is damage.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+
+from msgspec.structs import replace
 
 from appliance.errors import CorruptData
 from appliance.model import HardState, Position
