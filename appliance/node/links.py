@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import partial
 
 from appliance.model import MemberId
 from appliance.node.core import NodeCore
@@ -39,7 +40,7 @@ class CoreLinks:
         if frame.WhichOneof("kind") in OBSERVING:
             self.on_observing(member_id, frame)
         else:
-            self._node.guarded(lambda: self._core.on_frame(member_id, frame))
+            self._node.guarded(partial(self._core.on_frame, member_id, frame))
 
     def on_up(self, member_id: MemberId) -> None:
         self._node.guarded(lambda: self._core.on_up(member_id))

@@ -1,8 +1,7 @@
 """One lane that a peer dialled: its Hello, this node's verdict, and the peer's frames.
 
 Invariant: a frame is delivered only while its stream is the newest of its member and lane and the link is up. Until
-the link is up the stream is not read, so that the sender's limit stops it. Everything runs on the loop, in the task
-of the stream.
+the link is up the stream is not read, so that the sender's limit stops it. Everything runs on the loop.
 """
 
 from __future__ import annotations
@@ -72,12 +71,20 @@ class InboundLane:
             self.end(LEFT)
 
     async def _receive(self, up: asyncio.Event, on_frame: Callable[[peer_pb2.Frame], None]) -> str:
+        def take(encoded: bytes) -> bool:
+            if self.end_reason or not up.is_set():
+                return False
+            on_frame(decode_frame(encoded, sender=self.member_id))
+            self._taken_bytes += len(encoded)
+            self._give_credit()
+            return True
+
         while True:
             if not up.is_set():
                 if self._has_left:
                     return LEFT
                 await up.wait()
-            frames = await self._stream.read()
+            frames = await self._stream.read(take)
             if frames is None:
                 return LEFT
             is_over = begin_slice()
@@ -94,9 +101,12 @@ class InboundLane:
                 if is_over():
                     await asyncio.sleep(0)
                     is_over = begin_slice()
-            if self._taken_bytes - self._credited_bytes >= self._credit_bytes:
-                self._credited_bytes = self._taken_bytes
-                self._stream.answer(peer_pb2.ExchangeResponse(taken_bytes=self._taken_bytes))
+            self._give_credit()
+
+    def _give_credit(self) -> None:
+        if self._taken_bytes - self._credited_bytes >= self._credit_bytes:
+            self._credited_bytes = self._taken_bytes
+            self._stream.answer(peer_pb2.ExchangeResponse(taken_bytes=self._taken_bytes))
 
 
 async def read_hello(stream: IncomingLane, *, timeout_s: float) -> peer_pb2.Frame:

@@ -41,14 +41,20 @@ class MessageStream(asyncio.Protocol):
         self._has_ended = False
         self._bad: BadFrame | None = None
         self._reader: asyncio.Future[None] | None = None
+        self._take: Callable[[bytes], bool] | None = None
         self._tell_end: Callable[[], None] | None = None
         self.end_reason = "the peer closed the connection"
         """The reason of the end, once `read` has returned None."""
 
     # called by a lane ------------------------------------------------------------------------------------
 
-    async def read(self) -> Sequence[bytes] | None:
-        """Return all messages that have come, at least one, or None after the end. Raises BadFrame."""
+    async def read(self, take: Callable[[bytes], bool] | None = None) -> Sequence[bytes] | None:
+        """Return all messages that have come, at least one, or None after the end. Raises BadFrame.
+
+        While this waits, a message that arrives alone is first offered to `take`, which saves a turn of the loop. If
+        `take` returns True, the wait goes on. Its errors are raised here.
+        """
+        self._take = take
         while not self._messages:
             if self._bad is not None:
                 raise self._bad
@@ -109,7 +115,7 @@ class MessageStream(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
-        if self._bad is not None:
+        if self._bad is not None or self._offer(data):
             return
         place = 0
         if self._buffer:
@@ -137,6 +143,20 @@ class MessageStream(asyncio.Protocol):
             self._is_held_back = True
             assert self._transport is not None
             self._transport.pause_reading()
+
+    def _offer(self, data: bytes) -> bool:
+        """Pass data that is exactly one message to a waiting reader. Return whether it was taken."""
+        if self._take is None or self._reader is None or self._reader.done() or self._buffer:
+            return False
+        size_bytes = len(data) - _LENGTH.size
+        if not 0 <= size_bytes <= FRAME_BYTES_MAX or _LENGTH.unpack_from(data)[0] != size_bytes:
+            return False
+        try:
+            return self._take(data[_LENGTH.size :])
+        except Exception as error:  # noqa: BLE001 - raised in the reader's task
+            if not self._reader.done():
+                self._reader.set_exception(error)
+            return True
 
     def connection_lost(self, error: Exception | None) -> None:
         if error is not None:

@@ -10,7 +10,7 @@ import asyncio
 import socket
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from enum import Enum
+from enum import StrEnum
 from typing import Any, Final, TypeVar
 
 import grpc
@@ -38,7 +38,7 @@ CONNECTIONS_MAX: Final = 256
 R = TypeVar("R")
 
 
-class Lane(Enum):
+class Lane(StrEnum):
     """The two connections to a peer: a heartbeat never queues behind a snapshot chunk."""
 
     LIVE = "live"

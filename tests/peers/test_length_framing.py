@@ -67,6 +67,55 @@ def test_messages_are_whole_however_their_bytes_are_split(
     assert asyncio.run(receive()) == list(contents)
 
 
+@given(
+    contents=st.lists(st.sampled_from([b"", b"a", b"refused", framed(b"inner")]), max_size=8),
+    steps=st.lists(st.tuples(st.sampled_from([4, 5, 9, 11, 13]), st.booleans()), max_size=20),
+)
+def test_messages_that_are_taken_at_once_keep_their_order_among_the_others(contents, steps) -> None:
+    came: list[bytes] = []
+
+    def take(message: bytes) -> bool:
+        if message != b"refused":
+            came.append(message)
+        return message != b"refused"
+
+    async def read_all(stream: MessageStream) -> None:
+        while (some := await stream.read(take)) is not None:
+            came.extend(some)
+
+    async def receive() -> None:
+        stream, _ = opened()
+        reader = asyncio.create_task(read_all(stream))
+        data = framed(*contents)
+        for cut, is_new_turn in (*steps, (len(data), True)):
+            if is_new_turn:
+                await asyncio.sleep(0)
+            stream.data_received(data[:cut])
+            data = data[cut:]
+        stream.connection_lost(None)
+        await reader
+
+    asyncio.run(receive())
+    assert came == contents
+
+
+async def test_a_single_message_is_offered_at_once_and_an_error_reaches_the_reader() -> None:
+    offered = []
+
+    def take(message: bytes) -> bool:
+        offered.append(message)
+        raise BadFrame("not readable")
+
+    stream, _ = opened()
+    reader = asyncio.create_task(stream.read(take))
+    await asyncio.sleep(0)
+    stream.data_received(framed(b"first"))
+    stream.data_received(framed(b"second"))
+    assert offered == [b"first"]
+    with pytest.raises(BadFrame, match="not readable"):
+        await reader
+
+
 async def test_sent_messages_are_framed_and_a_closed_stream_sends_none() -> None:
     stream, wire = opened()
     stream.send(b"one")
