@@ -21,6 +21,6 @@ def counter_of(tally: Tally, methods: Iterable[str]) -> Callable[[Call], None]:
 
     def count(call: Call) -> None:
         if (name := names.get(call.method)) is not None:
-            tally[name, call.code().name] += 1
+            tally[name, call.code()._name_] += 1
 
     return count

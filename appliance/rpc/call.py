@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn, TypeVar
 import grpc
 
 from appliance.rpc import core
+from appliance.rpc.completions import Completions
 
 Metadata = Sequence[tuple[str, str | bytes]]
 
@@ -39,6 +40,7 @@ class Call:
     __slots__ = (
         "_call",
         "_code",
+        "_completions",
         "_deadline_s",
         "_details",
         "_initial",
@@ -48,7 +50,6 @@ class Call:
         "_is_over",
         "_loop",
         "_metadata",
-        "_on_done",
         "_on_end",
         "_reset",
         "_trailing",
@@ -59,7 +60,13 @@ class Call:
         "task",
     )
 
-    def __init__(self, event: Any, loop: asyncio.AbstractEventLoop, on_end: Callable[[Call], None]) -> None:
+    def __init__(
+        self,
+        event: Any,
+        loop: asyncio.AbstractEventLoop,
+        completions: Completions,
+        on_end: Callable[[Call], None],
+    ) -> None:
         """Take over a call from the core. `event` is its answer to request_call.
 
         `on_end` is called once, when the core has finished the call.
@@ -69,7 +76,8 @@ class Call:
         self._deadline_s: float = event.call_details.deadline
         self.method: str = event.call_details.method.decode("utf-8", "replace")
         self._loop = loop
-        self._on_end = on_end
+        self._completions = completions
+        self._on_end: tuple[Callable[[Call], None], ...] = (on_end,)
         self._is_opened = False
         self._is_over = False
         self._is_cancelled = False
@@ -79,7 +87,6 @@ class Call:
         self._initial: Metadata = ()
         self._trailing: Metadata = ()
         self._write_flags: int = core.NO_FLAGS
-        self._on_done: list[Callable[[Call], None]] = []
         self._reset: asyncio.TimerHandle | None = None
         self.serialize: Callable[[Any], bytes] | None = None
         self.task: asyncio.Task[None] | None = None
@@ -210,7 +217,7 @@ class Call:
 
     def add_done_callback(self, callback: Callable[[Call], None]) -> None:
         """Call `callback` with this call when it has ended."""
-        self._on_done.append(callback)
+        self._on_end += (callback,)
 
     # for the server --------------------------------------------------------------------------------------
 
@@ -241,7 +248,9 @@ class Call:
         status = core.SendStatus(
             trailing or None, _OK_NUMBER if code is _OK else core.CODES[code], details.encode(), core.NO_FLAGS
         )
-        self._call.start_server_batch((*closing, *self._opening(), *last, status), self._ended)
+        self._call.start_server_batch(
+            (*closing, *self._opening(), *last, status), partial(self._completions.postpone, self._ended)
+        )
 
     def abandon(self) -> None:
         """Cancel the handler because the port closes or the client left. Nothing more is given to the core."""
@@ -279,8 +288,7 @@ class Call:
         self._tell_end()
 
     def _tell_end(self) -> None:
-        self._on_end(self)
-        for callback in self._on_done:
+        for callback in self._on_end:
             callback(self)
 
 

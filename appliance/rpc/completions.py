@@ -11,12 +11,21 @@ import asyncio
 import logging
 import threading
 from collections import deque
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Final
 
+from appliance.clock import system_clock
 from appliance.rpc import core
 from appliance.time_slice import begin_slice
 
 log = logging.getLogger(__name__)
+
+Tag = Callable[[Any], None]
+
+POSTPONED_NS_MAX: Final = 10_000_000
+"""The time after which postponed work goes before new completions."""
+
+_NO_COMPLETION: Final = (core.FOUND_NOTHING, core.SHUT_DOWN)
 
 
 class Completions:
@@ -26,11 +35,22 @@ class Completions:
         self.queue = core.CompletionQueue()
         self._loop = asyncio.get_running_loop()
         self._found: deque[Any] = deque()
+        self._postponed: deque[tuple[Tag, Any]] = deque()
+        self._postponed_until_ns = 0
         self._is_all_taken = threading.Lock()
         self._is_all_taken.acquire()
         self._ended = asyncio.Event()
         self._thread = threading.Thread(target=self._wait, name="grpc-completions", daemon=True)
         self._thread.start()
+
+    def postpone(self, tag: Tag, event: Any) -> None:
+        """Call `tag` with the event when no completion is left. Only a tag may call this.
+
+        It is for work that no client waits for. Under a load of writes, that work then runs during the commit.
+        """
+        if not self._postponed:
+            self._postponed_until_ns = system_clock.monotonic_ns() + POSTPONED_NS_MAX
+        self._postponed.append((tag, event))
 
     async def close(self) -> None:
         """Handle the remaining completions, then end the thread.
@@ -63,16 +83,21 @@ class Completions:
         return True
 
     def _take(self) -> None:
-        found = self._found
-        poll = self.queue.poll
         # Without slices, opening a thousand watches at once blocks the loop for 50 ms (measured).
         is_over = begin_slice()
+        if self._postponed and system_clock.monotonic_ns() >= self._postponed_until_ns:
+            self._run_postponed(is_over)
+        found = self._found
+        poll = self.queue.poll
         has_taken = False
         while not is_over():
             event = found.popleft() if found else poll(0)
-            if event.completion_type in (core.FOUND_NOTHING, core.SHUT_DOWN):
+            if event.completion_type in _NO_COMPLETION:
                 if has_taken:
                     # The handlers' callbacks run first and may complete more, which then needs no thread switch.
+                    break
+                self._run_postponed(is_over)
+                if self._postponed:
                     break
                 self._is_all_taken.release()
                 return
@@ -82,3 +107,11 @@ class Completions:
             except Exception as error:
                 log.error("call failed error=%r", error, exc_info=error)
         self._loop.call_soon(self._take)
+
+    def _run_postponed(self, is_over: Callable[[], bool]) -> None:
+        while self._postponed and not is_over():
+            tag, event = self._postponed.popleft()
+            try:
+                tag(event)
+            except Exception as error:
+                log.error("call failed error=%r", error, exc_info=error)

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 import grpc
+from msgspec import Struct
 
 from appliance.rpc import core
 from appliance.rpc.call import Call, CallOver, Metadata
@@ -27,8 +28,7 @@ HEADS_AHEAD: Final = 128
 log = logging.getLogger(__name__)
 
 
-@dataclass(slots=True)
-class CallHead:
+class CallHead(Struct):
     """The part of a call that is known before its body is read. Has the fields of grpc.HandlerCallDetails."""
 
     method: str
@@ -120,15 +120,16 @@ class Server:
 
     # calls -----------------------------------------------------------------------------------------------
 
-    def _request_call(self) -> None:
-        queue = self._completions.queue
-        self._server.request_call(queue, queue, self._take)
+    def _request_call(self, _event: object = None) -> None:
+        if self._is_taking:
+            queue = self._completions.queue
+            self._server.request_call(queue, queue, self._take)
 
     def _take(self, event: Any) -> None:
         if not event.success or not self._is_taking:
             return
-        self._request_call()
-        call = Call(event, self._loop, self._ended)
+        self._completions.postpone(self._request_call, None)
+        call = Call(event, self._loop, self._completions, self._ended)
         self._calls.add(call)
         context = contextvars.copy_context()
         try:
@@ -143,8 +144,7 @@ class Server:
         if isinstance(handler, Immediate):
             call.receive(partial(self._begin, call, handler, context))
         elif isinstance(handler, ImmediateStream):
-            call.watch_close()
-            self._guard(call, context, handler.begin, call)
+            self._begin_stream(call, handler, context)
         elif handler.request_streaming:
             self._run(call, handler, call, context)
         else:
@@ -163,13 +163,15 @@ class Server:
         if data is None:
             call.end(grpc.StatusCode.CANCELLED, "the request did not arrive whole")
             return
-        self._guard(call, context, handler.begin, data, call)
-
-    def _guard(
-        self, call: Call, context: contextvars.Context, begin: Callable[..., None], *arguments: object
-    ) -> None:
         try:
-            context.run(begin, *arguments)
+            context.run(handler.begin, data, call)
+        except Exception as error:  # noqa: BLE001 - the top of a call
+            self._fail(call, error)
+
+    def _begin_stream(self, call: Call, handler: ImmediateStream, context: contextvars.Context) -> None:
+        call.watch_close()
+        try:
+            context.run(handler.begin, call)
         except Exception as error:  # noqa: BLE001 - the top of a call
             self._fail(call, error)
 

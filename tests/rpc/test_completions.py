@@ -65,3 +65,32 @@ async def test_a_slice_ends_after_its_time_however_many_completions_wait(
     bound = SLICE_NS // MILLISECOND_NS
     assert max(turns) <= bound + 1
     assert sum(1 for count in turns if count) >= 100 // (bound + 1)
+
+
+@pytest.mark.parametrize("each_ns", [0, MILLISECOND_NS], ids=["short burst", "long burst"])
+async def test_postponed_work_runs_after_a_burst_or_after_its_time_limit(
+    monkeypatch: pytest.MonkeyPatch, each_ns: int
+) -> None:
+    queue, handled = Queue(), 0
+    ran_after: list[int] = []
+
+    def handle(event: object) -> None:
+        nonlocal handled
+        handled += 1
+        running.postpone(fail, event)
+
+    def fail(_event: object) -> None:
+        ran_after.append(handled)
+        raise RuntimeError("this must not stop the others")
+
+    monkeypatch.setattr(core, "CompletionQueue", lambda: queue)
+    monkeypatch.setattr(system_clock, "monotonic_ns", lambda: handled * each_ns)
+    running = completions.Completions()
+    queue.fill(handle, 100)
+    async with asyncio.timeout(60):
+        await running.close()
+    assert len(ran_after) == 100
+    if each_ns:
+        assert 1 < ran_after[0] <= (completions.POSTPONED_NS_MAX + SLICE_NS) // each_ns
+    else:
+        assert ran_after[0] == 100
