@@ -29,9 +29,11 @@ MMAP_BYTES: Final = 2 * MIB
 Requests and the columns of a merge stay below it: a page fault for every 4 KiB costs more than the work on them.
 """
 
-ARENAS: Final = 1
-"""The default is 8 per core. Each further arena keeps up to 4 MiB that `give_back` can't return."""
+ARENAS: Final = 16
+"""The most arenas, about one per thread. If gRPC's threads share the loop's, 64 clients write 5% slower."""
 
+TRIM_BYTES: Final = MIB // 2
+"""The free memory that an arena keeps at its end. `give_back` can return it only for the first arena."""
 
 OLDEST: Final = 2
 """The generation of the collector whose survivors are frozen."""
@@ -42,12 +44,11 @@ LASTING_S: Final = 600.0
 BRIEF_S: Final = 30.0
 """The same for memory that has doubled twice. A checkpoint of 100,000 keys needs that much for some seconds."""
 
-YOUNG: Final = (700, 2, 2)
-"""The collector's thresholds. A pass over the oldest generation sees about 6,000 objects with them.
+YOUNG: Final = (2_000, 1, 1)
+"""The collector's thresholds. A pass over the oldest generation sees at most about 20,000 objects with them.
 
-With Python's (700, 10, 10) such a pass can see 70,000 objects and hold the interpreter for 10 ms. Each object is
-visited equally often, in more and shorter passes. During a query over 100,000 series, the median pass over the oldest
-generation takes 0.7 ms.
+With Python's (700, 10, 10) such a pass can see 70,000 objects and hold the interpreter for 10 ms. The first threshold
+is above the objects of 64 waiting writes, so that their batches cause no pass at all.
 """
 
 
@@ -56,7 +57,7 @@ def bound_memory() -> None:
     gc.set_threshold(*YOUNG)
     if hasattr(_LIBC, "mallopt"):
         _LIBC.mallopt(_MMAP_THRESHOLD, MMAP_BYTES)
-        _LIBC.mallopt(_TRIM_THRESHOLD, 2 * MMAP_BYTES)
+        _LIBC.mallopt(_TRIM_THRESHOLD, TRIM_BYTES)
         _LIBC.mallopt(_ARENA_MAX, ARENAS)
     if _survivors.collected not in gc.callbacks:
         gc.callbacks.append(_survivors.collected)
