@@ -85,7 +85,9 @@ def _is_promising(command: bytes) -> bool:
 
 
 def _deflate(data: bytes | memoryview) -> bytes:
-    stream = zlib.compressobj(_LEVEL, zlib.DEFLATED, _WINDOW_BITS)
+    # Window and hash table are no larger than the data needs: the largest take 256 KiB of the CPU's cache.
+    bits = min(len(data).bit_length(), -_WINDOW_BITS)
+    stream = zlib.compressobj(_LEVEL, zlib.DEFLATED, -bits, bits - 7)
     return stream.compress(data) + stream.flush()
 
 

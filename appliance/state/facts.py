@@ -188,8 +188,9 @@ class Facts(FactColumns):
     def row_of(self, number: int) -> int | None:
         """Return the row of a number, or None. A deleted series has one until rows are packed."""
         row = number - self.number[0] if self.count else 0
-        if not (0 <= row < self.count and self.number[row] == number):
-            row = bisect_left(self.number, number, 0, self.count)
+        if 0 <= row < self.count and self.number[row] == number:
+            return row
+        row = bisect_left(self.number, number, 0, self.count)
         return row if row < self.count and self.number[row] == number else None
 
     def rows_of(self, numbers: NDArray[np.int64]) -> tuple[Rows, NDArray[np.bool_]]:

@@ -140,20 +140,27 @@ class StateMachine(StateReads):
         plain = OperationResult(Verdict.APPLIED, index, term)
         results: list[OperationResult] = []
         self._writes.reading_count = 0
-        for operation in message.operations:
-            self._ordinal = len(results)
-            results.append(self._apply_operation(operation, plain))
-        skipped = tuple(
-            ordinal for ordinal, result in enumerate(results) if result.verdict is not Verdict.APPLIED
-        )
-        outcome = EntryOutcome(index, skipped, tuple(self._key_changes))
+        skipped: list[int] = []
+        has_only_writes = True
+        for ordinal, operation in enumerate(message.operations[:]):
+            self._ordinal = ordinal
+            result = self._apply_operation(operation, plain)
+            results.append(result)
+            # Only writes share the plain result.
+            if result is not plain:
+                has_only_writes = False
+                if result.verdict is not Verdict.APPLIED:
+                    skipped.append(ordinal)
+        outcome = EntryOutcome(index, tuple(skipped), tuple(self._key_changes))
         self._key_changes.clear()
         tables.outcomes.add(outcome)
         if deleted := tables.series.deleted:
             if tables.feature_level >= features.NUMBERED_SERIES:
                 tables.gone.add(index, deleted)
             tables.series.deleted = []
-        return Applied(index, term, tuple(results), outcome, message, self._writes.reading_count)
+        return Applied(
+            index, term, tuple(results), outcome, message, self._writes.reading_count, has_only_writes
+        )
 
     def apply_entry(self, index: int, term: int, entry: bytes) -> Applied:
         """Apply an entry of the log, with its type byte."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from appliance import features
@@ -80,26 +81,19 @@ class ReadingWrites:
     ) -> OperationResult:
         """Write one reading of a series that is named by its number."""
         one = operation.write_one
-        series = self._tables.series
-        row = series.lists.row_of(one.series)
-        key = series.facts.keys[row]
+        tables = self._tables
+        row = tables.series.lists.row_of(one.series)
+        key = tables.series.facts.keys[row]
         value = _VALUE.pack(one.value)
-
-        def apply() -> None:
-            series.write_one(row, one.time_unix_nano, _BITS.unpack(value)[0])
-            self.reading_count += 1
-
-        duplicate = self._once(
-            operation,
-            plain,
-            lambda: fingerprint_singles([key], bytes([one.series & 1]), value),
-            None,
-            apply,
-        )
-        if duplicate is not None:
-            return duplicate
-        if self._tables.alarms.rules:
-            self._tables.alarms.written([names_of(key)], now)
+        if operation.sequence:
+            fingerprint = partial(fingerprint_singles, [key], bytes([one.series & 1]), value)
+            apply = partial(self._store_one, row, one.time_unix_nano, value)
+            if duplicate := self._once(operation, plain, fingerprint, None, apply):
+                return duplicate
+        else:
+            self._store_one(row, one.time_unix_nano, value)
+        if tables.alarms.rules:
+            tables.alarms.written([names_of(key)], now)
         return plain
 
     def write_listed(
@@ -127,6 +121,10 @@ class ReadingWrites:
         if self._tables.alarms.rules:
             self._tables.alarms.written_listed(found, now)
         return plain
+
+    def _store_one(self, row: int, time: int, value: bytes) -> None:
+        self._tables.series.write_one(row, time, _BITS.unpack(value)[0])
+        self.reading_count += 1
 
     def _once(
         self,

@@ -212,7 +212,7 @@ class StateReads:
 
     def with_numbers(self, operation: command_pb2.Operation) -> command_pb2.Operation:
         """Return an operation as the log shall have it, with series by number where that is possible."""
-        if not self.takes_numbers or not operation.HasField("write"):
+        if not operation.HasField("write") or not self.takes_numbers:
             return operation
         return with_numbers(self._tables.series, operation)
 

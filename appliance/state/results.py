@@ -88,8 +88,7 @@ class EntryOutcome(Struct, frozen=True, gc=False):
         return not self.skipped and not self.key_changes
 
 
-@dataclass(frozen=True, slots=True)
-class Applied:
+class Applied(Struct, frozen=True):
     """One applied entry. `command` is the decoded message, or None for a NO_OP or a skipped entry.
 
     `reading_count` is the number of readings that it wrote, including overwrites.
@@ -98,9 +97,11 @@ class Applied:
     index: int
     term: int
     results: tuple[OperationResult, ...] = ()
-    outcome: EntryOutcome = field(default_factory=lambda: EntryOutcome(0))
-    command: command_pb2.Command | None = field(default=None, repr=False)
+    outcome: EntryOutcome = EntryOutcome(0)
+    command: command_pb2.Command | None = None
     reading_count: int = 0
+    has_only_writes: bool = False
+    """True if every operation wrote readings, so that the entry need not be searched for other kinds."""
 
 
 @dataclass(frozen=True, slots=True)

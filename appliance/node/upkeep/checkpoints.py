@@ -77,7 +77,7 @@ class Checkpoints:
         if self._node.state.feature_level < features.SEGMENTS:
             listed_count = sum([operation.write_listed.count for operation in operations])
         self.applied_bytes += max(command_bytes(entry), LISTED_READING_BYTES * listed_count)
-        if self._space.is_full and applied.command and any(map(frees_space, applied.command.operations)):
+        if not applied.has_only_writes and self._space.is_full and any(map(frees_space, operations)):
             self._deleted_index = applied.index
 
     def pace_ns(self) -> int:

@@ -107,7 +107,7 @@ class Verification:
             self._tell_progress(run)
 
     def applied(self, applied: Applied) -> None:
-        if applied.command is None:
+        if applied.command is None or applied.has_only_writes:
             return
         if any(operation.HasField("verify_state") for operation in applied.command.operations):
             self._begin(HashRun(applied.index, self._node.state, self._node.store.snapshot()))
