@@ -14,7 +14,10 @@ from raftberry.internal.v1 import peer_pb2
 
 
 class News:
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: Replica, send_entries: Callable[[], None]) -> None:
+        """Hold nothing yet. send_entries: makes AppendEntries for all followers; empty ones come back to `hold`."""
+        self._send_entries = send_entries
+        self._is_held_for_all = False
         self._replica = replica
         self._held: dict[MemberId, Callable[[], peer_pb2.Frame]] = {}
         self._held_since_ns = 0
@@ -25,11 +28,21 @@ class News:
 
     def due_ns(self) -> int | None:
         """Return when `release` sends what is held even if it is not urgent."""
-        return self._held_since_ns + self._hold_ns if self._held else None
+        return self._held_since_ns + self._hold_ns if self._held or self._is_held_for_all else None
+
+    def hold_for_all(self) -> None:
+        """Hold a new commit index for all followers. No AppendEntries are made for it until it is released."""
+        if self.due_ns() is None:
+            self._held_since_ns = self._replica.now_ns()
+        self._is_held_for_all = True
+
+    def overtaken_for_all(self) -> None:
+        """Drop the commit index that is held for all: a new entry carries it."""
+        self._is_held_for_all = False
 
     def hold(self, member: MemberId, make_frame: Callable[[], peer_pb2.Frame]) -> None:
         """Hold a frame. It is built only when it is sent, because most held frames are replaced by entries."""
-        if not self._held:
+        if self.due_ns() is None:
             self._held_since_ns = self._replica.now_ns()
         self._held[member] = make_frame
 
@@ -41,6 +54,9 @@ class News:
         if due_ns is None:
             return
         is_urgent = is_urgent or self._replica.now_ns() >= due_ns
+        if self._is_held_for_all and (is_urgent or self._wanted_by):
+            self._send_entries()
+            self._is_held_for_all = False
         for member in list(self._held):
             if is_urgent or member in self._wanted_by:
                 self._replica.send(member, self._held.pop(member)())
@@ -56,6 +72,9 @@ class News:
         else:
             self._wanted_by.discard(member)
 
+    def is_wanted_by(self, member: MemberId) -> bool:
+        return member in self._wanted_by
+
     def forget(self, member: MemberId) -> None:
         """Forget a peer that left the cluster or lost its connection."""
         self._held.pop(member, None)
@@ -64,3 +83,4 @@ class News:
     def clear(self) -> None:
         """Drop all held frames after a change of role: this node no longer leads."""
         self._held.clear()
+        self._is_held_for_all = False

@@ -9,7 +9,8 @@ from __future__ import annotations
 from _socket import inet_ntop
 from collections.abc import Callable, Iterable
 from functools import lru_cache
-from typing import Any, Protocol
+from operator import attrgetter
+from typing import Any, Protocol, cast
 
 import pysyncobj.syncobj as syncobj
 import pysyncobj.win_inet_pton as win_inet_pton
@@ -43,6 +44,8 @@ class Outlet(Protocol):
 
     def on_snapshot_needed(self, member: MemberId) -> None: ...
 
+    def on_leader_applied(self) -> None: ...
+
 
 class _Transport(Transport):  # type: ignore[misc]
     """PySyncObj's transport. It hands every message to the guard (H14: TCPTransport is never constructed)."""
@@ -52,7 +55,7 @@ class _Transport(Transport):  # type: ignore[misc]
         self._outlet = outlet
 
     def send(self, node: PeerNode, message: Message) -> bool:
-        self._outlet.on_library_message(member_of(node), message)
+        self._outlet.on_library_message(node.member, message)
         return True
 
     def destroy(self) -> None:
@@ -110,8 +113,14 @@ def node_of(member: MemberId) -> PeerNode:
 class Core(SyncObj):  # type: ignore[misc]
     """PySyncObj with the methods overridden that the guard must control."""
 
+    _SyncObj__connectedNodes: set[PeerNode]
     _SyncObj__otherNodes: set[PeerNode]
     _SyncObj__readonlyNodes: set[PeerNode]
+
+    # These are read dozens of times for each write. With attrgetter, that needs no frame of the interpreter.
+    raftCommitIndex = cast(int, property(attrgetter("_SyncObj__raftCommitIndex")))
+    raftLastApplied = cast(int, property(attrgetter("_SyncObj__raftLastApplied")))
+    term = cast(int, property(attrgetter("_SyncObj__raftCurrentTerm")))
 
     def __init__(
         self,
@@ -126,10 +135,12 @@ class Core(SyncObj):  # type: ignore[misc]
     ) -> None:
         self._log = log
         self._apply = apply
+        self._outlet = outlet
         self.is_leader = False
         self._is_sending = False
         self._is_applying = False
         self._applying: list[Entry] = []
+        self._deferred: set[PeerNode] = set()
         transport = _Transport(outlet)
         serializer = _NoSerializer(outlet)
         heartbeat = options.heartbeat_ns / SECOND_NS
@@ -196,32 +207,42 @@ class Core(SyncObj):  # type: ignore[misc]
         configuration before it needed another disk.
         """
         is_counting = self.is_leader and not self._is_sending and not self._SyncObj__otherNodes
-        needed = max(fromIDx or 0, self._log.configuration.index)
-        if is_counting and fromIDx is not None and needed > self._log.durable_index:
+        if is_counting and max(fromIDx or 0, self._log.configuration.index) > self._log.durable_index:
             return []
         if self._is_applying and fromIDx is not None and count is not None:
             # Limit by decompressed size: a deflated entry is more work than its length says.
             found = self._log.read(fromIDx, count, APPLY_BYTES_MAX)
             self._applying = capped(found, APPLY_BYTES_MAX, command_bytes)
             return self._applying
+        if fromIDx == self._log.last_index > self._log.anchor.index:
+            return self._log.read(fromIDx, 1)
         entries: list[Entry] = super()._SyncObj__getEntries(fromIDx, count, maxSizeBytes)
         return entries
 
     def _SyncObj__applyLogEntries(self) -> bool:
         """Apply a bounded number of entries per tick.
 
-        The rest follow in the next ticks, and the loop is free in between.
+        The rest follow in the next ticks, and the loop is free in between. Returns False, or PySyncObj would build
+        AppendEntries with the new commit index at once, which the next entry mostly carries anyway.
         """
         self._is_applying = True
         try:
-            return bool(super()._SyncObj__applyLogEntries())
+            if super()._SyncObj__applyLogEntries() and self.is_leader:
+                self._outlet.on_leader_applied()
         finally:
             self._is_applying = False
             self._applying = []
+        return False
+
+    def _checkCommandsToApply(self) -> None:
+        """Do nothing: PySyncObj's queue of commands is for other threads, and `append` does not use it."""
 
     def _SyncObj__sendAppendEntries(self) -> None:
+        hidden = self._SyncObj__connectedNodes & self._deferred
+        self._SyncObj__connectedNodes -= hidden
         self._is_sending = True
         super()._SyncObj__sendAppendEntries()
+        self._SyncObj__connectedNodes |= hidden
         self._is_sending = False
 
     def _skip_entries(self, node: PeerNode) -> None:
@@ -243,10 +264,6 @@ class Core(SyncObj):  # type: ignore[misc]
     @property
     def is_candidate(self) -> bool:
         return bool(self._SyncObj__raftState == _CANDIDATE)
-
-    @property
-    def term(self) -> int:
-        return int(self._SyncObj__raftCurrentTerm)
 
     @property
     def leader(self) -> MemberId | None:
@@ -298,7 +315,7 @@ class Core(SyncObj):  # type: ignore[misc]
         self._SyncObj__readonlyNodes = reading
 
     def receive(self, member: MemberId, message: Message) -> None:
-        self.transport._onMessageReceived(node_of(member), message)
+        self._SyncObj__onMessageReceived(node_of(member), message)
 
     def receive_again(self, member: MemberId, message: Message) -> None:
         """Process an answer late, without counting it as a sign of life now (H17)."""
@@ -314,6 +331,15 @@ class Core(SyncObj):  # type: ignore[misc]
 
     def disconnect(self, member: MemberId) -> None:
         self.transport._onNodeDisconnected(node_of(member))
+
+    def send_nothing_to(self, members: Iterable[MemberId]) -> None:
+        """Set the followers that are left out when AppendEntries are sent."""
+        self._deferred = set(map(node_of, members))
+
+    def send_entries(self) -> None:
+        """Send AppendEntries now, as the leader."""
+        assert self.is_leader
+        self._SyncObj__sendAppendEntries()
 
     def keep_next_index(self, member: MemberId, at_least: int) -> None:
         """Keep nextIndex from falling after a success (H3)."""
@@ -343,7 +369,7 @@ class Core(SyncObj):  # type: ignore[misc]
 
     def heard(self, member: MemberId) -> None:
         """Record a sign of life that promises nothing: only the time of last contact changes (H1)."""
-        self.receive(member, {"type": "next_node_idx", "reset": False, "success": False, "next_node_idx": 0})
+        self._SyncObj__lastResponseTime[node_of(member)] = syncobj.monotonicTime()
 
     def step_down(self) -> None:
         """Stop leading within the term (a stalled disk, a broken majority)."""
@@ -367,11 +393,10 @@ class Core(SyncObj):  # type: ignore[misc]
     def append(self, command: bytes) -> Position:
         """Append one entry as the leader, send it, and return its position."""
         index = self._log.last_index + 1
-        self._applyCommand(command, None)
-        while self._log.last_index < index:
-            # PySyncObj's loop has a time limit, so a process that was paused needs another call.
-            self._checkCommandsToApply()
-        return Position(index, self.term)
+        term = self.term
+        self._log.add(command, index, term)
+        self.send_entries()
+        return Position(index, term)
 
 
 class _rebound:

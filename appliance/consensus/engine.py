@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from appliance.clock import Clock
 from appliance.consensus.core import SECOND_NS, Core, node_of
+from appliance.consensus.deferral import Deferral
 from appliance.consensus.election import Election
 from appliance.consensus.events import EventLog
 from appliance.consensus.flow import Flow
@@ -62,6 +63,7 @@ class Engine:
         self._reads = Reads(self._replica, self._core)
         self._flow = Flow(self._core, self._replica.now_ns)
         self._guard.attach(self._core, self._election, self._reads, self._flow)
+        self._deferral = Deferral(self._replica, self._core, self._guard.news, self._guard.up_to_date)
         self.led_before = log.term if log.vote == self_id else log.term - 1
         """The last term that this node may have led before it started."""
 
@@ -104,11 +106,11 @@ class Engine:
 
     @property
     def commit_index(self) -> int:
-        return int(self._core.raftCommitIndex)
+        return self._core.raftCommitIndex
 
     @property
     def applied_index(self) -> int:
-        return int(self._core.raftLastApplied)
+        return self._core.raftLastApplied
 
     @property
     def has_committed_in_term(self) -> bool:
@@ -150,25 +152,29 @@ class Engine:
             return deadline if deadline > now else now + options.heartbeat_ns
         due_in_ns = int(self._core.heartbeat_due_in_s() * SECOND_NS) + MILLISECOND_NS
         due = now + min(max(due_in_ns, MILLISECOND_NS), options.heartbeat_ns)
-        news_due_ns = self._guard.news.due_ns()
-        return due if news_due_ns is None else min(due, news_due_ns)
+        return min(due, self._guard.news.due_ns() or due, self._deferral.ends_ns or due)
 
     # events ----------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
         """Process what is due by now. AppendEntries without entries are held until `release_held_messages`."""
-        self._step_down_if_stalled()
-        if not self._is_disk_stalled(self._replica.options.election_timeout_min_ns):
+        core = self._core
+        if self._is_disk_stalled(self._replica.options.election_timeout_min_ns):
+            self._step_down_if_stalled()
+        else:
             self._election.tick()
-        committed = self.commit_index
-        if not self._core.is_idle:
-            self._core.doTick(0.0)
-            self._core.call_off_election()
-        if self.commit_index > committed:
-            self._replica.record("committed", self.commit_index)
+        if not core.is_idle:
+            committed = core.raftCommitIndex
+            core.doTick(0.0)
+            core.call_off_election()
+            if core.raftCommitIndex > committed:
+                self._replica.record("committed", core.raftCommitIndex)
+                self._deferral.committed()
         self._promises.release()
         self._reads.tick()
-        self._heartbeat_paused()
+        if core.is_leader:
+            self._deferral.tick()
+            self._heartbeat_paused()
 
     def release_held_messages(self, *, is_urgent: bool, is_entry_near: bool = False) -> None:
         """Send the new commit index to the followers, unless entries will soon carry it."""
@@ -185,8 +191,8 @@ class Engine:
     def is_plausible(self, member: MemberId, frame: peer_pb2.Frame) -> bool:
         """Return whether a correct node could have sent this frame. If not, count the frame and record an event."""
         reason = implausible(frame, self._replica.log.term)
-        is_of_term = frame.term == self._replica.log.term
-        if frame.HasField("snapshot_chunk") and is_of_term and self._core.leader not in (None, member):
+        is_chunk_of_term = frame.HasField("snapshot_chunk") and frame.term == self._replica.log.term
+        if is_chunk_of_term and self._core.leader not in (None, member):
             reason = "second_leader"
         if reason:
             self._replica.drop(reason, member)
@@ -208,6 +214,7 @@ class Engine:
         self._replica.connected.discard(member)
         self._core.disconnect(member)
         self._guard.on_disconnected(member)
+        self._deferral.suspend()
         self._replica.record("disconnected", self._replica.log.last_index, member)
         if self._core.leader == member:
             self._election.lost_leader()
@@ -230,10 +237,19 @@ class Engine:
         log.evict(min([self.applied_index, *map(self.match_index, followers)]), bytes_max // _SETTLED_PARTS)
         log.evict(self.applied_index, bytes_max)
 
-    def propose(self, command: bytes) -> Position:
-        """Append an entry as the leader (its first byte is the type) and send it to the followers."""
+    def keep_followers_current(self) -> None:
+        """Send all followers each entry at once for a while, because callers may need it there."""
+        self._deferral.suspend()
+
+    def propose(self, command: bytes, *, may_defer: bool = False) -> Position:
+        """Append an entry as the leader (its first byte is the type) and send it to the followers.
+
+        may_defer: followers that the majority does not need may get it a moment later.
+        """
         assert self.is_leader
         assert len(command) <= ENTRY_BYTES_MAX
+        self._deferral.before_entry(len(command), may_defer=may_defer)
+        self._guard.news.overtaken_for_all()
         return self._core.append(command)
 
     def propose_configuration(self, configuration: Configuration) -> Position:
@@ -294,6 +310,7 @@ class Engine:
 
         Raises ConditionFailed while the follower's log is incomplete.
         """
+        self._deferral.suspend()
         if self._core.match_index(follower) != self._replica.log.last_index:
             raise ConditionFailed("the follower has not acknowledged the whole log yet; try again")
         self._core.transferLeadership(node=node_of(follower))
@@ -366,7 +383,7 @@ class Engine:
     def _heartbeat_paused(self) -> None:
         """Send heartbeats to followers that PySyncObj skips because their queue is full."""
         now = self._replica.now_ns()
-        if self.is_leader and now >= self._heartbeat_due_ns:
+        if now >= self._heartbeat_due_ns:
             self._heartbeat_due_ns = now + self._replica.options.heartbeat_ns
             if self._flow.paused() or self._guard.snapshot_targets:
                 self._reads.send_heartbeats()
@@ -379,6 +396,7 @@ class Engine:
         self._replica.events.record(f"became_{_ROLES[new].value}", term, self._replica.log.last_index)
         self._flow.reset(self._replica.connected)
         self._guard.news.clear()
+        self._deferral.clear()
         if _ROLES[old] is Role.LEADER:
             self._election.in_contact()
         if new != 1:

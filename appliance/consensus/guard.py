@@ -49,6 +49,8 @@ class Guard:
         self._on_snapshot_needed = on_snapshot_needed
         self._voters_for_me: set[MemberId] = set()
         self._acknowledged: dict[MemberId, int] = {}
+        """The highest index that each follower has acknowledged, in the order in which these acks came."""
+
         self._acknowledged_term = 0
         self._verdict: Accepted | Rejected | None = None
         self._answered_ns = 0
@@ -60,7 +62,7 @@ class Guard:
 
         self.has_news = False
         """True if something arrived that a tick can act on."""
-        self.news = News(replica)
+        self.news = News(replica, lambda: self.core.send_entries())  # noqa: PLW0108 - there is no core yet
         self._acked = (0, 0)
         self.snapshot_targets: set[MemberId] = set()
         """Followers that are being sent a snapshot. Their rejections say nothing new."""
@@ -97,6 +99,10 @@ class Guard:
 
     def on_snapshot_needed(self, member: MemberId) -> None:
         self._on_snapshot_needed(member)
+
+    def on_leader_applied(self) -> None:
+        if self._replica.connected:
+            self.news.hold_for_all()
 
     def _send_entries(self, member: MemberId, message: Message) -> None:
         if "prevLogIdx" not in message or message["prevLogIdx"] is None:
@@ -226,7 +232,9 @@ class Guard:
             self._replica.drop("second_leader", member)
             return
         first = body.prev_log_index + 1
-        entries = [(entry.command, first + offset, entry.term) for offset, entry in enumerate(body.entries)]
+        entries = [
+            (entry.command, first + offset, entry.term) for offset, entry in enumerate(body.entries[:])
+        ]
         previous = Position(body.prev_log_index, body.prev_log_term)
         verdict = reconcile(log, previous, entries, self.core.raftCommitIndex)
         message: Message = {"type": "append_entries", "term": frame.term, "entries": []}
@@ -362,11 +370,23 @@ class Guard:
     def _acknowledged_by(self, member: MemberId) -> int:
         return self._acknowledged.get(member, 0) if self._acknowledged_term == self._replica.log.term else 0
 
+    def up_to_date(self) -> list[MemberId]:
+        """Return the connected other voters that have acknowledged the whole log, the quickest first."""
+        replica = self._replica
+        return [
+            member
+            for member in self._acknowledged
+            if self._acknowledged_by(member) == replica.log.last_index
+            and member in replica.others
+            and member in replica.connected
+        ]
+
     def _note_ack(self, member: MemberId, index: int) -> None:
         if self._acknowledged_term != self._replica.log.term:
             self._acknowledged = {}
             self._acknowledged_term = self._replica.log.term
         if index > self._acknowledged.get(member, 0):
+            self._acknowledged.pop(member, None)
             self._acknowledged[member] = index
             self.has_news |= self._moves_commit(index)
             self._replica.record("matched", index, member)

@@ -15,7 +15,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from appliance.limits import LOG_SLICE_BYTES_MAX, LOG_SLICE_ENTRIES_MAX
 from appliance.model import (
@@ -43,15 +44,13 @@ ColdRead = Callable[[int, int, int], list[Entry]]
 """A function that reads the journal: (first index, most entries, most bytes) -> entries."""
 
 
-@dataclass(slots=True)
-class _InFlight:
+class _InFlight(Struct):
     sequence: int
     last_index: int
     term: int
 
 
-@dataclass(slots=True)
-class _Pending:
+class _Pending(Struct):
     """Operations since the last batch was taken, in order."""
 
     operations: list[JournalOperation] = field(default_factory=list)
@@ -89,18 +88,19 @@ class LogImage:
         self._hot_first = entries[0][1] if entries else last.index + 1
         self._hot_bytes = sum(len(entry[0]) for entry in entries)
         self._cold_read = cold_read
-        self._last = (last.index, last.term)
+        self.last_index = last.index
+        self._last_term = last.term
         self.term = hard_state.term
         self.vote = hard_state.vote
         self._commit_hint = hard_state.commit_index
-        self.high_index = max(hard_state.high_index, self._last[0])
-        self.durable_index = self._last[0]
+        self.high_index = max(hard_state.high_index, self.last_index)
+        self.durable_index = self.last_index
         self.durable_term = self.term
         self._pending = _Pending()
         self._peers: dict[MemberId, PeerMemory] | None = None
         self._in_flight: deque[_InFlight] = deque()
         self._taken = 0
-        self._durable = 0
+        self.durable_sequence = 0
         self.appended_bytes = 0
         self._configurations = list(configurations)
         self.on_configuration: Callable[[], None] = lambda: None
@@ -110,11 +110,7 @@ class LogImage:
 
     @property
     def last(self) -> Position:
-        return Position(*self._last)
-
-    @property
-    def last_index(self) -> int:
-        return self._last[0]
+        return Position(self.last_index, self._last_term)
 
     @property
     def configuration(self) -> Configuration:
@@ -123,11 +119,11 @@ class LogImage:
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry at index, the anchor's term for the anchor, or None outside the log."""
-        if index == self._last[0]:
-            return self._last[1]
+        if index == self.last_index:
+            return self._last_term
         if index == self.anchor.index:
             return self.anchor.term
-        if index < self.anchor.index or index > self._last[0]:
+        if index < self.anchor.index or index > self.last_index:
             return None
         if index >= self._hot_first:
             return self._entries[index - self._hot_first][2]
@@ -140,7 +136,7 @@ class LogImage:
         self, first: int, count_max: int = LOG_SLICE_ENTRIES_MAX, bytes_max: int = LOG_SLICE_BYTES_MAX
     ) -> list[Entry]:
         """Return the entries from first on, limited by count and bytes, but at least one if there is one."""
-        if first > self._last[0] or first <= self.anchor.index:
+        if first > self.last_index or first <= self.anchor.index:
             return []
         count_max = min(count_max, LOG_SLICE_ENTRIES_MAX)
         if first < self._hot_first:
@@ -159,7 +155,7 @@ class LogImage:
     @property
     def has_pending(self) -> bool:
         """Return whether anything is queued or being committed."""
-        return bool(self._pending) or self._durable < self._taken
+        return bool(self._pending) or self.durable_sequence < self._taken
 
     @property
     def has_queued(self) -> bool:
@@ -169,10 +165,6 @@ class LogImage:
     def promise_sequence(self) -> int:
         """Return the batch that must be durable before a promise about the log's present state may leave."""
         return self._taken + 1 if self._pending else self._taken
-
-    @property
-    def durable_sequence(self) -> int:
-        return self._durable
 
     def remember_peers(self, peers: dict[MemberId, PeerMemory]) -> None:
         """Store the peers' addresses with the next batch. This never causes a batch."""
@@ -188,13 +180,13 @@ class LogImage:
             self._peers = None
         self._pending = _Pending()
         self._taken += 1
-        self._in_flight.append(_InFlight(self._taken, self._last[0], self.term))
+        self._in_flight.append(_InFlight(self._taken, self.last_index, self.term))
         return self._taken, operations
 
     def made_durable(self, sequence: int) -> None:
         while self._in_flight and self._in_flight[0].sequence <= sequence:
             batch = self._in_flight.popleft()
-            self._durable = batch.sequence
+            self.durable_sequence = batch.sequence
             self.durable_term = batch.term
             self.durable_index = max(self.durable_index, batch.last_index)
         self.high_index = max(self.high_index, self.durable_index)
@@ -219,7 +211,8 @@ class LogImage:
     def reset(self, position: Position, configuration: Configuration) -> None:
         """Forget everything. The log continues after an installed snapshot, which has this configuration."""
         self.anchor = position
-        self._last = (position.index, position.term)
+        self.last_index = position.index
+        self._last_term = position.term
         self._entries = []
         self._hot_first = position.index + 1
         self._hot_bytes = 0
@@ -233,7 +226,7 @@ class LogImage:
 
     def truncate_from(self, index: int) -> None:
         """Drop the entries from index on, which conflict with the leader's."""
-        assert self.anchor.index < index <= self._last[0], "truncation outside the log"
+        assert self.anchor.index < index <= self.last_index, "truncation outside the log"
         term = self.term_at(index - 1)
         assert term is not None
         if index < self._hot_first:
@@ -244,7 +237,8 @@ class LogImage:
             gone = self._entries[index - self._hot_first :]
             del self._entries[index - self._hot_first :]
             self._hot_bytes -= sum(len(entry[0]) for entry in gone)
-        self._last = (index - 1, term)
+        self.last_index = index - 1
+        self._last_term = term
         self._pending.close_append()
         self._pending.operations.append(TruncateFrom(index))
         self._cut_in_flight(index - 1)
@@ -277,12 +271,13 @@ class LogImage:
     # PySyncObj's journal ---------------------------------------------------------------------------------
 
     def add(self, command: bytes, idx: int, term: int) -> None:
-        assert idx == self._last[0] + 1, f"log gap: {self._last[0]} -> {idx}"
-        assert term >= self._last[1], f"term fell from {self._last[1]} to {term} at {idx}"
+        assert idx == self.last_index + 1, f"log gap: {self.last_index} -> {idx}"
+        assert term >= self._last_term, f"term fell from {self._last_term} to {term} at {idx}"
         entry = (command, idx, term)
         self._entries.append(entry)
         self._pending.appended.append(entry)
-        self._last = (idx, term)
+        self.last_index = idx
+        self._last_term = term
         self._hot_bytes += len(command)
         self.appended_bytes += len(command)
         if command.startswith(CONFIGURATION):
@@ -301,7 +296,7 @@ class LogImage:
         raise AssertionError("PySyncObj cleared the log (H21)")
 
     def __len__(self) -> int:
-        return self._last[0] - self.anchor.index + 1
+        return self.last_index - self.anchor.index + 1
 
     def __getitem__(self, item: int | slice) -> Entry | list[Entry]:
         if isinstance(item, slice):
@@ -309,7 +304,7 @@ class LogImage:
         if item == 0 or len(self) == 1:
             return (NO_OP, self.anchor.index, self.anchor.term)
         if item == -1:
-            return self._entries[-1] if self._entries else (NO_OP, *self._last)
+            return self._entries[-1] if self._entries else (NO_OP, self.last_index, self._last_term)
         return self.read(self.anchor.index + item, 1)[0]
 
     def _slice(self, start: int, stop: int | None) -> list[Entry]:

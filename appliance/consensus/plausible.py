@@ -57,13 +57,15 @@ def _of_entries(term: int, body: peer_pb2.AppendEntries) -> str:
     if max(body.prev_log_index, body.commit_index, body.round) >= NUMBER_MAX:
         return "impossible_number"
     highest = body.prev_log_term
-    for entry in body.entries:
+    # A slice, because iterating over the field itself ends with an IndexError, which takes longer than the rest.
+    for entry in body.entries[:]:
         if entry.term < highest or not entry.term:
             return "impossible_term"
         highest = entry.term
-        if entry.command[:1] not in _COMMAND_TYPES or len(entry.command) > ENTRY_BYTES_MAX:
+        command = entry.command
+        if command[:1] not in _COMMAND_TYPES or len(command) > ENTRY_BYTES_MAX:
             return "impossible_entry"
-        if entry.command[:1] == CONFIGURATION and not _is_configuration(entry.command):
+        if command[:1] == CONFIGURATION and not _is_configuration(command):
             return "impossible_entry"
     return "" if highest <= term else "impossible_term"
 

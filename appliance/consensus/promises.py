@@ -7,15 +7,15 @@ discarded: the receiver would drop it, and this node's log may have changed sinc
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from appliance.consensus.replica import Replica
 from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2
 
 
-@dataclass(frozen=True, slots=True)
-class _Promise:
+class _Promise(Struct, frozen=True):
     sequence: int
     member: MemberId
     frame: peer_pb2.Frame
@@ -38,6 +38,8 @@ class Promises:
 
     def release(self) -> None:
         """Send the promises that are durable now. Those that a full send queue refuses stay until the next tick."""
+        if not self._waiting:
+            return
         durable = self._replica.log.durable_sequence
         kept: list[_Promise] = []
         while self._waiting and self._waiting[0].sequence <= durable:

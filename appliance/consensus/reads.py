@@ -62,7 +62,8 @@ class Reads:
     def tick(self) -> None:
         """Begin the round that reads wait for. Fail the reads of a leader that no longer leads."""
         if not self._core.is_leader:
-            self._fail_all()
+            if self.has_waiting:
+                self._fail_all()
             return
         if self._term != self._replica.log.term:
             self._fail_all()

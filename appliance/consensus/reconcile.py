@@ -7,8 +7,9 @@ follower acknowledges no index that this very message did not verify. Pure: the 
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Protocol
+
+from msgspec import Struct
 
 from appliance.model import Entry, Position
 
@@ -23,8 +24,7 @@ class ReadableLog(Protocol):
     def term_at(self, index: int) -> int | None: ...
 
 
-@dataclass(frozen=True, slots=True)
-class Accepted:
+class Accepted(Struct, frozen=True):
     """Entries to hand to PySyncObj after `previous`. All up to `verified_index` may be acknowledged."""
 
     previous: Position
@@ -34,8 +34,7 @@ class Accepted:
     """The first index that a received entry overrides."""
 
 
-@dataclass(frozen=True, slots=True)
-class Rejected:
+class Rejected(Struct, frozen=True):
     """A message whose `previous` is not in the log. The leader should try again from `next_index`."""
 
     next_index: int

@@ -45,6 +45,10 @@ class Replica:
     """The other learners."""
 
     members: frozenset[MemberId] = frozenset()
+    now_ns: Callable[[], int] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.now_ns = self.clock.monotonic_ns
 
     def adopt(self, configuration: Configuration) -> frozenset[MemberId]:
         """Put the configuration into effect. Return the nodes that are no longer members."""
@@ -67,9 +71,6 @@ class Replica:
     @property
     def majority(self) -> int:
         return len(self.voters) // 2 + 1
-
-    def now_ns(self) -> int:
-        return self.clock.monotonic_ns()
 
     def frame(self, term: int) -> peer_pb2.Frame:
         """Return a frame with the envelope that every frame carries (H5)."""

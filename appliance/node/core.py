@@ -148,6 +148,7 @@ class NodeCore:
         self.housekeeping = Housekeeping(self, journal, plan.checkpoint, recovered.size_bytes)
         self.applied_listeners: list[Callable[[Applied], None]] = []
         self._has_answered_read = False
+        self._has_applied_administration = False
         self.verification = Verification(self)
         self.alarms = AlarmKeeper(self)
         self.notices = NoticeDelivery(self, hooks.notices)
@@ -165,7 +166,7 @@ class NodeCore:
             log=self.log,
             applied=applied,
             apply=self._apply,
-            send=lambda member, frame: self._send(member, frame, False),
+            send=self._send,
             on_snapshot_needed=self._on_snapshot_needed,
             options=self.consensus_options,
             clock=self.clock,
@@ -294,12 +295,14 @@ class NodeCore:
         kind = frame.WhichOneof("kind")
         match kind:
             case "forward":
+                self.engine.keep_followers_current()
                 self.writes.on_forward(member, frame)
                 if not self.writes.needs_cycle():
                     return
             case "forward_refused":
                 self.writes.on_forward_refused(member, frame)
             case "read_index":
+                self.engine.keep_followers_current()
                 self._on_read_index(member, frame.read_index.request)
             case "read_index_reply":
                 self.barriers.on_reply(member, frame, self.clock.monotonic_ns())
@@ -362,6 +365,10 @@ class NodeCore:
         now = self.clock.monotonic_ns()
         if not self.receiver.is_finishing:
             self.engine.tick()
+        if self._has_applied_administration:
+            # A new token, for example, may be used on another node at once.
+            self._has_applied_administration = False
+            self.engine.keep_followers_current()
         if refusal := self._refusal():
             self._fail_callers(refusal)
         self.writes.cycle(now, founded=bool(self.state.members()))
@@ -370,7 +377,8 @@ class NodeCore:
         self.writes.has_applied_for_others = False
         self._has_answered_read = False
         self.engine.release_held_messages(is_urgent=is_urgent, is_entry_near=self.writes.is_gathering)
-        self.barriers.cycle(now)
+        if not self.barriers.is_idle:
+            self.barriers.cycle(now)
         self.engine.begin_reads()
         self.pipeline.flush()
         self._follow_members()
@@ -401,14 +409,12 @@ class NodeCore:
         self._snapshot_answers.release()
 
     def next_wake_ns(self) -> int:
-        deadlines = [
-            self.writes.next_deadline_ns(),
-            self.barriers.next_deadline_ns(),
-            self.engine.next_wake_ns(),
-            self.changes.next_deadline_ns(),
-            self._pacing.next_deadline_ns(),
-        ]
-        return min(deadline for deadline in deadlines if deadline is not None)
+        wake_ns = self.engine.next_wake_ns()
+        for part in (self.writes, self.barriers, self.changes, self._pacing):
+            deadline_ns = part.next_deadline_ns()
+            if deadline_ns is not None and deadline_ns < wake_ns:
+                wake_ns = deadline_ns
+        return wake_ns
 
     def checkpoint(self, done: Callable[[Position], None]) -> None:
         self.housekeeping.checkpoints.request(done)
@@ -424,6 +430,8 @@ class NodeCore:
         self.housekeeping.applied(applied, entry)
         self._pacing.applied(applied, entry)
         self.writes.applied(applied)
+        if applied.results and not (applied.has_only_writes or applied.outcome.key_changes):
+            self._has_applied_administration = True
         self.verification.applied(applied)
         for listener in self.applied_listeners:
             listener(applied)
@@ -484,7 +492,7 @@ class NodeCore:
         for listener in self.interruption_listeners:
             listener()
 
-    def _send(self, member: MemberId, frame: peer_pb2.Frame, is_bulk: bool) -> bool:
+    def _send(self, member: MemberId, frame: peer_pb2.Frame, is_bulk: bool = False) -> bool:
         """Send a frame, unless the node is in quarantine: a commit that ends then must not release a vote or an ack."""
         return not self.quarantine_reason and self._hooks.send(member, frame, is_bulk)
 

@@ -372,14 +372,18 @@ def test_a_write_wakes_each_node_only_for_what_it_can_do() -> None:
         assert cycles_of(made, made.followers[0]) == [2, 3, 2]
 
 
-def test_a_write_takes_one_frame_to_each_follower_and_one_back() -> None:
+@pytest.mark.parametrize("may_defer", [False, True])
+def test_a_write_takes_one_frame_to_each_follower_that_is_not_deferred_and_one_back(may_defer: bool) -> None:
     with cluster() as made:
         leader = made.elect()
-        made.run_for(20)
+        made.run_for(1_100)
+        cycles_of(made, leader)
         made.sent.clear()
+        if not may_defer:
+            leader.core.engine.keep_followers_current()
         for _ in range(10):
             cycles_of(made, leader)
-        assert len(made.sent) == 10 * 4
+        assert len(made.sent) == 10 * (2 if may_defer else 4)
 
 
 def test_the_leaders_own_commit_wakes_it_and_earlier_acks_do_not() -> None:

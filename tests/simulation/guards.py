@@ -68,6 +68,7 @@ def watched(counts: Counter[str]) -> list[tuple[Owner, str, object]]:
         before(Flow, "_pause", "h15_peer_paused", lambda flow, member: not flow._windows[member].is_paused),
         before(Guard, "_answer_older_term", "h16_older_term_answered", _is_older_term_answered),
         before(Reads, "ask", "h18_read_before_the_first_commit", _is_read_early),
+        before(Core, "send_nothing_to", "follower_deferred", lambda _, members: bool(members)),
         before(WritePath, "hold", "h22_writes_held", lambda _, duration_ns: bool(duration_ns)),
     ]
 
@@ -87,6 +88,7 @@ RULES = tuple(
         "h16_older_term_answered",
         "h18_read_before_the_first_commit",
         "h22_writes_held",
+        "follower_deferred",
     )
 )
 """The rules that a swarm must reach. Those of H7 need an order of events that scripts make

@@ -16,7 +16,7 @@ from typing import cast
 import pysyncobj.syncobj as syncobj
 
 from appliance import limits
-from appliance.consensus import flow, log, snapshot_chunks
+from appliance.consensus import deferral, flow, log, snapshot_chunks
 from appliance.node.upkeep import alarms, log_sizes, notice_queue, notices
 from appliance.node.writes import batch, forwarding, proposals
 from appliance.state import alarm_watches, facts
@@ -33,6 +33,8 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (batch, "BATCH_BYTES_TARGET", (1_500, 6_000)),
     (batch, "ENTRY_OPERATIONS_MAX", (7, 40)),
     (flow, "PEER_IN_FLIGHT_BYTES_MAX", (4_000,)),
+    (deferral, "QUICK_COMMIT_NS_MAX", (deferral.QUICK_COMMIT_NS_MAX, deferral.PAUSE_NS)),
+    (deferral, "SUSPENSION_NS", (deferral.SUSPENSION_NS, 5_000_000, 0, 0)),
     (log, "LOG_SLICE_ENTRIES_MAX", (5,)),
     (log, "LOG_SLICE_BYTES_MAX", (1_200,)),
     (proposals, "PROPOSALS_PENDING_MAX", (40, 200)),

@@ -16,6 +16,7 @@ def test_a_follower_writes_before_it_applies_unless_a_caller_waits(waiter: str) 
         engine = process_of(follower).core.engine
         # The leader learns of no waiter, so only the next entry carries the commit index.
         s.hold(follower, leader)
+        process_of(leader).core.engine.keep_followers_current()
         first = s.put(leader)
         while not first.outcome or process_of(follower).core.pipeline.is_committing:
             s.wait(1)

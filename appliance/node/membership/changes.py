@@ -96,8 +96,10 @@ class Changes:
 
     def next_deadline_ns(self) -> int | None:
         """Return when `cycle` has something to do even if nothing arrives."""
+        if not self._asked:
+            return None
         times = [min(asked.ask_ns, asked.deadline_ns) for asked in self._asked.values()]
-        return min(times, default=None)
+        return min(times)
 
     def was_removed(self) -> None:
         """Answer the callers that asked this node to remove itself.

@@ -68,7 +68,14 @@ class Barriers:
     def has_new(self) -> bool:
         return bool(self._new)
 
+    @property
+    def is_idle(self) -> bool:
+        """True if no read waits, so that `cycle` has nothing to do."""
+        return not (self._deadlines or self._applied_at or self._question)
+
     def next_deadline_ns(self) -> int | None:
+        if self.is_idle:
+            return None
         while self._deadlines and self._deadlines[0][2].is_done:
             heapq.heappop(self._deadlines)
         deadlines = [self._deadlines[0][0]] if self._deadlines else []

@@ -224,7 +224,8 @@ class Watches:
                 find_keys = partial(self._core.state.find_keys, reader=reader)
                 found = effects(applied.command, applied.outcome, find_keys)
             self._keep(applied.index, found, applied.command.ByteSize())
-        self._wake_all()
+        if self._waiting or self._waking:
+            self._wake_all()
 
     def _wake_all(self) -> None:
         """Wake the watchers in the order in which they began to wait, some in each turn of the loop."""

@@ -33,10 +33,7 @@ class Answers:
 
     def _put(self, tell: Done, outcome: Outcome) -> None:
         self._waiting.append((tell, outcome))
-        self._go_on()
-
-    def _go_on(self) -> None:
-        if self._waiting and not self._is_due:
+        if not self._is_due:
             self._is_due = True
             self._loop.call_soon(self._tell_waiting)
 
@@ -52,8 +49,9 @@ class Answers:
                 if is_over():
                     break
         finally:
-            self._is_due = False
-            self._go_on()
+            self._is_due = bool(self._waiting)
+            if self._is_due:
+                self._loop.call_soon(self._tell_waiting)
 
 
 def settle(future: asyncio.Future[Result], outcome: Result | Exception) -> None:

@@ -13,23 +13,27 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from appliance.errors import NoLeader, NotApplied, OutcomeUnknown, Overloaded, SeriesGone
 from appliance.limits import PROPOSALS_PENDING_BYTES_MAX, PROPOSALS_PENDING_MAX
 from appliance.model import MemberId
+from appliance.node.writes.batch import Batch
 from appliance.node.writes.outcome import Done, Outcome
 from appliance.state import OperationResult
 from raftberry.internal.v1 import command_pb2
 
 WithNames = Callable[[command_pb2.Operation], command_pb2.Operation | None]
 
+ORIGIN_BYTES = 32
+"""The room that an operation's origin needs in an entry."""
+
 DEADLINES_SPARE = 1_024
 """The most deadlines of finished operations that are kept beyond the number of waiting ones. One may be a day away."""
 
 
-@dataclass(slots=True)
-class Proposal:
+class Proposal(Struct):
     """One operation. term: the term in which it was proposed or forwarded. None: it was not sent yet."""
 
     body: bytes
@@ -69,36 +73,40 @@ class Proposals:
     def submit(self, operation: command_pb2.Operation, deadline_ns: int, done: Done) -> None:
         """Queue an operation; done is called once. Raises Overloaded at the bounds."""
         body = operation.SerializeToString()
-        count = len(self)
+        count = len(self._queue) + len(self._sent)
         if count >= PROPOSALS_PENDING_MAX or self._bytes + len(body) > PROPOSALS_PENDING_BYTES_MAX:
             raise Overloaded(
                 f"{count} writes of {self._bytes} bytes wait for their outcome on this node "
                 f"(limits {PROPOSALS_PENDING_MAX}, {PROPOSALS_PENDING_BYTES_MAX} bytes): this one was refused; "
                 "send fewer at a time or retry later"
             )
-        is_idempotent = bool(operation.producer_id and operation.sequence)
+        is_idempotent = bool(operation.sequence and operation.producer_id)
         proposal = Proposal(body, is_idempotent, deadline_ns, done)
         self._bytes += len(body)
         self._queue.append(proposal)
         self._order += 1
         if len(self._deadlines) > DEADLINES_SPARE + 2 * (count + 1):
-            self._deadlines = [item for item in self._deadlines if item[2].done is not _finished]
-            heapq.heapify(self._deadlines)
+            self._forget_finished()
         heapq.heappush(self._deadlines, (deadline_ns, self._order, proposal))
 
-    def peek_size(self) -> int:
-        """Return the size of the operation that `take` returns next."""
-        return len(self._queue[0].body) + 32
+    def fill(self, batch: Batch, term: int, *, is_forwarded: bool) -> list[tuple[int, bytes]]:
+        """Add the queued operations that fit to a batch, and return their numbers and encodings.
 
-    def take(self, term: int, *, is_forwarded: bool) -> tuple[int, bytes]:
-        """Return number and encoding of the next queued operation, which then counts as sent in this term."""
-        proposal = self._queue.popleft()
-        self._request += 1
-        proposal.request = self._request
-        proposal.term = term
-        proposal.was_forwarded = is_forwarded
-        self._sent[self._request] = proposal
-        return self._request, self._encode(proposal)
+        They then count as sent in this term.
+        """
+        taken: list[tuple[int, bytes]] = []
+        queue = self._queue
+        while queue and batch.has_room(len(queue[0].body) + ORIGIN_BYTES):
+            proposal = queue.popleft()
+            self._request += 1
+            proposal.request = self._request
+            proposal.term = term
+            proposal.was_forwarded = is_forwarded
+            self._sent[self._request] = proposal
+            encoded = self._encode(proposal)
+            batch.add(encoded)
+            taken.append((self._request, encoded))
+        return taken
 
     def resend(self, term: int) -> None:
         """Schedule what was forwarded in this term and is not applied to be sent again, after its connection broke."""
@@ -113,12 +121,12 @@ class Proposals:
         while self._again:
             proposal = self._sent.get(self._again[0])
             if proposal is not None and proposal.is_resent and proposal.term == term:
-                return len(proposal.body) + 32
+                return len(proposal.body) + ORIGIN_BYTES
             self._again.popleft()
         return None
 
     def take_again(self) -> tuple[int, bytes]:
-        """Return what `take` returned, in the same order and under the same number."""
+        """Return what `fill` took, in the same order and under the same number."""
         request = self._again.popleft()
         return request, self._encode(self._sent[request])
 
@@ -208,9 +216,15 @@ class Proposals:
                 self._finish(proposal, OutcomeUnknown(f"{reason}; the write may still be applied"))
 
     def next_deadline_ns(self) -> int | None:
+        if not self._sent and len(self._deadlines) > 2 * len(self._queue):
+            self._forget_finished()
         while self._deadlines and self._deadlines[0][2].done is _finished:
             heapq.heappop(self._deadlines)
         return self._deadlines[0][0] if self._deadlines else None
+
+    def _forget_finished(self) -> None:
+        self._deadlines = [item for item in self._deadlines if item[2].done is not _finished]
+        heapq.heapify(self._deadlines)
 
     def fail_all(self, error: NotApplied) -> None:
         """Fail all operations, because this node stops serving."""

@@ -92,15 +92,17 @@ class WritePath:
         self._proposals.expire(now_ns, "no leader took the write before its deadline")
         if self.is_held:
             return
-        if self._engine.is_leader and not founded:
+        is_leader = self._engine.is_leader
+        if is_leader and not founded:
             self._found()
-        if not self._may_send():
+        if is_leader and not self._can_propose():
             return
-        self._count_writers(now_ns)
-        is_in_order = self._engine.is_leader or self._forward_again()
-        if not self._window.is_over(self._queued_count(), now_ns):
+        queued = self._queued_count()
+        self._count_writers(queued, now_ns)
+        is_in_order = is_leader or self._forward_again()
+        if not self._window.is_over(queued, now_ns):
             return
-        if not self._engine.is_leader:
+        if not is_leader:
             if is_in_order:
                 self._forward()
         elif batch := self._next_batch():
@@ -122,11 +124,14 @@ class WritePath:
         return bool(self._proposals)
 
     def next_deadline_ns(self) -> int | None:
-        going_on_ns = self._window.ends_ns if self._may_send() else None
+        deadline_ns = self._proposals.next_deadline_ns()
         if self.is_held:
             going_on_ns = self._hold_until_ns
-        deadlines = (self._proposals.next_deadline_ns(), going_on_ns)
-        return min((deadline for deadline in deadlines if deadline is not None), default=None)
+        elif self._window.ends_ns is not None and self._may_send():
+            going_on_ns = self._window.ends_ns
+        else:
+            return deadline_ns
+        return going_on_ns if deadline_ns is None else min(going_on_ns, deadline_ns)
 
     def hold(self, duration_ns: int) -> None:
         """Hold all proposals during a transfer of leadership: the follower must get the whole log. 0: continue."""
@@ -172,10 +177,13 @@ class WritePath:
         self._entered_term(applied.term)
         self._set_idle_time(0)
         self.reading_count += applied.reading_count
+        if not self._proposals:
+            self.has_applied_for_others = True
+            return
         member = self._me.member_id
         boot = self._me.boot_nonce
         is_all_ours = True
-        for operation, result in zip(applied.command.operations, applied.results, strict=True):
+        for operation, result in zip(applied.command.operations[:], applied.results, strict=True):
             if operation.origin_member == member and operation.origin_boot == boot:
                 request = operation.origin_request
                 self._proposals.applied(request, result)
@@ -212,7 +220,7 @@ class WritePath:
         """Return whether operations may be sent. A follower may always forward; a leader has one entry on its way."""
         return not self._engine.is_leader or self._can_propose()
 
-    def _count_writers(self, now_ns: int) -> None:
+    def _count_writers(self, queued: int, now_ns: int) -> None:
         """Tell the window how many writers to expect.
 
         On a leader these are the callers that were just answered and those that came meanwhile. On a follower they
@@ -221,16 +229,17 @@ class WritePath:
         if not self._engine.is_leader:
             self._window.expect_to_forward(len(self._proposals), now_ns)
             return
-        self._window.pace_ns = self._pace_ns()
+        if queued:
+            self._window.pace_ns = self._pace_ns()
         if self._last_count is not None:
             # After a full entry the rest is not counted, or it would wait for writers that are not there.
-            came = 0 if self._was_full else self._queued_count()
+            came = 0 if self._was_full else queued
             self._window.committed(now_ns, writer_count=self._last_count + came)
             self._last_count = None
 
     def _queued_count(self) -> int:
-        forwarded = self._forwarded.count if self._engine.is_leader else 0
-        return self._proposals.queued_count + forwarded
+        forwarded = self._forwarded.count
+        return self._proposals.queued_count + (forwarded if forwarded and self._engine.is_leader else 0)
 
     # leader ----------------------------------------------------------------------------------------------
 
@@ -245,8 +254,7 @@ class WritePath:
     def _next_batch(self) -> Batch | None:
         batch = Batch()
         term = self._engine.term
-        while self._proposals.has_queued and batch.has_room(self._proposals.peek_size()):
-            batch.add(self._proposals.take(term, is_forwarded=False)[1])
+        self._proposals.fill(batch, term, is_forwarded=False)
         while (size := self._forwarded.peek_size(term)) is not None and batch.has_room(size):
             batch.add(self._forwarded.take())
         return batch if len(batch) else None
@@ -259,7 +267,7 @@ class WritePath:
             elapsed_ns=elapsed,
             may_deflate=self._feature_level() >= features.DEFLATED_ENTRIES,
         )
-        self._engine.propose(entry)
+        self._engine.propose(entry, may_defer=True)
 
     def _found(self) -> None:
         """Write the founders into the replicated state, as the first leader."""
@@ -329,12 +337,7 @@ class WritePath:
         if leader is None or not self._engine.is_connected(leader):
             return
         while self._proposals.has_queued:
-            batch = Batch()
-            items: list[tuple[int, bytes]] = []
-            while self._proposals.has_queued and batch.has_room(self._proposals.peek_size()):
-                item = self._proposals.take(self._engine.term, is_forwarded=True)
-                batch.add(item[1])
-                items.append(item)
+            items = self._proposals.fill(Batch(), self._engine.term, is_forwarded=True)
             if not self._send_forward(leader, items):
                 return
 

@@ -7,6 +7,7 @@ import pytest
 from appliance.errors import NoLeader, NotApplied, OutcomeUnknown, Overloaded, SeriesGone
 from appliance.limits import PROPOSALS_PENDING_MAX
 from appliance.model import MemberId, Verdict
+from appliance.node.writes.batch import Batch
 from appliance.node.writes.outcome import Outcome
 from appliance.node.writes.proposals import Proposals
 from appliance.state import OperationResult
@@ -47,9 +48,19 @@ def again(proposals: Proposals, term: int) -> list[tuple[int, bytes]]:
     return taken
 
 
+class BatchOfOne(Batch):
+    def has_room(self, size: int) -> bool:
+        return not len(self)
+
+
+def take(proposals: Proposals, term: int, *, is_forwarded: bool) -> tuple[int, bytes]:
+    (taken,) = proposals.fill(BatchOfOne(), term, is_forwarded=is_forwarded)
+    return taken
+
+
 def test_an_operation_carries_its_origin() -> None:
     proposals, _ = make(put("a"))
-    number, encoded = proposals.take(1, is_forwarded=False)
+    number, encoded = take(proposals, 1, is_forwarded=False)
     operation = command_pb2.Operation.FromString(encoded)
     assert (operation.put.key, operation.origin_member, operation.origin_boot) == ("a", 7, 99)
     assert operation.origin_request == number
@@ -57,7 +68,7 @@ def test_an_operation_carries_its_origin() -> None:
 
 def test_the_caller_gets_the_result_of_apply() -> None:
     proposals, outcomes = make(put())
-    number, _ = proposals.take(3, is_forwarded=False)
+    number, _ = take(proposals, 3, is_forwarded=False)
     proposals.applied(number, applied(12))
     proposals.applied(number, applied(13))
     assert outcomes == [applied(12)]
@@ -67,22 +78,22 @@ def test_the_caller_gets_the_result_of_apply() -> None:
 def test_a_refused_write_is_not_applied_unless_a_snapshot_may_hold_it() -> None:
     refusal = Overloaded("refused")
     proposals, outcomes = make(put(sequence=4), put(sequence=5))
-    proposals.applied(proposals.take(3, is_forwarded=False)[0], applied(12, refusal))
+    proposals.applied(take(proposals, 3, is_forwarded=False)[0], applied(12, refusal))
     assert outcomes == [refusal]
-    proposals.take(3, is_forwarded=False)
+    take(proposals, 3, is_forwarded=False)
     proposals.lost_trail(lambda _: True)
-    proposals.applied(proposals.take(4, is_forwarded=False)[0], applied(13, refusal))
+    proposals.applied(take(proposals, 4, is_forwarded=False)[0], applied(13, refusal))
     assert [type(outcome) for outcome in outcomes] == [Overloaded, OutcomeUnknown]
 
 
 def test_a_write_that_is_missing_in_a_later_term_is_sent_again_under_a_new_number() -> None:
     proposals, outcomes = make(put("a"), put("b"))
-    first, _ = proposals.take(3, is_forwarded=True)
-    second, _ = proposals.take(3, is_forwarded=True)
+    first, _ = take(proposals, 3, is_forwarded=True)
+    second, _ = take(proposals, 3, is_forwarded=True)
     proposals.entered_term(3)
     assert not proposals.has_queued
     proposals.entered_term(4)
-    again, encoded = proposals.take(4, is_forwarded=True)
+    again, encoded = take(proposals, 4, is_forwarded=True)
     assert again > second > first
     assert command_pb2.Operation.FromString(encoded).put.key == "a"
     proposals.applied(first, applied(9))
@@ -91,7 +102,7 @@ def test_a_write_that_is_missing_in_a_later_term_is_sent_again_under_a_new_numbe
 
 def test_after_a_reconnect_a_forwarded_write_is_sent_again_under_its_own_number() -> None:
     proposals, _ = make(put("a"), put("b"), put("c"))
-    numbers = [proposals.take(3, is_forwarded=True)[0] for _ in range(2)]
+    numbers = [take(proposals, 3, is_forwarded=True)[0] for _ in range(2)]
     proposals.resend(4)
     assert proposals.peek_again(4) is None
     proposals.resend(3)
@@ -100,7 +111,7 @@ def test_after_a_reconnect_a_forwarded_write_is_sent_again_under_its_own_number(
 
 def test_a_resent_write_that_does_not_fit_keeps_its_place_and_number() -> None:
     proposals, _ = make(put("a"), put("b"), put("c"))
-    numbers = [proposals.take(3, is_forwarded=True)[0] for _ in range(3)]
+    numbers = [take(proposals, 3, is_forwarded=True)[0] for _ in range(3)]
     proposals.resend(3)
     first, _ = proposals.take_again()
     second, _ = proposals.take_again()
@@ -112,16 +123,16 @@ def test_a_resent_write_that_does_not_fit_keeps_its_place_and_number() -> None:
 
 def test_a_new_write_that_does_not_fit_is_queued_again() -> None:
     proposals, outcomes = make(put("a"), put("b"))
-    numbers = [proposals.take(3, is_forwarded=True)[0] for _ in range(2)]
+    numbers = [take(proposals, 3, is_forwarded=True)[0] for _ in range(2)]
     proposals.not_sent(numbers)
     assert proposals.queued_count == 2
-    assert command_pb2.Operation.FromString(proposals.take(3, is_forwarded=True)[1]).put.key == "a"
+    assert command_pb2.Operation.FromString(take(proposals, 3, is_forwarded=True)[1]).put.key == "a"
     assert outcomes == []
 
 
 def test_a_deadline_says_not_applied_only_for_a_write_that_was_never_sent() -> None:
     proposals, outcomes = make(put("a"), put("b"))
-    proposals.take(1, is_forwarded=False)
+    take(proposals, 1, is_forwarded=False)
     proposals.expire(999, "no leader")
     assert outcomes == []
     proposals.expire(1_000, "no leader")
@@ -131,22 +142,22 @@ def test_a_deadline_says_not_applied_only_for_a_write_that_was_never_sent() -> N
 
 def test_after_a_snapshot_only_idempotent_writes_are_sent_again() -> None:
     proposals, outcomes = make(put("a"), put("b", sequence=4))
-    proposals.take(1, is_forwarded=True)
-    proposals.take(1, is_forwarded=True)
+    take(proposals, 1, is_forwarded=True)
+    take(proposals, 1, is_forwarded=True)
     proposals.lost_trail(lambda _: True)
     assert [type(outcome) for outcome in outcomes] == [OutcomeUnknown]
-    assert command_pb2.Operation.FromString(proposals.take(2, is_forwarded=True)[1]).put.key == "b"
+    assert command_pb2.Operation.FromString(take(proposals, 2, is_forwarded=True)[1]).put.key == "b"
 
 
 @pytest.mark.parametrize("end", ["deadline", "overload", "stop"])
 def test_a_write_that_a_snapshot_may_hold_is_never_said_to_be_not_applied(end: str) -> None:
     proposals, outcomes = make(put("b", sequence=4))
-    proposals.take(1, is_forwarded=True)
+    take(proposals, 1, is_forwarded=True)
     proposals.lost_trail(lambda _: True)
     if end == "deadline":
         proposals.expire(1_000, "no leader")
     elif end == "overload":
-        proposals.refused([proposals.take(2, is_forwarded=True)[0]], is_overload=True)
+        proposals.refused([take(proposals, 2, is_forwarded=True)[0]], is_overload=True)
     else:
         proposals.fail_all(NotApplied("stopping"))
     assert [type(outcome) for outcome in outcomes] == [OutcomeUnknown]
@@ -156,14 +167,14 @@ def test_deadlines_of_finished_writes_do_not_pile_up() -> None:
     proposals = Proposals(ME, 99, unnamed)
     for _ in range(10_000):
         proposals.submit(put(), 10**18, lambda _: None)
-        proposals.applied(proposals.take(1, is_forwarded=False)[0], applied(2))
+        proposals.applied(take(proposals, 1, is_forwarded=False)[0], applied(2))
     assert len(proposals._deadlines) < 2_000
 
 
 def test_a_refused_write_is_queued_again_and_an_overload_is_told() -> None:
     proposals, outcomes = make(put("a"), put("b"))
-    first, _ = proposals.take(1, is_forwarded=True)
-    second, _ = proposals.take(1, is_forwarded=True)
+    first, _ = take(proposals, 1, is_forwarded=True)
+    second, _ = take(proposals, 1, is_forwarded=True)
     proposals.refused([first, 12345], is_overload=False)
     assert proposals.has_queued
     proposals.refused([second], is_overload=True)
@@ -174,21 +185,21 @@ def test_more_than_the_bound_is_refused_at_once() -> None:
     proposals, _ = make(*[put() for _ in range(PROPOSALS_PENDING_MAX)])
     with pytest.raises(Overloaded, match=str(PROPOSALS_PENDING_MAX)):
         proposals.submit(put(), 1_000, lambda _: None)
-    number, _ = proposals.take(1, is_forwarded=False)
+    number, _ = take(proposals, 1, is_forwarded=False)
     proposals.applied(number, applied(2))
     proposals.submit(put(), 1_000, lambda _: None)
 
 
 def test_a_node_that_stops_tells_every_caller_an_outcome() -> None:
     proposals, outcomes = make(put("a"), put("b"))
-    proposals.take(1, is_forwarded=False)
+    take(proposals, 1, is_forwarded=False)
     proposals.fail_all(NotApplied("stopping"))
     assert {type(outcome) for outcome in outcomes} == {NotApplied, OutcomeUnknown}
 
 
 def test_a_refusal_of_a_write_that_was_sent_twice_is_ignored() -> None:
     proposals, outcomes = make(put())
-    number, _ = proposals.take(3, is_forwarded=True)
+    number, _ = take(proposals, 3, is_forwarded=True)
     proposals.resend(3)
     assert [request for request, _ in again(proposals, 3)] == [number]
     proposals.refused([number], is_overload=False)
@@ -204,10 +215,10 @@ def test_a_write_is_sent_again_by_name_when_its_series_was_deleted() -> None:
     proposals = Proposals(ME, 99, lambda operation: by_name if operation == by_number else None)
     outcomes: list[Outcome] = []
     proposals.submit(by_number, 1_000, outcomes.append)
-    first, _ = proposals.take(1, is_forwarded=False)
+    first, _ = take(proposals, 1, is_forwarded=False)
     proposals.applied(first, applied(5, SeriesGone("deleted")))
     assert not outcomes
-    second, body = proposals.take(1, is_forwarded=False)
+    second, body = take(proposals, 1, is_forwarded=False)
     assert command_pb2.Operation.FromString(body).write == by_name.write
     proposals.applied(second, applied(6))
     assert [outcome.index for outcome in outcomes if isinstance(outcome, OperationResult)] == [6]

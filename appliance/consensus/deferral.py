@@ -1,0 +1,102 @@
+"""Followers that the majority does not need get a quick series of small entries together, in one frame and one commit.
+
+Invariant: a follower is deferred only if the others, which acknowledged the entry before, make a majority. It gets its
+entries after DEFERRAL_NS_MAX, or when no entry has followed for PAUSE_NS. So a write waits PAUSE_NS longer if one of
+the others stalls. What counts as committed does not change. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from appliance.consensus.commit_announcements import News
+from appliance.consensus.core import SECOND_NS, Core
+from appliance.consensus.options import MILLISECOND_NS
+from appliance.consensus.replica import Replica
+from appliance.limits import KIB
+from appliance.model import MemberId
+
+SMALL_ENTRY_BYTES_MAX: Final = 4 * KIB
+"""The largest entry that is deferred. Larger ones fill pages of their own, so a shared commit saves little."""
+
+QUICK_COMMIT_NS_MAX: Final = 5 * MILLISECOND_NS
+"""The longest commit after which an entry is deferred. The times of slower cards and networks vary so much that it pays
+to ask all followers and take the first ack."""
+
+PAUSE_NS: Final = 15 * MILLISECOND_NS
+DEFERRAL_NS_MAX: Final = 40 * MILLISECOND_NS
+SUSPENSION_NS: Final = SECOND_NS
+
+
+class Deferral:
+    def __init__(
+        self, replica: Replica, core: Core, news: News, up_to_date: Callable[[], list[MemberId]]
+    ) -> None:
+        """Create it. up_to_date: returns the other voters that have the whole log, the quickest first."""
+        self._replica = replica
+        self._core = core
+        self._news = news
+        self._up_to_date = up_to_date
+        self._last_entry_ns = 0
+        self._was_quick = False
+        """True if the last entry was committed within QUICK_COMMIT_NS_MAX."""
+
+        self._limit_ns = 0
+        self._suspended_until_ns = 0
+        self.ends_ns: int | None = None
+        """When the deferred followers get their entries at the latest. None: no follower is deferred."""
+
+    def before_entry(self, size_bytes: int, *, may_defer: bool) -> None:
+        """Choose which followers are sent the entry that is appended next."""
+        now_ns = self._replica.now_ns()
+        gap_ns = now_ns - self._last_entry_ns
+        self._last_entry_ns = now_ns
+        is_in_series = self._was_quick and gap_ns < PAUSE_NS
+        self._was_quick = False
+        if not (may_defer and is_in_series and size_bytes <= SMALL_ENTRY_BYTES_MAX):
+            self.clear()
+        elif self.ends_ns is None:
+            if now_ns >= self._suspended_until_ns:
+                self._begin(now_ns)
+        elif now_ns + gap_ns < self._limit_ns:
+            self.ends_ns = min(now_ns + PAUSE_NS, self._limit_ns)
+        else:
+            # The next entry would come too late to carry the others.
+            self.clear()
+
+    def committed(self) -> None:
+        """Record that the commit index has risen."""
+        self._was_quick = self._replica.now_ns() - self._last_entry_ns <= QUICK_COMMIT_NS_MAX
+
+    def _begin(self, now_ns: int) -> None:
+        replica = self._replica
+        needed = self._up_to_date()[: replica.majority - 1]
+        spare = [
+            member for member in replica.others if not (member in needed or self._news.is_wanted_by(member))
+        ]
+        if spare and len(needed) == replica.majority - 1:
+            self.ends_ns = now_ns + PAUSE_NS
+            self._limit_ns = now_ns + DEFERRAL_NS_MAX
+            self._core.send_nothing_to(spare)
+            for member in spare:
+                self._news.overtaken(member)
+
+    def tick(self) -> None:
+        if self.ends_ns is not None and self._replica.now_ns() >= self.ends_ns:
+            self._end()
+
+    def suspend(self) -> None:
+        """Send the deferred entries now, and defer none for SUSPENSION_NS."""
+        self._suspended_until_ns = self._replica.now_ns() + SUSPENSION_NS
+        if self.ends_ns is not None:
+            self._end()
+
+    def _end(self) -> None:
+        self.clear()
+        self._core.send_entries()
+
+    def clear(self) -> None:
+        """End the deferral. The next AppendEntries carry what the followers lack."""
+        self.ends_ns = None
+        self._core.send_nothing_to(())
