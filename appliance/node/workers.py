@@ -131,7 +131,7 @@ class ThreadWorkers:
 
     def _post(self, call: Callable[[], None]) -> None:
         try:
-            self._loop.call_soon_threadsafe(self.guarded, call)
+            self._loop.call_soon_threadsafe(lambda: self.guarded(call))
         except RuntimeError:  # the loop is closed, so the result is no longer needed
             return
 
