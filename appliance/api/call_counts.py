@@ -21,6 +21,7 @@ def counter_of(tally: Tally, methods: Iterable[str]) -> Callable[[Call], None]:
 
     def count(call: Call) -> None:
         if (name := names.get(call.method)) is not None:
+            # `name` would take two calls more.
             tally[name, call.code()._name_] += 1
 
     return count

@@ -21,8 +21,8 @@ SMALL_ENTRY_BYTES_MAX: Final = 4 * KIB
 """The largest entry that is deferred. Larger ones fill pages of their own, so a shared commit saves little."""
 
 QUICK_COMMIT_NS_MAX: Final = 5 * MILLISECOND_NS
-"""The longest commit after which an entry is deferred. The times of slower cards and networks vary so much that it pays
-to ask all followers and take the first ack."""
+"""The longest commit after which an entry is deferred. With slower cards or networks, CPU matters less than taking the
+first ack of all followers."""
 
 PAUSE_NS: Final = 15 * MILLISECOND_NS
 DEFERRAL_NS_MAX: Final = 40 * MILLISECOND_NS

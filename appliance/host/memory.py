@@ -48,7 +48,7 @@ YOUNG: Final = (2_000, 1, 1)
 """The collector's thresholds. A pass over the oldest generation sees at most about 20,000 objects with them.
 
 With Python's (700, 10, 10) such a pass can see 70,000 objects and hold the interpreter for 10 ms. The first threshold
-is above the objects of 64 waiting writes, so that their batches cause no pass at all.
+is high because the objects of waiting writes are freed without a pass.
 """
 
 
