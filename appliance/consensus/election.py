@@ -108,6 +108,22 @@ class Election:
             next_term=asked.next_term,
         )
         self._replica.send(member, reply)
+        if not is_current and self._core.leader not in (None, self._replica.self_id):
+            self._stand_in()
+
+    def _stand_in(self) -> None:
+        """Set an early timeout, because a node that misses the leader cannot win: it lacks entries of this one.
+
+        A deferred follower is such a node. The leader's next frame restarts the whole timeout.
+        """
+        options = self._replica.options
+        from_ns = self._replica.now_ns()
+        if self._heard_leader_ns is not None:
+            from_ns = max(from_ns, self._heard_leader_ns + options.election_timeout_min_ns)
+        # With more than three voters, several nodes may stand in at once and split the vote.
+        has_rivals = len(self._replica.voters) > 3
+        stagger = self._replica.rng.randint(0, options.succession_stagger_ns) if has_rivals else 0
+        self.deadline_ns = min(self.deadline_ns, from_ns + stagger)
 
     def on_pre_vote_reply(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.term > self._replica.log.term:

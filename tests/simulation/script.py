@@ -321,7 +321,7 @@ class Stage:
             machine.speed.stalled_until_ns = 0
             if machine.process is not None:
                 election = machine.process.core.engine._election
-                for name in ("postpone", "lost_leader"):
+                for name in ("postpone", "lost_leader", "_stand_in"):
                     election.__dict__.pop(name, None)
                 machine.process.call(election.postpone)
                 machine.process.call(machine.process.core.request_wake)
@@ -345,7 +345,7 @@ class Stage:
         def lost() -> None:
             election._heard_leader_ns = None
 
-        election.__dict__.update(postpone=never, lost_leader=lost)
+        election.__dict__.update(postpone=never, lost_leader=lost, _stand_in=lambda: None)
         never()
 
     def _others(self, machine: Machine) -> list[Machine]:

@@ -203,3 +203,26 @@ def test_faults_that_begin_during_a_deferral_lose_nothing(s: Stage, seed: int) -
                 s.put(s.nodes[0])
             s.wait(rng.randint(0, 4))
         rng.choice(faults)(node)
+
+
+@pytest.mark.parametrize(("fault", "within_ms"), [("crash", 50), ("pause", 550)])
+def test_the_timeout_of_a_deferred_follower_makes_the_other_one_stand(
+    s: Stage, fault: str, within_ms: int
+) -> None:
+    needed, deferred = defer_one(s)
+    engine = core_of(needed).engine
+    vars(engine._election).pop("_stand_in", None)
+    getattr(s, fault)(s.nodes[0])
+    s.wait(10)
+    s.stand(deferred)
+    s.until(lambda: engine.is_leader, "prompt_succession", within_ms=within_ms)
+    s.crash(*(node for node in s.nodes[:1] if node.process))
+
+
+def test_the_timeout_of_a_deferred_follower_does_not_depose_a_living_leader(s: Stage) -> None:
+    needed, deferred = defer_one(s)
+    vars(core_of(needed).engine._election).pop("_stand_in", None)
+    s.stand(deferred)
+    s.wait(2_000)
+    assert core_of(needed).events.counts["refused_pre_vote"] == 1
+    assert not core_of(needed).events.counts["started_pre_vote"]
