@@ -52,6 +52,7 @@ class Guard:
         """The highest index that each follower has acknowledged, in the order in which these acks came."""
 
         self._acknowledged_term = 0
+        self._resent_in: dict[MemberId, int] = {}
         self._verdict: Accepted | Rejected | None = None
         self._answered_ns = 0
         self._echoed = (0, 0)
@@ -366,6 +367,12 @@ class Guard:
         self.core.receive(
             member, {"type": "next_node_idx", "reset": True, "success": False, "next_node_idx": target}
         )
+        # A new leader commits nothing until a follower has caught up, so it does not wait for the next heartbeat.
+        # Only once per follower, because each frame that is sent again may bring another rejection.
+        term = self._replica.log.term
+        if self.core.raftCommitIndex < self.core.noop_index and self._resent_in.get(member) != term:
+            self._resent_in[member] = term
+            self.core.send_entries()
 
     def _acknowledged_by(self, member: MemberId) -> int:
         return self._acknowledged.get(member, 0) if self._acknowledged_term == self._replica.log.term else 0
@@ -435,6 +442,7 @@ class Guard:
     def forget_member(self, member: MemberId) -> None:
         """Forget a node that is no longer a member: nothing that it said counts (H5)."""
         self._acknowledged.pop(member, None)
+        self._resent_in.pop(member, None)
         self._voters_for_me.discard(member)
         self.news.forget(member)
         self.snapshot_targets.discard(member)

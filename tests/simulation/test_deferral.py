@@ -215,7 +215,7 @@ def test_the_timeout_of_a_deferred_follower_makes_the_other_one_stand(
     getattr(s, fault)(s.nodes[0])
     s.wait(10)
     s.stand(deferred)
-    s.until(lambda: engine.is_leader, "prompt_succession", within_ms=within_ms)
+    s.until(lambda: engine.has_committed_in_term, "prompt_succession", within_ms=within_ms)
     s.crash(*(node for node in s.nodes[:1] if node.process))
 
 
