@@ -17,7 +17,8 @@ from appliance.cli.output import Row, emit_forever
 from appliance.config import load
 from appliance.errors import ConfigurationError, NotApplied
 from appliance.intake.mqtt.broker import Broker, parse_broker
-from appliance.intake.mqtt.connection import Arrival, Connection
+from appliance.intake.mqtt.connection import Connection
+from appliance.intake.mqtt.inbox import Arrival
 from appliance.intake.mqtt.messages import MessageRefused, read_message
 
 COLUMNS: Final = ("topic", "sensor", "metric", "value", "remark")

@@ -28,7 +28,7 @@ user root
 class Mosquitto:
     """A broker that keeps its queues when it is started again."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, settings: str = "") -> None:
         if not PROGRAM.exists():
             pytest.skip("there is no mosquitto: apt-get install mosquitto")
         with socket.socket() as free:
@@ -36,7 +36,7 @@ class Mosquitto:
             self.port = free.getsockname()[1]
         folder.mkdir(parents=True, exist_ok=True)
         self._file = folder / "mosquitto.conf"
-        self._file.write_text(CONFIGURATION.format(port=self.port, folder=folder))
+        self._file.write_text(CONFIGURATION.format(port=self.port, folder=folder) + settings)
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from appliance.intake.mqtt.broker import Broker
-from appliance.intake.mqtt.connection import Arrival, Connection
+from appliance.intake.mqtt.connection import Connection
+from appliance.intake.mqtt.inbox import Arrival
 from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
 from appliance.notices.mqtt import MqttSender, is_notice
 from appliance.state.alarm_rules import Target

@@ -1,47 +1,30 @@
 """One connection to the MQTT broker. paho runs it in threads of its own.
 
-Invariant: a message is acknowledged only by `acknowledge`. At most WAITING_MAX messages wait here. At that limit,
-the thread of paho stops reading, and the broker keeps the rest. Call the public methods in the loop thread.
+Invariant: a message is acknowledged only by `acknowledge`. Call the public methods in the loop thread.
 """
 
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any, Final
 
 from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode, MQTTProtocolVersion
 
 from appliance.intake.mqtt.broker import Broker
+from appliance.intake.mqtt.inbox import Arrival, Inbox
 from appliance.intake.mqtt.messages import PAYLOAD_BYTES_MAX
 
-WAITING_MAX: Final = 1_000
-BATCH_MESSAGES_MAX: Final = 20
-"""A batch of this many messages is returned at once. Mosquitto sends no more before it has an acknowledgement."""
-
-BATCH_DELAY_S: Final = 1.0
 KEEPALIVE_S: Final = 15
 """A broken connection is detected after twice this time."""
 
-
-@dataclass(frozen=True, slots=True)
-class Arrival:
-    """A message as it was received.
-
-    `topic` is empty if it is not UTF-8. `is_repeated` says that the broker may have sent the message before.
-    """
-
-    mid: int
-    qos: int
-    topic: str
-    payload: bytes
-    is_retained: bool = False
-    is_repeated: bool = False
+UNUSED_FILTER: Final = "raftberry/never-subscribed"
+"""A filter to unsubscribe from. The answer confirms that the broker has read all earlier packets."""
 
 
 class Connection:
@@ -63,10 +46,7 @@ class Connection:
         self._broker = broker
         self._topics = topics
         self._keepalive_s = keepalive_s
-        self._has_first = asyncio.Event()
-        self._is_batch_full = asyncio.Event()
-        self._waiting: list[Arrival] = []
-        self._waiting_changed = threading.Condition()
+        self._inbox = Inbox(self._call_in_loop)
         self._is_closed = False
         self._published: dict[int, Callable[[str], None]] = {}
         self._client = Client(
@@ -77,40 +57,29 @@ class Connection:
             reconnect_on_failure=False,
             manual_ack=True,
         )
+        self._client.on_socket_open = _send_without_delay
         self._client.on_connect = self._on_connect
         self._client.on_subscribe = self._on_subscribe
+        self._client.on_unsubscribe = self._on_unsubscribe
         self._client.on_message = self._on_message
         self._client.on_publish = self._on_publish
         self._client.on_disconnect = self._on_disconnect
         threading.Thread(target=self._connect, name="mqtt connect", daemon=True).start()
 
     async def take(self) -> list[Arrival]:
-        """Wait for messages and return them in batches. An empty list means that the connection has ended.
+        """Return the next batch, which the caller must acknowledge. An empty one means that the connection ended."""
+        return await self._inbox.next_batch()
 
-        A batch is returned when it has BATCH_MESSAGES_MAX messages, or BATCH_DELAY_S after its first one.
-        """
-        while True:
-            await self._has_first.wait()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(BATCH_DELAY_S):
-                    await self._is_batch_full.wait()
-            with self._waiting_changed:
-                taken = self._waiting
-                self._waiting = []
-                if not self.ended.done():
-                    self._has_first.clear()
-                    self._is_batch_full.clear()
-                self._waiting_changed.notify_all()
-            if taken or self.ended.done():
-                return taken
-
-    def acknowledge(self, arrivals: Iterable[Arrival]) -> None:
-        """Acknowledge messages, so that the broker deletes them. Pass them in the order in which they came."""
-        if self.ended.done():
-            return
-        for arrival in arrivals:
-            if arrival.qos:
+    def acknowledge(self, batch: Sequence[Arrival]) -> None:
+        """Acknowledge the batch that `take` returned, so that the broker deletes its messages."""
+        kept = [arrival for arrival in batch if arrival.qos]
+        if kept and not self.ended.done():
+            for arrival in kept:
                 self._client.ack(arrival.mid, arrival.qos)
+            self._client.unsubscribe(UNUSED_FILTER)
+            self._inbox.expect_confirmation()
+        # Last: the thread of paho may wait for space, and is to find the acknowledgements when it goes on.
+        self._inbox.remove(len(batch))
 
     def publish(self, topic: str, payload: bytes, done: Callable[[str], None], *, is_retained: bool) -> None:
         """Send a message to the broker, then call `done` once: with "" if the broker has it, else with the reason."""
@@ -125,9 +94,7 @@ class Connection:
 
     def close(self) -> None:
         """Close the connection. The broker keeps the messages that were not acknowledged."""
-        with self._waiting_changed:
-            self._is_closed = True
-            self._waiting_changed.notify_all()
+        self._is_closed = True
         self._client.disconnect()
         self._end("closed")
 
@@ -167,6 +134,11 @@ class Connection:
         else:
             self._call_in_loop(self.connected.set)
 
+    def _on_unsubscribe(
+        self, _client: Client, _data: Any, _mid: int, _reasons: Any, _properties: Any
+    ) -> None:
+        self._call_in_loop(self._inbox.confirm)
+
     def _on_message(self, _client: Client, _data: Any, message: MQTTMessage) -> None:
         try:
             topic = message.topic
@@ -174,17 +146,7 @@ class Connection:
             topic = ""
         # One byte above the limit is enough for `read_message` to refuse the payload.
         payload = bytes(message.payload[: PAYLOAD_BYTES_MAX + 1])
-        arrival = Arrival(message.mid, message.qos, topic, payload, message.retain, message.dup)
-        with self._waiting_changed:
-            self._waiting_changed.wait_for(lambda: len(self._waiting) < WAITING_MAX or self._is_closed)
-            if self._is_closed:
-                return
-            self._waiting.append(arrival)
-            count = len(self._waiting)
-        if count == 1:
-            self._call_in_loop(self._has_first.set)
-        elif count == BATCH_MESSAGES_MAX:
-            self._call_in_loop(self._is_batch_full.set)
+        self._inbox.put(Arrival(message.mid, message.qos, topic, payload, message.retain, message.dup))
 
     def _on_publish(self, _client: Client, _data: Any, mid: int, _reason: Any, _properties: Any) -> None:
         self._call_in_loop(self._settle, mid)
@@ -209,12 +171,16 @@ class Connection:
         if self.ended.done():
             return
         self.ended.set_result(reason)
-        self._has_first.set()
-        self._is_batch_full.set()
+        self._inbox.close()
         unsent = self._published
         self._published = {}
         for done in unsent.values():
             done(reason)
+
+
+def _send_without_delay(_client: Client, _data: Any, opened: Any) -> None:
+    """Switch off Nagle's algorithm, which holds back all but the first acknowledgement of a batch."""
+    opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
 def _trusting(ca: str) -> ssl.SSLContext:

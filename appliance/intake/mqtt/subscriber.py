@@ -20,7 +20,8 @@ from appliance import limits
 from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown, RaftberryError
 from appliance.intake import port
 from appliance.intake.left_out import REFUSED, TEXT, UNREADABLE, LeftOut
-from appliance.intake.mqtt.connection import WAITING_MAX, Arrival, Connection
+from appliance.intake.mqtt.connection import Connection
+from appliance.intake.mqtt.inbox import Arrival
 from appliance.intake.mqtt.messages import MessageRefused, read_message
 from appliance.intake.operations import Columns
 from appliance.intake.storing import SetAside, store
@@ -38,6 +39,9 @@ RETRY_S_MAX: Final = 30.0
 PROBLEM_AFTER_S: Final = 60.0
 SAME_MOMENT_NS: Final = 1_000_000
 """A clock that is behind the last time by more than this was set back."""
+
+REMEMBERED_MAX: Final = 10_000
+"""The number of arrival times that are kept. It is far below 65,535, after which the broker uses a message id again."""
 
 RESERVED_SHARE: Final = 10
 """MQTT never creates the last tenth of the series. Else any client that may publish could use up the limit for
@@ -63,20 +67,21 @@ class ArrivalTimes:
     """
 
     def __init__(self) -> None:
-        self._known: OrderedDict[int, tuple[str, bytes, int]] = OrderedDict()
+        self._known: OrderedDict[int, tuple[int, int]] = OrderedDict()
         self._last_ns = 0
 
     def time_of(self, arrival: Arrival, now_ns: int) -> int:
+        content = hash((arrival.topic, arrival.payload))
         known = self._known.pop(arrival.mid, None)
-        if known is not None and arrival.is_repeated and known[:2] == (arrival.topic, arrival.payload):
-            time_ns = known[2]
+        if known is not None and arrival.is_repeated and known[0] == content:
+            time_ns = known[1]
         else:
             # Two readings of a series need different times, else the second would replace the first.
             is_taken = 0 <= self._last_ns - now_ns < SAME_MOMENT_NS
             time_ns = self._last_ns = self._last_ns + 1 if is_taken else now_ns
         if arrival.qos:
-            self._known[arrival.mid] = arrival.topic, arrival.payload, time_ns
-            if len(self._known) > WAITING_MAX:
+            self._known[arrival.mid] = content, time_ns
+            if len(self._known) > REMEMBERED_MAX:
                 self._known.popitem(last=False)
         return time_ns
 

@@ -13,8 +13,9 @@ from appliance import features
 from appliance.errors import NoLeader
 from appliance.intake.left_out import LeftOut
 from appliance.intake.mqtt.broker import Broker
-from appliance.intake.mqtt.connection import Arrival, Connection
-from appliance.intake.mqtt.subscriber import ArrivalTimes, Subscriber
+from appliance.intake.mqtt.connection import Connection
+from appliance.intake.mqtt.inbox import Arrival
+from appliance.intake.mqtt.subscriber import REMEMBERED_MAX, ArrivalTimes, Subscriber
 from appliance.state.operations import encode_command, raise_feature_level, set_series
 from tests.cluster.proxy import Proxy
 from tests.intake.fake_node import FakeNode
@@ -30,7 +31,15 @@ async def until(is_so: Callable[[], bool]) -> None:
 class Leader:
     """A node with a subscriber. `leads` says whether the node is the leader."""
 
-    def __init__(self, broker: Mosquitto, node: FakeNode, *, series_max: int = 1_000, port: int = 0) -> None:
+    def __init__(
+        self,
+        broker: Mosquitto,
+        node: FakeNode,
+        *,
+        series_max: int = 1_000,
+        port: int = 0,
+        keepalive_s: int = 1,
+    ) -> None:
         self.leads = True
         address = Broker("127.0.0.1", port or broker.port)
         self.left_out = LeftOut()
@@ -38,7 +47,7 @@ class Leader:
             node,
             self.left_out,
             host=address.address,
-            connect=lambda: Connection(address, "raftberry-test", ["home/#"], keepalive_s=1),
+            connect=lambda: Connection(address, "raftberry-test", ["home/#"], keepalive_s=keepalive_s),
             is_leading=lambda: self.leads,
             confirm=lambda: asyncio.sleep(0),
             topics=["home/#"],
@@ -164,3 +173,12 @@ def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:
     again = [times.time_of(Arrival(mid, 1, "a/b", b"1", is_repeated=True), 9_000_000) for mid in range(1, 51)]
     assert again == first
     assert times.time_of(Arrival(1, 1, "a/b", b"2", is_repeated=True), 20_000_000) == 20_000_000
+
+
+@pytest.mark.parametrize("count", [REMEMBERED_MAX - 1, REMEMBERED_MAX, REMEMBERED_MAX + 1])
+def test_the_oldest_arrival_time_is_forgotten_above_the_limit(count: int) -> None:
+    times = ArrivalTimes()
+    for mid in range(1, count + 1):
+        times.time_of(Arrival(mid, 1, "a/b", b"1"), 1_000)
+    again = times.time_of(Arrival(1, 1, "a/b", b"1", is_repeated=True), 9_000_000)
+    assert again == (1_000 if count <= REMEMBERED_MAX else 9_000_000)

@@ -1,0 +1,46 @@
+"""The size of batches, and when the next one is handed out."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+import pytest
+
+from appliance.intake.mqtt import inbox as module
+from appliance.intake.mqtt.inbox import WAITING_MAX, Arrival, Inbox
+
+
+def inbox_with(qos_levels: Iterable[int]) -> Inbox:
+    inbox = Inbox(lambda call: call())
+    for mid, qos in enumerate(qos_levels):
+        inbox.put(Arrival(mid, qos, "a/b", b"1"))
+    return inbox
+
+
+@pytest.mark.parametrize(
+    ("qos_levels", "size"),
+    [([1] * 19, 19), ([1] * 20, 20), ([1] * 21, 20), ([0] * 500, 500), ([1, 0] * 30, 40)],
+)
+async def test_a_batch_has_at_most_20_messages_that_the_broker_may_repeat(
+    qos_levels, size, monkeypatch
+) -> None:
+    monkeypatch.setattr(module, "BATCH_DELAY_S", 0)
+    batch = await inbox_with(qos_levels).next_batch()
+    assert [arrival.mid for arrival in batch] == list(range(size))
+
+
+@pytest.mark.parametrize(
+    "release",
+    [Inbox.confirm, Inbox.close, lambda inbox: inbox.put(Arrival(0, 1, "a/b", b"1"))],
+    ids=["confirmed", "closed", "full"],
+)
+async def test_the_next_batch_waits_while_a_confirmation_can_come(release) -> None:
+    inbox = inbox_with([1] * (WAITING_MAX - 1))
+    inbox.expect_confirmation()
+    batch = asyncio.create_task(inbox.next_batch())
+    await asyncio.sleep(0)
+    assert not batch.done()
+    release(inbox)
+    await asyncio.sleep(0)
+    assert len(batch.result()) == 20
