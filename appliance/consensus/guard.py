@@ -53,6 +53,8 @@ class Guard:
 
         self._acknowledged_term = 0
         self._resent_in: dict[MemberId, int] = {}
+        """The last term in which each follower's rejection was answered with entries at once."""
+
         self._verdict: Accepted | Rejected | None = None
         self._answered_ns = 0
         self._echoed = (0, 0)
