@@ -179,7 +179,7 @@ class Connection:
 
 
 def _send_without_delay(_client: Client, _data: Any, opened: Any) -> None:
-    """Switch off Nagle's algorithm, which holds back all but the first acknowledgement of a batch."""
+    """Set TCP_NODELAY. Without it, the kernel holds back all but the first acknowledgement of a batch."""
     opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 

@@ -36,7 +36,7 @@ class Arrival:
 
 
 class Inbox:
-    """At most WAITING_MAX messages. The thread of paho calls `put`, and the loop thread calls the rest."""
+    """A queue of at most WAITING_MAX messages. The thread of paho calls `put`, the loop thread all else."""
 
     def __init__(self, call_in_loop: Callable[[Callable[[], None]], None]) -> None:
         self._call_in_loop = call_in_loop
@@ -91,7 +91,7 @@ class Inbox:
         self._changed.set()
 
     def close(self) -> None:
-        """Accept no more messages. Those that wait are still handed out: a broker that crashed may have lost them."""
+        """Refuse new messages. Those that wait are still handed out: a broker that crashed may have lost them."""
         with self._has_space:
             self._is_closed = True
             self._has_space.notify()
