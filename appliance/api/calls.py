@@ -190,12 +190,8 @@ def immediate_stream(begin: Callable[[Context, Callable[[Exception], None]], Non
     return ImmediateStream(call)
 
 
-def serialize(response: Message | bytes) -> bytes:
-    """Return the bytes of a response.
-
-    A response of type bytes is serialized already: it is the same for many callers.
-    """
-    return response if isinstance(response, bytes) else response.SerializeToString()
+def serialize(response: Message) -> bytes:
+    return response.SerializeToString()
 
 
 def _parser(request: type[Message]) -> Callable[[bytes], Message]:

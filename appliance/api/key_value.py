@@ -15,7 +15,7 @@ from appliance.api.calls import Context, Handlers, deadline_ns, message_stream, 
 from appliance.api.columns import grouped
 from appliance.api.port import AppliedEffects, Node
 from appliance.api.slices import ITEMS_PER_MESSAGE
-from appliance.api.watching import FanOut, KeyFilter, Responses, run_watch
+from appliance.api.watching import FanOut, KeyFilter, run_watch
 from appliance.errors import NotFound
 from appliance.node.reads.scan import capture
 from raftberry.internal.v1 import command_pb2
@@ -114,9 +114,7 @@ class KeyValueService:
         def make(applied: AppliedEffects) -> Sequence[Message]:
             return key_messages(applied, is_wanted)
 
-        responses: Responses = make
-        if not present_caller().is_limited:
-            responses = self._fan_out.shared((request.key, request.is_prefix), make)
+        responses = self._fan_out.shared((request.key, request.is_prefix, present_caller().read_scopes), make)
         after_index = request.after_index if request.HasField("after_index") else None
         await run_watch(
             self._node, context, after_index=after_index, responses=responses, progress=_watch_progress

@@ -127,12 +127,13 @@ class ReadingService:
     async def Watch(self, request: reading_pb2.WatchRequest, context: Context) -> None:
         sensor, metric, is_visible = self._readable(request.sensor, request.metric)
         is_wanted = series_filter(sensor, metric, is_visible=is_visible)
-        filter_key = (sensor, metric) if is_visible is None else object()
+        # The search for a glob with two spellings is `*`, so the request's own globs belong to the key.
+        filter_key = sensor, metric, request.sensor, request.metric, present_caller().read_scopes
 
         def make(applied: AppliedEffects) -> Sequence[Message]:
             return self._watch_messages.of(applied, is_wanted, filter_key)
 
-        responses = self._fan_out.shared(filter_key, make) if is_visible is None else make
+        responses = self._fan_out.shared(filter_key, make)
         after_index = request.after_index if request.HasField("after_index") else None
         await run_watch(
             self._node, context, after_index=after_index, responses=responses, progress=_watch_progress

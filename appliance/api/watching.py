@@ -16,7 +16,7 @@ from typing import Final
 from google.protobuf.message import Message
 
 from appliance.api.access import present_caller
-from appliance.api.calls import Context, serialize
+from appliance.api.calls import Context
 from appliance.api.port import AppliedEffects, Node
 from appliance.errors import Unauthenticated
 from appliance.limits import KIB, MIB, STREAM_STALL_S_MAX
@@ -30,8 +30,8 @@ WAITING_BYTES_MAX: Final = 16 * KIB
 """The limit of messages that wait for a client that is about as fast as the log: 32 MiB for 2,000 clients. The
 messages of one entry are all accepted, whatever their size."""
 
-Responses = Callable[[AppliedEffects], Sequence[Message | bytes]]
-"""A function that returns the messages of one entry, the last of them with its index, or no message if nothing
+Responses = Callable[[AppliedEffects], Sequence[bytes]]
+"""A function that returns the encoded messages of one entry, the last of them with its index, or no message if nothing
 matches."""
 
 FAN_OUT_BYTES_MAX: Final = 4 * MIB
@@ -93,7 +93,7 @@ class _Outbox:
             # more.
             self._caller.check()
             for message in messages:
-                self._push(serialize(message))
+                self._push(message)
             self._told_index = applied.index
         self._seen_index = applied.index
         return len(self._waiting) < WAITING_MAX and self._waiting_bytes < WAITING_BYTES_MAX
@@ -107,7 +107,7 @@ class _Outbox:
             raise CallOver
 
     def tell_progress(self) -> None:
-        self._push(serialize(self._progress(self._seen_index)))
+        self._push(self._progress(self._seen_index).SerializeToString())
         self._told_index = self._seen_index
 
     async def finish(self, error: Exception) -> None:
@@ -138,18 +138,15 @@ class _Outbox:
             self._waiting.append(message)
             self._waiting_bytes += len(message)
         else:
-            self._send(message)
-
-    def _send(self, message: bytes) -> None:
-        self._is_sending = True
-        self._context.send(message, self._sent)
+            self._is_sending = True
+            self._context.send(message, self._sent)
 
     def _sent(self, is_taken: bool) -> None:
         self._is_gone |= not is_taken
         if self._waiting and not self._is_gone:
             message = self._waiting.popleft()
             self._waiting_bytes -= len(message)
-            self._send(message)
+            self._context.send(message, self._sent)
             return
         self._is_sending = False
         if self._emptied is not None and not self._emptied.done():

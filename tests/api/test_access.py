@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import grpc
 import pytest
@@ -14,12 +15,14 @@ from grpc import aio
 
 from api.v1 import key_value_pb2 as sample_pb2
 from api.v1 import raft_pb2
+from appliance.api import key_value
 from appliance.api.access import WITH_ANY_TOKEN, WITHOUT_TOKEN
 from appliance.api.server import ClientServer
+from appliance.api.watch_messages import WatchMessages
 from appliance.model import Position
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
-from appliance.state import EntryEffects, KeyRecord, SeriesInfo, SeriesLatest
+from appliance.state import EntryEffects, KeyEvent, KeyEventKind, KeyRecord, SeriesInfo, SeriesLatest
 from appliance.state.access import TokenRecord, token_message
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import access_pb2, cluster_pb2, key_value_pb2, reading_pb2
@@ -32,6 +35,8 @@ KEYS = "raftberry.v1.KeyValueService"
 TOKENS = {
     "writer": TokenRecord("writer", b"", write=("greenhouse/*",), key_write=("heating/*",)),
     "reader": TokenRecord("reader", b"", read=("greenhouse/*",), key_read=("heating/*",)),
+    "twin": TokenRecord("twin", b"", read=("greenhouse/*",), key_read=("heating/*",)),
+    "cook": TokenRecord("cook", b"", read=("kitchen/*",), key_read=("oven/*",)),
     "operator": TokenRecord("operator", b"", is_operator=True),
     "slow": TokenRecord("slow", b"", write=("*",), requests_per_second=1),
 }
@@ -209,18 +214,62 @@ async def test_a_pattern_shows_only_what_the_token_may_read(client: Client) -> N
     assert await client.code("reader", f"{READING}/Query", one) is grpc.StatusCode.PERMISSION_DENIED
 
 
-async def test_a_watch_shows_only_what_the_token_may_read_and_ends_with_it(client: Client) -> None:
+def entry_of(*sensors: str) -> Effects:
     columns = [
         command_pb2.SeriesColumns(sensor=sensor, metric="m", count=1, times=bytes(8), values=bytes(8))
-        for sensor in ("greenhouse", "kitchen")
+        for sensor in sensors
     ]
-    client.node.entries = [Effects(8, EntryEffects(readings=tuple(columns)))]
-    watch = client.stream(
-        "reader", f"{READING}/Watch", reading_pb2.WatchRequest(after_index=7), reading_pb2.WatchResponse
-    )
+    return Effects(8, EntryEffects(readings=tuple(columns)))
+
+
+async def first_message(
+    client: Client, token: str, service: str, request: Message, response: type[Any]
+) -> Any:
+    watch = client.stream(token, f"{service}/Watch", request, response)
     message = await watch.read()
-    assert [one.sensor for one in message.readings] == ["greenhouse"]
     watch.cancel()
+    return message
+
+
+async def watched_sensors(client: Client, token: str, glob: str = "") -> list[str]:
+    request = reading_pb2.WatchRequest(sensor=glob, after_index=7)
+    message = await first_message(client, token, READING, request, reading_pb2.WatchResponse)
+    return [one.sensor for one in message.readings]
+
+
+async def test_watches_of_readings_share_messages_only_if_their_scopes_are_equal(client: Client) -> None:
+    client.node.entries = [entry_of("greenhouse", "kitchen")]
+    with patch.object(WatchMessages, "of", autospec=True, side_effect=WatchMessages.of) as make:
+        seen = [await watched_sensors(client, token) for token in ("reader", "cook", "twin", "reader")]
+    assert seen == [["greenhouse"], ["kitchen"], ["greenhouse"], ["greenhouse"]]
+    assert make.call_count == 2
+
+
+async def test_watches_of_globs_with_two_spellings_share_no_messages(client: Client) -> None:
+    """The state is asked for all series in both cases, and only the filters differ."""
+    client.node.entries = [entry_of("greenhouse/\u00e4", "greenhouse/\u00f6")]
+    assert await watched_sensors(client, "reader", "*a\u0308") == ["greenhouse/\u00e4"]
+    assert await watched_sensors(client, "reader", "*o\u0308") == ["greenhouse/\u00f6"]
+
+
+async def test_watches_of_keys_share_messages_only_if_their_scopes_are_equal(client: Client) -> None:
+    events = tuple(KeyEvent(KeyEventKind.DELETE, key, 8) for key in ("heating/mode", "oven/mode"))
+    client.node.entries = [Effects(8, EntryEffects(key_events=events))]
+    request = key_value_pb2.KeyValueServiceWatchRequest(is_prefix=True, after_index=7)
+    seen = []
+    with patch.object(key_value, "key_messages", side_effect=key_value.key_messages) as make:
+        for token in ("reader", "cook", "twin"):
+            message = await first_message(
+                client, token, KEYS, request, key_value_pb2.KeyValueServiceWatchResponse
+            )
+            seen.append([event.key_value.key for event in message.events])
+    assert seen == [["heating/mode"], ["oven/mode"], ["heating/mode"]]
+    assert make.call_count == 2
+
+
+async def test_a_watch_shows_only_what_the_token_may_read_and_ends_with_it(client: Client) -> None:
+    client.node.entries = [entry_of("greenhouse", "kitchen")]
+    assert await watched_sensors(client, "reader") == ["greenhouse"]
     revoke = command_pb2.Operation(revoke_token=command_pb2.RevokeToken(name="reader"))
 
     class Revoking(list[Effects]):

@@ -8,7 +8,7 @@ port.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -38,6 +38,10 @@ class Caller(Protocol):
     def is_limited(self) -> bool:
         """Whether the caller's rights are limited. If not, no check is needed."""
 
+    @property
+    def read_scopes(self) -> Hashable:
+        """A value that is equal only for callers that may read the same series and keys."""
+
     def check(self) -> None:
         """Count one more request on a stream.
 
@@ -63,6 +67,7 @@ class Everyone:
 
     name = "local"
     is_limited = False
+    read_scopes = None
 
     def check(self) -> None: ...
 
@@ -92,6 +97,7 @@ class TokenCaller:
     def __init__(self, access: Access, record: TokenRecord) -> None:
         self.record = record
         self.name = record.name
+        self.read_scopes = record.read, record.key_read
         self._access = access
         self._bucket = Bucket(record.requests_per_second)
         self._write = _scopes(record.write)
