@@ -144,8 +144,9 @@ class Call:
         if self._is_over or self._is_cancelled:
             self._loop.call_soon(then, False)
             return
+        sending = self._sending(message)
         self._call.start_server_batch(
-            (*self._opening(), self._sending(message)), lambda event: then(event.success)
+            (sending,) if self._is_opened else (*self._opening(), sending), lambda event: then(event.success)
         )
 
     async def write(self, message: Any) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, NoReturn, Protocol
 
@@ -53,10 +53,12 @@ class _Turn:
     def __init__(self) -> None:
         self._is_over: Callable[[], bool] | None = None
 
-    def begin(self) -> None:
+    def begin(self) -> Callable[[], bool]:
+        """Begin the turn, unless another watcher has. Return a function that tells whether it is over."""
         if self._is_over is None:
             self._is_over = begin_slice(TURN_NS)
             asyncio.get_running_loop().call_soon(self._forget)
+        return self._is_over
 
     async def end(self) -> None:
         if self._is_over is not None and self._is_over():
@@ -173,13 +175,9 @@ class LiveWatches:
             await _dismiss(left_behind, bug)
 
     async def _hand_round(self, applied: AppliedEffects) -> None:
-        for present in tuple(self._present):
-            # Some watchers had this entry when they joined, and some left in an earlier turn.
-            if present.index >= applied.index or present.left.done():
-                continue
-            self._turn.begin()
-            _hand(present, applied)
-            await self._turn.end()
+        remaining = iter(tuple(self._present))
+        while not _hand(remaining, applied, self._turn.begin()):
+            await asyncio.sleep(0)
 
     def _end_of(self, task: asyncio.Task[None] | None) -> list[_Present]:
         """Return the watchers that the ended task leaves. Watchers that join now start a new task."""
@@ -191,15 +189,24 @@ class LiveWatches:
         return left_behind
 
 
-def _hand(present: _Present, applied: AppliedEffects) -> None:
-    try:
-        can_take_more = present.watcher.take(applied)
-    except Exception as error:  # noqa: BLE001 - its own call ends with it
-        present.left.set_exception(error)
-        return
-    present.index = applied.index
-    if not can_take_more:
-        present.left.set_result(present.index)
+def _hand(remaining: Iterator[_Present], applied: AppliedEffects, is_over: Callable[[], bool]) -> bool:
+    """Give an entry to the remaining watchers. Return False if the turn is over; the caller then goes on later."""
+    index = applied.index
+    for present in remaining:
+        # Some watchers had this entry when they joined, and some left in an earlier turn.
+        if present.index >= index or present.left.done():
+            continue
+        try:
+            can_take_more = present.watcher.take(applied)
+        except Exception as error:  # noqa: BLE001 - its own call ends with it
+            present.left.set_exception(error)
+        else:
+            present.index = index
+            if not can_take_more:
+                present.left.set_result(index)
+        if is_over():
+            return False
+    return True
 
 
 async def _dismiss(left_behind: Iterable[_Present], bug: Exception | None) -> None:
