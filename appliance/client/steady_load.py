@@ -16,6 +16,7 @@ from typing import Final, TypeAlias
 
 import grpc
 
+from appliance.client.connection import CONNECT_TIMEOUT_S
 from appliance.client.credentials import NO_CREDENTIALS, ClientCredentials
 from appliance.client.failures import NotServed, Unfinished
 from appliance.client.methods import GET_STATUS, STREAM_WRITE, WRITE
@@ -44,7 +45,8 @@ END_S: Final = 10.0
 
 _OPTIONS: Final[tuple[Option, ...]] = (
     ("grpc.initial_reconnect_backoff_ms", 50),
-    ("grpc.min_reconnect_backoff_ms", 50),
+    # This is the timeout of one attempt to connect, whatever its name says.
+    ("grpc.min_reconnect_backoff_ms", int(CONNECT_TIMEOUT_S * 1_000)),
     ("grpc.max_reconnect_backoff_ms", 200),
 )
 _PASSING: Final = frozenset(
