@@ -28,8 +28,8 @@ from tests.process.nodes import CHANNEL_OPTIONS, Node, Program, wait_for
 ZONES: Final = ("", "Europe/Rome", "Asia/Kathmandu", "Australia/Lord_Howe")
 """Days of UTC by step_nano, which every version has; summer time; 5:45 hours ahead; summer time of half an hour."""
 
-PRINTED_SENSORS: Final = "sensor-000*"
-"""The ten series that `raftberry query` prints."""
+TEN_SENSORS: Final = "sensor-000*"
+HUNDRED_SENSORS: Final = "sensor-00*"
 
 SAMPLED_COLUMNS: Final = 2_000
 OUTPUTS: Final = {"default output": (), "-o json": ("-o", "json")}
@@ -95,15 +95,22 @@ def fill(program: Program, folder: Path, requests: Iterator[bytes]) -> None:
         node.terminate()
 
 
-def measure(program: Program, folder: Path, *, settle_s: float) -> Costs:
-    """Measure one version. settle_s: the time that its memory is given to grow and to shrink."""
+def measure(program: Program, folder: Path, *, settle_s: float, prints_hundred: bool) -> Costs:
+    """Measure one version. settle_s: the time that its memory is given to grow and to shrink.
+
+    prints_hundred: `raftberry query` prints a hundred series as well as ten. A version that keeps its rows would need
+    17 GiB for that.
+    """
     began = time.perf_counter()
     with _running(program, folder) as node:
         costs = Costs(time.perf_counter() - began, memory_mib(node.pid), machine.disk_bytes(node.data))
         for zone in ZONES:
             if not zone or _has_calendar(node):
                 costs.days[zone] = _by_day(node, zone)
-        costs.printed = {name: _print(node, options) for name, options in OUTPUTS.items()}
+        for output, options in OUTPUTS.items():
+            costs.printed[output] = _print(node, TEN_SENSORS, options)
+            if prints_hundred:
+                costs.printed[f"{output}, 100 series"] = _print(node, HUNDRED_SENSORS, options)
         costs.unread_mib = _leave_unread(node, settle_s)
         costs.quota_gib = _quota_bytes(node) / GIB
         return costs
@@ -190,11 +197,11 @@ def _command(node: Node, *arguments: str, stderr: int | None = None) -> subproce
     )
 
 
-def _print(node: Node, options: tuple[str, ...]) -> Printed:
+def _print(node: Node, sensors: str, options: tuple[str, ...]) -> Printed:
     """Run `raftberry query`. Its peak is read while it runs: the kernel's figure at its end includes this process."""
     rows = 0
     peak_kib = 0
-    with _command(node, "query", PRINTED_SENSORS, METRIC, *options) as command:
+    with _command(node, "query", sensors, METRIC, *options) as command:
         assert command.stdout is not None
         while lines := command.stdout.readlines(1 << 16):
             rows += b"".join(lines).count(b"sensor-")

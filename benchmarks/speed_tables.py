@@ -44,7 +44,9 @@ def single(programs: Sequence[Program]) -> Table:
 
 def large(programs: Sequence[Program], *, data: TwoYears, with_influxdb: bool) -> Table:
     costs = {
-        program.name: large_queries.measure(program, folder, settle_s=SETTLE_S)
+        program.name: large_queries.measure(
+            program, folder, settle_s=SETTLE_S, prints_hundred=program is programs[0]
+        )
         for program, folder in _with_stores(programs, f"two-years-{data.count}", data.requests())
     }
     if with_influxdb:

@@ -22,8 +22,9 @@ def test_queries_give_every_row_within_their_memory(tmp_path: Path, monkeypatch:
     assert rows["two years by day: means"] == 12 * 730
     assert "two years by day, Asia/Kathmandu, s" in rows
     for output in large_queries.OUTPUTS:
-        assert rows[f"`raftberry query`, {output}: rows"] == 75_000
-        assert 0 < rows[f"`raftberry query`, {output}: peak, MiB"] <= 80
+        for printed, count in ((output, 75_000), (f"{output}, 100 series", 90_000)):
+            assert rows[f"`raftberry query`, {printed}: rows"] == count
+            assert 0 < rows[f"`raftberry query`, {printed}: peak, MiB"] <= 80
     # At this size the journal still holds every reading too.
     assert rows["disk per reading, bytes"] < 16
 
