@@ -17,7 +17,7 @@ from appliance.client import failures
 from appliance.client.credentials import NO_CREDENTIALS, ClientCredentials
 from appliance.client.methods import Method, Request, Response
 from appliance.client.reasons import reason_of
-from appliance.rpc.channels import Option
+from appliance.rpc.channels import Option, connect_timeout
 
 Result = TypeVar("Result")
 
@@ -36,8 +36,7 @@ _OPTIONS: Final[tuple[Option, ...]] = (
     ("grpc.max_receive_message_length", 2 * limits.MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", 2 * limits.MESSAGE_BYTES_MAX),
     ("grpc.initial_reconnect_backoff_ms", 100),
-    # Despite its name, this is the timeout of one attempt, including TLS. A busy node needs some time.
-    ("grpc.min_reconnect_backoff_ms", int(CONNECT_TIMEOUT_S * 1_000)),
+    connect_timeout(CONNECT_TIMEOUT_S),
     ("grpc.max_reconnect_backoff_ms", 1_000),
 )
 

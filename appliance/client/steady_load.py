@@ -21,7 +21,7 @@ from appliance.client.credentials import NO_CREDENTIALS, ClientCredentials
 from appliance.client.failures import NotServed, Unfinished
 from appliance.client.methods import GET_STATUS, STREAM_WRITE, WRITE
 from appliance.errors import RaftberryError
-from appliance.rpc.channels import Option
+from appliance.rpc.channels import Option, connect_timeout
 from raftberry.v1 import cluster_pb2, reading_pb2
 
 ATTEMPT_S: Final = 0.5
@@ -45,8 +45,7 @@ END_S: Final = 10.0
 
 _OPTIONS: Final[tuple[Option, ...]] = (
     ("grpc.initial_reconnect_backoff_ms", 50),
-    # This is the timeout of one attempt to connect, whatever its name says.
-    ("grpc.min_reconnect_backoff_ms", int(CONNECT_TIMEOUT_S * 1_000)),
+    connect_timeout(CONNECT_TIMEOUT_S),
     ("grpc.max_reconnect_backoff_ms", 200),
 )
 _PASSING: Final = frozenset(

@@ -21,7 +21,7 @@ from appliance.addresses import join_address, read_address
 from appliance.limits import ENTRY_BYTES_MAX, KIB, MESSAGE_BYTES_MAX, MIB, PEER_IN_FLIGHT_BYTES_MAX
 from appliance.model import MemberId
 from appliance.peers.credentials import PeerCredentials
-from appliance.rpc.channels import Option, keepalive, open_aio_channel
+from appliance.rpc.channels import Option, connect_timeout, keepalive, open_aio_channel
 from raftberry.internal.v1 import peer_pb2
 
 SERVICE: Final = "raftberry.internal.v1.PeerService"
@@ -154,7 +154,7 @@ async def open_channel(
     target = await _resolve(host, port)
     arguments: list[Option] = [
         *_keepalive(options),
-        ("grpc.min_reconnect_backoff_ms", int(options.hello_timeout_s * 1_000)),
+        connect_timeout(options.hello_timeout_s),
         ("grpc.default_authority", address),
     ]
     if credentials is None:

@@ -18,6 +18,11 @@ KEEPALIVE_S: Final = 15.0
 KEEPALIVE_TIMEOUT_S: Final = 3.0
 
 
+def connect_timeout(timeout_s: float) -> Option:
+    """Return the option that limits one attempt to connect, including TLS. gRPC's name for it is misleading."""
+    return "grpc.min_reconnect_backoff_ms", int(timeout_s * 1_000)
+
+
 def keepalive(time_s: float, timeout_s: float, *, is_without_calls: bool = False) -> list[Option]:
     """Return the options that end a connection whose other side is frozen or gone.
 

@@ -24,6 +24,7 @@ import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from appliance.retry_delay import RetryDelay
+from appliance.rpc.channels import connect_timeout
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, maintenance_pb2, maintenance_pb2_grpc
 from tests.process.forks import FORKS, Fork
 
@@ -35,8 +36,8 @@ machine."""
 
 CHANNEL_OPTIONS: Final = (
     ("grpc.initial_reconnect_backoff_ms", 50),
-    # This is the timeout of one attempt to connect. A node gives a handshake as long.
-    ("grpc.min_reconnect_backoff_ms", 5_000),
+    # A node gives a handshake as long.
+    connect_timeout(5),
     ("grpc.max_reconnect_backoff_ms", 200),
     ("grpc.max_receive_message_length", 64 << 20),
     ("grpc.max_send_message_length", 64 << 20),
