@@ -1,0 +1,208 @@
+"""The budget of one request: its time, its memory, and limits on what it may count, such as rows.
+
+Invariant: a request is charged before it does the work, so a refusal costs little. A budget is for the input of
+clients only. It never applies to committed entries, and no write is dropped because of the time that it took.
+
+    with Budget(memory=pool, time_s=60) as budget:
+        budget.charge(ROWS, count)           # raises OverBudget
+        for part in parts:
+            await budget.pause()             # on the loop: lets consensus run
+        await budget.in_thread(compute)      # `compute` calls budget.check() as it goes
+
+A budget is created and closed on the loop. `charge`, `check` and reservations may be used by one thread at a time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, Self, TypeVar
+
+from appliance.errors import NotApplied, Overloaded
+from appliance.limits import KIB, MIB
+from appliance.time_slice import begin_slice
+
+Result = TypeVar("Result")
+Item = TypeVar("Item")
+
+UNPOOLED_BYTES: Final = 256 * KIB
+"""The memory that each request may use outside the pool, so that large requests never keep small ones out."""
+
+
+class OverBudget(NotApplied):
+    """The request needs more than one request may have. It would fail again."""
+
+
+class RequestEnded(NotApplied):
+    """The client has left, so the work for it stops."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Limit:
+    """A limit on something that a request counts, and the message for a request that exceeds it."""
+
+    count_max: int
+    refusal: str
+
+
+class MemoryPool:
+    """The memory that the requests of one kind share."""
+
+    def __init__(self, size_bytes: int, users: str) -> None:
+        """Create a pool. `users` names its requests in a refusal, as in "queries"."""
+        self.size_bytes = size_bytes
+        self.used_bytes = 0
+        self._users = users
+        self._lock = threading.Lock()
+
+    def change(self, own_bytes: int, wanted_bytes: int) -> None:
+        """Change what one request holds. Raises OverBudget if it can never fit, Overloaded if it does not fit now."""
+        if wanted_bytes > self.size_bytes:
+            raise OverBudget(
+                f"the request needs more than {self.size_bytes // MIB} MiB of memory; ask for less at once"
+            )
+        with self._lock:
+            if self.used_bytes - own_bytes + wanted_bytes > self.size_bytes:
+                raise Overloaded(
+                    f"other {self._users} on this node use the {self.size_bytes // MIB} MiB that they share; "
+                    "try again, or another node"
+                )
+            self.used_bytes += wanted_bytes - own_bytes
+
+
+class Budget:
+    """The budget of one request. Leaving its context ends the request's work and frees its memory."""
+
+    def __init__(self, *, memory: MemoryPool | None = None, time_s: float | None = None) -> None:
+        """Begin a request. A write has no `time_s`."""
+        self._memory = memory
+        self._time_s = time_s
+        self._deadline = None if time_s is None else time.monotonic() + time_s
+        self._counts: Counter[Limit] = Counter()
+        self._reserved_bytes = 0
+        self._pooled_bytes = 0
+        self._is_ended = False
+        self._is_slice_over = begin_slice()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self._is_ended = True
+        self.reserve(-self._reserved_bytes)
+
+    def charge(self, limit: Limit, count: int) -> None:
+        """Count work that is about to be done. Raises OverBudget, RequestEnded."""
+        self.check()
+        self._counts[limit] += count
+        if self._counts[limit] > limit.count_max:
+            raise OverBudget(limit.refusal)
+
+    def reserve(self, size_bytes: int) -> None:
+        """Reserve memory until the request ends; a negative size gives it back. Raises OverBudget, Overloaded."""
+        pooled_bytes = max(0, self._reserved_bytes + size_bytes - UNPOOLED_BYTES)
+        if self._memory is not None and pooled_bytes != self._pooled_bytes:
+            self._memory.change(self._pooled_bytes, pooled_bytes)
+            self._pooled_bytes = pooled_bytes
+        self._reserved_bytes = max(0, self._reserved_bytes + size_bytes)
+
+    def reservation(self) -> Reservation:
+        """Return a reservation for one step of the work."""
+        return Reservation(self)
+
+    def check(self) -> None:
+        """Raise RequestEnded if the client has left, and OverBudget if the time is up."""
+        if self._is_ended:
+            raise RequestEnded("the client has left")
+        if self._deadline is not None and time.monotonic() > self._deadline:
+            raise self._too_late()
+
+    def checked(self, items: Iterable[Item]) -> Iterator[Item]:
+        """Yield the items, and `check` before each."""
+        for item in items:
+            self.check()
+            yield item
+
+    async def pause(self) -> None:
+        """Give the loop back if this request has had it for a slice of time. Call it between small steps."""
+        if self._is_slice_over():
+            self.check()
+            await asyncio.sleep(0)
+            self._is_slice_over = begin_slice()
+
+    async def in_thread(self, work: Callable[[], Result]) -> Result:
+        """Run `work` in another thread. If the caller is cancelled, end the request and wait until `work` has noticed.
+
+        So a request that seems over uses no CPU and no memory any more.
+        """
+        running = asyncio.get_running_loop().run_in_executor(None, work)
+        try:
+            return await asyncio.shield(running)
+        except asyncio.CancelledError:
+            self._is_ended = True
+            await asyncio.gather(running, return_exceptions=True)
+            raise
+        finally:
+            # An exception refers to this frame. Without this line, the cycle would keep the memory of `work`.
+            del running
+
+    async def run(
+        self, work: Coroutine[Any, Any, Result], receive: Callable[[], Awaitable[Mapping[str, Any]]]
+    ) -> Result:
+        """Run a read until it is done, its time is up (OverBudget) or its client leaves (RequestEnded).
+
+        `receive` is that of an ASGI request whose body is not needed any more.
+        """
+        try:
+            async with asyncio.timeout(self._remaining_s()) as timeout:
+                watching = asyncio.create_task(self._expire_at_disconnect(receive, timeout))
+                try:
+                    return await work
+                finally:
+                    has_left = watching.done()
+                    watching.cancel()
+        except TimeoutError:
+            if not timeout.expired():
+                raise
+            raise RequestEnded("the client has left") if has_left else self._too_late() from None
+
+    async def _expire_at_disconnect(
+        self, receive: Callable[[], Awaitable[Mapping[str, Any]]], timeout: asyncio.Timeout
+    ) -> None:
+        while (await receive())["type"] != "http.disconnect":
+            pass
+        if not timeout.expired():
+            timeout.reschedule(0)
+
+    def _remaining_s(self) -> float | None:
+        return None if self._deadline is None else self._deadline - time.monotonic()
+
+    def _too_late(self) -> OverBudget:
+        return OverBudget(f"the request took more than {self._time_s:g} s; ask for less at once")
+
+
+class Reservation:
+    """The memory for one step of a request. Leaving its context gives it back."""
+
+    def __init__(self, budget: Budget) -> None:
+        self._budget = budget
+        self._size_bytes = 0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._budget.reserve(-self._size_bytes)
+        self._size_bytes = 0
+
+    def add(self, size_bytes: int) -> None:
+        """Reserve more. Raises OverBudget, Overloaded."""
+        self._budget.reserve(size_bytes)
+        self._size_bytes += size_bytes

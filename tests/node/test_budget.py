@@ -1,0 +1,98 @@
+"""The budget of a request: limits, memory, time, and a client that leaves."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import threading
+
+import pytest
+
+from appliance.errors import Overloaded
+from appliance.limits import MIB
+from appliance.node.budget import UNPOOLED_BYTES, Budget, Limit, MemoryPool, OverBudget, RequestEnded
+
+ROWS = Limit(10, "too many rows")
+
+
+async def never():
+    await asyncio.Event().wait()
+
+
+def test_charges_add_up_to_the_limit_and_no_further() -> None:
+    budget = Budget()
+    budget.charge(ROWS, 9)
+    budget.charge(Limit(10, "too many rows"), 10)
+    budget.charge(ROWS, 1)
+    with pytest.raises(OverBudget, match="too many rows"):
+        budget.charge(ROWS, 1)
+
+
+def test_a_request_that_can_never_fit_is_told_so_and_one_that_must_wait_is_told_to_retry() -> None:
+    pool = MemoryPool(MIB, "queries")
+    with Budget(memory=pool) as first, Budget(memory=pool) as second:
+        with pytest.raises(OverBudget, match="more than 1 MiB"):
+            first.reserve(UNPOOLED_BYTES + MIB + 1)
+        first.reserve(UNPOOLED_BYTES + MIB)
+        second.reserve(UNPOOLED_BYTES)
+        with pytest.raises(Overloaded, match="other queries"):
+            second.reserve(1)
+    assert pool.used_bytes == 0
+
+
+def test_a_reservation_ends_with_its_step_also_after_the_request() -> None:
+    pool = MemoryPool(4 * MIB, "queries")
+    budget = Budget(memory=pool)
+    budget.reserve(UNPOOLED_BYTES + 5)
+    with budget.reservation() as step:
+        step.add(MIB)
+        assert pool.used_bytes == MIB + 5
+    assert pool.used_bytes == 5
+    with budget.reservation() as step:
+        step.add(MIB)
+        budget.close()
+    assert pool.used_bytes == 0
+
+
+async def test_pauses_let_other_callbacks_run() -> None:
+    budget, other = Budget(), asyncio.create_task(asyncio.sleep(0))
+    while not other.done():
+        await budget.pause()
+
+
+async def test_a_read_ends_when_its_time_is_up() -> None:
+    budget = Budget(time_s=0)
+    with pytest.raises(OverBudget, match="more than 0 s"):
+        await budget.run(never(), never)
+    with pytest.raises(OverBudget):
+        budget.check()
+
+
+async def test_a_thread_has_stopped_when_the_read_of_a_client_that_left_ends() -> None:
+    budget, begun, stopped = Budget(time_s=600), threading.Event(), threading.Event()
+
+    def compute() -> None:
+        begun.set()
+        try:
+            for _ in budget.checked(itertools.count()):
+                pass
+        finally:
+            stopped.set()
+
+    async def leave():
+        await asyncio.to_thread(begun.wait)
+        return {"type": "http.disconnect"}
+
+    with pytest.raises(RequestEnded):
+        await budget.run(budget.in_thread(compute), leave)
+    assert stopped.is_set()
+
+
+async def test_a_read_returns_its_result_and_its_own_errors() -> None:
+    async def late() -> None:
+        raise TimeoutError
+
+    budget = Budget(time_s=600)
+    assert await budget.run(budget.in_thread(lambda: 7), never) == 7
+    with pytest.raises(TimeoutError):
+        await budget.run(late(), never)
