@@ -29,7 +29,7 @@ def test_help_is_the_comment_at_the_top(name: str) -> None:
     assert done.stdout == re.sub(r"^# ?", "", comment, flags=re.MULTILINE) + "\n"
 
 
-@pytest.mark.parametrize("name", ["build", "build-deb", "release"])
+@pytest.mark.parametrize("name", ["build", "build-deb", "release", "setup"])
 def test_an_unknown_option_is_refused_by_name(name: str) -> None:
     done = run(name, "--sign")
     assert (done.returncode, done.stdout) == (2, "")
