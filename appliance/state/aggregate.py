@@ -7,11 +7,11 @@ Memory: one figure of each kind for the open window. Only PERCENTILE keeps the w
 the aggregations need are computed.
 
 NaN is skipped: a window that has only NaN is absent from every result. MIN, MAX, FIRST and LAST keep the value kind
-of the series, COUNT is an integer, the others are floats. A SUM or INCREASE of integers is exact up to 64 bits. It
-comes as int64, and `exact_floats` converts it to floats where no precision is lost.
+of the series, COUNT is an integer, the others are floats. A SUM of integers is exact up to 64 bits. It comes as
+int64, and `exact_floats` converts it to floats where no precision is lost.
 
-RATE and INCREASE count from the last reading before the window. Where there is none, a window with one reading has no
-result. Vectorized: no Python loop per reading.
+RATE counts from the last reading before the window. Where there is none, a window with one reading has no result.
+INCREASE is not computed here: it is the SUM of a meter's increments (meter.py). Vectorized: no Python loop per reading.
 """
 
 from __future__ import annotations
@@ -30,14 +30,9 @@ from appliance.state.windows import Places, WindowGrid
 PERCENTILE_READINGS_MAX: Final = 4_000_000
 """The most readings of one window whose values PERCENTILE holds: 32 MB."""
 
-RESTART_BELOW: Final = 0.9
-"""A meter restarted at 0 if it shows less than this part of its last value. Some meters fall by a little."""
-
 NANO: Final = 1e9
 INTEGER_RESULTS: Final = frozenset({Aggregation.COUNT})
 KEPT_KINDS: Final = frozenset({Aggregation.MIN, Aggregation.MAX, Aggregation.FIRST, Aggregation.LAST})
-CHANGES: Final = frozenset({Aggregation.RATE, Aggregation.INCREASE})
-"""Aggregations that need the last reading before the first window."""
 
 FLOAT_WHOLE_MAX: Final = 1 << 53
 """The number up to which floats hold every whole number exactly."""
@@ -59,7 +54,6 @@ _NEEDED: Final[dict[Aggregation, frozenset[str]]] = {
     Aggregation.STDDEV: frozenset({"count", "squares"}),
     Aggregation.PERCENTILE: frozenset(),
     Aggregation.RATE: frozenset({"last", "change"}),
-    Aggregation.INCREASE: frozenset({"last", "change", "lost"}),
 }
 
 
@@ -88,7 +82,7 @@ class Aggregator:
     """Computes aggregates from pieces of readings in order of time.
 
     A grid without steps has one window. Its label is `label`, or the time of its first reading. previous: the last
-    reading before the first piece, for CHANGES, or None if there is none.
+    reading before the first piece, for RATE, or None if there is none.
     """
 
     def __init__(
@@ -185,26 +179,15 @@ class Aggregator:
         return figures, begins
 
     def _changes(self, piece: Columns, begins: Places) -> Figures:
-        """Return the reading from which each window counts, and what its meter showed before it restarted."""
+        """Return the reading from which each window counts."""
         times = piece.times
         values = piece.values
         earlier = self._previous or Columns(times[:1], values[:1])
         self._previous = Columns(times[-1:], values[-1:])
-        figures = {
+        return {
             "from_time": np.concatenate((earlier.times, times[begins[1:] - 1])),
             "from": np.concatenate((earlier.values, values[begins[1:] - 1])),
         }
-        if "lost" in self._needed:
-            before = np.concatenate((earlier.values, values[:-1]))
-            restarts = np.flatnonzero((values < before) & (values < before * RESTART_BELOW))
-            lost = np.zeros(len(begins), values.dtype)
-            if len(restarts):
-                owners = np.searchsorted(begins, restarts, side="right") - 1
-                np.add.at(lost, owners, before[restarts] - np.minimum(values[restarts], 0))
-            figures["lost"] = lost
-            if values.dtype != np.float64:
-                figures["lost_size"] = lost.astype(np.float64)
-        return figures
 
     def _percentiles(self, values: list[Values], groups: list[int]) -> NDArray[np.float64]:
         """Return each window's percentile, by linear interpolation. groups: how many arrays belong to each window."""
@@ -230,10 +213,9 @@ class Aggregator:
         labels = self._labels(windows)
         results: Result = {}
         for aggregation in self._aggregations:
-            if aggregation in CHANGES:
+            if aggregation is Aggregation.RATE:
                 several = windows["last_time"] > windows["from_time"]
-                changes = _rates(windows) if aggregation is Aggregation.RATE else _increases(windows)
-                results[aggregation] = Columns(labels[several], changes[several])
+                results[aggregation] = Columns(labels[several], _rates(windows)[several])
             elif aggregation is Aggregation.PERCENTILE:
                 results[aggregation] = Columns(labels, percentiles)
             else:
@@ -261,7 +243,7 @@ def _absorb(later: Figures, earlier: Figures) -> None:
         )
         later["base"][0] = earlier["base"][0]
         later["mean"][0] = earlier["mean"][0] + delta * later["count"][0] / counts
-    for name in ("count", "total", "total_size", "lost", "lost_size"):
+    for name in ("count", "total", "total_size"):
         if name in later:
             later[name][:1] += earlier[name]
     for name in ("first_time", "first", "from_time", "from"):
@@ -315,9 +297,9 @@ def _sums(exact: Values, sizes: Values | None) -> Values:
 
     sizes: the same sums as floats, or None if the exact sums are floats already.
     """
-    if sizes is None or not np.any(np.abs(sizes) >= _INTEGER_SUM_MAX):
+    if sizes is None:
         return exact
-    return sizes
+    return sizes if np.any(np.abs(sizes) >= _INTEGER_SUM_MAX) else exact.astype(np.int64, copy=False)
 
 
 def _rates(windows: Figures) -> NDArray[np.float64]:
@@ -325,13 +307,6 @@ def _rates(windows: Figures) -> NDArray[np.float64]:
     elapsed = (windows["last_time"] - windows["from_time"]).view(np.uint64).astype(np.float64)
     rates: NDArray[np.float64] = _differences(windows["last"], windows["from"]) / elapsed * NANO
     return rates
-
-
-def _increases(windows: Figures) -> Values:
-    exact: Values = windows["last"] - windows["from"] + windows["lost"]
-    if exact.dtype == np.float64:
-        return exact
-    return _sums(exact, _differences(windows["last"], windows["from"]) + windows["lost_size"])
 
 
 def _differences(values: Values, bases: Values) -> NDArray[np.float64]:

@@ -6,15 +6,18 @@ by QUERY_CHUNK_READINGS, COARSE_READINGS and SEGMENT_READINGS_MAX, not by the ra
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from itertools import chain, zip_longest
 from typing import Final
 
 import numpy as np
 
 from appliance.model import Position
-from appliance.state.aggregate import CHANGES, Aggregator, Result, exact_floats, without_nan
-from appliance.state.chunks import TIME_MAX, TIME_MIN
+from appliance.state import meter
+from appliance.state.aggregate import Aggregator, Result, exact_floats, without_nan
+from appliance.state.chunks import TIME_MAX, TIME_MIN, clip
 from appliance.state.columns import Columns, concatenate
 from appliance.state.results import Aggregation, QueryChunk, QuerySpec
 from appliance.state.series_moment import Found
@@ -35,6 +38,9 @@ COARSE_STEP_NS_MIN: Final = 3_600 * 10**9
 
 SEGMENT_READINGS_MAX: Final = 65_536
 """The most readings that a descending query reverses at once."""
+
+METER_HISTORY_READINGS: Final = 512
+"""The readings before a span that are searched for one from which a meter surely counts."""
 
 Segment = Iterator[Result]
 
@@ -143,57 +149,121 @@ class _Read:
     store: StoredReadings
     check: Callable[[], None]
     helper: Helper | None
+    accepted_times: list[int] = field(default_factory=list)
+    """Times of some readings that a meter accepts, ascending. See `_accepted_before`."""
 
     def ascending(self, first: int, last: int) -> Segment:
-        spec = self.spec
-        at_once = self._aggregated_at_once(first) if spec.aggregations else 0
-        pieces = read_ascending(
-            self.view,
-            self.store,
-            first=first,
-            last=last,
-            check=self.check,
-            at_once=at_once,
-            helper=self.helper,
+        aggregations = self.spec.aggregations
+        if not aggregations:
+            return ({Aggregation.RAW: piece} for piece in self._pieces(first, last))
+        others = tuple(one for one in aggregations if one is not Aggregation.INCREASE)
+        if others == aggregations:
+            return self._aggregates(others, first, last)
+        increases = self._increases(first, last)
+        return _side_by_side(self._aggregates(others, first, last), increases) if others else increases
+
+    def _pieces(
+        self, first: int, last: int, at_once: int = 0, helper: Helper | None = None
+    ) -> Iterator[Columns]:
+        if first > last:
+            return iter(())
+        return read_ascending(
+            self.view, self.store, first=first, last=last, check=self.check, at_once=at_once, helper=helper
         )
-        if spec.aggregations:
-            aggregator = Aggregator(
-                spec.aggregations,
-                self.grid,
-                quantile=spec.quantile,
-                label=spec.start,
-                previous=None if CHANGES.isdisjoint(spec.aggregations) else self._last_before(first),
-            )
-            return aggregator.run(self._checked(rechunk(pieces, at_once)))
-        return ({Aggregation.RAW: piece} for piece in pieces)
+
+    def _aggregates(self, aggregations: tuple[Aggregation, ...], first: int, last: int) -> Segment:
+        at_once = self._aggregated_at_once(first)
+        pieces = self._pieces(first, last, at_once, self.helper)
+        aggregator = Aggregator(
+            aggregations,
+            self.grid,
+            quantile=self.spec.quantile,
+            label=self.spec.start,
+            previous=self._last_before(first, 1, without_nan) if Aggregation.RATE in aggregations else None,
+        )
+        return aggregator.run(self._checked(rechunk(pieces, at_once)))
+
+    def _increases(self, first: int, last: int) -> Segment:
+        """Return what a meter counted in each window. It reads past both ends, where a glitch may begin or end."""
+        at_once = self._aggregated_at_once(first)
+        pieces = chain(
+            rechunk(self._pieces(self._accepted_before(first), last, at_once, self.helper), at_once),
+            self._first_after(last, meter.GLITCH_READINGS_MAX),
+        )
+        increments = meter.increments(map(meter.only_finite, self._checked(pieces)))
+        label = self.spec.start
+        if label is None and not self.spec.has_steps:
+            label = next((int(piece.times[0]) for piece in self._first_after(first - 1, 1)), None)
+        aggregator = Aggregator((Aggregation.SUM,), self.grid, label=label)
+        sums = aggregator.run(rechunk((clip(piece, first, last) for piece in increments), at_once))
+        return ({Aggregation.INCREASE: result[Aggregation.SUM]} for result in sums)
+
+    def _accepted_before(self, time: int) -> int:
+        """Return the time of a reading before `time` that a meter accepts, or the time of the series' beginning.
+
+        The last readings nearly always tell. They do not if two sequences take turns in one series. Then the series is
+        read from its beginning, once for all segments of a descending query.
+        """
+        history = self._last_before(time, METER_HISTORY_READINGS, meter.only_finite)
+        if history is None:
+            return time
+        if len(history.times) < METER_HISTORY_READINGS:
+            return int(history.times[0])
+        if (index := meter.surely_accepted(history.values)) is not None:
+            return int(history.times[index])
+        known = self.accepted_times
+        if not known:
+            pieces = rechunk(self._pieces(self.view.first_time, time - 1), QUERY_CHUNK_READINGS)
+            increments = meter.increments(map(meter.only_finite, self._checked(pieces)))
+            # The last piece is left out: it was judged without the readings after it.
+            known += [self.view.first_time, *[int(piece.times[-1]) for piece in increments][:-1]]
+        return known[bisect_left(known, time) - 1]
 
     def _aggregated_at_once(self, first: int) -> int:
         is_coarse = self.spec.has_steps and self.grid.width_at(first) >= COARSE_STEP_NS_MIN
         return COARSE_READINGS if is_coarse else AGGREGATED_READINGS
 
-    def _last_before(self, time: int) -> Columns | None:
-        """Return the last reading that has a value before a time. Searches ever longer spans backwards."""
+    def _last_before(self, time: int, count: int, usable: Callable[[Columns], Columns]) -> Columns | None:
+        """Return the last `count` usable readings before a time, or all there are. Searches ever longer spans."""
         view = self.view
         high = time - 1
         width = QUERY_CHUNK_READINGS // 8 * _mean_distance(view)
-        while high >= view.first_time:
+        found: list[Columns] = []
+        while high >= view.first_time and sum(len(part.times) for part in found) < count:
             low = max(high - width, view.first_time)
-            found: Columns | None = None
-            for piece in read_ascending(view, self.store, first=low, last=high, check=self.check):
-                piece = without_nan(piece)
+            earlier: list[Columns] = []
+            for piece in map(usable, self._pieces(low, high)):
                 if len(piece.times):
-                    found = Columns(piece.times[-1:], piece.values[-1:])
-            if found is not None:
-                return found
+                    earlier = [_tail([*earlier, _tail([piece], count)], count)]
+            found = earlier + found
             high = low - 1
             width *= 4
-        return None
+        return _tail(found, count) if found else None
+
+    def _first_after(self, time: int, count: int) -> Iterator[Columns]:
+        """Yield the first `count` finite readings after a time, or all there are."""
+        for piece in map(meter.only_finite, self._pieces(time + 1, self.view.last_time)):
+            if len(piece.times):
+                yield Columns(piece.times[:count], piece.values[:count])
+            count -= len(piece.times)
+            if count <= 0:
+                return
 
     def _checked(self, pieces: Iterator[Columns]) -> Iterator[Columns]:
         """Yield the pieces, with a check before each. Runs that overlap are one piece, of any length."""
         for piece in pieces:
             self.check()
             yield piece
+
+
+def _tail(parts: list[Columns], count: int) -> Columns:
+    joined = concatenate(parts)
+    return Columns(joined.times[-count:], joined.values[-count:])
+
+
+def _side_by_side(one: Segment, other: Segment) -> Segment:
+    """Return the results of both, which have different aggregations, so that neither runs far ahead."""
+    return ({**(left or {}), **(right or {})} for left, right in zip_longest(one, other))
 
 
 def _mean_distance(view: SeriesView) -> int:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import statistics
 from collections.abc import Iterator
-from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -21,6 +20,7 @@ from appliance.state.operations import delete_series
 from appliance.state.windows import WindowGrid
 from raftberry.v1 import reading_pb2
 from tests.state.fakes import Cluster, write
+from tests.state.plain_meter import plain_increments
 
 OPTIONS = StateOptions(page_bytes=64)
 ALL = tuple(Aggregation)[1:]
@@ -42,20 +42,22 @@ def readings(chunks: list[QueryChunk], aggregation: Aggregation = Aggregation.RA
 
 
 def naive(
-    values: list[Reading], aggregation: Aggregation, quantile: float, before: Reading | None
+    values: list[Reading],
+    aggregation: Aggregation,
+    quantile: float,
+    before: Reading | None,
+    increments: dict[int, float],
 ) -> float | None:
     column = [value for _, value in values]
-    if aggregation in (Aggregation.RATE, Aggregation.INCREASE):
+    if aggregation is Aggregation.INCREASE:
+        known = [increments[time] for time, _ in values if time in increments]
+        return sum(known) if known else None
+    if aggregation is Aggregation.RATE:
         counted = [before, *values] if before else values
         if len(counted) < 2:
             return None
         (first_time, first), (last_time, last) = counted[0], counted[-1]
-        if aggregation is Aggregation.RATE:
-            return (last - first) / (last_time - first_time) * 1e9
-        return sum(
-            max(value, 0) if value < earlier and value < 0.9 * earlier else value - earlier
-            for (_, earlier), (_, value) in pairwise(counted)
-        )
+        return (last - first) / (last_time - first_time) * 1e9
     if aggregation is Aggregation.PERCENTILE:
         return float(np.quantile(column, quantile))
     figures = {
@@ -126,7 +128,7 @@ def test_every_query_agrees_with_the_naive_way(
         results: list[Any] = []
         for window, members in sorted(windows.items(), reverse=descending):
             before = max((one for one in valued if one[0] < members[0][0]), default=None)
-            result = naive(members, aggregation, quantile, before)
+            result = naive(members, aggregation, quantile, before, plain_increments(valued))
             label = window * step if step else (members[0][0] if start is None else start)
             if result is not None:
                 results.append((label, pytest.approx(result, abs=1e-9)))

@@ -183,14 +183,14 @@ async def test_charts_take_turns_and_too_many_are_sent_away() -> None:
 @pytest.mark.parametrize("metric", ["energy_total", "energy_kwh", "solar_watt_hours", "kWh"])
 async def test_a_chart_says_what_a_meter_counted_and_which_limits_are_watched(metric: str) -> None:
     home = Home(Rule("high", "meter", "*", Condition.ABOVE, 100.0, 100.0))
-    for value in (5.0, 8.0, 1.0, 4.0, 6.0):
+    for value in (50.0, 80.0, 0.0, 81.0, 1.0, 4.0, 6.0):
         home.read(value, "meter", metric)
     asked = {"sensor": "meter", "metric": metric, "start": "0", "end": "1000"}
     async with client(StateNode(home)) as http:
         answer = (await http.get("/api/v1/chart", params=asked)).json()
         other = (await http.get("/api/v1/chart", params=CHART)).json()
-    # The meter restarted after 8, so the increases are 3, then 1, 3 and 2.
-    assert answer["increase"] == 9
+    # The meter restarted after 81, and its 0 is a glitch: 30 and 1, then 1, 3 and 2.
+    assert answer["increase"] == 37
     assert answer["limits"] == [{"alarm": "high", "condition": "above", "limit": 100}]
     assert "increase" not in other
     assert other["limits"] == []

@@ -122,11 +122,16 @@ def test_a_zone_stays_if_the_leader_has_the_same_tzdata_or_none(name: str) -> No
     assert zone_rules.amended(ZoneOffsets("Europe/Atlantis"), 20_000 * DAY_NS) is None
 
 
-def test_the_increase_of_a_meter_that_restarted_is_read_from_the_maxima() -> None:
+@pytest.mark.parametrize(
+    "values", [[100.0, 110.0, 120.0, 5.0, 15.0], [900.0, 910.0, 4294967.3, 930.0, 935.0]]
+)
+def test_the_increase_of_a_meter_with_a_restart_or_glitch_is_read_from_the_maxima(
+    values: list[float],
+) -> None:
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
         roll_up_in_rome(made, leader, "1d")
-        submit(made, leader, write(hours(made, 9)[::25][:5], [100.0, 110.0, 120.0, 5.0, 15.0]))
+        submit(made, leader, write(hours(made, 9)[::25][:5], values))
         made.run_for(3_000)
         spec = QuerySpec("greenhouse", "t@1d-Europe.Rome.max", aggregations=(Aggregation.INCREASE,))
         (chunk,) = leader.core.state.prepare_query(spec, leader.core.store.snapshot()).run()
