@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from typing import TypeVar
 
+from appliance.influxql.costs import Context
 from appliance.influxql.matching import tags_test, text_test
-from appliance.influxql.port import IsVisible, Node, SeriesSlices
+from appliance.influxql.port import IsVisible, SeriesSlices
 from appliance.influxql.series_tags import measurement_and_field, metric_of, tags_of
 from appliance.influxql.statements import Condition, Pattern
+from appliance.limits import NAME_BYTES_MAX
+from appliance.node.budget import Budget
 from appliance.node.reads.scan import capture
 from appliance.series_names import metric_name, sensor_name
+from appliance.state import SeriesInfo
+
+Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,109 +33,107 @@ class Source:
 
 
 async def find_sources(
-    node: Node,
-    is_visible: IsVisible | None,
+    context: Context,
+    collect: Callable[[Iterator[Source]], Result],
     measurement: str | Pattern | None,
     condition: Condition | None = None,
     fields: frozenset[str] | None = None,
-) -> list[Source]:
-    """Return the series with readings, in order of (sensor, metric). None means all. Raises StatementError.
+) -> Result:
+    """Give `collect` the series with readings, in order of (sensor, metric), in another thread. None means all.
 
-    If no metric belongs to the measurement, it is a sensor's name, and the fields are its metrics.
+    If no metric belongs to the measurement, it is a sensor's name, and the fields are its metrics. Raises
+    StatementError, NotApplied.
     """
-    choose = _Choice(measurement, condition, fields)
-    is_wanted = choose.prefilter()
-    if is_wanted is None:
-        is_listed = is_visible
-    elif is_visible is None:
-        is_listed = is_wanted
-    else:
-        may_see = is_visible
-
-        def is_listed(sensor: str, metric: str) -> bool:
-            return is_wanted(sensor, metric) and may_see(sensor, metric)
-
-    with await node.room_to_list("", "") as share:
-        found: SeriesSlices = node.state.begin_series("", "", is_listed)
+    budget = context.budget
+    choice = await budget.in_thread(lambda: _Choice(measurement, condition, fields, budget))
+    with await context.node.room_to_list("", "") as share:
+        found: SeriesSlices = context.node.state.begin_series("", "", choice.prefilter(context.is_visible))
         await capture(found)
         share.keep(found.taken_count)
-        # A statement may have many conditions, and the cluster many series.
-        return await asyncio.to_thread(
-            lambda: choose.sources((i.sensor, i.metric, i.integer) for i in found.results())
-        )
+        return await budget.in_thread(lambda: collect(choice.sources(budget.checked(found.results()))))
 
 
 class _Choice:
     """The series of a list that a statement selects."""
 
     def __init__(
-        self, measurement: str | Pattern | None, condition: Condition | None, fields: frozenset[str] | None
+        self,
+        measurement: str | Pattern | None,
+        condition: Condition | None,
+        fields: frozenset[str] | None,
+        budget: Budget,
     ) -> None:
-        self._measurement = measurement
+        self._name = measurement if isinstance(measurement, str) else None
+        self._sensor = None if self._name is None else sensor_name(self._name)
         self._fields = fields
-        self._is_measurement = text_test(measurement)
-        self._has_tags = tags_test(condition)
+        self._is_measurement = text_test(measurement, budget)
+        self._has_tags = tags_test(condition, budget)
+        self._field_by_metric: dict[str, str] = {}
+        self._own_field_by_metric: dict[str, str] = {}
+        """The fields of a statement whose measurement is a sensor's name."""
+        if self._name is not None:
+            for field in budget.checked(fields or ()):
+                self._field_by_metric |= dict.fromkeys(_spellings(metric_of(self._name, field)), field)
+                self._own_field_by_metric |= dict.fromkeys(_spellings(field), field)
 
-    def prefilter(self) -> Callable[[str, str], bool] | None:
+    def prefilter(self, is_visible: IsVisible | None) -> IsVisible | None:
         """Return a quick test that keeps most series out of the list. None: all are needed."""
-        name = self._measurement
-        fields = self._fields
-        if not isinstance(name, str):
-            return None
-        sensor = sensor_name(name)
-        if fields is None:
-            return lambda listed, metric: listed == sensor or measurement_and_field(metric)[0] == name
-        metrics = {metric for field in fields for metric in _spellings(metric_of(name, field))}
-        own = {metric for field in fields for metric in _spellings(field)}
-        return lambda listed, metric: metric in metrics or (listed == sensor and metric in own)
+        if self._name is None:
+            return is_visible
+        is_wanted = self._has_name if self._fields is None else self._has_field
+        if is_visible is None:
+            return is_wanted
+        return lambda sensor, metric: is_wanted(sensor, metric) and is_visible(sensor, metric)
 
-    def sources(self, listed: Iterable[tuple[str, str, bool | None]]) -> list[Source]:
-        """Return the sources among series, given as sensor, metric and whether they hold integers."""
+    def _has_name(self, sensor: str, metric: str) -> bool:
+        return sensor == self._sensor or measurement_and_field(metric)[0] == self._name
+
+    def _has_field(self, sensor: str, metric: str) -> bool:
+        return metric in self._field_by_metric or (
+            sensor == self._sensor and metric in self._own_field_by_metric
+        )
+
+    def sources(self, listed: Iterable[SeriesInfo]) -> Iterator[Source]:
+        """Yield the sources among series that are in order of their sensors."""
         names: dict[str, tuple[str, str] | None] = {}
-        tags: dict[str, dict[str, str] | None] = {}
-        found: list[Source] = []
+        tagged_sensor: str | None = None
+        tags: dict[str, str] | None = None
+        is_any_found = False
         of_sensor: list[Source] = []
-        sensor_wanted = sensor_name(self._measurement) if isinstance(self._measurement, str) else None
-        for sensor, metric, is_integer in listed:
-            if is_integer is None:
+        for series in listed:
+            sensor, metric = series.sensor, series.metric
+            if series.integer is None:
                 continue
             if metric not in names:
                 names[metric] = self._names_of(metric)
             named = names[metric]
-            if named is None and sensor != sensor_wanted:
+            if named is None and sensor != self._sensor:
                 continue
-            if sensor not in tags:
-                known = tags_of(sensor)
-                tags[sensor] = known if self._has_tags(known) else None
-            own_tags = tags[sensor]
-            if own_tags is None:
+            if sensor != tagged_sensor:
+                tagged_sensor, known = sensor, tags_of(sensor)
+                tags = known if self._has_tags(known) else None
+            if tags is None:
                 continue
             if named is not None:
-                found.append(Source(*named, own_tags, sensor, metric, is_integer))
-            elif isinstance(self._measurement, str):
-                field = self._own_field(metric)
+                is_any_found = True
+                yield Source(*named, tags, sensor, metric, series.integer)
+            elif self._name is not None:
+                field = metric if self._fields is None else self._own_field_by_metric.get(metric)
                 if field is not None:
-                    of_sensor.append(Source(self._measurement, field, own_tags, sensor, metric, is_integer))
-        return found or of_sensor
+                    of_sensor.append(Source(self._name, field, tags, sensor, metric, series.integer))
+        if not is_any_found:
+            yield from of_sensor
 
     def _names_of(self, metric: str) -> tuple[str, str] | None:
         """Return the measurement and field of a metric, or None if the statement does not select it."""
-        if isinstance(self._measurement, str) and self._fields is not None:
-            for field in self._fields:
-                if metric in _spellings(metric_of(self._measurement, field)):
-                    return self._measurement, field
-            return None
+        if self._name is not None and self._fields is not None:
+            field = self._field_by_metric.get(metric)
+            return None if field is None else (self._name, field)
         measurement, field = measurement_and_field(metric)
         is_meant = self._is_measurement(measurement) and (self._fields is None or field in self._fields)
         return (measurement, field) if is_meant else None
 
-    def _own_field(self, metric: str) -> str | None:
-        """Return the field name of a metric, for a statement whose measurement is a sensor's name."""
-        if self._fields is None:
-            return metric
-        return next((field for field in self._fields if metric in _spellings(field)), None)
 
-
-def _spellings(metric: str) -> tuple[str, str]:
+def _spellings(metric: str) -> tuple[str, ...]:
     """Return a metric's possible names: unchanged if written by gRPC, escaped and shortened if by line protocol."""
-    return metric, metric_name(metric)
+    return (metric, metric_name(metric)) if len(metric) <= NAME_BYTES_MAX else (metric_name(metric),)

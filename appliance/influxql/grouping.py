@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
 from typing import Final
 
 import numpy as np
 
+from appliance.influxql.costs import Context
 from appliance.influxql.finding import Source, find_sources
-from appliance.influxql.port import IsVisible, Node
 from appliance.influxql.statements import Select
 from appliance.influxql.tokens import StatementError
 from appliance.state import QueryChunk, QuerySpec
-
-ROWS_MAX: Final = 100_000
-VALUES_MAX: Final = 1_000_000
-"""The most values of one answer: rows times columns."""
 
 READ_MAX: Final = 2_000_000
 """The most values that are kept for one answer, of all series and aggregates together."""
 
 SERIES_MAX: Final = 1_000
+
+READ_BYTES: Final = 16
+"""The memory of a value that is kept, with its time."""
+
+GROUP_TAG_BYTES: Final = 72
 
 Group = tuple[str, tuple[tuple[str, str], ...]]
 """Measurement and tags."""
@@ -43,11 +45,12 @@ class Member:
 class Members:
     """The series of one SELECT, with a limit on the values kept in memory."""
 
-    def __init__(self, node: Node, statement: Select, sources: list[Source]) -> None:
-        self._node = node
+    def __init__(self, context: Context, statement: Select, sources: list[Source]) -> None:
+        self._context = context
         keys = set(statement.group_tags)
         if statement.groups_by_every_tag:
             keys.update(*(source.tags for source in sources))
+        context.memory.add(len(sources) * len(keys) * GROUP_TAG_BYTES)
         ordered = sorted(keys)
         self.of_series = {
             (source.sensor, source.metric): Member(
@@ -116,32 +119,30 @@ class Members:
         def keep_all(chunks: list[QueryChunk]) -> int:
             return sum(keep(self.of_series[chunk.sensor, chunk.metric], chunk) for chunk in chunks)
 
-        result = await self._node.query(replace(spec, is_visible=is_read))
+        result = await self._context.node.query(replace(spec, is_visible=is_read))
         try:
             async for chunks in result:
-                self._kept_count += await asyncio.to_thread(keep_all, list(chunks))
+                count = await self._context.budget.in_thread(partial(keep_all, list(chunks)))
+                self._kept_count += count
                 if self._kept_count > READ_MAX:
                     raise StatementError(
                         f"more than {READ_MAX} values are read; take wider windows or a shorter time"
                     )
+                self._context.memory.add(count * READ_BYTES)
         finally:
             await result.aclose()
 
 
-async def find_members(node: Node, is_visible: IsVisible | None, statement: Select) -> Members:
+async def find_members(context: Context, statement: Select) -> Members:
     """Return the series that a statement selects. Raises StatementError if they are too many."""
+
+    def collect(found: Iterator[Source]) -> Members:
+        sources = list(islice(found, SERIES_MAX))
+        if further_count := sum(1 for _ in found):
+            raise StatementError(
+                f"{SERIES_MAX + further_count} series are meant, at most {SERIES_MAX} are read; add conditions"
+            )
+        return Members(context, statement, sources)
+
     fields = frozenset(item.field for item in statement.items)
-    sources = await find_sources(node, is_visible, statement.measurement, statement.condition, fields)
-    if len(sources) > SERIES_MAX:
-        raise StatementError(
-            f"{len(sources)} series are meant, at most {SERIES_MAX} are read; add conditions"
-        )
-    return Members(node, statement, sources)
-
-
-def check_size(row_count: int, column_count: int) -> None:
-    """Raise StatementError if an answer is too large."""
-    if row_count > ROWS_MAX or row_count * column_count > VALUES_MAX:
-        raise StatementError(
-            f"the answer has more than {ROWS_MAX} rows or {VALUES_MAX} values; take wider windows or a shorter time"
-        )
+    return await find_sources(context, collect, statement.measurement, statement.condition, fields)

@@ -1,6 +1,7 @@
 """The endpoint `/query`: statements of InfluxQL from programs that were made for InfluxDB. Loop thread only.
 
-Invariant: only CREATE DATABASE and SHOW DATABASES are answered without a token. They show nothing that is stored.
+Invariant: only CREATE DATABASE and SHOW DATABASES are answered without a token. They show nothing that is stored, and
+take no turn. A query has its turn while it computes, and not while its answer waits for the client.
 """
 
 from __future__ import annotations
@@ -8,37 +9,37 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 from urllib.parse import parse_qsl
 
-from starlette.requests import Request
+from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from appliance.errors import NotApplied, Overloaded, PermissionDenied, Unauthenticated
-from appliance.influxql.answering import select
+from appliance.influxql import costs
+from appliance.influxql.answering import answer
 from appliance.influxql.parser import parse_query
-from appliance.influxql.port import Access, IsVisible, Node
-from appliance.influxql.results import Table, encode_results
-from appliance.influxql.showing import DATABASE, RETENTION_POLICIES, databases, show
-from appliance.influxql.statements import (
-    CreateDatabase,
-    Select,
-    ShowDatabases,
-    ShowRetentionPolicies,
-    Statement,
-)
+from appliance.influxql.port import Access, Node
+from appliance.influxql.statements import CreateDatabase, ShowDatabases, Statement
 from appliance.influxql.tokens import StatementError
+from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
 
 QUERIES_AT_ONCE: Final = 2
 WAIT_S: Final = 10
 """The time that a query waits for its turn, and that its body may take."""
 
 SEND_S: Final = 60
-"""The time that a client may take to accept its answer. Meanwhile others wait."""
+"""The time that a client may take to accept its answer."""
 
 FORM_BYTES_MAX: Final = 64 << 10
+
+SHORT_QUERY_CHARACTERS_MAX: Final = 500
+"""A query of this length is parsed at once, in less than a millisecond. A longer one needs a token and a turn first."""
+
+DATABASE_CHARACTERS_MAX: Final = 1_000
+"""SHOW DATABASES repeats the name, also for a client without a token."""
 
 log = logging.getLogger(__name__)
 
@@ -62,6 +63,7 @@ class Queries:
         self._headers = headers
         self._wall_ns = wall_ns
         self._turns = asyncio.Semaphore(QUERIES_AT_ONCE)
+        self._memory = MemoryPool(costs.MEMORY_BYTES, "queries")
 
     async def respond(self, request: Request) -> Response:
         """Answer one request."""
@@ -69,6 +71,10 @@ class Queries:
             return await self._answer(request)
         except StatementError as error:
             return self._refusal(400, f"error parsing query: {error}")
+        except OverBudget as error:
+            return self._refusal(400, error.message)
+        except RequestEnded:
+            raise ClientDisconnect from None
         except PermissionDenied as error:
             return self._refusal(403, error.message)
         except Unauthenticated as error:
@@ -84,20 +90,31 @@ class Queries:
         query = fields.get("q", "")
         if not query.strip():
             return self._refusal(400, 'missing required parameter "q"')
+        budget = Budget(memory=self._memory, time_s=costs.TIME_S)
+        try:
+            pieces = await budget.run(self._results(request, query, fields, budget), request.receive)
+        except BaseException:
+            budget.close()
+            raise
+        return _Answer(pieces, self._headers, budget)
+
+    async def _results(
+        self, request: Request, query: str, fields: Mapping[str, str], budget: Budget
+    ) -> list[bytearray]:
+        now_ns = self._wall_ns()
+        statements: list[Statement] = []
+        if len(query) <= SHORT_QUERY_CHARACTERS_MAX:
+            statements = parse_query(query, now_ns)
+            is_public = all(isinstance(each, CreateDatabase | ShowDatabases) for each in statements)
+            if is_public and len(fields.get("db", "")) <= DATABASE_CHARACTERS_MAX:
+                return await answer(self._node, None, budget, statements, fields, now_ns)
+        is_visible = self._access.authorize(self._authorization_of(request)).check_read("*", "*")
         await self._take_turn()
         try:
-            now_ns = self._wall_ns()
-            statements = await asyncio.to_thread(parse_query, query, now_ns)
-            is_visible = None
-            if not all(isinstance(each, CreateDatabase | ShowDatabases) for each in statements):
-                caller = self._access.authorize(self._authorization_of(request))
-                is_visible = caller.check_read("*", "*")
-            results = [await self._run(each, is_visible, fields, now_ns) for each in statements]
-            pieces = await asyncio.to_thread(lambda: list(encode_results(results)))
-        except BaseException:
+            statements = statements or await budget.in_thread(lambda: parse_query(query, now_ns))
+            return await answer(self._node, is_visible, budget, statements, fields, now_ns)
+        finally:
             self._turns.release()
-            raise
-        return _Answer(pieces, self._headers, self._turns.release)
 
     async def _take_turn(self) -> None:
         try:
@@ -108,31 +125,16 @@ class Queries:
                 f"{QUERIES_AT_ONCE} queries run on this node already; ask again, or another node"
             ) from error
 
-    async def _run(
-        self, statement: Statement, is_visible: IsVisible | None, fields: Mapping[str, str], now_ns: int
-    ) -> list[Table]:
-        match statement:
-            case CreateDatabase():
-                return []
-            case ShowDatabases():
-                return [databases(fields.get("db", DATABASE))]
-            case ShowRetentionPolicies():
-                return [RETENTION_POLICIES]
-            case Select():
-                return await select(self._node, is_visible, statement, now_ns, fields.get("epoch", ""))
-            case _:
-                return await show(self._node, is_visible, statement)
-
     def _refusal(self, status: int, error: str) -> Response:
         return JSONResponse({"error": error}, status, dict(self._headers))
 
 
 class _Answer(StreamingResponse):
-    """An answer that ends its query's turn when it is sent."""
+    """An answer that ends its request's budget when it is sent."""
 
-    def __init__(self, pieces: list[bytes], headers: Mapping[str, str], end_turn: Callable[[], None]) -> None:
-        super().__init__(iter(pieces), headers=dict(headers), media_type="application/json")
-        self._end_turn = end_turn
+    def __init__(self, pieces: list[bytearray], headers: Mapping[str, str], budget: Budget) -> None:
+        super().__init__(_taken(pieces, budget), headers=dict(headers), media_type="application/json")
+        self._budget = budget
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
@@ -142,7 +144,17 @@ class _Answer(StreamingResponse):
             # Logging is enough: the server closes the connection of an incomplete answer.
             log.warning("a client did not accept its answer within %d s", SEND_S)
         finally:
-            self._end_turn()
+            self._budget.close()
+
+
+async def _taken(pieces: list[bytearray], budget: Budget) -> AsyncIterator[bytes]:
+    """Yield the pieces, one in a turn of the loop, and give back the memory of each."""
+    pieces.reverse()
+    while pieces:
+        budget.reserve(-len(pieces[-1]))
+        yield bytes(pieces.pop())
+        if pieces:
+            await asyncio.sleep(0)
 
 
 async def _form(request: Request) -> dict[str, str]:

@@ -1,37 +1,59 @@
-"""Answers SELECT of fields as they are stored, without aggregates."""
+"""Answers SELECT of fields as they are stored, without aggregates.
+
+Invariant: readings stay in their columns. Rows are made one by one while the answer is encoded, and counted first.
+"""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
+import heapq
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby, islice
+from math import isfinite
+from operator import itemgetter
 from typing import Final
 
-import numpy as np
-
-from appliance.influxql.grouping import ROWS_MAX, Group, Member, Members, check_size
-from appliance.influxql.results import Table
+from appliance.influxql.costs import ROWS_MAX, STEPS, check_size
+from appliance.influxql.grouping import Group, Member, Members
+from appliance.influxql.results import Row, Table, batches_of
 from appliance.influxql.statements import EARLIEST_NS, LATEST_NS, Select
-from appliance.influxql.transforming import calculate, transform
+from appliance.influxql.transforming import Changes, calculate
 from appliance.influxql.windows import Value
+from appliance.node.budget import Budget
 from appliance.state import QueryChunk, QuerySpec
 
 SECOND_NS: Final = 1_000_000_000
 
-Rows = dict[tuple[int, str], dict[str, Value]]
-"""Values by field, of each time and sensor."""
+READINGS_AT_ONCE: Final = 64
+"""The readings of each series that are Python objects at a time."""
+
+Readings = dict[tuple[str, str, str], list[QueryChunk]]
+"""The readings of a group's series, by sensor, metric and field."""
+
+Joined = tuple[int, dict[str, Value]]
+"""A time, and the values that one sensor has then, by field."""
+
+Cells = tuple[int, list[Value]]
+"""A time, and a value for each item."""
 
 
 async def select_readings(
-    members: Members, statement: Select, write_time: Callable[[int], int | str]
-) -> list[Table]:
-    """Return a table for each group that has readings. Raises StatementError, NotApplied."""
+    members: Members, statement: Select, write_time: Callable[[int], int | str], budget: Budget
+) -> Iterator[Table]:
+    """Return a table for each group that has readings. Raises StatementError, NotApplied; so do the tables."""
     has_changes = any(item.transform for item in statement.items)
     # A row has at most one reading per field, so the first N readings of each series give the first N rows.
     limit = min(statement.row_limit or ROWS_MAX, ROWS_MAX) + 1
-    found: dict[Group, list[tuple[Member, QueryChunk]]] = {}
+    found: dict[Group, Readings] = {}
+    counts: Counter[str] = Counter()
 
     def keep(member: Member, chunk: QueryChunk) -> int:
-        found.setdefault(member.group, []).append((member, chunk))
+        series = chunk.sensor, chunk.metric, member.field
+        found.setdefault(member.group, {}).setdefault(series, []).append(chunk)
+        if not has_changes and not statement.row_limit:
+            # Each reading of a field is a row of its own.
+            counts[member.field] += len(chunk.times)
+            check_size(counts[member.field], 1 + len(statement.items))
         return len(chunk.times)
 
     spec = QuerySpec(
@@ -43,58 +65,74 @@ async def select_readings(
         descending=statement.newest_first,
     )
     await members.read(spec, frozenset(item.field for item in statement.items), keep)
-    return await asyncio.to_thread(_tables, statement, found, write_time, has_changes=has_changes)
+    return _tables(statement, found, write_time, budget, _changes if has_changes else _values)
 
 
 def _tables(
     statement: Select,
-    found: dict[Group, list[tuple[Member, QueryChunk]]],
+    found: dict[Group, Readings],
     write_time: Callable[[int], int | str],
-    *,
-    has_changes: bool,
-) -> list[Table]:
+    budget: Budget,
+    cells_of: Callable[[Select, Iterable[Joined], Budget], Iterator[Cells]],
+) -> Iterator[Table]:
     names = ("time", *statement.column_names())
-    tables: list[Table] = []
+    calculation_count = sum(len(item.calculations) for item in statement.items)
     row_count = 0
+
+    def rows(readings: Readings) -> Iterator[Row]:
+        nonlocal row_count
+        cells = cells_of(statement, _joined(readings, newest_first=statement.newest_first), budget)
+        for batch in batches_of(islice(cells, statement.row_limit), len(names)):
+            row_count += len(batch)
+            check_size(row_count, len(names))
+            budget.charge(STEPS, len(batch) * calculation_count)
+            columns = zip(*(values for _, values in batch), strict=True)
+            calculated = (
+                calculate(column, item.calculations, budget)
+                for item, column in zip(statement.items, columns, strict=True)
+            )
+            yield from zip((write_time(time) for time, _ in batch), *calculated, strict=True)
+
     for group in sorted(found, reverse=statement.newest_first):
-        joined = _joined(found[group])
-        order = sorted(joined, reverse=statement.newest_first)
-        if has_changes:
-            times, columns = _changes(statement, joined, order)
-        else:
-            order = order[: statement.row_limit or None]
-            times = [time for time, _ in order]
-            columns = [[joined[key].get(item.field) for key in order] for item in statement.items]
-        row_count += min(len(times), statement.row_limit or len(times))
-        check_size(row_count, len(names))
-        calculated = [
-            calculate(column, item.calculations)
-            for item, column in zip(statement.items, columns, strict=True)
-        ]
-        rows = [(write_time(time), *values) for time, *values in zip(times, *calculated, strict=True)]
-        if rows:
-            tables.append(Table(group[0], names, rows[: statement.row_limit or None], dict(group[1])))
-    return tables
+        yield Table(group[0], names, rows(found.pop(group)), dict(group[1]))
 
 
-def _joined(parts: list[tuple[Member, QueryChunk]]) -> Rows:
-    """Return one row for the readings that a sensor has at one time."""
-    rows: Rows = {}
-    for member, chunk in parts:
-        is_number = np.isfinite(chunk.values).tolist()
-        for time, value, is_known in zip(chunk.times.tolist(), chunk.values.tolist(), is_number, strict=True):
-            rows.setdefault((time, chunk.sensor), {})[member.field] = value if is_known else None
-    return rows
+def _joined(readings: Readings, *, newest_first: bool) -> Iterator[Joined]:
+    """Yield one row for the readings that a sensor has at one time, in order of time and sensor."""
+    series = (_readings(sensor, field, chunks) for (sensor, _, field), chunks in readings.items())
+    merged = heapq.merge(*series, reverse=newest_first)
+    for (time, _), same in groupby(merged, itemgetter(0, 1)):
+        yield time, {field: value if isfinite(value) else None for _, _, field, value in same}
 
 
-def _changes(
-    statement: Select, joined: Rows, order: list[tuple[int, str]]
-) -> tuple[list[int], list[list[Value]]]:
-    """Return the times at which a column changes, and the columns."""
-    changes = []
+def _readings(
+    sensor: str, field: str, chunks: list[QueryChunk]
+) -> Iterator[tuple[int, str, str, int | float]]:
+    for chunk in chunks:
+        for start in range(0, len(chunk.times), READINGS_AT_ONCE):
+            part = slice(start, start + READINGS_AT_ONCE)
+            for time, value in zip(chunk.times[part].tolist(), chunk.values[part].tolist(), strict=True):
+                yield time, sensor, field, value
+
+
+def _values(statement: Select, joined: Iterable[Joined], budget: Budget) -> Iterator[Cells]:
+    fields = [item.field for item in statement.items]
+    for batch in batches_of(joined, len(fields)):
+        budget.charge(STEPS, len(batch) * len(fields))
+        yield from ((time, list(map(values.get, fields))) for time, values in batch)
+
+
+def _changes(statement: Select, joined: Iterable[Joined], budget: Budget) -> Iterator[Cells]:
+    """Yield a row for each time at which a column changes."""
+    columns = []
     for item in statement.items:
         assert item.transform is not None, "the parser lets no plain field stand beside it"
-        points = ((key[0], joined[key].get(item.field)) for key in order)
-        changes.append(transform(points, item.transform, item.unit_ns or SECOND_NS))
-    times = sorted(set().union(*changes), reverse=statement.newest_first)
-    return times, [[column.get(time) for time in times] for column in changes]
+        columns.append(Changes(item.transform, item.unit_ns or SECOND_NS))
+    for time, rows in groupby(_values(statement, joined, budget), itemgetter(0)):
+        changes: list[Value] = [None] * len(columns)
+        for _, values in rows:
+            for place, value in enumerate(values):
+                if (change := columns[place].step(time, value)) is not None:
+                    changes[place] = change
+        if changes.count(None) < len(changes):
+            yield time, changes

@@ -3,44 +3,60 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from itertools import islice
+from typing import Final, TypeVar
 
-ROWS_AT_ONCE: Final = 500
-"""The number of rows that are encoded at once. Meanwhile no other thread runs."""
+Item = TypeVar("Item")
+Row = Sequence[str | int | float | bool | None]
+
+VALUES_AT_ONCE: Final = 2_000
+"""The number of values that are encoded at once. Meanwhile no other thread runs."""
+
+BEGINNING: Final = b'{"results":['
+END: Final = b"]}\n"
 
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """One series of a result. A name of None is left out, as are tags if there are none."""
+    """One series of a result. A name of None is left out, as are empty tags, and a table without rows."""
 
     name: str | None
     columns: tuple[str, ...]
-    rows: Sequence[Sequence[str | int | float | bool | None]]
+    rows: Iterable[Row]
+    """They may be computed while they are encoded."""
+
     tags: Mapping[str, str] = field(default_factory=dict)
 
 
-def encode_results(results: Sequence[Sequence[Table]]) -> Iterator[bytes]:
-    """Yield the JSON for the tables of each statement, in pieces."""
-    yield b'{"results":['
-    for number, tables in enumerate(results):
-        yield b'%s{"statement_id":%d' % (b"," if number else b"", number)
-        for place, table in enumerate(tables):
-            yield b"," if place else b',"series":['
-            yield from _encode_table(table)
-        yield b"]}" if tables else b"}"
-    yield b"]}\n"
+def batches_of(rows: Iterable[Item], column_count: int) -> Iterator[list[Item]]:
+    """Yield rows in lists of about VALUES_AT_ONCE values."""
+    rest = iter(rows)
+    while batch := list(islice(rest, 1 + VALUES_AT_ONCE // column_count)):
+        yield batch
 
 
-def _encode_table(table: Table) -> Iterator[bytes]:
+def encode_result(number: int, tables: Iterable[Table]) -> Iterator[bytes]:
+    """Yield the JSON for the tables of one statement, in pieces. It stands between BEGINNING and END."""
+    yield b'%s{"statement_id":%d' % (b"," if number else b"", number)
+    has_tables = False
+    for table in tables:
+        has_rows = False
+        for batch in batches_of(table.rows, len(table.columns)):
+            if has_rows:
+                yield b","
+            else:
+                yield (b"]}," if has_tables else b',"series":[') + _heading(table)
+            has_tables = has_rows = True
+            yield _encode(batch)[1:-1]
+    yield b"]}]}" if has_tables else b"}"
+
+
+def _heading(table: Table) -> bytes:
     name = {} if table.name is None else {"name": table.name}
     tags = {"tags": dict(table.tags)} if table.tags else {}
-    yield _encode({**name, **tags, "columns": table.columns})[:-1] + b',"values":['
-    for start in range(0, len(table.rows), ROWS_AT_ONCE):
-        rows = _encode(table.rows[start : start + ROWS_AT_ONCE])[1:-1]
-        yield b"," + rows if start else rows
-    yield b"]}"
+    return _encode({**name, **tags, "columns": table.columns})[:-1] + b',"values":['
 
 
 def _encode(content: object) -> bytes:

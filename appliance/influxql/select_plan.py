@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, get_args
 
 from appliance.calendar_windows import find_zone
@@ -25,7 +25,7 @@ class _Groups:
     """The parts of GROUP BY."""
 
     window_ns: int | None = None
-    tags: tuple[str, ...] = ()
+    tags: list[str] = field(default_factory=list)
     has_every_tag: bool = False
 
 
@@ -57,7 +57,7 @@ def parse_select(tokens: Tokens, now_ns: int) -> Select:
         start_ns=start_ns,
         end_ns=end_ns,
         window_ns=groups.window_ns,
-        group_tags=groups.tags,
+        group_tags=tuple(dict.fromkeys(groups.tags)),
         groups_by_every_tag=groups.has_every_tag,
         fill=fill,
         newest_first=newest_first,
@@ -90,14 +90,14 @@ def _item(tokens: Tokens) -> Item:
         transform = _TRANSFORMS[tokens.take().text.lower()]
         if not tokens.take_sign("("):
             raise tokens.refusal(f"( after {transform}; as a field's name it needs double quotes")
-    field, aggregate = _aggregated_field(tokens, is_inside=transform is not None)
+    name, aggregate = _aggregated_field(tokens, is_inside=transform is not None)
     if transform is not None:
         if transform.endswith("derivative") and tokens.take_sign(","):
             unit_ns = _positive_duration_ns(tokens)
         _close(tokens)
     calculations = _calculations(tokens)
     alias = take_name(tokens, f"a {NAME_SYNTAX}") if tokens.take_word("AS") else None
-    return Item(field, aggregate, transform, unit_ns, calculations, alias or None)
+    return Item(name, aggregate, transform, unit_ns, calculations, alias or None)
 
 
 def _aggregated_field(tokens: Tokens, *, is_inside: bool) -> tuple[str, Aggregate | None]:
@@ -122,7 +122,7 @@ def _calculations(tokens: Tokens) -> tuple[Calculation, ...]:
     calculations: list[Calculation] = []
     while tokens.next.kind is Kind.SIGN and tokens.next.text in _ARITHMETIC:
         operator = _ARITHMETIC[tokens.next.text]
-        if operator in {"*", "/"} and any(earlier.operator in {"+", "-"} for earlier in calculations):
+        if operator in {"*", "/"} and calculations and calculations[-1].operator in {"+", "-"}:
             raise tokens.refusal("* and / before + and -")
         tokens.take()
         calculations.append(Calculation(operator, _signed_number(tokens)))
@@ -146,8 +146,8 @@ def _groups(tokens: Tokens) -> _Groups:
                     raise tokens.refusal("time(10m), once, and tags", first)
                 groups.window_ns = _positive_duration_ns(tokens)
                 _close(tokens)
-            elif name not in groups.tags:
-                groups.tags += (name,)
+            else:
+                groups.tags.append(name)
         if not tokens.take_sign(","):
             return groups
 

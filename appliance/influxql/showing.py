@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Iterable
+import heapq
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import groupby, islice
+from operator import itemgetter
 from typing import Final
 
+from appliance.influxql.costs import Context
 from appliance.influxql.finding import Source, find_sources
 from appliance.influxql.matching import key_test
-from appliance.influxql.port import IsVisible, Node
 from appliance.influxql.results import Table
 from appliance.influxql.statements import ShowFieldKeys, ShowMeasurements, ShowTagKeys, ShowTagValues
 
@@ -23,6 +26,10 @@ RETENTION_POLICIES: Final = Table(
 ShowStored = ShowMeasurements | ShowFieldKeys | ShowTagKeys | ShowTagValues
 """The statements that show what is stored."""
 
+ROW_BYTES: Final = 128
+SORTED_AT_ONCE: Final = 2_000
+"""The number of rows in one call of `sorted`. Meanwhile no other thread runs."""
+
 Row = tuple[str, ...]
 
 
@@ -31,45 +38,43 @@ def databases(wanted: str) -> Table:
     return Table("databases", ("name",), [(name,) for name in dict.fromkeys((DATABASE, wanted or DATABASE))])
 
 
-async def show(node: Node, is_visible: IsVisible | None, statement: ShowStored) -> list[Table]:
+async def show(context: Context, statement: ShowStored) -> Iterator[Table]:
     """Return what a statement shows of the series that may be seen. Raises StatementError, NotApplied."""
     condition = None if isinstance(statement, ShowFieldKeys) else statement.condition
-    sources = await find_sources(node, is_visible, statement.measurement, condition)
-    return await asyncio.to_thread(_tables, statement, sources)
+    return await find_sources(context, partial(_tables, context, statement), statement.measurement, condition)
 
 
-def _tables(statement: ShowStored, sources: list[Source]) -> list[Table]:
-    # InfluxDB takes LIMIT 0 for no limit.
-    limit = statement.limit or None
+def _tables(context: Context, statement: ShowStored, sources: Iterable[Source]) -> Iterator[Table]:
+    """Return a table for each name that has rows. The limit is for each table; LIMIT 0 means none, as in InfluxDB."""
+    columns, rows_of = _shown(context, statement)
+    rows: set[Row] = set()
+    for source in sources:
+        count = len(rows)
+        rows.update(rows_of(source))
+        context.memory.add((len(rows) - count) * ROW_BYTES)
+    unsorted = iter(rows)
+    runs = list(iter(lambda: sorted(islice(unsorted, SORTED_AT_ONCE)), []))
+    return (
+        Table(name, columns, (row[1:] for row in islice(named, statement.limit or None)))
+        for name, named in groupby(context.budget.checked(heapq.merge(*runs)), itemgetter(0))
+    )
+
+
+def _shown(context: Context, statement: ShowStored) -> tuple[Row, Callable[[Source], Iterable[Row]]]:
+    """Return the columns, and a function for the rows of a series. Each row begins with the name of its table."""
     match statement:
         case ShowMeasurements():
-            names = sorted({source.measurement for source in sources})[:limit]
-            return [Table("measurements", ("name",), [(name,) for name in names])] if names else []
+            return ("name",), lambda source: [("measurements", source.measurement)]
         case ShowFieldKeys():
-            return _by_measurement(sources, ("fieldKey", "fieldType"), _field, limit)
+            return ("fieldKey", "fieldType"), _field
         case ShowTagKeys():
-            return _by_measurement(
-                sources, ("tagKey",), lambda source: ((key,) for key in source.tags), limit
-            )
+            return ("tagKey",), lambda source: ((source.measurement, key) for key in source.tags)
         case ShowTagValues():
-            is_wanted = key_test(statement.key)
-            return _by_measurement(
-                sources,
-                ("key", "value"),
-                lambda source: (tag for tag in source.tags.items() if is_wanted(tag[0])),
-                limit,
+            is_wanted = key_test(statement.key, context.budget)
+            return ("key", "value"), lambda source: (
+                (source.measurement, key, value) for key, value in source.tags.items() if is_wanted(key)
             )
 
 
 def _field(source: Source) -> Iterable[Row]:
-    return ((source.field, "integer" if source.is_integer else "float"),)
-
-
-def _by_measurement(
-    sources: list[Source], columns: Row, rows_of: Callable[[Source], Iterable[Row]], limit: int | None
-) -> list[Table]:
-    """Return a table for each measurement that has rows. The limit is for each of them."""
-    found: dict[str, set[Row]] = {}
-    for source in sources:
-        found.setdefault(source.measurement, set()).update(rows_of(source))
-    return [Table(name, columns, sorted(rows)[:limit]) for name, rows in sorted(found.items()) if rows]
+    return [(source.measurement, source.field, "integer" if source.is_integer else "float")]

@@ -1,4 +1,4 @@
-"""Changes between the values of a column, and arithmetic on it. Pure functions."""
+"""Changes between the values of a column, and arithmetic on it."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Final
 
 from appliance.influxql.statements import Arithmetic, Calculation, Transform
 from appliance.influxql.windows import Value
+from appliance.node.budget import Budget
 
 
 def _divide(left: int | float, right: int | float) -> int | float:
@@ -24,30 +25,32 @@ _OPERATIONS: Final[dict[Arithmetic, Callable[[int | float, int | float], int | f
 }
 
 
-def transform(points: Iterable[tuple[int, Value]], how: Transform, unit_ns: int) -> dict[int, Value]:
-    """Return the change from each value to the next, by the time of the later one.
+class Changes:
+    """The change from each value of a column to the next, in the order of the answer."""
 
-    points: in the order of the answer. Those without a value, and those at the time of the last one, are left out.
-    """
-    changes: dict[int, Value] = {}
-    before: tuple[int, int | float] | None = None
-    for time, value in points:
+    def __init__(self, how: Transform, unit_ns: int) -> None:
+        self._unit_ns = unit_ns if how.endswith("derivative") else None
+        self._takes_negative = not how.startswith("non_negative")
+        self._before: tuple[int, int | float] | None = None
+
+    def step(self, time: int, value: Value) -> Value:
+        """Return the change that a value brings, if any. A second value at one time is left out."""
+        before = self._before
         if value is None or (before is not None and before[0] == time):
-            continue
-        if before is not None:
-            change = value - before[1]
-            if how.endswith("derivative"):
-                change = change / (abs(time - before[0]) / unit_ns)
-            if change >= 0 or not how.startswith("non_negative"):
-                changes[time] = change
-        before = time, value
-    return changes
+            return None
+        self._before = time, value
+        if before is None:
+            return None
+        change = value - before[1]
+        if self._unit_ns is not None:
+            change = change / (abs(time - before[0]) / self._unit_ns)
+        return change if change >= 0 or self._takes_negative else None
 
 
-def calculate(column: Sequence[Value], calculations: Iterable[Calculation]) -> list[Value]:
+def calculate(column: Sequence[Value], calculations: Iterable[Calculation], budget: Budget) -> list[Value]:
     """Apply the arithmetic to a column. Missing values stay missing, and results that overflow become missing."""
     values = list(column)
-    for step in calculations:
+    for step in budget.checked(calculations):
         apply = _OPERATIONS[step.operator]
         values = [None if value is None else _bounded(apply(value, step.number)) for value in values]
     return [None if value is None or not math.isfinite(value) else value for value in values]

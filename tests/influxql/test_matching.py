@@ -8,6 +8,7 @@ from appliance.influxql.matching import tags_test, text_test
 from appliance.influxql.series_tags import measurement_and_field, tags_of
 from appliance.influxql.statements import AllOf, AnyOf, Pattern, TagCondition
 from appliance.influxql.tokens import StatementError
+from appliance.node.budget import Budget
 from appliance.series_names import series_name
 
 
@@ -28,15 +29,16 @@ def test_an_entity_of_home_assistant_has_its_tags() -> None:
 def test_conditions_take_a_missing_tag_as_empty() -> None:
     is_pi, is_cpu = TagCondition("host", "=~", Pattern("^(?i)PI$")), TagCondition("cpu", "!=", "")
     assert [
-        tags_test(AllOf((is_pi, is_cpu)))(tags) for tags in ({"host": "pi"}, {"host": "pi", "cpu": "0"})
+        tags_test(AllOf((is_pi, is_cpu)), Budget())(tags)
+        for tags in ({"host": "pi"}, {"host": "pi", "cpu": "0"})
     ] == [
         False,
         True,
     ]
-    assert tags_test(AnyOf((is_pi, is_cpu)))({"host": "pi"})
+    assert tags_test(AnyOf((is_pi, is_cpu)), Budget())({"host": "pi"})
 
 
 @pytest.mark.parametrize("pattern", ["(", "((a{100}){100}){100}", "(?<=a)b"])
 def test_a_bad_regular_expression_is_refused(pattern: str) -> None:
     with pytest.raises(StatementError, match="is refused: "):
-        text_test(Pattern(pattern))
+        text_test(Pattern(pattern), Budget())

@@ -5,10 +5,16 @@ from __future__ import annotations
 import pytest
 
 from appliance.influxql.statements import Calculation, Transform
-from appliance.influxql.transforming import calculate, transform
+from appliance.influxql.transforming import Changes, calculate
 from appliance.influxql.windows import Value
+from appliance.node.budget import Budget
 
 POINTS: list[tuple[int, Value]] = [(0, 5), (10, None), (20, 9), (20, 50), (30, 7)]
+
+
+def transform(points: list[tuple[int, Value]], how: Transform, unit_ns: int) -> dict[int, Value]:
+    changes = Changes(how, unit_ns)
+    return {time: change for time, value in points if (change := changes.step(time, value)) is not None}
 
 
 @pytest.mark.parametrize(
@@ -29,6 +35,6 @@ def test_a_derivative_counts_time_forward_in_a_reversed_answer() -> None:
 
 
 def test_arithmetic_keeps_gaps_and_divides_by_zero_as_influxdb_does() -> None:
-    assert calculate([2, None, 5], [Calculation("*", 3), Calculation("-", 1)]) == [5, None, 14]
-    assert calculate([2, None], [Calculation("/", 0)]) == [0, None]
-    assert calculate([3], [Calculation("/", 2)]) == [1.5]
+    assert calculate([2, None, 5], [Calculation("*", 3), Calculation("-", 1)], Budget()) == [5, None, 14]
+    assert calculate([2, None], [Calculation("/", 0)], Budget()) == [0, None]
+    assert calculate([3], [Calculation("/", 2)], Budget()) == [1.5]
