@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -12,7 +14,10 @@ from pathlib import Path
 import pytest
 from paho.mqtt import publish
 
-PROGRAM = Path("/usr/sbin/mosquitto")
+PROGRAM = Path(
+    shutil.which("mosquitto") or shutil.which("mosquitto", path=f"{sys.prefix}/bin") or "/usr/sbin/mosquitto"
+)
+"""The installed broker, or the one that script/setup unpacks."""
 
 CONFIGURATION = """
 listener {port} 127.0.0.1
@@ -30,7 +35,7 @@ class Mosquitto:
 
     def __init__(self, folder: Path, settings: str = "") -> None:
         if not PROGRAM.exists():
-            pytest.skip("there is no mosquitto: apt-get install mosquitto")
+            pytest.skip("there is no mosquitto: script/setup --unpack mosquitto")
         with socket.socket() as free:
             free.bind(("127.0.0.1", 0))
             self.port = free.getsockname()[1]
