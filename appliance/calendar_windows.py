@@ -122,7 +122,7 @@ def parse_step(text: str) -> Step:
     match = _CALENDAR_STEP.fullmatch(text.strip())
     if match is None:
         try:
-            step = Step(nano=parse_duration(text))
+            step = Step(nano=parse_duration(text, has_weeks=False))
         except ValueError as error:
             raise ValueError(
                 f"{text!r} is not a width like '15m'; units are ns, us, ms, s, m (minutes), h, d, and in whole "

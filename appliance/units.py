@@ -44,6 +44,11 @@ DURATION_UNITS: Final = {
     "y": 365 * 86_400 * 10**9,
 }
 
+_DURATION_UNITS_WITH_WEEKS: Final = dict(
+    sorted([*DURATION_UNITS.items(), ("w", 7 * DURATION_UNITS["d"])], key=lambda item: item[1])
+)
+"""Weeks are read but never written: the names of roll-ups hold `7d`."""
+
 _NUMBER: Final = re.compile(r"(\d{1,18}(?:\.\d{1,9})?)\s*([A-Za-z]*)", re.ASCII)
 
 
@@ -54,12 +59,13 @@ def parse_size(value: object) -> Size:
     return Size(_scaled(value, SIZE_UNITS, what="a size", example="64MiB"))
 
 
-def parse_duration(value: object) -> Duration:
-    """Return the nanoseconds of `500ms`, `1.5s` or `2h`.
+def parse_duration(value: object, *, has_weeks: bool = True) -> Duration:
+    """Return the nanoseconds of `500ms`, `1.5s`, `2h` or `1w`.
 
     The unit is required, because a bare 5 could mean anything.
     """
-    return Duration(_scaled(value, DURATION_UNITS, what="a duration", example="500ms"))
+    units = _DURATION_UNITS_WITH_WEEKS if has_weeks else DURATION_UNITS
+    return Duration(_scaled(value, units, what="a duration", example="500ms"))
 
 
 def format_duration(duration_ns: int) -> str:

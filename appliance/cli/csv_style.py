@@ -14,7 +14,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.cli.spreadsheet_locales import Marks
-from appliance.cli.times import NANO, TIME_UNIX_NANO_MIN, format_time
+from appliance.cli.times import format_time
+from appliance.iso_times import NANO, TIME_UNIX_NANO_MIN
 from appliance.spreadsheet_text import to_spreadsheet
 
 BYTE_ORDER_MARK: Final = "\ufeff"

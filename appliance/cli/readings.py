@@ -27,13 +27,14 @@ from appliance.cli.common import (
 from appliance.cli.output import Row, emit, emit_forever, emit_one, reading_rows
 from appliance.cli.retention_warning import count_dropped_of_one, note_dropped
 from appliance.cli.time_options import StepType, TimeType, zone_option
-from appliance.cli.times import TIME_UNIX_NANO_MIN, format_time
+from appliance.cli.times import format_time
 from appliance.cli.values import parse_value
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed
 from appliance.client.methods import GET_LATEST, LIST_SERIES, QUERY, WRITE
 from appliance.client.watcher import watch_readings
 from appliance.errors import NotFound
+from appliance.iso_times import TIME_UNIX_NANO_MIN
 from appliance.units import Duration
 from raftberry.v1 import reading_pb2
 

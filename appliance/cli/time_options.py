@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import click
 
 from appliance.calendar_windows import Step, find_zone, parse_step
-from appliance.cli.times import has_zone, parse_time_or_age
+from appliance.iso_times import BareNumber, lacks_zone, read_time
 from appliance.units import parse_duration
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -19,7 +19,7 @@ _ZONE: Final = "raftberry.zone"
 
 
 class TimeType(click.ParamType[int]):
-    """A time as parse_time_or_age reads it, in the zone of --timezone or else in UTC. Becomes nanoseconds."""
+    """A time as read_time reads it, in the zone of --timezone or else in UTC. Becomes nanoseconds."""
 
     name = "TIME"
 
@@ -29,10 +29,12 @@ class TimeType(click.ParamType[int]):
         text = str(value)
         zone = ctx.meta.get(_ZONE) if ctx else None
         try:
-            found = parse_time_or_age(text, now_unix_nano=time.time_ns(), zone=zone)
+            found = read_time(
+                text, now_unix_nano=time.time_ns(), zone=zone, number=BareNumber.SECONDS_OR_NANOSECONDS
+            )
         except ValueError as error:
             self.fail(str(error), param, ctx)
-        if zone is None and not has_zone(text):
+        if zone is None and lacks_zone(text):
             click.echo(f"raftberry: {text!r} names no time zone: it is taken as UTC", err=True)
         return found
 

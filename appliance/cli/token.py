@@ -10,8 +10,9 @@ import click
 
 from appliance.cli.common import DurationType, connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit, emit_one
-from appliance.cli.times import TIME_UNIX_NANO_MAX, Instant
+from appliance.cli.times import Instant
 from appliance.client.methods import CREATE_TOKEN, GET_AUTHORITY, LIST_TOKENS, REVOKE_TOKEN
+from appliance.iso_times import TIME_UNIX_NANO_MAX
 from appliance.units import Duration
 from raftberry.v1 import access_pb2, join_pb2
 

@@ -14,6 +14,8 @@ from appliance.errors import InvalidArgument
 SPAN_MS_MAX: Final = 1e13
 """Some three hundred years. A longer span is a mistake."""
 
+DIGITS_MAX: Final = 40
+
 SERIES_MAX: Final = 20
 """The most series that one request may name."""
 
@@ -29,7 +31,7 @@ def whole(request: Request, field: str, *, default: int, high: int, low: int = 0
     text = request.query_params.get(field)
     if text is None:
         return default
-    if not (text.isascii() and text.isdigit() and low <= int(text[:12]) <= high):
+    if not (text.isascii() and text.isdigit() and len(text) <= DIGITS_MAX and low <= int(text) <= high):
         raise InvalidArgument(field, f"{text[:40]!r} is not a whole number from {low} to {high}")
     return int(text)
 

@@ -5,29 +5,24 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Iterable
-from datetime import UTC
 from typing import Final
 from zoneinfo import ZoneInfo
 
 from starlette.requests import Request
 
-from appliance.calendar_windows import TIME_MAX, TIME_MIN, CalendarWindows, Step, parse_step
+from appliance.calendar_windows import CalendarWindows, Step, parse_step
 from appliance.errors import InvalidArgument
-from appliance.iso_times import parse_iso_time
+from appliance.iso_times import BareNumber, read_time
 from appliance.limits import NAME_BYTES_MAX
 from appliance.node.reads.series_search import Search
 from appliance.state import Aggregation, QuerySpec
-from appliance.units import parse_duration
 from appliance.web.parameters import time_zone, whole
 
 FORMATS: Final = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
 PARAMETERS: Final = ("sensor", "metric", "start", "end", "aggregate", "step", "timezone", "limit", "format")
 AGGREGATES: Final = {each.name.lower(): each for each in Aggregation if each is not Aggregation.RAW}
 LIMIT_MAX: Final = 2**32 - 1
-NS_PER_MS: Final = 1_000_000
-YEAR_MS: Final = 365 * 86_400_000
 
-_MILLISECONDS: Final = re.compile(r"-?\d{1,18}", re.ASCII)
 _LOST_PLUS: Final = re.compile(r"(:\d\d(?:\.\d+)?) (\d\d:?\d\d)", re.ASCII)
 """A time zone whose `+` was lost: in a URL, a `+` that is not written as %2B means a space."""
 
@@ -46,8 +41,9 @@ def readings_spec(request: Request, find: Find) -> tuple[QuerySpec, str]:
     sensor = _pattern(request, "sensor")
     metric = _pattern(request, "metric")
     zone = time_zone(request, "timezone")
-    start = _moment(request, "start", zone)
-    end = _moment(request, "end", zone)
+    now_ns = time.time_ns()
+    start = _moment(request, "start", zone, now_ns)
+    end = _moment(request, "end", zone, now_ns)
     if start is not None and end is not None and end < start:
         raise InvalidArgument("end", f"{asked['end'][:40]!r} lies before the start, {asked['start'][:40]!r}")
     aggregate = _choice(request, "aggregate", AGGREGATES)
@@ -95,29 +91,13 @@ def _step(request: Request) -> Step | None:
         raise InvalidArgument("step", str(error)) from error
 
 
-def _moment(request: Request, field: str, zone: ZoneInfo | None) -> int | None:
+def _moment(request: Request, field: str, zone: ZoneInfo | None, now_ns: int) -> int | None:
     """Return a time in nanoseconds since 1970. None if the parameter is missing or empty."""
-    text = request.query_params.get(field, "").strip()[:60]
+    text = request.query_params.get(field, "").strip()
     if not text:
         return None
+    text = _LOST_PLUS.sub(r"\1+\2", text)
     try:
-        found = _nanoseconds(text, zone)
+        return read_time(text, now_unix_nano=now_ns, zone=zone, number=BareNumber.MILLISECONDS)
     except ValueError as error:
-        raise InvalidArgument(
-            field, f"{error}; milliseconds since 1970 and -7d are understood too"
-        ) from error
-    if not TIME_MIN <= found <= TIME_MAX:
-        raise InvalidArgument(field, f"{text!r} is outside the years 1677 to 2262; numbers are milliseconds")
-    return found
-
-
-def _nanoseconds(text: str, zone: ZoneInfo | None) -> int:
-    if text == "now":
-        return time.time_ns()
-    if text.startswith("-") and text[-1].isalpha():
-        return time.time_ns() - parse_duration(text[1:])
-    if _MILLISECONDS.fullmatch(text):
-        if 0 < int(text) < YEAR_MS:
-            raise ValueError(f"{text} ms lie in 1970: are these seconds?")
-        return int(text) * NS_PER_MS
-    return parse_iso_time(_LOST_PLUS.sub(r"\1+\2", text), zone or UTC)
+        raise InvalidArgument(field, str(error)) from error

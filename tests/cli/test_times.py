@@ -6,9 +6,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.cli.times import format_time, parse_time, parse_time_or_age
-from appliance.units import parse_duration, parse_size
+from appliance.calendar_windows import parse_step
+from appliance.cli.times import format_time
+from appliance.iso_times import BareNumber, read_time
+from appliance.units import format_duration, parse_duration, parse_size
 from tests.cli.conftest import Raftberry
+
+WEEK_NS = 7 * 86_400 * 10**9
+
+
+def parse_time(text: str, number: BareNumber = BareNumber.SECONDS_OR_NANOSECONDS) -> int:
+    return read_time(text, now_unix_nano=2 * WEEK_NS, zone=None, number=number)
 
 
 @pytest.mark.parametrize(
@@ -44,9 +52,34 @@ def test_a_formatted_time_is_read_as_the_same_time(time_unix_nano: int) -> None:
     assert parse_time(format_time(time_unix_nano, separator=" ", suffix="")) == time_unix_nano
 
 
-def test_an_age_counts_back_from_now() -> None:
-    assert parse_time_or_age("-1m", now_unix_nano=10**12) == 10**12 - 60 * 10**9
-    assert parse_time_or_age("now", now_unix_nano=5) == 5
+@pytest.mark.parametrize("number", BareNumber)
+def test_commands_and_http_read_all_but_bare_numbers_alike(number: BareNumber) -> None:
+    texts = ("now", " now ", "-1w", " -1.5w ", "-1m", "1970-01-08")
+    expected = [2 * WEEK_NS, 2 * WEEK_NS, WEEK_NS, WEEK_NS // 2, 2 * WEEK_NS - 60 * 10**9, WEEK_NS]
+    assert [parse_time(text, number) for text in texts] == expected
+    for text in ("-1x", "-99999w", "1970-01-08" + " " * 100 + "x", "9" * 100_000):
+        with pytest.raises(ValueError, match=r"^.{10,200}$"):
+            parse_time(text, number)
+
+
+def test_a_bare_number_in_http_is_milliseconds() -> None:
+    assert parse_time("1700000000000.5", BareNumber.MILLISECONDS) == 1_700_000_000_000_500_000
+    assert parse_time("-5", BareNumber.MILLISECONDS) == -5_000_000
+    with pytest.raises(ValueError, match="are these seconds"):
+        parse_time("1700000000", BareNumber.MILLISECONDS)
+
+
+def test_weeks_are_read_but_never_written_and_windows_take_whole_ones() -> None:
+    assert format_duration(parse_duration("1w")) == "7d"
+    with pytest.raises(ValueError, match="in whole numbers w"):
+        parse_step("1.5w")
+
+
+def test_a_query_takes_weeks(raftberry: Raftberry) -> None:
+    raftberry("write", "a", "t", "1", "--time", "-2w")
+    raftberry("write", "a", "t", "2", "--time", "-6d")
+    for span in (("--start", "-1w"), ("--last", "1w")):
+        assert len(raftberry("query", "a", *span, "-o", "jsonl").out.splitlines()) == 1
 
 
 def test_a_time_without_a_zone_is_said_to_be_utc(raftberry: Raftberry) -> None:

@@ -19,7 +19,6 @@ from google.protobuf.message import DecodeError
 
 from appliance.api.failures import status_of
 from appliance.api.write_request import sequence_of, write_operation
-from appliance.cli.times import parse_time, parse_time_or_age
 from appliance.config import load, parse_members
 from appliance.consensus.plausible import implausible
 from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
@@ -37,6 +36,7 @@ from appliance.importing.opening import check_is_text
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused
 from appliance.importing.table import read_table
+from appliance.iso_times import BareNumber, read_time
 from appliance.model import DEFLATED, Configuration, Entry, HardState, Member, MemberId, PeerMemory, Position
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.peers.founding import Founder, FoundingDesk, decide_founding, decode_answer
@@ -495,8 +495,8 @@ TARGETS: Final[dict[str, Target]] = {
             parse_size,
             parse_duration,
             parse_members,
-            parse_time,
-            lambda t: parse_time_or_age(t, now_unix_nano=0),
+            lambda t: read_time(t, now_unix_nano=0, zone=None, number=BareNumber.SECONDS_OR_NANOSECONDS),
+            lambda t: read_time(t, now_unix_nano=0, zone=None, number=BareNumber.MILLISECONDS),
         ),
         [b"64MiB", b"1.5s", b"n1=a:1", b"2026-01-31T12:00:00.5+02:00", b"-1h", b"1700000000"],
         words=[b"9" * 5_000, b".", b"e", b"inf", b"\xd9\xa1", b" ", b"-"],
