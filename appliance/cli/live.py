@@ -169,7 +169,5 @@ def _value_table(values: Sequence[Row], value_count: int) -> Table:
     for title in VALUE_COLUMNS:
         table.add_column(title, justify="right" if title == "value" else "left")
     for row in values:
-        value = row["value"]
-        text = f"{value:,.3f}".rstrip("0").rstrip(".") if isinstance(value, float) else str(value)
-        table.add_row(str(row["sensor"]), str(row["metric"]), text, readable("time", row["time"]))
+        table.add_row(*(Text(readable(column, row[column])) for column in VALUE_COLUMNS))
     return table

@@ -6,6 +6,7 @@ Invariant: no control character reaches the terminal. Long values are shortened 
 from __future__ import annotations
 
 import math
+import re
 import struct
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -23,6 +24,13 @@ VALUE_WIDTH_MAX: Final = 60
 ALIGNED_ROWS: Final = 1_000
 """The number of rows whose widths are known before the first is printed. A wider row after them is not aligned."""
 
+WRITTEN_DIGITS_MAX: Final = 12
+"""The most digits of a value that is never rounded. A difference of two readings has more."""
+
+NOISE_SHARE_MAX: Final = 1e-6
+"""The largest part of a value that is taken for a rounding error."""
+
+_RUN: Final = re.compile("0{4,}|9{4,}")
 _RATE: Final = "readings_per_second"
 _FLOAT32: Final = struct.Struct("<f")
 
@@ -72,7 +80,10 @@ def human_size(size_bytes: float) -> str:
 
 
 def human_number(value: float) -> str:
-    """Return a number with the digits that it has: 21.2 for what a sensor of 32 bits sent as 21.200000762939453."""
+    """Return a number with the digits that it has, without those that binary fractions add.
+
+    That is 21.2 for what a sensor of 32 bits sent as 21.200000762939453, and 8.023 for 8458.023 - 8450.
+    """
     if value.is_integer() and abs(value) < 1e15:
         return str(int(value))
     try:
@@ -80,11 +91,24 @@ def human_number(value: float) -> str:
     except OverflowError:
         is_short = False
     if not is_short or not math.isfinite(value):
-        return f"{value:.15g}"
+        text = f"{value:.15g}"
+        return _without_noise(value, text) if "0000" in text or "9999" in text else text
     texts = (f"{value:.{digits}g}" for digits in (6, 7, 8))
     return next(
         (text for text in texts if _FLOAT32.unpack(_FLOAT32.pack(float(text)))[0] == value), f"{value:.9g}"
     )
+
+
+def _without_noise(value: float, text: str) -> str:
+    """Return the value's text, rounded if it is long and has a run of 0 or 9 that only a rounding error follows."""
+    decimals = text.partition(".")[2]
+    if "e" in text or len(text.replace(".", "").lstrip("-0")) <= WRITTEN_DIGITS_MAX:
+        return text
+    for run in _RUN.finditer(decimals):
+        rounded = round(value, run.start())
+        if math.isclose(rounded, value, rel_tol=NOISE_SHARE_MAX):
+            return f"{rounded:.15g}"
+    return text
 
 
 def _is_number(value: object) -> bool:
