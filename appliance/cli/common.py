@@ -16,6 +16,8 @@ from appliance.addresses import split_address
 from appliance.cli.output import FORMATS
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX, ClientCredentials
+from appliance.client.failures import Unreachable
+from appliance.client.reasons import NO_PLAINTEXT
 from appliance.errors import ConfigurationError, InvalidArgument
 from appliance.node.access.tokens import parse_token
 from appliance.units import DURATION_UNITS, Duration, format_duration, parse_duration
@@ -32,6 +34,10 @@ COUNTER_MAX: Final = (1 << 64) - 1
 DEFAULT_ENDPOINT: Final = "127.0.0.1:7440"
 LOCAL_SOCKET: Final = Path("/run/raftberry/raftberry.sock")
 """The socket of the node that runs as a service here. Root and the group raftberry need no token."""
+
+USE_SUDO: Final = (
+    "use sudo: the node on this machine is secured. Or give a token, with --token or RAFTBERRY_TOKEN"
+)
 
 _TOKEN: Final = "raftberry.token"
 _AUTHORITY: Final = "raftberry.authority"
@@ -126,7 +132,7 @@ _FILLED_BY: Final = {
 
 
 def _in_its_words(command: Command) -> Command:
-    """Make errors about a field of the request name the argument that set it."""
+    """Make errors speak of the command line: of the argument that set a request's field, and of a missing sudo."""
 
     @wraps(command)
     def speaking(*positional: Any, **named: Any) -> Any:
@@ -137,6 +143,11 @@ def _in_its_words(command: Command) -> Command:
             if parameter is None:
                 raise
             raise click.BadParameter(error.description, param=parameter) from error
+        except Unreachable as error:
+            source = click.get_current_context().get_parameter_source("endpoints")
+            if source is ParameterSource.DEFAULT and NO_PLAINTEXT in str(error):
+                raise Unreachable(USE_SUDO) from error
+            raise
 
     return cast("Command", speaking)
 

@@ -16,9 +16,8 @@ _NO_TLS: Final = (
     "token), or another program"
 )
 _WEB_PORT: Final = "what listens there speaks no gRPC: a node's web port, or another program"
-_NO_PLAINTEXT: Final = (
-    "what listens there does not speak to us in plaintext: a secured node (give --ca or a token), or another "
-    "program; on a node itself, use sudo"
+NO_PLAINTEXT: Final = (
+    "it seems to be a secured node: use sudo on the node itself (without --endpoint), or give --ca or a token"
 )
 _ENDED: Final = (
     "what listens there ended the encrypted connection: a node's peer port (clients have another, 7440), or another "
@@ -59,5 +58,5 @@ def reason_of(details: str, *, is_encrypted: bool) -> str:
         if part in details:
             return reason
     if any(part in details for part in _BROKEN):
-        return _ENDED if is_encrypted else _NO_PLAINTEXT
+        return _ENDED if is_encrypted else NO_PLAINTEXT
     return details.rpartition("last error: ")[2] or "no connection"

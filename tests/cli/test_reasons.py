@@ -15,6 +15,7 @@ import grpc
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from appliance.cli import common
 from appliance.client.reasons import reason_of
 from appliance.model import ClusterId, MemberId
 from appliance.security.keyring import Authority
@@ -101,8 +102,20 @@ def test_plaintext_to_a_secured_node_asks_for_its_ca(raftberry: Raftberry) -> No
     with secured_node(Authority.create(CLUSTER)) as address:
         result = raftberry("latest", "-e", address)
     assert result.status == 3
-    assert "a secured node (give --ca or a token)" in result.err
-    assert "use sudo" in result.err
+    assert "a secured node: use sudo" in result.err
+    assert "give --ca or a token" in result.err
+
+
+@pytest.mark.parametrize("command", ["status", "latest"])
+def test_a_command_without_sudo_on_a_secured_node_says_first_to_use_sudo(
+    raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    monkeypatch.delenv("RAFTBERRY_ENDPOINTS")
+    with secured_node(Authority.create(CLUSTER)) as address:
+        monkeypatch.setattr(common, "default_endpoint", lambda: address)
+        result = raftberry(command)
+    assert result.status == 3
+    assert result.err.startswith("raftberry: use sudo: ")
 
 
 def test_the_ca_of_another_cluster_is_named_as_the_cause(raftberry: Raftberry, tmp_path: Path) -> None:
@@ -183,5 +196,5 @@ def test_doctor_does_not_advise_to_start_a_node_that_may_run(raftberry: Raftberr
     with secured_node(Authority.create(CLUSTER)) as address:
         result = raftberry("doctor", "-e", address, "-o", "json")
     (node,) = [row for row in json.loads(result.out) if row["what"] == "node"]
-    assert "a secured node (give --ca or a token)" in node["found"]
+    assert "a secured node: use sudo" in node["found"]
     assert node["advice"] == "if it does not run: systemctl start raftberry"
