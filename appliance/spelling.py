@@ -14,6 +14,8 @@ from unicodedata import is_normalized, normalize
 from appliance.limits import NAME_BYTES_MAX
 
 _FORM: Final = "NFC"
+_MICRO: Final = "\N{MICRO SIGN}"
+_MU: Final = "\N{GREEK SMALL LETTER MU}"
 
 KeepsSpelling = Callable[[str, str], object]
 """A function that says whether the series with exactly this sensor and metric keeps its uncomposed names."""
@@ -28,6 +30,11 @@ def composed(text: str, bytes_max: int = NAME_BYTES_MAX) -> str:
         return text
     result = normalize(_FORM, text)
     return result if len(result.encode("utf-8", "surrogatepass")) <= bytes_max else text
+
+
+def is_same_unit(one: str, other: str) -> bool:
+    """Return whether two units differ in spelling at most. The micro sign and the Greek mu look the same."""
+    return normalize(_FORM, one).replace(_MU, _MICRO) == normalize(_FORM, other).replace(_MU, _MICRO)
 
 
 def spellings(text: str, bytes_max: int = NAME_BYTES_MAX) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from appliance.limits import NAME_BYTES_MAX
-from appliance.spelling import composed, kept_name, spellings
+from appliance.spelling import composed, is_same_unit, kept_name, spellings
 
 SPELLED, COMPOSED = "Tu\u0308r", "T\u00fcr"
 LONGER = "\u0958"
@@ -49,3 +49,9 @@ def test_only_a_stored_series_keeps_its_spelling(stored: set[tuple[str, str]], k
 
     assert kept_name(find, SPELLED, "t") == kept
     assert kept_name(find, COMPOSED, "t") == (COMPOSED, "t")
+
+
+def test_the_micro_sign_and_the_greek_mu_are_one_unit() -> None:
+    assert is_same_unit("\u00b5g/m³", "\u03bcg/m³")
+    assert is_same_unit("k\u2126", "k\u03a9")
+    assert not is_same_unit("\u00b5g/m³", "mg/m³")

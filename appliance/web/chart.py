@@ -24,6 +24,7 @@ from appliance.web.alarms import Alarms
 from appliance.web.parameters import milliseconds, series_part, time_zone, whole
 from appliance.web.port import Node, QueryResult
 from appliance.web.read_slots import Turns
+from appliance.web.values import SAFE_INTEGER_MAX
 
 POINTS_MAX: Final = 2_000
 NS_PER_MS: Final = 1_000_000
@@ -85,6 +86,7 @@ async def get_chart(request: Request) -> Response:
     A span with few readings gives {step_ms: 0, times_ms, values}. Any other gives {step_ms, times_ms, min, mean, max,
     last}. NaN and infinities are null, and `left_out_count` is their number. `exists` says whether there is such a
     series. `increase` is what a meter counted in the span. `limits` are those of the alarms that watch the series.
+    `exact` repeats as text the columns, and the increase, that hold integers too large for JavaScript.
     """
     asked = _chart_request(request)
     node: Node = request.app.state.node
@@ -106,7 +108,23 @@ async def get_chart(request: Request) -> Response:
         "limits": alarms.limits_of((asked.sensor, asked.metric)),
         "left_out_count": drawn.count(None),
     }
+    if exact := _as_text_where_large(answer):
+        answer["exact"] = exact
     return JSONResponse({**named, **answer})
+
+
+def _as_text_where_large(answer: dict[str, Any]) -> dict[str, Any]:
+    exact: dict[str, Any] = {}
+    for name in ("values", "min", "max", "last"):
+        if any(map(_is_large, answer.get(name, ()))):
+            exact[name] = list(map(str, answer[name]))
+    if _is_large(answer.get("increase")):
+        exact["increase"] = str(answer["increase"])
+    return exact
+
+
+def _is_large(value: float | None) -> bool:
+    return isinstance(value, int) and abs(value) > SAFE_INTEGER_MAX
 
 
 async def _raw(node: Node, asked: ChartRequest) -> dict[str, Any] | None:

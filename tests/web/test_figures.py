@@ -50,6 +50,9 @@ def said(folder: Path, expression: str, **environment: str) -> object:
         (0.00123456, "flow", "l/s", "0.001235 l/s"),
         ("nan", "temperature", "°C", "NaN"),
         ("9007199254740993", "pulses", "", "9,007,199,254,740,993"),
+        (2**53, "pulses", "", "9,007,199,254,740,992"),
+        (7, "\u03bcg/m³", "", "7 \u00b5g/m³"),
+        (7, "dust", "\u03bcg/m³", "7 \u00b5g/m³"),
         (None, "temperature", "°C", "–"),
     ],
 )

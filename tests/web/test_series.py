@@ -194,3 +194,21 @@ async def test_a_chart_says_what_a_meter_counted_and_which_limits_are_watched(me
     assert answer["limits"] == [{"alarm": "high", "condition": "above", "limit": 100}]
     assert "increase" not in other
     assert other["limits"] == []
+
+
+async def test_a_chart_repeats_as_text_the_integers_that_javascript_would_round() -> None:
+    large = 2**53 + 1
+    cluster = Cluster()
+    cluster.apply(
+        write(
+            [n * 10**6 for n in range(12)], [1, *range(large + 1, large + 12)], integer=True, metric="m_total"
+        )
+    )
+    asked = {"sensor": "s", "metric": "m_total", "start": "0", "end": "1000"}
+    async with client(StateNode(cluster)) as http:
+        raw = (await http.get("/api/v1/chart", params=asked)).json()
+        windows = (await http.get("/api/v1/chart", params={**asked, "points": "10"})).json()
+        small = (await http.get("/api/v1/chart", params={**asked, "end": "1"})).json()
+    assert raw["exact"] == {"values": list(map(str, raw["values"])), "increase": str(large + 10)}
+    assert windows["exact"]["max"] == windows["exact"]["last"] == [str(large + 11)]
+    assert "exact" not in small

@@ -7,6 +7,16 @@ import { keyOf } from "./series.js";
 
 const TITLES = ["Series", "Minimum", "Mean", "Maximum", "Last", "Increase", "Points", ""];
 
+// A column that holds integers above 2^53 comes as text.
+const exactly = (value) => (typeof value === "string" ? BigInt(value) : value);
+
+function meanOf(values) {
+  const sum = values.map(exactly).reduce((a, b) => a + b);
+  if (typeof sum === "number") return sum / values.length;
+  const count = BigInt(values.length);
+  return String((2n * sum + (sum < 0n ? -count : count)) / (2n * count));
+}
+
 export class Figures {
   constructor() {
     this.rows = new Map();
@@ -67,16 +77,25 @@ class Row {
   }
 
   show(answer, [begin, end], hasMeter) {
-    const { sensor, metric, unit, step_ms, values, increase } = answer;
+    const {
+      sensor,
+      metric,
+      unit,
+      step_ms,
+      values,
+      min,
+      mean: means,
+      max,
+      last: lasts,
+      increase,
+    } = { ...answer, ...answer.exact };
     const known = (column) => column.filter((each) => each !== null);
-    const [low, mean, high, last] = (
-      step_ms ? [answer.min, answer.mean, answer.max, answer.last] : [values, values, values, values]
-    ).map(known);
+    const [low, mean, high, last] = (step_ms ? [min, means, max, lasts] : [values, values, values, values]).map(known);
     const found = mean.length
       ? [
-          low.reduce((a, b) => Math.min(a, b)),
-          mean.reduce((a, b) => a + b, 0) / mean.length,
-          high.reduce((a, b) => Math.max(a, b)),
+          low.reduce((a, b) => (exactly(b) < exactly(a) ? b : a)),
+          meanOf(mean),
+          high.reduce((a, b) => (exactly(b) > exactly(a) ? b : a)),
           last.at(-1),
         ]
       : Array(4).fill(null);

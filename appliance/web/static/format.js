@@ -24,7 +24,7 @@ const date = times({ dateStyle: "medium" });
 
 const DAY_MS = 86400e3;
 const YEAR_MS = 365.25 * DAY_MS;
-const EXPONENT_FROM = 1e15;
+const EXPONENT_ABOVE = 2 ** 53;
 const EXPONENT_BELOW = 1e-6;
 
 export const count = (value) => (Number.isFinite(value) ? whole.format(value) : MISSING);
@@ -126,12 +126,15 @@ const UNITS = new Set(
   ).split(" "),
 );
 
-export const isUnit = (metric) => UNITS.has(metric);
+// The Greek mu and the micro sign look the same, and programs send both.
+const withMicroSign = (unit) => unit.replaceAll("\u03bc", "\u00b5");
+
+export const isUnit = (metric) => UNITS.has(withMicroSign(metric));
 
 // The series' own; else what the metric says of itself.
 export function unitOf(metric, unit) {
-  if (unit) return unit;
-  if (isUnit(metric)) return metric;
+  if (unit) return withMicroSign(unit);
+  if (isUnit(metric)) return withMicroSign(metric);
   const plain = metric.replace(/_total$/, "");
   return SUFFIXES.find(([suffix]) => plain.endsWith(suffix))?.[1] ?? "";
 }
@@ -146,7 +149,7 @@ function significant(digits) {
 // Four digits that count at least; the whole part of a number is never rounded.
 function plain(number, digits) {
   const size = Math.abs(number);
-  if (size >= EXPONENT_FROM || (size < EXPONENT_BELOW && size > 0)) return exponent.format(number);
+  if (size > EXPONENT_ABOVE || (size < EXPONENT_BELOW && size > 0)) return exponent.format(number);
   const before = size >= 1 ? Math.floor(Math.log10(size)) + 1 : 0;
   return before >= digits ? whole.format(number) : significant(digits).format(number);
 }

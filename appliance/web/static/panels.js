@@ -68,8 +68,9 @@ export class Panels {
       const at = answer.times_ms.indexOf(time);
       const write = (value) => format.reading(value, answer.metric, answer.unit);
       if (at < 0) return "";
-      const range = answer.step_ms ? ` (${write(answer.min[at])} to ${write(answer.max[at])})` : "";
-      return `${answer.sensor} ${answer.metric}: ${write((answer.step_ms ? answer.mean : answer.values)[at])}${range}`;
+      const { min, mean, max, values } = { ...answer, ...answer.exact };
+      const range = answer.step_ms ? ` (${write(min[at])} to ${write(max[at])})` : "";
+      return `${answer.sensor} ${answer.metric}: ${write((answer.step_ms ? mean : values)[at])}${range}`;
     });
     return [format.when(time), ...values.filter(Boolean)].join("   ");
   }
