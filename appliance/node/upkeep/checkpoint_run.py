@@ -34,7 +34,7 @@ class CheckpointRun:
     def __init__(
         self,
         node: NodeParts,
-        scrubbed: Record,
+        own_records: list[Record],
         *,
         log_bytes: int,
         is_freeing: bool,
@@ -42,7 +42,7 @@ class CheckpointRun:
     ) -> None:
         """Begin a checkpoint of the node's present state.
 
-        scrubbed: the progress of the scrub, which is written too. log_bytes: log applied since the last checkpoint.
+        own_records: those of this member alone, written too. log_bytes: log applied since the last checkpoint.
         is_freeing: whether this checkpoint removes readings from the store that were dropped to free space.
         on_written: called when the checkpoint is on disk.
         """
@@ -56,7 +56,7 @@ class CheckpointRun:
         self._workers = node.workers
         self._store = node.store
         self._state = node.state
-        self._scrubbed = scrubbed
+        self._own_records = own_records
         self._on_written = on_written
         self._work = node.state.begin_checkpoint()
         self._batches = self._work.batches(node.store.snapshot)
@@ -97,7 +97,7 @@ class CheckpointRun:
     def _commit(self, batch: StoreBatch) -> int:
         """Write a transaction and return the size of the store. Committer thread."""
         if self._work.is_encoded:
-            batch = replace(batch, puts=[*batch.puts, self._scrubbed])
+            batch = replace(batch, puts=[*batch.puts, *self._own_records])
         self._store.commit(batch)
         return self._store.size_bytes()
 

@@ -35,15 +35,16 @@ Done = Callable[[Position], None]
 
 class Checkpoints:
     def __init__(
-        self, node: NodeParts, latest: Position, space: Space, scrub_record: Callable[[], Record]
+        self, node: NodeParts, latest: Position, space: Space, own_records: Callable[[], list[Record]]
     ) -> None:
         """Start from the checkpoint that the store holds.
 
-        latest: its position. scrub_record: returns the progress of the scrub, which is written with each checkpoint.
+        latest: its position. own_records: returns the records of this member alone, which are written with each
+        checkpoint.
         """
         self._node = node
         self._space = space
-        self._scrub_record = scrub_record
+        self._own_records = own_records
         self.latest = latest
         self.store_bytes = node.store.size_bytes()
         """Size of the store with the latest checkpoint."""
@@ -141,7 +142,7 @@ class Checkpoints:
     def _begin(self, *, is_freeing: bool) -> CheckpointRun:
         run = CheckpointRun(
             self._node,
-            self._scrub_record(),
+            self._own_records(),
             log_bytes=self.applied_bytes,
             is_freeing=is_freeing,
             on_written=self._written,

@@ -18,10 +18,11 @@ from appliance.node.upkeep.log_sizes import LogSizes
 from appliance.node.upkeep.members_with_space import MembersWithSpace
 from appliance.node.upkeep.retention import RetentionKeeper
 from appliance.node.upkeep.scrub import Scrub
-from appliance.node.upkeep.store_growth import StoreGrowth
+from appliance.node.upkeep.store_growth import GROWTH_KEY, StoreGrowth
 from appliance.node.upkeep.write_budget import WriteBudget
 from appliance.state import Applied
 from appliance.storage.journal import Journal
+from appliance.storage.store import Record
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
 
@@ -37,10 +38,11 @@ class Housekeeping:
         self.clocks = Clocks(node.clock)
         self.space = Space(lambda: node.options)
         self.members_with_space = MembersWithSpace(node.clock)
-        self.growth = StoreGrowth(node.clock)
+        with node.store.snapshot() as reader:
+            self.growth = StoreGrowth(node.clock, node.me.member_id, reader.get("meta", GROWTH_KEY))
         self.budget = WriteBudget(node.clock, lambda: node.options.write_budget_bytes)
         self.scrub = Scrub(node, node.me.member_id, journal)
-        self.checkpoints = Checkpoints(node, checkpoint, self.space, self.scrub.record)
+        self.checkpoints = Checkpoints(node, checkpoint, self.space, self._own_records)
         self.key_expiry = KeyExpiry(node)
         self.retention = RetentionKeeper(node, self.clocks, self.space)
 
@@ -77,6 +79,9 @@ class Housekeeping:
         self.space.log_can_shrink = self._can_shrink_log()
         self.space.is_merging = self.checkpoints.merges.is_active
         self.retention.cycle(self._clock_doubt())
+
+    def _own_records(self) -> list[Record]:
+        return [self.scrub.record(), self.growth.record()]
 
     def _keep_time(self) -> None:
         """Check this node's clock. A follower also sends its time to the leader."""

@@ -1,29 +1,59 @@
 """The growth of the store, for the estimate of how long its room lasts.
 
-Invariant: the estimate is None rather than a guess. It lives in memory alone, so it costs the card nothing and begins
-anew with each start. Loop thread.
+Invariant: the estimate is None rather than a guess, and it causes no writes of its own. Checkpoints store the sizes,
+for this member only, so that it survives a restart. The store grows only with checkpoints, so a crash loses little.
+Hours are those in which the node ran, because a Pi's clock may be wrong after a start. Loop thread.
+
+    meta 'growth': format 1, >QQ member id, ns since the last size was noted; >Q size for each hour, oldest first
 """
 
 from __future__ import annotations
 
 import statistics
+import struct
 from collections import deque
 from typing import Final
 
 from appliance.clock import Clock
+from appliance.model import MemberId
+from appliance.storage.store import Record
 
 HOUR_NS: Final = 3_600 * 1_000_000_000
 DAY_SAMPLES: Final = 24
 SAMPLES_MIN: Final = 2 * DAY_SAMPLES
 SAMPLES_KEPT: Final = 8 * DAY_SAMPLES
 DAY_SECONDS: Final = 86_400
+GROWTH_KEY: Final = b"growth"
+_FORMAT: Final = 1
+_HEADER: Final = struct.Struct(">BQQ")
+_SIZE: Final = struct.Struct(">Q")
 
 
 class StoreGrowth:
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, member: MemberId, stored: bytes | None) -> None:
+        """Go on from `stored`, the value of `record` that the store holds."""
         self._clock = clock
+        self._member = member
         self._hourly_bytes: deque[int] = deque(maxlen=SAMPLES_KEPT)
         self._sampled_ns = 0
+        if stored is not None:
+            self._restore(stored)
+
+    def record(self) -> Record:
+        """Return the sizes as a record for a checkpoint."""
+        age_ns = self._clock.monotonic_ns() - self._sampled_ns if self._hourly_bytes else 0
+        sizes = b"".join(map(_SIZE.pack, self._hourly_bytes))
+        return "meta", GROWTH_KEY, _HEADER.pack(_FORMAT, self._member, age_ns) + sizes
+
+    def _restore(self, stored: bytes) -> None:
+        """Restore the sizes. A record of another member came with a snapshot or a backup, and is ignored."""
+        sizes = stored[_HEADER.size :]
+        if not sizes or len(sizes) % _SIZE.size:
+            return
+        version, member, age_ns = _HEADER.unpack_from(stored)
+        if (version, member) == (_FORMAT, self._member):
+            self._hourly_bytes.extend(size for (size,) in _SIZE.iter_unpack(sizes))
+            self._sampled_ns = self._clock.monotonic_ns() - age_ns
 
     def observe(self, store_bytes: int) -> None:
         """Note the size of the store, once per hour. Called every few seconds."""
