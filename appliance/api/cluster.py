@@ -1,12 +1,16 @@
 """raftberry.v1.ClusterService and MaintenanceService: the state of the cluster and of this node, for operators.
 
-Loop thread. Invariant: any node answers a status request in any state, without asking another node.
+Loop thread. Invariant: any node answers a status request in any state. It asks other nodes only if the
+request says so, and answers without those that are silent.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from typing import Any, Final
+
+from google.protobuf import json_format
 
 from appliance.api import convert, validate
 from appliance.api.calls import (
@@ -37,12 +41,30 @@ MAINTENANCE: Final = maintenance_pb2.DESCRIPTOR.services_by_name["MaintenanceSer
 EVENTS_PER_MESSAGE_MAX: Final = 512
 """The most events in one message: some 100 KB."""
 
+PEERS_WAIT_S_MAX: Final = 1.0
+
+AskPeers = Callable[[Collection[str], float], Awaitable[Mapping[str, Mapping[str, Any]]]]
+"""Takes names of peers and a timeout in seconds. Returns the statuses that came, as the dashboard gets them."""
+
+
+def _peer_status(fields: Mapping[str, Any] | None) -> cluster_pb2.GetStatusResponse | None:
+    """Return a peer's status as a message. None if there is none, or another version wrote it unreadably."""
+    if fields is None:
+        return None
+    named = {**fields, "role": f"ROLE_{str(fields.get('role')).upper()}"}
+    try:
+        return json_format.ParseDict(named, cluster_pb2.GetStatusResponse(), ignore_unknown_fields=True)
+    except json_format.ParseError:
+        return None
+
 
 class ClusterService:
     """A service for operators. One instance serves all calls."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, ask_peers: AskPeers | None = None) -> None:
+        """ask_peers is None for a node that has no connections to peers."""
         self._node = node
+        self._ask_peers = ask_peers
 
     def handlers(self) -> Handlers:
         return {
@@ -59,7 +81,19 @@ class ClusterService:
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: Context
     ) -> cluster_pb2.GetStatusResponse:
-        return convert.status_message(self._node.status())
+        if not request.asks_peers or self._ask_peers is None:
+            return convert.status_message(self._node.status())
+        name = self._node.name
+        connected = [peer.name for peer in self._node.status().peers if peer.connected and peer.name != name]
+        timeout_s = min(PEERS_WAIT_S_MAX, (deadline_ns(context) - time.monotonic_ns()) / 2e9)
+        answers = await self._ask_peers(connected, timeout_s)
+        response = convert.status_message(self._node.status())
+        for peer in response.peers:
+            if (status := _peer_status(answers.get(peer.name))) is not None:
+                response.peer_statuses.append(status)
+            elif peer.name != name:
+                response.silent_peers.append(peer.name)
+        return response
 
     async def ListMembers(
         self, request: cluster_pb2.ListMembersRequest, context: Context

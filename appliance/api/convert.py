@@ -35,7 +35,7 @@ _ROLES: Final = {role: f"ROLE_{role.name}" for role in Role}
 _STATUS_SCALARS: Final = tuple(
     descriptor.name
     for descriptor in cluster_pb2.GetStatusResponse.DESCRIPTOR.fields
-    if descriptor.name not in ("role", "peers")
+    if descriptor.name not in ("role", "peers", "peer_statuses", "silent_peers")
 )
 
 

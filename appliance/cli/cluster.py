@@ -41,8 +41,7 @@ def status(
 ) -> int:
     """Show each node: role, term, lag behind the leader, readings a second, size of its store.
 
-    Every named endpoint is asked; nodes that are not named are shown as the leader sees them. Exit status 3 if
-    no node says that the cluster commits.
+    One endpoint is enough: its node asks the others. Exit status 3 if no named node says that the cluster commits.
 
     \b
     Example: raftberry status -e 127.0.0.1:7440 -e 127.0.0.1:7450 -e 127.0.0.1:7460

@@ -53,7 +53,7 @@ class View:
 
     def __init__(self, answers: Sequence[survey.Answer], values: Sequence[Row], value_count: int) -> None:
         self.nodes = survey.rows(answers)
-        self.alarms = survey.alarms(answers)
+        self.alarms = [*survey.alarms(answers), *(one.problem for one in answers if one.problem)]
         self.has_quorum = survey.has_quorum(answers)
         self.values = values
         self.value_count = value_count

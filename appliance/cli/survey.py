@@ -1,5 +1,7 @@
 """Asks every named endpoint for its status and makes one row for each node of the cluster.
 
+Each node that answers passes on the statuses of its peers.
+
 Invariant: each node has one row, whether it answered, is silent, or is only known through another. All nodes are
 asked at once, so one that does not answer delays no other.
 """
@@ -76,7 +78,7 @@ class Survey:
 
     def _ask_one(self, connection: Connection) -> Answer:
         endpoint = connection.endpoints[0]
-        request = cluster_pb2.GetStatusRequest()
+        request = cluster_pb2.GetStatusRequest(asks_peers=True)
         try:
             status = connection.call_at(endpoint, GET_STATUS, request, timeout_s=self._timeout_s)
         except errors.RaftberryError as error:
@@ -84,52 +86,77 @@ class Survey:
         return Answer(endpoint, status)
 
 
+def statuses_of(answers: Sequence[Answer]) -> list[tuple[str, cluster_pb2.GetStatusResponse]]:
+    """Return where each status came from, and the status: those of the endpoints by name, then those passed on."""
+    asked = sorted(
+        ((one.endpoint, one.status) for one in answers if one.status), key=lambda pair: pair[1].name
+    )
+    names = {status.name for _, status in asked}
+    passed = {
+        other.name: (f"through {status.name}", other)
+        for _, status in reversed(asked)
+        for other in status.peer_statuses
+        if other.name not in names
+    }
+    return [*asked, *(passed[name] for name in sorted(passed))]
+
+
 def leader_of(answers: Sequence[Answer]) -> cluster_pb2.GetStatusResponse | None:
     """Return the status of the leader with the highest term among the answers."""
-    leaders = [one.status for one in answers if one.status and one.status.role == cluster_pb2.ROLE_LEADER]
+    leaders = [status for _, status in statuses_of(answers) if status.role == cluster_pb2.ROLE_LEADER]
     return max(leaders, key=lambda status: status.term, default=None)
 
 
 def members_of(answers: Sequence[Answer]) -> Sequence[cluster_pb2.Peer]:
     """Return the members as the leader knows them or, without a leader, the node that is furthest ahead."""
     leader = leader_of(answers)
-    listed = [one.status for one in answers if one.status and one.status.peers]
+    listed = [status for _, status in statuses_of(answers) if status.peers]
     source = leader or max(listed, key=lambda status: (status.term, status.last_index), default=None)
     return source.peers if source else ()
 
 
 def has_quorum(answers: Sequence[Answer]) -> bool:
-    """Return whether a node says that the cluster commits."""
+    """Return whether the node of an endpoint says that the cluster commits."""
     return any(one.status is not None and one.status.has_quorum for one in answers)
 
 
 def rows(answers: Sequence[Answer]) -> list[Row]:
-    """Return a row for each node that answered, by name, then for the other members, then for silent endpoints of no
-    known node."""
+    """Return a row for each status, then for the other members, then for silent endpoints of no known node."""
     leader = leader_of(answers)
-    heads = [one.status.last_index for one in answers if one.status]
-    head = leader.last_index if leader else max(heads, default=0)
-    answered = sorted(
-        ((one.endpoint, one.status) for one in answers if one.status), key=lambda pair: pair[1].name
+    statuses = statuses_of(answers)
+    head = leader.last_index if leader else max((status.last_index for _, status in statuses), default=0)
+    asked = {one.status.name for one in answers if one.status}
+    peers = sorted(
+        (peer for peer in members_of(answers) if peer.name not in asked), key=lambda peer: peer.name
     )
-    found = [_status_row(endpoint, status, head) for endpoint, status in answered]
-    names = {status.name for _, status in answered}
-    known = sorted(members_of(answers), key=lambda peer: peer.name)
-    peers = [peer for peer in known if peer.name not in names]
     silent = {one.endpoint: one for one in answers if one.status is None}
     behind = nodes_behind(list(silent), peers)
-    endpoints = {peer.name: endpoint for endpoint, peer in behind.items()}
-    for peer in peers:
-        row = _peer_row(peer, head if leader else None)
-        endpoint = endpoints.get(peer.name)
-        found.append(row if endpoint is None else _silent_peer_row(row, silent[endpoint]))
-    found += [_silent_row(one) for endpoint, one in silent.items() if endpoint not in behind]
-    return found
+    found = [_status_row(endpoint, status, head) for endpoint, status in statuses]
+    names = {status.name for _, status in statuses}
+    unheard = {name for _, status in statuses for name in status.silent_peers}
+    found += [
+        _peer_row(peer, head if leader else None, is_silent=peer.name in unheard)
+        for peer in peers
+        if peer.name not in names
+    ]
+    failed = {peer.name: silent[endpoint] for endpoint, peer in behind.items()}
+    found = [
+        _silent_peer_row(row, failed[name]) if (name := str(row["name"])) in failed else row for row in found
+    ]
+    return found + [_silent_row(one) for endpoint, one in silent.items() if endpoint not in behind]
 
 
 def alarms(answers: Sequence[Answer]) -> list[str]:
     """Return the nodes' warnings for the user, each with the node's name."""
-    return [f"{one.status.name}: {alarm}" for one in answers if one.status for alarm in one.status.alarms]
+    statuses = [status for _, status in statuses_of(answers)]
+    found = [f"{status.name}: {alarm}" for status in statuses for alarm in status.alarms]
+    names = {status.name for status in statuses}
+    return found + [
+        f"{status.name}: {peer.name} is connected but does not answer"
+        for status in statuses
+        for peer in status.peers
+        if peer.connected and peer.name in status.silent_peers and peer.name not in names
+    ]
 
 
 def role_name(role: cluster_pb2.Role) -> str:
@@ -188,15 +215,19 @@ def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, head: int)
     }
 
 
-def _peer_row(peer: cluster_pb2.Peer, head: int | None) -> Row:
-    """Return the row of a node that did not answer. `head` is None if no leader reports its progress."""
+def _peer_row(peer: cluster_pb2.Peer, head: int | None, *, is_silent: bool) -> Row:
+    """Return the row of a node that did not answer. `head` is None if no leader reports its progress.
+
+    is_silent: another node asked it in vain. Nodes of older versions do not ask.
+    """
+    is_reached = peer.connected and not is_silent
     row = dict.fromkeys(_status_row("", cluster_pb2.GetStatusResponse(), 0))
     known = {
         "name": peer.name,
-        "role": ("voter" if peer.voter else "learner") if peer.connected else "unreachable",
+        "role": ("voter" if peer.voter else "learner") if is_reached else "unreachable",
         "lag": None if head is None else max(0, head - peer.match_index),
         "durable_index": None if head is None else peer.match_index,
-        "endpoint": f"not asked (peer {peer.peer_address})",
+        "endpoint": f"{'no answer' if is_silent else 'not asked'} (peer {peer.peer_address})",
         "member_id": peer.member_id,
         "alarms": [peer.refused] if peer.refused else [],
     }

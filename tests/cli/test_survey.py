@@ -1,4 +1,4 @@
-"""The day until which a node's room lasts, as `raftberry status` shows it."""
+"""The rows of `raftberry status`, and the day until which a node's room lasts."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from appliance.cli.survey import ROOM_SECONDS_MAX, room_until
+from appliance.cli.survey import ROOM_SECONDS_MAX, Answer, alarms, room_until, rows
 from raftberry.v1 import cluster_pb2
 
 NOW_S = time.mktime((2030, 3, 1, 12, 0, 0, 0, 0, -1))
@@ -23,3 +23,42 @@ NOW_S = time.mktime((2030, 3, 1, 12, 0, 0, 0, 0, -1))
 )
 def test_the_day_is_shown_if_it_is_known(seconds: int | None, shown: str) -> None:
     assert room_until(cluster_pb2.GetStatusResponse(room_lasts_seconds=seconds), NOW_S) == shown
+
+
+def follower_b(*, asks_peers: bool = True) -> Answer:
+    """Return the answer of a follower whose leader is a, and whose peer c hangs."""
+    peers = [
+        cluster_pb2.Peer(name=name, peer_address=f"{name}:7441", connected=True, voter=True) for name in "abc"
+    ]
+    status = cluster_pb2.GetStatusResponse(
+        name="b", role=cluster_pb2.ROLE_FOLLOWER, applied_index=7, peers=peers
+    )
+    if asks_peers:
+        status.peer_statuses.add(
+            name="a", role=cluster_pb2.ROLE_LEADER, last_index=9, peers=peers, alarms=["hot"]
+        )
+        status.silent_peers.append("c")
+    return Answer("b:7440", status)
+
+
+def roles(*answers: Answer) -> list[tuple[object, ...]]:
+    return [(row["name"], row["role"], row["endpoint"]) for row in rows(answers)]
+
+
+def test_one_node_shows_all_nodes_with_their_problems_and_itself_first() -> None:
+    assert roles(follower_b()) == [
+        ("b", "follower", "b:7440"),
+        ("a", "leader", "through b"),
+        ("c", "unreachable", "no answer (peer c:7441)"),
+    ]
+    assert rows([follower_b()])[0]["lag"] == 2
+    assert alarms([follower_b()]) == ["a: hot", "b: c is connected but does not answer"]
+
+
+def test_a_node_whose_named_endpoint_fails_has_one_row_and_is_unreachable() -> None:
+    found = roles(follower_b(), Answer("a:7440", None, "refused"))
+    assert [row[:2] for row in found] == [("b", "follower"), ("a", "unreachable"), ("c", "unreachable")]
+
+
+def test_a_node_of_an_older_version_still_lists_its_peers() -> None:
+    assert roles(follower_b(asks_peers=False))[1] == ("a", "voter", "not asked (peer a:7441)")

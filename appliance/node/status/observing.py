@@ -4,7 +4,7 @@ A node sends its observers its status once a second and its consensus events ten
 pages that are open here, and peers: a peer with an open page sends Observe every two seconds, which is valid for
 LEASE_NS. Invariant: while no page is open, nothing runs, nothing is sent and consensus has no extra work: events are
 taken from what the EventLog keeps anyway. A slow observer loses the oldest observations and is told how many. It
-delays no other. Loop thread.
+delays no other. `raftberry status` asks the peers in the same way, once. Loop thread.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ import asyncio
 import json
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Final, Protocol
@@ -130,6 +131,21 @@ class Observer:
         return taken
 
 
+class _Inquiry:
+    """A caller that waits for one status of each of some peers."""
+
+    def __init__(self, names: Collection[str]) -> None:
+        self._names = frozenset(names)
+        self.statuses: dict[str, Mapping[str, Any]] = {}
+        self.is_complete = asyncio.Event()
+
+    def put(self, observation: Observation) -> None:
+        if observation.status is not None:
+            self.statuses[observation.node] = observation.status
+        if self._names <= self.statuses.keys():
+            self.is_complete.set()
+
+
 class Observing:
     """The exchange of observations.
 
@@ -153,6 +169,7 @@ class Observing:
         self._links = links
         self._past = past
         self._observers: set[Observer] = set()
+        self._inquiries: set[_Inquiry] = set()
         self._leases_ns: dict[MemberId, int] = {}
         self._seen_count = 0
         self._is_fresh: set[MemberId] = set()
@@ -173,6 +190,23 @@ class Observing:
         self._run()
         return observer
 
+    async def peer_statuses(
+        self, names: Collection[str], timeout_s: float
+    ) -> Mapping[str, Mapping[str, Any]]:
+        """Return the statuses that peers send, by name, as soon as all of `names` have answered or the time is over."""
+        if not names:
+            return {}
+        inquiry = _Inquiry(names)
+        self._inquiries.add(inquiry)
+        try:
+            self._ask_peers(wants_past=True)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await inquiry.is_complete.wait()
+        finally:
+            self._inquiries.discard(inquiry)
+        return inquiry.statuses
+
     def close(self) -> None:
         if self._task is not None:
             self._task.cancel()
@@ -184,10 +218,12 @@ class Observing:
     def on_frame(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.WhichOneof("kind") == "observe":
             self._on_observe(member, wants_past=frame.observe.wants_past)
-        elif self._observers:
+        elif self._observers or self._inquiries:
             observation = self._read(member, frame.observation)
             if observation is not None:
                 self._tell(observation)
+                for inquiry in self._inquiries:
+                    inquiry.put(observation)
 
     def _on_observe(self, member: MemberId, *, wants_past: bool) -> None:
         now_ns = self._clock.monotonic_ns()

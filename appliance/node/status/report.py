@@ -121,7 +121,7 @@ def _alarms(core: NodeCore, running: Running) -> tuple[str, ...]:
         alarms.append("cluster of one: no copy elsewhere")
     for member_id, reason in sorted(core.acquaintances.refused.items()):
         alarms.append(f"{core.contacts.name_of(member_id)} is refused: {reason}")
-    if core.role is Role.LEADER or not (running.is_serving() or core.quarantine_reason):
+    if not core.quarantine_reason:
         alarms.extend(_absences(core))
     if obstacle := core.receiver.obstacle:
         alarms.append(obstacle)

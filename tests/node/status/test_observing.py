@@ -203,3 +203,17 @@ async def test_events_beyond_what_the_log_keeps_are_counted_as_missed(world: Wor
         world.events.record("committed", 3, number)
     world.observing._tick(has_status=False)
     assert observer._queue[0].missed_count == 5_000 - 4_096
+
+
+async def test_an_inquiry_ends_with_the_last_answer_and_leaves_nothing_running(world: World) -> None:
+    asking = asyncio.ensure_future(world.observing.peer_statuses(["node-2"], 60))
+    await world.until_sent("observe")
+    world.observation_frame(events=b"[]")
+    world.observation_frame(status=b'{"term": 4}')
+    assert await asking == {"node-2": {"term": 4}}
+    assert world.observing._task is None
+    assert not world.observing._inquiries
+
+
+async def test_an_inquiry_goes_on_without_a_silent_peer(world: World) -> None:
+    assert await world.observing.peer_statuses(["node-2"], 0) == {}
