@@ -18,9 +18,11 @@ from typing import Final
 
 import httpx
 
+from appliance.cli.forward.lines import Dialect, LineFormat
 from benchmarks import packages
 from benchmarks.systems.influxdb import Influxdb
 from benchmarks.systems.processes import Processes
+from raftberry.v1 import reading_pb2
 from tests.process.nodes import ROOT, Cluster, free_port, wait_for
 
 SERIES: Final = 500
@@ -29,6 +31,18 @@ LATER: Final = 100_000
 START_MS: Final = 1_760_000_000_000
 LINES_PER_BODY: Final = 20_000
 TIMEOUT_S: Final = 300.0
+
+NAMES: Final = {
+    r"a\,b": "a%5C,b",
+    r"a\=b": "a%5C=b",
+    r"a\ b": "a%5C b",
+    r"a\"b": 'a%5C"b',
+    r"a\\,b": r"a\%5C,b",
+    r"a\b": r"a\b",
+    r"a\\b": r"a\\b",
+    "a, =b": "a, =b",
+}
+"""Names, and the measurements that they become in InfluxDB."""
 
 Figures = dict[str, tuple[int, int]]
 """Number and sum of the values of each sensor."""
@@ -98,6 +112,32 @@ def wait_until_there(http: httpx.Client, name: str, system: Processes, wanted: F
     wait_for(f"every reading in {name}", lambda: found(http, system) == wanted, timeout_s=TIMEOUT_S)
 
 
+def check_names(http: httpx.Client, cluster: Cluster, influxdb: Influxdb, metrics: VictoriaMetrics) -> None:
+    """Send names with backslashes, and find each series by its name."""
+    line_format = LineFormat({}, lambda: Dialect.RAFTBERRY)
+    for name in NAMES:
+        readings = reading_pb2.Readings(
+            sensor=name, metric=name, time_unix_nano=[START_MS * 10**6], value=[1]
+        )
+        http.post(f"http://{cluster.leader().web_address}/write", content=line_format.lines(readings)[0])
+    for url in (f"http://{influxdb.endpoints[0]}/write?db=bench", f"http://{metrics.address}/write"):
+        with forwarding(url, cluster, "--once", "--sensor", "a*") as process:
+            assert process.wait() == 0
+    for name, measurement in NAMES.items():
+        query = f"SELECT * FROM {json.dumps(measurement)}"
+        answer = http.get(f"http://{influxdb.endpoints[0]}/query", params={"db": "bench", "q": query}).json()
+        assert answer["results"][0]["series"][0]["values"][0][1] == name, answer
+
+    def series() -> set[tuple[str, str]]:
+        text = http.get(f"http://{metrics.address}/api/v1/export", params={"match[]": '{sensor=~"a.*"}'}).text
+        return {
+            (one["metric"]["sensor"], one["metric"]["__name__"]) for one in map(json.loads, text.splitlines())
+        }
+
+    wanted = {(name, f"{name}_value") for name in NAMES}
+    wait_for("every name in VictoriaMetrics", lambda: series() == wanted, timeout_s=TIMEOUT_S)
+
+
 def main() -> None:
     for system in ("influxdb", "victoriametrics"):
         packages.fetch(system)
@@ -132,6 +172,7 @@ def main() -> None:
                     f"{name}: {rate:,.0f} readings/s; {written:,} readings there after it was killed",
                     flush=True,
                 )
+            check_names(http, cluster, influxdb, victoriametrics)
         finally:
             influxdb.stop()
             victoriametrics.stop()

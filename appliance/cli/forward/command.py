@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from functools import partial
 from pathlib import Path
@@ -13,10 +14,10 @@ from appliance.cli.common import connect, connection_options, note
 from appliance.cli.forward.delivery import Delivery
 from appliance.cli.forward.forwarding import Forwarding, Selection
 from appliance.cli.forward.leader_check import LeaderDuty, OffDuty
-from appliance.cli.forward.lines import LineFormat
+from appliance.cli.forward.lines import Dialect, LineFormat
 from appliance.cli.forward.log_tail import LogTail
-from appliance.cli.forward.position import PositionStore
-from appliance.cli.forward.receiver import Connection, parse_receiver
+from appliance.cli.forward.position import PositionStore, claim_name
+from appliance.cli.forward.receiver import Connection, Receiver, parse_receiver
 from appliance.cli.time_options import TimeType
 from appliance.units import Duration
 from raftberry.v1 import reading_pb2
@@ -69,7 +70,8 @@ def forward(
     """Send all readings, and new ones as they come, to the database at URL in InfluxDB's line protocol.
 
     InfluxDB, VictoriaMetrics, Telegraf and other clusters take it. A token is given in INFLUX_TOKEN, the password of a
-    user in INFLUX_PASSWORD. How far it came is stored in the cluster, so it goes on from any node.
+    user in INFLUX_PASSWORD. How far it came is stored in the cluster, so it goes on from any node. Each
+    database and each choice of --sensor, --metric and --tag has a position of its own.
 
     \b
     Example: raftberry forward http://big-server:8086/write?db=home
@@ -80,24 +82,27 @@ def forward(
         raise click.BadParameter(str(error), param_hint="URL") from error
     name = name or quote(f"{receiver.host}:{receiver.port}", safe=":")
     selection = Selection(sensor, metric)
+    destination = json.dumps([receiver.database, sensor, metric, tags], sort_keys=True)
     with connect(endpoints, timeout) as connection:
         duty = LeaderDuty(connection, endpoints[0], say=note)
         while True:
             if while_leading:
                 duty.wait()
+            position_name = claim_name(connection, name, destination, say=note)
             forwarding = Forwarding(
                 connection,
                 partial(_open_tail, endpoints, timeout),
-                PositionStore(connection, name),
+                PositionStore(connection, position_name),
                 Delivery(Connection(receiver), str(receiver), say=note),
-                LineFormat(tags),
+                LineFormat(tags, partial(_find_dialect, receiver)),
                 selection,
+                start_ns=start_ns,
                 say=note,
                 check_duty=duty.check if while_leading else _never,
             )
-            note(f"forwarding to {receiver} as {name}")
+            note(f"forwarding to {receiver} as {position_name}")
             try:
-                forwarding.run(start_ns=start_ns, until_now=once)
+                forwarding.run(until_now=once)
             except OffDuty:
                 start_ns = None
                 continue
@@ -106,6 +111,13 @@ def forward(
 
 def _open_tail(endpoints: tuple[str, ...], timeout: Duration, request: reading_pb2.WatchRequest) -> LogTail:
     return LogTail(connect(endpoints, timeout), request, say=note)
+
+
+def _find_dialect(receiver: Receiver) -> Dialect:
+    connection = Connection(receiver)
+    Delivery(connection, str(receiver), say=note).wait_for_answer()
+    connection.close()
+    return connection.dialect
 
 
 def _never() -> None:

@@ -1,15 +1,13 @@
 """Forwards a cluster's readings: first the stored ones by time, then new ones from the log.
 
-Invariant: the position moves only past readings that the receiver has taken, so each is sent at least once.
-
-A receiver that may have restarted gets the readings of the last seconds again, because VictoriaMetrics has these in
-memory only.
+Invariant: each reading is sent at least once. A receiver that may have restarted gets all again that has not settled
+(`progress.py`), and so it does from the next process if this one is stopped.
 """
 
 from __future__ import annotations
 
 import time
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -19,9 +17,11 @@ from msgspec.structs import replace
 
 from appliance import errors
 from appliance.cli.forward.delivery import Delivery
+from appliance.cli.forward.leader_check import OffDuty
 from appliance.cli.forward.lines import LineFormat
 from appliance.cli.forward.log_tail import LogTail
-from appliance.cli.forward.position import HOUR_NS, Position, PositionStore
+from appliance.cli.forward.position import HOUR_NS, Position, PositionStore, SentTimes
+from appliance.cli.forward.progress import Progress, SeriesName
 from appliance.client.connection import Connection
 from appliance.client.methods import GET_STATUS, LIST_SERIES, QUERY
 from appliance.state.roll_up_names import is_roll_up
@@ -35,8 +35,11 @@ SAVE_INTERVAL_S: Final = 10.0
 TIMES_INTERVAL_S: Final = 3_600.0
 TELL_INTERVAL_S: Final = 10.0
 TAKE_TIMEOUT_S: Final = 1.0
-SETTLED_AFTER_S: Final = 10.0
-"""The time after which a receiver has written to its disk what it took."""
+REACH_INTERVAL_S: Final = 2.0
+"""The time between two positions while stored readings are sent. Each one waits for the receiver."""
+
+PROBE_INTERVAL_S: Final = 2.0
+"""The longest pause between requests while readings have not settled. Servers keep an idle connection longer."""
 
 ENTRIES_PASSED_MAX: Final = 10_000
 """The number of entries without a matching reading after which the position is stored too. Storing it is an entry
@@ -71,9 +74,11 @@ class Forwarding:
         line_format: LineFormat,
         selection: Selection,
         *,
+        start_ns: int | None,
         say: Callable[[str], None],
         check_duty: Callable[[], None],
     ) -> None:
+        """start_ns: sends everything again from this time on."""
         self._connection = connection
         self._open_tail = open_tail
         self._store = store
@@ -84,46 +89,56 @@ class Forwarding:
         self._check_duty = check_duty
         """Raises when this process shall not send any more."""
 
-        stored, self._sent = store.load()
-        self._stored = without_settled(stored) if stored else None
+        self._stored, times = store.load()
         self._are_times_due = True
         self._saved_s = self._times_saved_s = self._told_s = time.monotonic()
+        self._saved_count = 0
+        """The progress's `settled_count` when the position was stored."""
+
         self._lines: list[str] = []
-        self._held: dict[tuple[str, str], int] = {}
+        self._held: dict[SeriesName, int] = {}
         """The last time of each series in `_lines`."""
 
-        self._under_way: tuple[Future[None], dict[tuple[str, str], int]] | None = None
+        self._under_way: tuple[Future[None], dict[SeriesName, int]] | None = None
         """The lines that the receiver works on while the next ones are read, and their last times."""
 
         self._break_count = delivery.break_count
-        self._reached: deque[tuple[float, Position]] = deque()
-        """Positions and when they were reached. The first is the newest that has settled."""
+        self._first_status = self._status()
+        self._start = _first_position(self._stored, self._first_status, start_ns)
+        self._progress = Progress(self._start, times, time.monotonic())
 
-        if stored and stored.settled:
-            self._reached.append((float("-inf"), stored.settled))
+    def run(self, *, until_now: bool) -> None:
+        """Send readings for ever, or until everything is sent that is stored at the start."""
+        self._save(self._start, self._progress.settled_times)
+        try:
+            self._send_all(self._first_status.commit_index if until_now else None)
+        except (OffDuty, errors.ConditionFailed):
+            # The position belongs to another process now.
+            raise
+        except BaseException:
+            self._save_settled(is_urgent=True)
+            raise
+        self._are_times_due = True
+        self._save(self._progress.final_position(), self._progress.taken_times)
+        if self._format.left_out or self._delivery.refused_count:
+            self._say(
+                f"not everything arrived: {self._format.left_out:,} readings are NaN or infinite, "
+                f"and the receiver refused readings {self._delivery.refused_count:,} times"
+            )
 
-    def run(self, *, start_ns: int | None, until_now: bool) -> None:
-        """Send readings for ever, or until everything is sent that is stored at the start.
-
-        start_ns: sends everything again from this time on.
-        """
-        status = self._status()
-        end = status.commit_index if until_now else None
-        position = self._stored
-        # A restored cluster has a new log, so the old position is not valid.
-        if position is None or position.cluster_id != status.cluster_id or start_ns is not None:
-            position = Position(status.cluster_id, status.applied_index, "", start_ns)
-            self._reached.clear()
+    def _send_all(self, end: int | None) -> None:
+        position = self._progress.settled
         while True:
-            self._reach(position)
             try:
                 if position.sensor is not None:
                     position = self._send_past(position, position.sensor)
                 self._follow(position, end)
             except ReceiverRestarted:
+                self._say("the receiver may have restarted: sending again what it may have lost")
                 self._forget_lines()
-                position = self._reached[0][1]
-                self._reached.clear()
+                position = self._progress.rewind()
+                self._are_times_due |= position.sensor is not None
+                self._save(position, self._progress.settled_times)
             except (errors.HistoryGone, errors.IndexNotReached):
                 self._say("the log does not reach back to the last reading sent: going on by time")
                 status = self._status()
@@ -138,21 +153,20 @@ class Forwarding:
         """Send readings by time, one sensor after the other, and return the position from which the log goes on."""
         metrics = self._metrics_by_sensor()
         waiting = sorted(sensor for sensor in metrics if sensor > after)
+        reached_s = time.monotonic()
         for number, sensor in enumerate(waiting, 1):
             self._check_duty()
             for metric, start_ns in self._spans(sensor, metrics[sensor], position.start_ns):
                 self._send_span(sensor, metric, start_ns)
             self._tell(f"{self._delivery.line_count:,} readings sent; sensor {number:,} of {len(waiting):,}")
-            if self._is_save_due():
+            if time.monotonic() >= reached_s + REACH_INTERVAL_S:
                 self._flush()
-                reached = Position(position.cluster_id, position.after_index, sensor, position.start_ns)
-                self._reach(reached)
-                self._save(reached)
+                reached_s = time.monotonic()
+                self._progress.reach(replace(position, sensor=sensor), reached_s)
+                self._save_settled()
         self._flush()
         position = Position(position.cluster_id, position.after_index)
-        self._reach(position)
-        self._are_times_due = True
-        self._save(position)
+        self._progress.reach(position, time.monotonic())
         self._say(
             f"all stored readings were sent, {self._delivery.line_count:,} in this run: following new ones"
         )
@@ -176,7 +190,7 @@ class Forwarding:
         """
         if start_ns is not None:
             return [(self._selection.metric, start_ns)]
-        last_hours = {metric: self._sent.last_hour_ns(sensor, metric) for metric in metrics}
+        last_hours = {metric: self._last_hour_ns(sensor, metric) for metric in metrics}
         known = [hour for hour in last_hours.values() if hour is not None]
         if not known:
             return [(self._selection.metric, None)]
@@ -184,6 +198,11 @@ class Forwarding:
             (metric, None) for metric, hour in last_hours.items() if hour is None
         ]
         return [(self._selection.metric, min(known) - OVERLAP_NS), *new]
+
+    def _last_hour_ns(self, sensor: str, metric: str) -> int | None:
+        """Return the hour up to which a series was sent. An hour of the future says nothing about today's readings."""
+        hour_ns = self._progress.taken_times.last_hour_ns(sensor, metric)
+        return None if hour_ns is None or hour_ns > time.time_ns() + OVERLAP_NS else hour_ns
 
     def _send_span(self, sensor: str, metric: str, start_ns: int | None) -> None:
         request = reading_pb2.QueryRequest(sensor=sensor, metric=metric)
@@ -197,52 +216,44 @@ class Forwarding:
         request = reading_pb2.WatchRequest(
             sensor=self._selection.sensor, metric=self._selection.metric, after_index=position.after_index
         )
-        has_sent = False
-        try:
-            with self._open_tail(request) as tail:
-                while end is None or position.after_index < end:
-                    self._check_duty()
-                    count = self._delivery.line_count
-                    entries = tail.take(TAKE_TIMEOUT_S)
-                    for entry in entries:
-                        self._add(entry.readings)
-                    self._flush()
-                    has_sent = has_sent or self._delivery.line_count > count
-                    if entries:
-                        position = Position(position.cluster_id, entries[-1].last_index)
-                        self._reach(position)
-                    passed = position.after_index - (self._stored.after_index if self._stored else 0)
-                    # Save only when needed, so that an idle cluster writes nothing.
-                    if (has_sent and self._is_save_due()) or passed > ENTRIES_PASSED_MAX:
-                        self._save(position)
-                        has_sent = False
-        except ReceiverRestarted:
-            raise
-        except BaseException:
-            self._forget_lines()
-            self._save(position)
-            raise
-        self._save(position)
+        with self._open_tail(request) as tail:
+            while end is None or position.after_index < end:
+                self._check_duty()
+                entries = tail.take(TAKE_TIMEOUT_S)
+                for entry in entries:
+                    self._add(entry.readings)
+                self._flush()
+                if entries:
+                    position = Position(position.cluster_id, entries[-1].last_index)
+                    self._progress.reach(position, time.monotonic())
+                self._watch_receiver()
+                self._save_settled()
 
-    def _reach(self, position: Position) -> None:
-        """Keep the position, and the newest one that has settled."""
-        now_s = time.monotonic()
-        self._reached.append((now_s, position))
-        while len(self._reached) > 1 and self._reached[1][0] <= now_s - SETTLED_AFTER_S:
-            self._reached.popleft()
+    def _watch_receiver(self) -> None:
+        """Keep asking the receiver until the readings have settled, also if there are no new ones."""
+        if not self._progress.is_settled and time.monotonic() >= self._delivery.alive_s + PROBE_INTERVAL_S:
+            self._delivery.probe()
+            self._wait_for_receiver()
+        if self._progress.is_settled:
+            self._delivery.disconnect()
 
     def _forget_lines(self) -> None:
         self._lines.clear()
         self._held.clear()
 
     def _add(self, found: Iterable[reading_pb2.Readings]) -> None:
+        now_ns = time.time_ns()
         for readings in found:
             if not readings.time_unix_nano or not self._selection.has(readings.metric):
                 continue
             name = readings.sensor, readings.metric
-            last_time_ns = max(readings.time_unix_nano)
+            # A reading of the future must not make later ones look as if they were sent.
+            last_time_ns = min(max(readings.time_unix_nano), now_ns)
             self._held[name] = max(self._held.get(name, last_time_ns), last_time_ns)
+            left_out = self._format.left_out
             self._lines += self._format.lines(readings)
+            if self._format.left_out and not left_out:
+                self._say(f"NaN and infinity cannot be sent, and are left out: first in {'/'.join(name)}")
             if len(self._lines) >= LINES_PER_REQUEST:
                 self._send_lines()
 
@@ -265,27 +276,36 @@ class Forwarding:
             done, last_times = self._under_way
             self._under_way = None
             done.result()
-            for (sensor, metric), last_time_ns in last_times.items():
-                self._sent.add(sensor, metric, last_time_ns)
+            self._progress.take(last_times)
         if self._delivery.break_count != self._break_count:
             self._break_count = self._delivery.break_count
             raise ReceiverRestarted
+        self._progress.confirm(self._delivery.alive_s)
 
-    def _is_save_due(self) -> bool:
-        return time.monotonic() >= self._saved_s + SAVE_INTERVAL_S
+    def _save_settled(self, *, is_urgent: bool = False) -> None:
+        """Store the settled position, but only when needed, so that an idle cluster writes nothing."""
+        assert self._stored is not None
+        settled = self._progress.settled
+        has_ended_past = self._stored.sensor is not None and settled.sensor is None
+        has_sent = self._progress.settled_count != self._saved_count
+        is_due = is_urgent or time.monotonic() >= self._saved_s + SAVE_INTERVAL_S
+        passed = settled.after_index - self._stored.after_index
+        if has_ended_past or (has_sent and is_due) or passed > ENTRIES_PASSED_MAX:
+            self._are_times_due |= has_ended_past
+            self._save(settled, self._progress.settled_times)
 
-    def _save(self, position: Position) -> None:
+    def _save(self, position: Position, times: SentTimes) -> None:
         """Store the position, and once an hour the last times of all series."""
         if position == self._stored:
             return
         now_s = time.monotonic()
-        if self._sent.is_changed and (self._are_times_due or now_s >= self._times_saved_s + TIMES_INTERVAL_S):
-            self._store.save_times(self._sent)
+        if self._are_times_due or now_s >= self._times_saved_s + TIMES_INTERVAL_S:
+            self._store.save_times(times)
             self._are_times_due = False
             self._times_saved_s = now_s
-        settled = self._reached[0][1]
-        self._store.save(replace(position, settled=None if settled == position else settled))
+        self._store.save(position)
         self._stored = position
+        self._saved_count = self._progress.settled_count
         self._saved_s = now_s
 
     def _tell(self, text: str) -> None:
@@ -295,6 +315,13 @@ class Forwarding:
             self._say(text)
 
 
-def without_settled(position: Position) -> Position:
-    """Return the position without its `settled` part, for comparisons."""
-    return replace(position, settled=None)
+def _first_position(
+    stored: Position | None, status: cluster_pb2.GetStatusResponse, start_ns: int | None
+) -> Position:
+    """Return the position at which a run begins. A start time does not skip log entries that wait."""
+    # A restored cluster has a new log, so the old position is not valid.
+    if stored is None or stored.cluster_id != status.cluster_id:
+        return Position(status.cluster_id, status.applied_index, "", start_ns)
+    if start_ns is None:
+        return stored
+    return Position(stored.cluster_id, stored.after_index, "", start_ns)

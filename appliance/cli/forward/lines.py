@@ -1,13 +1,16 @@
 """Readings as lines of InfluxDB's line protocol: `METRIC,sensor=SENSOR value=21.5 TIME`.
 
-Invariant: names become the same tags in every version. A change here would make new series at every receiver.
+Invariant: a name that arrives whole is spelled the same in every version. A change here would make new series at
+every receiver.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
-from functools import lru_cache
+import re
+from collections.abc import Callable, Mapping
+from enum import Enum, auto
+from functools import cache, lru_cache
 from typing import Final
 
 from appliance.cli.export_rows import values_of
@@ -15,12 +18,29 @@ from raftberry.v1 import reading_pb2
 
 SERIES_REMEMBERED: Final = 100_000
 
+_LOST_BACKSLASH: Final = re.compile(r'\\(?=[, ="])')
+
+
+class Dialect(Enum):
+    """How a receiver reads a backslash in a name."""
+
+    INFLUXDB = auto()
+    """No spelling keeps it in a measurement before a comma, a space, an equals sign or a double quote."""
+
+    VICTORIAMETRICS = auto()
+    """It must be doubled. Otherwise a line may be dropped without an error."""
+
+    RAFTBERRY = auto()
+    """It stays as it is."""
+
 
 class LineFormat:
     """Writes readings as lines, with fixed additional tags. Counts the readings that are not finite."""
 
-    def __init__(self, tags: Mapping[str, str]) -> None:
-        self._tags = "".join(f",{_tag(name)}={_tag(value)}" for name, value in sorted(tags.items()))
+    def __init__(self, tags: Mapping[str, str], find_dialect: Callable[[], Dialect]) -> None:
+        """find_dialect: called once, at the first name with a backslash."""
+        self._tags = sorted(tags.items())
+        self._dialect = cache(find_dialect)
         self._head = lru_cache(SERIES_REMEMBERED)(self._head_of)
         self.left_out = 0
 
@@ -39,19 +59,24 @@ class LineFormat:
         return [f"{head}{value!r} {time}\n" for value, time in pairs]
 
     def _head_of(self, sensor: str, metric: str) -> str:
-        return f"{_measurement(metric)},sensor={_tag(sensor)}{self._tags} value="
+        pairs = [("sensor", sensor), *self._tags]
+        tags = "".join(f",{self._tag(name)}={self._tag(value)}" for name, value in pairs)
+        return f"{self._measurement(metric)}{tags} value="
 
+    def _measurement(self, name: str) -> str:
+        # A line that begins with # is a comment.
+        text = self._escaped_backslashes(f"%23{name[1:]}" if name.startswith("#") else name)
+        if "\\" in text and self._dialect() is Dialect.INFLUXDB:
+            text = _LOST_BACKSLASH.sub("%5C", text)
+        return text.replace(",", "\\,").replace(" ", "\\ ")
 
-def _measurement(name: str) -> str:
-    # A line that begins with # is a comment.
-    text = f"%23{name[1:]}" if name.startswith("#") else name
-    return _whole(text).replace(",", "\\,").replace(" ", "\\ ")
+    def _tag(self, text: str) -> str:
+        return self._escaped_backslashes(text).replace(",", "\\,").replace(" ", "\\ ").replace("=", "\\=")
 
-
-def _tag(text: str) -> str:
-    return _whole(text).replace(",", "\\,").replace(" ", "\\ ").replace("=", "\\=")
-
-
-def _whole(text: str) -> str:
-    """Encode a final backslash, so that it does not escape the next character."""
-    return f"{text[:-1]}%5C" if text.endswith("\\") else text
+    def _escaped_backslashes(self, text: str) -> str:
+        # A final backslash would escape the separator after the name.
+        if text.endswith("\\"):
+            text = f"{text[:-1]}%5C"
+        if "\\" in text and self._dialect() is Dialect.VICTORIAMETRICS:
+            return text.replace("\\", "\\\\")
+        return text

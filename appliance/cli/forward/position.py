@@ -6,7 +6,7 @@ Invariant: a position never claims more than the receiver has taken.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from hashlib import blake2b
 from typing import Final
 
@@ -31,7 +31,7 @@ class Position(msgspec.Struct, frozen=True):
 
     All entries up to `after_index` were sent, unless `sensor` is set. Then stored readings are still being sent, and
     `sensor` is the last finished sensor. `start_ns` is the earliest time to send, if the user named one. `settled`
-    is an earlier position, which the receiver has certainly written to its disk.
+    is set by a run that ended before its last readings had settled: it is the position before those.
     """
 
     cluster_id: str
@@ -47,14 +47,17 @@ class SentTimes:
     def __init__(self) -> None:
         self._hours: dict[int, int] = {}
         self._last: dict[tuple[str, str], int] = {}
-        self.is_changed = False
+
+    def copy(self) -> SentTimes:
+        other = SentTimes()
+        other._hours = dict(self._whole())
+        return other
 
     def add(self, sensor: str, metric: str, last_time_ns: int) -> None:
         """Add readings that were sent, up to this time."""
         name = sensor, metric
         if last_time_ns > self._last.get(name, -(1 << 63)):
             self._last[name] = last_time_ns
-            self.is_changed = True
 
     def last_hour_ns(self, sensor: str, metric: str) -> int | None:
         """Return the beginning of the hour of the last reading sent, or None if none was."""
@@ -84,7 +87,7 @@ class SentTimes:
 
 
 class PositionStore:
-    """The keys of one forwarding: `forward/NAME`, and `forward/NAME/times/0` and so on."""
+    """The keys of one forwarding: `forward/NAME`, and `forward/NAME/times/0` and so on. `claim_name` gives NAME."""
 
     def __init__(self, connection: Connection, name: str) -> None:
         self._connection = connection
@@ -104,7 +107,9 @@ class PositionStore:
         }
         for content in self._times.values():
             sent.decode(content)
-        return self._stored(), sent
+        position = self._stored()
+        # Deleting the position starts anew.
+        return position, sent if position else SentTimes()
 
     def save(self, position: Position) -> None:
         """Store the position. Raise ConditionFailed if another process forwards under this name."""
@@ -128,7 +133,6 @@ class PositionStore:
             if self._times.get(key) != content:
                 self._connection.call(PUT, key_value_pb2.PutRequest(key=key, value=content))
         self._times = parts
-        sent.is_changed = False
 
     def _stored(self) -> Position | None:
         try:
@@ -143,6 +147,38 @@ class PositionStore:
             raise errors.ConfigurationError(
                 f"the key {self._key!r} holds something else: delete it, or give another --name"
             ) from error
+
+
+def claim_name(connection: Connection, name: str, destination: str, *, say: Callable[[str], None]) -> str:
+    """Return the name of the position for a destination: a text that says which readings go to which database.
+
+    The first destination gets the name itself, which `forward/NAME/destination` records. Any other gets a suffix.
+    """
+    key = f"{PREFIX}{name}/destination"
+    owner = _value(connection, key)
+    if owner is None:
+        try:
+            request = key_value_pb2.PutRequest(key=key, value=destination.encode(), if_mod_revision=0)
+            connection.call(PUT, request)
+        except errors.ConditionFailed:
+            owner = _value(connection, key)
+        else:
+            owner = destination.encode()
+            if _value(connection, f"{PREFIX}{name}") is not None:
+                say(
+                    f"the stored position {name} names no database: going on from it. If it was for another "
+                    "database or other readings, run once with --from 1970-01-01"
+                )
+    if owner == destination.encode():
+        return name
+    return f"{name}~{blake2b(destination.encode(), digest_size=6).hexdigest()}"
+
+
+def _value(connection: Connection, key: str) -> bytes | None:
+    try:
+        return connection.call(GET, key_value_pb2.GetRequest(key=key)).key_value.value
+    except errors.NotFound:
+        return None
 
 
 def _digest(sensor: str, metric: str) -> int:

@@ -15,9 +15,10 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
 from appliance import __version__
+from appliance.cli.forward.lines import Dialect
 
 ANSWER_TIMEOUT_S: Final = 60.0
 """A database on an old machine may merge files for long before it answers."""
@@ -27,6 +28,9 @@ REASON_LETTERS_MAX: Final = 300
 
 PORTS: Final = {"http": 8086, "https": 443}
 _GZIP: Final = 16 + zlib.MAX_WBITS
+
+_NOT_OF_THE_DATABASE: Final = frozenset(("u", "p", "token", "authKey", "precision", "consistency"))
+"""Parameters of an address that do not choose where readings are stored."""
 
 
 class NotTaken(Exception):
@@ -60,6 +64,13 @@ class Receiver:
     authorization: str = ""
     authority: Path | None = None
 
+    @property
+    def database(self) -> str:
+        """The path and the parameters that choose a database at the server, in one spelling and without a secret."""
+        path, _, query = self.path.partition("?")
+        pairs = sorted(pair for pair in parse_qsl(query) if pair[0] not in _NOT_OF_THE_DATABASE)
+        return f"{path.rstrip('/')}?{urlencode(pairs)}"
+
     def __str__(self) -> str:
         """Return the address as messages show it, without a secret."""
         return f"{self.scheme}://{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}"
@@ -78,6 +89,12 @@ def parse_receiver(text: str, secrets: Mapping[str, str], authority: Path | None
     path = parts.path if parts.path.strip("/") else "/write"
     if not (path + parts.query).isascii() or set(path + parts.query) & set(" \r\n\t"):
         raise ValueError(f"{text!r} has letters that an address must write as %20 and the like")
+    # Times are sent in nanoseconds, which is every receiver's default.
+    query = "&".join(
+        one
+        for one in parts.query.split("&")
+        if not one.startswith("precision=") or one.startswith("precision=n")
+    )
     authorization = ""
     if token := secrets.get("INFLUX_TOKEN", "").strip():
         authorization = f"Token {token}"
@@ -90,7 +107,7 @@ def parse_receiver(text: str, secrets: Mapping[str, str], authority: Path | None
         parts.scheme,
         parts.hostname,
         parts.port or PORTS[parts.scheme],
-        f"{path}?{parts.query}" if parts.query else path,
+        f"{path}?{query}" if query else path,
         authorization,
         authority,
     )
@@ -115,6 +132,11 @@ class Connection:
         self.break_count = 0
         """How often the receiver was away or ended a connection. It may have restarted then."""
 
+        self.dialect = Dialect.INFLUXDB
+        """The dialect of the program that answered last."""
+
+        self._last_status = 0
+
     def close(self) -> None:
         """End the connection. The next request makes a new one."""
         connection = self._connection
@@ -125,11 +147,17 @@ class Connection:
     def post(self, content: bytes) -> None:
         """Send lines. Raise NotTaken, Refused or TooLarge if the receiver has not taken all of them."""
         status, reason, retry_after_s = self._exchange(_packed(content))
+        # A proxy answers for a receiver that is away. A single 503 is usually the receiver's own, when it is busy.
+        if status in (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT) or (
+            status == self._last_status == HTTPStatus.SERVICE_UNAVAILABLE
+        ):
+            self.break_count += 1
+        self._last_status = status
         if 200 <= status < 300:
             return
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
             raise TooLarge(reason)
-        if status == HTTPStatus.BAD_REQUEST:
+        if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.UNPROCESSABLE_ENTITY):
             raise (PartlyRefused if "partial write" in reason else Refused)(reason)
         if 300 <= status < 400:
             reason = "it sends to another address, which must be given instead"
@@ -146,6 +174,7 @@ class Connection:
                 content = answer.read(ANSWER_BYTES_MAX + 1)
                 if len(content) > ANSWER_BYTES_MAX:
                     self.close()
+                self.dialect = _dialect(answer.headers)
                 wait = answer.headers.get("Retry-After", "")
                 return answer.status, _reason(content), int(wait[:9]) if wait.isdecimal() else 0
             except ssl.SSLCertVerificationError as error:
@@ -165,6 +194,13 @@ class Connection:
         if self._trusted is None:
             return http.client.HTTPConnection(host, port, timeout=ANSWER_TIMEOUT_S)
         return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=self._trusted)
+
+
+def _dialect(headers: http.client.HTTPMessage) -> Dialect:
+    """Recognise a program by its answer. All of them claim a version of InfluxDB."""
+    if "raftberry" in headers.get("X-Influxdb-Version", ""):
+        return Dialect.RAFTBERRY
+    return Dialect.VICTORIAMETRICS if "X-Server-Hostname" in headers else Dialect.INFLUXDB
 
 
 def _packed(content: bytes) -> bytes:

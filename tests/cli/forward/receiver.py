@@ -30,6 +30,7 @@ class LineReceiver:
         self.answer: Callable[[list[str]], Answer] = lambda lines: TAKEN
         """Chooses status and reason. Status 0 ends the connection."""
 
+        self.headers: dict[str, str] = {}
         self._taken: list[tuple[float, list[str]]] = []
         receiver = self
 
@@ -57,6 +58,8 @@ class LineReceiver:
                 body = json.dumps({"error": reason}).encode() if reason else b""
                 self.send_response(status)
                 self.send_header("Content-Length", str(len(body)))
+                for name, value in receiver.headers.items():
+                    self.send_header(name, value)
                 self.end_headers()
                 self.wfile.write(body)
 

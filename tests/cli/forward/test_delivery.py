@@ -28,6 +28,8 @@ class FakeReceiver:
         self._judge(lines)
         self.taken += lines
 
+    def close(self) -> None: ...
+
 
 class Trial:
     """A delivery with a clock that moves with its pauses."""
@@ -65,6 +67,31 @@ def test_a_bad_line_is_named_and_the_others_are_taken():
     trial.delivery.deliver(LINES)
     assert trial.receiver.taken == [line for line in LINES if line != LINES[20]]
     assert trial.said == [f"big refuses readings for good: {LINES[20].strip()}: unable to parse"]
+
+
+def test_a_bad_first_line_does_not_stop_the_others():
+    def judge(lines: list[str]) -> None:
+        if LINES[0] in lines:
+            raise Refused("unable to parse")
+
+    trial = Trial(judge)
+    trial.delivery.deliver(LINES)
+    assert trial.receiver.taken == LINES[1:]
+    assert trial.said == [f"big refuses readings for good: {LINES[0].strip()}: unable to parse"]
+
+
+def test_refusals_that_go_on_are_still_shown_from_time_to_time():
+    def judge(lines: list[str]) -> None:
+        raise PartlyRefused("partial write")
+
+    trial = Trial(judge)
+    for _ in range(30):
+        trial.delivery.deliver(LINES)
+    trial.pauses.append(600)
+    trial.delivery.deliver(LINES)
+    assert trial.said[REFUSALS_SHOWN + 1 :] == [
+        "big refuses readings for good, 31 times so far: partial write"
+    ]
 
 
 def test_a_partly_refused_body_is_not_sent_again():

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.cli.forward.lines import LineFormat
+from appliance.cli.forward.lines import Dialect, LineFormat
 from appliance.intake.line_protocol import LineReader
 from appliance.intake.series_cache import SeriesCache
 from raftberry.v1 import reading_pb2
@@ -26,7 +27,7 @@ def readings(sensor: str, metric: str, *values: float) -> reading_pb2.Readings:
 
 
 def test_a_reading_becomes_a_line_with_the_sensor_as_tag():
-    assert LineFormat({}).lines(readings("cellar", "temperature", 12.5, -3.0)) == [
+    assert LineFormat({}, lambda: Dialect.RAFTBERRY).lines(readings("cellar", "temperature", 12.5, -3.0)) == [
         f"temperature,sensor=cellar value=12.5 {THEN}\n",
         f"temperature,sensor=cellar value=-3.0 {THEN + 1}\n",
     ]
@@ -34,11 +35,11 @@ def test_a_reading_becomes_a_line_with_the_sensor_as_tag():
 
 def test_whole_numbers_are_written_as_floats():
     whole = reading_pb2.Readings(sensor="s", metric="m", time_unix_nano=[7], int_value=[2**62])
-    assert LineFormat({}).lines(whole) == [f"m,sensor=s value={2**62} 7\n"]
+    assert LineFormat({}, lambda: Dialect.RAFTBERRY).lines(whole) == [f"m,sensor=s value={2**62} 7\n"]
 
 
 def test_values_that_influxdb_does_not_know_are_left_out_and_counted():
-    line_format = LineFormat({})
+    line_format = LineFormat({}, lambda: Dialect.RAFTBERRY)
     assert line_format.lines(readings("s", "m", math.nan, 1.0, math.inf)) == [
         f"m,sensor=s value=1.0 {THEN + 1}\n"
     ]
@@ -46,24 +47,40 @@ def test_values_that_influxdb_does_not_know_are_left_out_and_counted():
 
 
 def test_tags_follow_the_sensor_and_are_escaped():
-    line_format = LineFormat({"site": "Hof 7", "owner": "a=b,c"})
+    line_format = LineFormat({"site": "Hof 7", "owner": "a=b,c"}, lambda: Dialect.INFLUXDB)
     assert line_format.lines(readings("s", "m", 1.0)) == [
         f"m,sensor=s,owner=a\\=b\\,c,site=Hof\\ 7 value=1.0 {THEN}\n"
     ]
 
 
 def test_characters_that_would_break_a_line_are_percent_encoded():
-    assert LineFormat({}).lines(readings("C:\\", "#5", 1.0)) == [f"%235,sensor=C:%5C value=1.0 {THEN}\n"]
+    assert LineFormat({}, lambda: Dialect.RAFTBERRY).lines(readings("C:\\", "#5", 1.0)) == [
+        f"%235,sensor=C:%5C value=1.0 {THEN}\n"
+    ]
 
 
 @given(sensor=NAMES, metric=NAMES, value=st.floats(allow_nan=False, allow_infinity=False))
 def test_another_cluster_finds_the_same_series_in_a_line(sensor, metric, value):
     if sensor.endswith("\\") or metric.endswith("\\") or metric.startswith("#"):
         return
-    (line,) = LineFormat({}).lines(readings(sensor, metric, value))
+    (line,) = LineFormat({}, lambda: Dialect.RAFTBERRY).lines(readings(sensor, metric, value))
     reader = LineReader(line.encode(), 1, SeriesCache(), lambda: 0)
     for _ in reader.read():
         pass
     assert [(name, list(times), list(values)) for name, (times, values) in reader.columns.items()] == [
         ((sensor, metric), [THEN], [value])
     ]
+
+
+@pytest.mark.parametrize(
+    ("dialect", "head"),
+    [
+        (Dialect.INFLUXDB, r'a%5C\,b%5C=c%5C\ d%5C"e\f,sensor=C:\\ x\y'),
+        (Dialect.VICTORIAMETRICS, r'a\\\,b\\=c\\\ d\\"e\\f,sensor=C:\\\ x\\y'),
+        (Dialect.RAFTBERRY, r"a\\,b\=c\\ d\"e\f,sensor=C:\\ x\y"),
+    ],
+)
+def test_a_backslash_is_spelled_as_the_receiver_reads_it(dialect, head):
+    """tests/system/forwarding.py asks the real databases for such names."""
+    lines = LineFormat({}, lambda: dialect).lines(readings(r"C:\ x\y", r"a\,b\=c\ d\"e\f", 1.0))
+    assert lines == [f"{head} value=1.0 {THEN}\n"]
