@@ -120,10 +120,11 @@ class Forwarding:
             raise
         self._are_times_due = True
         self._save(self._progress.final_position(), self._progress.taken_times)
-        if self._format.left_out or self._delivery.refused_count:
+        if self._format.left_out:
+            self._say(f"readings left out for being NaN or infinite: {self._format.left_out:,}")
+        if self._delivery.refused_count:
             self._say(
-                f"not everything arrived: {self._format.left_out:,} readings are NaN or infinite, "
-                f"and the receiver refused readings {self._delivery.refused_count:,} times"
+                f"requests that the receiver refused, wholly or in part: {self._delivery.refused_count:,}"
             )
 
     def _send_all(self, end: int | None) -> None:

@@ -120,6 +120,20 @@ def test_a_receiver_that_restarts_in_the_first_run_gets_the_whole_history_again(
     assert set(receiver.lines) == {line(sensor, "temperature", time) for sensor in "abcd" for time in times}
 
 
+def test_a_receiver_that_dies_while_nothing_is_sent_gets_the_last_readings_again(
+    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(forwarding, "PROBE_INTERVAL_S", 0)
+    raftberry("forward", receiver.url, "--once")
+    write(nodes, "kitchen", "temperature", THEN)
+    statuses = iter([204, 0])
+    receiver.answer = lambda lines: (next(statuses, 204), "")
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    sent = [line("kitchen", "temperature", THEN)]
+    assert receiver.bodies[:2] == [sent, []]
+    assert receiver.lines == {sent[0]: 2}
+
+
 def test_a_run_that_fails_leaves_what_has_not_settled_to_the_next(
     nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
 ):
@@ -176,8 +190,10 @@ def test_a_position_without_a_destination_goes_to_the_first_that_asks(nodes, raf
     write(nodes, "kitchen", "temperature", THEN + 1)
     assert "names no database" in raftberry("forward", receiver.url, "--once").err
     assert list(receiver.lines) == [line("kitchen", "temperature", THEN + 1)]
-    raftberry("forward", f"{receiver.url}2", "--once")
-    assert line("kitchen", "temperature", THEN) in receiver.lines
+    for url, *options in ((f"{receiver.url}2",), (receiver.url, "--from", "1970-01-01")):
+        receiver.lines.clear()
+        raftberry("forward", url, "--once", *options)
+        assert line("kitchen", "temperature", THEN) in receiver.lines
 
 
 @pytest.mark.parametrize("status", [400, 422])
@@ -219,7 +235,7 @@ def test_values_that_cannot_be_sent_are_named(nodes, raftberry: Raftberry, recei
     nodes[0].memory.write(reading_pb2.WriteRequest(readings=[readings]))
     result = raftberry("forward", receiver.url, "--once")
     assert "first in s/m" in result.err
-    assert "1 readings are NaN" in result.err
+    assert "NaN or infinite: 1" in result.err
 
 
 @pytest.mark.parametrize(
