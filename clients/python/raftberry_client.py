@@ -2,7 +2,7 @@
 
     from raftberry_client import Writer
 
-    with Writer(["pi-1.local", "pi-2.local"], token="rbt1_...", spool="/var/lib/greenhouse/spool.db") as writer:
+    with Writer(["pi-1.local", "pi-2.local"], token="rbt1_...", spool="~/greenhouse/spool.db") as writer:
         writer.write("greenhouse", temperature=21.5, humidity=61)
 
 Standard library only, Python 3.9 or newer. This file may be copied beside a program.
@@ -20,6 +20,7 @@ import logging
 import math
 import os
 import random
+import re
 import signal
 import sqlite3
 import ssl
@@ -52,6 +53,11 @@ CLOCK_SET_NS = 1_735_689_600 * 10**9
 _NODE_NAME = "raftberry.internal"
 """The name in the certificate of every node."""
 
+_OUTSIDE_OF_SCOPE = re.compile(r"may not write .*: it has --write ")
+"""A node's answer to a token that may write, but only other series."""
+
+_SPLIT_RETRIES = 4
+
 Number = Union[int, float, bool]
 
 
@@ -78,12 +84,17 @@ class _Refused(Exception):
     """The node will never take at least one of the readings. All others are stored."""
 
 
+class _Forbidden(_Refused):
+    """The token may write other series, but not these."""
+
+
 class Writer:
     """Sends readings to a cluster in the background.
 
     nodes: `HOST`, `HOST:PORT` of the web port, or `http://HOST:PORT`. Any of them will do; name all.
     token: as `raftberry token create` prints it. Empty for a cluster without tokens.
-    spool: a file for readings that the cluster has not confirmed within 5 s, and for those left at the end.
+    spool: a file for readings that the cluster has not confirmed within 5 s, and for those left at the end. Its folder
+    is created if it is missing.
 
     Thread-safe. A reading's time never changes, so a reading that is sent twice counts once.
     """
@@ -95,7 +106,7 @@ class Writer:
         if not names:
             raise ValueError("name at least one node of the cluster")
         self._nodes = [_Node(name, token) for name in names]
-        self._spool = _Spool(os.fspath(spool)) if spool else None
+        self._spool = _Spool(os.path.abspath(os.path.expanduser(spool))) if spool else None
         self._waiting: deque[_Reading] = deque()
         self._waiting_bytes = 0
         self._sending: list[_Reading] = []
@@ -103,7 +114,7 @@ class Writer:
         self._changed = threading.Condition()
         self._is_closing = False
         self._give_up_s = math.inf
-        self._next_complaint_s = 0.0
+        self._next_complaint_s: dict[str, float] = {}
         self._thread = threading.Thread(target=self._run, name="raftberry-writer", daemon=True)
         self._thread.start()
         _open_writers.add(self)
@@ -188,7 +199,7 @@ class Writer:
             try:
                 self._send_next()
             except _Unreachable as error:
-                self._complain(f"{error}; {self.waiting} readings wait")
+                self._complain("nodes", f"{error}; {self.waiting} readings wait")
                 self._spool_what_is_old()
                 with self._changed:
                     pause_s = min(
@@ -199,7 +210,7 @@ class Writer:
                     )
                 delay_s = min(delay_s * 2, RETRY_DELAY_MAX_S)
             except sqlite3.Error as error:
-                self._complain(f"the spool cannot be used: {error}")
+                self._complain("spool", f"the spool {self._spool} cannot be used: {error}")
                 time.sleep(RETRY_DELAY_S)
             else:
                 delay_s = RETRY_DELAY_S
@@ -224,7 +235,7 @@ class Writer:
         with self._changed:
             self._sending = self._take_batch()
         try:
-            self._send([reading.line() for reading in self._sending])
+            self._keep_forbidden(self._send([reading.line() for reading in self._sending]))
         except BaseException:
             with self._changed:
                 self._waiting.extendleft(reversed(self._sending))
@@ -236,7 +247,7 @@ class Writer:
             self._changed.notify_all()
         if self._spool and self._spool.count:
             last, lines = self._spool.first(BATCH_READINGS)
-            self._send(lines)
+            self._keep_forbidden(self._send(lines))
             with self._changed:
                 self._spool.remove(last)
                 self._changed.notify_all()
@@ -254,19 +265,51 @@ class Writer:
             )
         return batch
 
-    def _send(self, lines: Sequence[bytes]) -> None:
-        """Send lines until they are stored or refused for good. Raise _Unreachable if no node takes them."""
-        if not lines:
-            return
-        try:
-            self._send_to_any(b"".join(lines))
-        except (_TooLarge, _Refused) as error:
-            if len(lines) == 1:
-                log.error("refused for good: %s: %s", lines[0].decode("utf-8", "replace").strip(), error)
-                return
-            middle = len(lines) // 2
-            self._send(lines[:middle])
-            self._send(lines[middle:])
+    def _send(self, lines: Sequence[bytes]) -> list[bytes]:
+        """Send lines until they are stored or refused, and return those that the token may not write.
+
+        Raise _Unreachable if no node takes them.
+        """
+        forbidden: list[bytes] = []
+        parts = [lines] if lines else []
+        while parts:
+            part = parts.pop()
+            try:
+                self._send_part(b"".join(part), 0 if part is lines else _SPLIT_RETRIES)
+            except (_TooLarge, _Refused) as error:
+                first = part[0].decode("utf-8", "replace").strip()
+                part = sorted(part, key=_series_of)
+                starts = [n for n in range(1, len(part)) if _series_of(part[n - 1]) != _series_of(part[n])]
+                if isinstance(error, _Forbidden) and not starts:
+                    log.error("refused for this token: %d readings such as %s: %s", len(part), first, error)
+                    forbidden += part
+                elif len(part) == 1:
+                    log.error("refused for good: %s: %s", first, error)
+                else:
+                    # Most refusals are of a whole series, so divide between series first.
+                    middle = starts[len(starts) // 2] if starts else len(part) // 2
+                    parts += [part[middle:], part[:middle]]
+        return forbidden
+
+    def _send_part(self, body: bytes, retries: int) -> None:
+        """Send a body. Retries let the search for a refused reading outlast a token's rate limit."""
+        for number in range(retries):
+            try:
+                return self._send_to_any(body)
+            except _Unreachable:
+                pause_s = RETRY_DELAY_S * 2**number
+                if time.monotonic() + pause_s >= self._give_up_s:
+                    raise
+                time.sleep(pause_s)
+        return self._send_to_any(body)
+
+    def _keep_forbidden(self, lines: Sequence[bytes]) -> None:
+        """Keep readings for the next writer, whose token may be the right one."""
+        if lines and self._spool is not None:
+            try:
+                self._spool.add(lines, is_held=True)
+            except (sqlite3.Error, OSError) as error:
+                self._complain("spool", f"the spool {self._spool} takes nothing: {error}")
 
     def _send_to_any(self, body: bytes) -> None:
         """Try each node once, beginning with the one that answered last."""
@@ -301,7 +344,7 @@ class Writer:
         except (sqlite3.Error, OSError) as error:
             self._waiting.extendleft(reversed(readings))
             self._waiting_bytes += sum(len(reading.stem) for reading in readings)
-            self._complain(f"the spool takes nothing: {error}")
+            self._complain("spool", f"the spool {self._spool} takes nothing: {error}")
 
     def _bound_memory(self) -> None:
         lost = 0
@@ -309,7 +352,9 @@ class Writer:
             self._waiting_bytes -= len(self._waiting.popleft().stem)
             lost += 1
         if lost:
-            self._complain(f"memory is full: {lost} of the oldest readings are lost; a spool would keep them")
+            self._complain(
+                "memory", f"memory is full: {lost} of the oldest readings are lost; a spool would keep them"
+            )
 
     def _keep_the_rest(self) -> None:
         """Spool what was not confirmed. It is sent when the next writer uses the same spool."""
@@ -326,10 +371,10 @@ class Writer:
             self._waiting.clear()
             self._changed.notify_all()
 
-    def _complain(self, text: str) -> None:
-        """Log at most once a minute: an outage may be long."""
-        if time.monotonic() >= self._next_complaint_s:
-            self._next_complaint_s = time.monotonic() + 60
+    def _complain(self, subject: str, text: str) -> None:
+        """Log each subject at most once a minute: an outage may be long."""
+        if time.monotonic() >= self._next_complaint_s.get(subject, 0.0):
+            self._next_complaint_s[subject] = time.monotonic() + 60
             log.warning("%s", text)
 
 
@@ -390,7 +435,7 @@ class _Node:
         self._connection: http.client.HTTPConnection | None = None
 
     def post(self, body: bytes) -> None:
-        """Store a body of lines. Raise _Unreachable, _TooLarge or _Refused."""
+        """Store a body of lines. Raise _Unreachable, _TooLarge, _Refused or _Forbidden."""
         status, text = self._exchange(body)
         if 200 <= status < 300:
             return
@@ -398,7 +443,9 @@ class _Node:
             raise _Refused(text)
         if status == 413:
             raise _TooLarge(text)
-        # This includes 401 and 403: the readings are kept until the token is replaced.
+        if status == 403 and _OUTSIDE_OF_SCOPE.search(text):
+            raise _Forbidden(text)
+        # This includes a token that is revoked or may write nothing: the readings are kept until it is replaced.
         raise _Unreachable(f"{status} {text}")
 
     def close(self) -> None:
@@ -465,18 +512,33 @@ class _EncryptedConnection(http.client.HTTPConnection):
 
 
 class _Spool:
-    """Lines in an SQLite file, oldest first. At most SPOOL_BYTES_MAX."""
+    """Lines in an SQLite file, oldest first. At most SPOOL_BYTES_MAX.
+
+    Held lines have negative ids. They are not counted or sent until the spool is opened again, and are lost first.
+    """
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._lock = threading.Lock()
         try:
+            os.makedirs(os.path.dirname(path), exist_ok=True)
+            self._open_or_replace()
+        except (OSError, sqlite3.OperationalError) as error:
+            raise sqlite3.OperationalError(
+                f"the spool {path} cannot be opened: {error}. Name a file in a folder that this user may write"
+            ) from error
+
+    def __str__(self) -> str:
+        return self._path
+
+    def _open_or_replace(self) -> None:
+        try:
             self._open()
         except sqlite3.DatabaseError as error:
             if isinstance(error, sqlite3.OperationalError):
                 raise
-            aside = f"{path}.damaged-{time.time_ns()}"
-            os.replace(path, aside)
+            aside = f"{self._path}.damaged-{time.time_ns()}"
+            os.replace(self._path, aside)
             log.error("the spool is damaged (%s): it is now %s, and a new one begins", error, aside)
             self._open()
 
@@ -488,37 +550,44 @@ class _Spool:
         self._database.execute(
             "CREATE TABLE IF NOT EXISTS readings (id INTEGER PRIMARY KEY AUTOINCREMENT, line BLOB NOT NULL)"
         )
+        if self._database.execute("SELECT 1 FROM readings WHERE id < 0").fetchone():
+            self._database.executescript(
+                "BEGIN IMMEDIATE; INSERT INTO readings (line) SELECT line FROM readings WHERE id < 0 ORDER BY id DESC;"
+                "DELETE FROM readings WHERE id < 0; COMMIT"
+            )
         row = self._database.execute(
             "SELECT count(*), coalesce(sum(length(line)), 0) FROM readings"
         ).fetchone()
         self.count: int = row[0]
         self._bytes: int = row[1]
 
-    def add(self, lines: Iterable[bytes]) -> None:
+    def add(self, lines: Iterable[bytes], *, is_held: bool = False) -> None:
         """Store lines, durable when this returns."""
         rows = [(line,) for line in lines]
+        size = sum(len(row[0]) for row in rows)
+        number = "(SELECT min(coalesce(min(id), 0), 0) - 1 FROM readings)" if is_held else "NULL"
         with self._lock:
             self._database.execute("BEGIN IMMEDIATE")
             try:
-                self._database.executemany("INSERT INTO readings (line) VALUES (?)", rows)
-                lost, lost_bytes = self._drop_oldest(
-                    self._bytes + sum(len(row[0]) for row in rows) - SPOOL_BYTES_MAX
-                )
+                self._database.executemany(f"INSERT INTO readings (id, line) VALUES ({number}, ?)", rows)
+                lost, lost_held, lost_bytes = self._drop_oldest(self._bytes + size - SPOOL_BYTES_MAX)
                 self._database.execute("COMMIT")
             except BaseException:
                 if self._database.in_transaction:
                     self._database.execute("ROLLBACK")
                 raise
-            self.count += len(rows) - lost
-            self._bytes += sum(len(row[0]) for row in rows) - lost_bytes
+            self.count += (0 if is_held else len(rows)) - lost
+            self._bytes += size - lost_bytes
         if lost:
             log.error("the spool is full: %d of the oldest readings are lost", lost)
+        if lost_held:
+            log.error("the spool is full: %d readings that the token may not write are lost", lost_held)
 
     def first(self, count: int) -> tuple[int, list[bytes]]:
         """Return the oldest lines and the id of the last of them."""
         with self._lock:
             rows = self._database.execute(
-                "SELECT id, line FROM readings ORDER BY id LIMIT ?", (count,)
+                "SELECT id, line FROM readings WHERE id > 0 ORDER BY id LIMIT ?", (count,)
             ).fetchall()
         return (rows[-1][0] if rows else 0), [bytes(row[1]) for row in rows]
 
@@ -526,15 +595,17 @@ class _Spool:
         """Remove the lines up to that id."""
         with self._lock:
             row = self._database.execute(
-                "SELECT count(*), coalesce(sum(length(line)), 0) FROM readings WHERE id <= ?", (last,)
+                "SELECT count(*), coalesce(sum(length(line)), 0) FROM readings WHERE id BETWEEN 1 AND ?",
+                (last,),
             ).fetchone()
-            self._database.execute("DELETE FROM readings WHERE id <= ?", (last,))
+            self._database.execute("DELETE FROM readings WHERE id BETWEEN 1 AND ?", (last,))
             self.count -= row[0]
             self._bytes -= row[1]
 
-    def _drop_oldest(self, too_many_bytes: int) -> tuple[int, int]:
-        """Remove the oldest lines to free this many bytes. Return the numbers of lines and bytes removed."""
+    def _drop_oldest(self, too_many_bytes: int) -> tuple[int, int, int]:
+        """Remove lines to free this many bytes. Return the numbers of other lines, held lines and bytes removed."""
         lost = 0
+        lost_held = 0
         lost_bytes = 0
         if too_many_bytes > 0:
             last = 0
@@ -542,10 +613,15 @@ class _Spool:
                 if lost_bytes >= too_many_bytes:
                     break
                 last = number
-                lost += 1
+                lost += number > 0
+                lost_held += number < 0
                 lost_bytes += size
             self._database.execute("DELETE FROM readings WHERE id <= ?", (last,))
-        return lost, lost_bytes
+        return lost, lost_held, lost_bytes
+
+
+def _series_of(line: bytes) -> bytes:
+    return line.rpartition(b"=")[0]
 
 
 def _is_reading(value: Any) -> bool:
@@ -600,8 +676,8 @@ def _reason(body: bytes) -> str:
     try:
         found = json.loads(text)
     except ValueError:
-        return text[:200]
-    return str(found.get("error", text))[:200] if isinstance(found, dict) else text[:200]
+        return text[:1000]
+    return str(found.get("error", text))[:1000] if isinstance(found, dict) else text[:1000]
 
 
 def _steady_ns() -> int:

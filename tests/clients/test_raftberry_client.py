@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+import re
 import signal
 import socket
+import sqlite3
 import subprocess
 import sys
 import time
@@ -177,6 +179,35 @@ def test_a_full_spool_loses_the_oldest(tmp_path, monkeypatch, caplog):
     spool.remove(last)
     assert spool.count == 0
     assert spool._bytes == 0
+
+
+def test_a_full_spool_loses_forbidden_readings_first(tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(raftberry_client, "SPOOL_BYTES_MAX", 100)
+    spool = raftberry_client._Spool(str(tmp_path / "spool.db"))
+    spool.add([b"forbidden\n"] * 5, is_held=True)
+    spool.add([b"permitted\n"] * 8)
+    assert (spool.count, spool.first(100)[1]) == (8, [b"permitted\n"] * 8)
+    assert "3 readings that the token may not write are lost" in caplog.text
+    assert raftberry_client._Spool(str(tmp_path / "spool.db")).count == 10
+
+
+@pytest.mark.parametrize("page", ["README.md", "raftberry_client.py"])
+def test_the_example_runs_as_printed_in_an_empty_home(tmp_path, monkeypatch, page):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    example = re.search(r"with Writer.*\n.*", (PACKAGE / page).read_text())[0]
+    with fake_node() as node:
+        example = re.sub(r'\[.*\], token=".*?"', repr(node.address), example)
+        exec(example, {"Writer": Writer})
+        assert len(node.lines) == 2
+    assert list(tmp_path.rglob("spool.db"))
+
+
+@pytest.mark.parametrize("name", ["file/spool.db", "folder"])
+def test_a_spool_that_cannot_be_opened_is_named(tmp_path, name):
+    (tmp_path / "file").touch()
+    (tmp_path / "folder").mkdir()
+    with pytest.raises(sqlite3.OperationalError, match=re.escape(str(tmp_path / name))):
+        Writer("127.0.0.1", spool=tmp_path / name)
 
 
 def test_a_damaged_spool_is_put_aside(tmp_path):

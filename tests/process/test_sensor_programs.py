@@ -10,6 +10,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from tests.clients.test_raftberry_client import Writer
 from tests.process.nodes import free_port
 from tests.process.secured import SecuredCluster, token_of
 from tests.process.sensor_programs import (
@@ -82,3 +83,23 @@ def test_a_batch_that_the_arduino_library_repeats_is_stored_once(cluster: Secure
         line = "temperature,device=porch value=21.75 1767607200\n"
         assert [http.post(url, content=line).status_code for _ in range(2)] == [204, 204]
     assert stored(node, "porch", "temperature") == [21.75]
+
+
+def test_the_client_passes_forbidden_readings_and_spools_them_for_a_better_token(
+    cluster: SecuredCluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    nodes = [f"http://{node.web_address}" for node in cluster.nodes]
+    node = cluster.nodes[1]
+    spool = tmp_path / "spool.db"
+    narrow = token_of(node, "narrow", "--write", "shed/*", "--rate", "2/s")
+    with Writer(nodes, token=narrow, spool=spool) as writer:
+        for number in range(200):
+            writer.write("barn", level=float(number))
+            writer.write("shed", level=float(number))
+        assert writer.flush(60)
+    assert "may not write barn/level" in caplog.text
+    assert (len(stored(node, "shed", "level")), len(stored(node, "barn", "level"))) == (200, 0)
+
+    with Writer(nodes, token=token_of(node, "wide", "--write", "*"), spool=spool) as writer:
+        assert writer.flush(60)
+    assert len(stored(node, "barn", "level")) == 200
