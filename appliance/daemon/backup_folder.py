@@ -13,7 +13,7 @@ from collections import deque
 from contextlib import AbstractContextManager, suppress
 from glob import escape
 from pathlib import Path
-from typing import IO, Any, Final
+from typing import IO, Any, Final, NamedTuple
 
 from appliance.errors import CorruptData
 from appliance.host.whole_file import whole_file
@@ -21,6 +21,19 @@ from appliance.node.recovery.backup_file import BackupReader
 
 SUFFIX: Final = ".backup"
 _MOMENT: Final = "%Y%m%dT%H%M%SZ"
+
+AHEAD_NS_MAX: Final = 300 * 1_000_000_000
+"""The most by which a backup's date may lie ahead, as after a small correction of the clock."""
+
+
+class Listing(NamedTuple):
+    """A node's backups, the oldest first."""
+
+    past: dict[int, Path]
+    """The backups by the time at which each was begun, in nanoseconds since 1970."""
+
+    future: list[Path]
+    """The backups with a date of the future. Their age is unknown, so they are neither counted nor deleted."""
 
 
 class BackupFolder:
@@ -41,18 +54,18 @@ class BackupFolder:
             return f"{self._folder} is on the disk of the readings: is the other disk mounted?"
         return "" if os.access(self._folder, os.W_OK) else f"{self._folder}: this node may not write there"
 
-    def files(self) -> dict[int, Path]:
-        """Return this node's backups by the second at which each was begun, the oldest first."""
-        found: dict[int, Path] = {}
+    def listing(self, now_unix_nano: int) -> Listing:
+        """Return this node's backups."""
+        found = Listing({}, [])
         for file in sorted(self._folder.glob(f"{escape(self._prefix)}*{SUFFIX}")):
             with suppress(ValueError):
                 moment = time.strptime(file.name[len(self._prefix) : -len(SUFFIX)], _MOMENT)
-                found[timegm(moment)] = file
+                begun_ns = timegm(moment) * 1_000_000_000
+                if begun_ns > now_unix_nano + AHEAD_NS_MAX:
+                    found.future.append(file)
+                else:
+                    found.past[begun_ns] = file
         return found
-
-    def newest_ns(self) -> int:
-        """Return the start time of the newest backup in nanoseconds since 1970, or 0 if there is none."""
-        return max(self.files(), default=0) * 1_000_000_000
 
     def begin(self, now_unix_nano: int) -> tuple[Path, AbstractContextManager[IO[Any]]]:
         """Return the path of a new backup and a context manager that opens it for writing."""
@@ -74,7 +87,7 @@ class BackupFolder:
             file.unlink()
             raise
 
-    def keep(self, count: int) -> None:
-        """Delete all backups except for the newest `count`."""
-        for file in list(self.files().values())[:-count]:
+    def keep(self, count: int, now_unix_nano: int) -> None:
+        """Delete all backups of the past except for the newest `count`."""
+        for file in list(self.listing(now_unix_nano).past.values())[:-count]:
             file.unlink()

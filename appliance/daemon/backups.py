@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from functools import partial
+from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
 from appliance.clock import Clock, system_clock
@@ -51,6 +52,7 @@ class Backups:
         self._told: set[str] = set()
         """The alarm targets that were told of the problem."""
 
+        self._future: list[Path] = []
         self.problem = ""
 
     async def run(self) -> None:
@@ -72,7 +74,12 @@ class Backups:
 
     def describe(self) -> str:
         """Return the problem for the node's status."""
-        return f"no fresh backup: {self.problem}" if self.problem else ""
+        if self.problem:
+            return f"no fresh backup: {self.problem}"
+        if not self._future:
+            return ""
+        more = f" and {len(self._future) - 1} more" if len(self._future) > 1 else ""
+        return f"a backup has a date of the future: {self._future[0]}{more}; check the clock, or move it away"
 
     def close(self) -> None:
         self._files.shutdown(wait=False, cancel_futures=True)
@@ -85,8 +92,9 @@ class Backups:
         try:
             if trouble := await self._in_thread(self._folder.trouble):
                 return trouble
-            newest_ns = await self._in_thread(self._folder.newest_ns)
-            if newest_ns <= now_ns < newest_ns + self._options.every_ns:
+            listing = await self._in_thread(partial(self._folder.listing, now_ns))
+            self._note_future(listing.future)
+            if listing.past and now_ns < max(listing.past) + self._options.every_ns:
                 return ""
             await self._take(now_ns)
         except TimeoutError:
@@ -94,6 +102,11 @@ class Backups:
         except (OSError, RaftberryError) as error:
             return str(error)
         return ""
+
+    def _note_future(self, files: list[Path]) -> None:
+        for file in sorted(set(files) - set(self._future)):
+            log.warning("a backup has a date of the future and is left alone file=%s", file)
+        self._future = files
 
     async def _take(self, now_ns: int) -> None:
         """Write a backup, read it back, and delete the oldest ones."""
@@ -112,7 +125,7 @@ class Backups:
         finally:
             await scan.aclose()
         await self._in_thread(partial(self._folder.check, file), bound_s=None)
-        await self._in_thread(partial(self._folder.keep, self._options.keep))
+        await self._in_thread(partial(self._folder.keep, self._options.keep, now_ns))
         log.info("wrote a backup file=%s", file)
 
     async def _begin(self) -> RunningScan[bytes]:

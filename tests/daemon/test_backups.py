@@ -116,10 +116,32 @@ async def test_a_backup_is_taken_when_due_and_the_oldest_is_deleted(home: Home) 
     assert all(scan.is_closed for scan in home.node.scans)
 
 
-async def test_a_backup_with_a_future_date_does_not_prevent_the_next_one(home: Home) -> None:
-    (home.disk / "raftberry-pi-1-20990101T000000Z.backup").write_bytes(b"by a wrong clock")
-    assert await home.later() == ""
-    assert len(home.node.scans) == 1
+async def test_backups_with_a_future_date_are_named_and_change_nothing(
+    home: Home, caplog: pytest.LogCaptureFixture
+) -> None:
+    future = [home.disk / f"raftberry-pi-1-{year}0101T000000Z.backup" for year in (2098, 2099)]
+    for file in future:
+        file.write_bytes(b"by a wrong clock")
+    for duration_ns in (0, 60 * 10**9, DAY_NS, 60 * 10**9, DAY_NS):
+        assert await home.later(duration_ns) == ""
+    assert len(home.node.scans) == 3
+    assert [name[15:23] for name in home.names] == ["20270116", "20270117", "20980101", "20990101"]
+    assert [caplog.text.count(str(file)) for file in future] == [1, 1]
+    assert f"{future[0]} and 1 more" in home.backups.describe()
+    for file in future:
+        file.unlink()
+    await home.later()
+    assert home.backups.describe() == ""
+
+
+async def test_a_clock_that_is_set_back_deletes_no_later_backup(home: Home) -> None:
+    await home.later()
+    await home.later(DAY_NS)
+    names = home.names
+    await home.later(-60 * 10**9)
+    assert (home.names, home.backups.describe()) == (names, "")
+    await home.later(-30 * DAY_NS)
+    assert home.names[1:] == names
 
 
 async def test_nothing_is_written_below_the_mount_point_of_a_missing_disk(tmp_path: Path) -> None:
