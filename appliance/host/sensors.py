@@ -1,22 +1,28 @@
-"""This machine's own sensors, read through psutil. Each call reads all of them, and no state is kept.
+"""This machine's own sensors, read from psutil and /sys. No state is kept.
 
 A metric that this machine does not have is left out. Metrics that count since boot end in `_total`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import psutil
 
 _CPU_CHIPS: Final = ("cpu_thermal", "coretemp", "k10temp", "zenpower", "acpitz", "soc_thermal")
-"""The names that kernels give to the CPU's sensor, the Raspberry Pi's first."""
+"""The usual names that kernels give to the CPU's sensor, the Raspberry Pi's first."""
+
+_CPU_WORDS: Final = ("cpu", "soc", "pkg_temp", "package", "k8temp", "imx_thermal", "scpi_sensors")
+"""Parts of the names on other boards."""
 
 
-def read_sensors(disk_path: str = "/") -> dict[str, float]:
+def read_sensors(disk_path: str = "/", sys_path: Path = Path("/sys")) -> dict[str, float]:
     """Return the value of each metric. Units are in the names. cpu_temperature_celsius is missing without a sensor."""
     return {
-        **_temperature(),
+        **_temperature(sys_path),
         **_load(),
         **_memory(),
         **_disk(disk_path),
@@ -24,12 +30,25 @@ def read_sensors(disk_path: str = "/") -> dict[str, float]:
     }
 
 
-def _temperature() -> dict[str, float]:
-    chips = psutil.sensors_temperatures()
-    for name in (*_CPU_CHIPS, *sorted(chips)):
-        for sensor in chips.get(name, []):
-            return {"cpu_temperature_celsius": float(sensor.current)}
+def _temperature(sys_path: Path) -> dict[str, float]:
+    """Read the CPU's sensor alone. psutil reads all sensors, and each DS18B20 takes 750 ms."""
+    for _, file in sorted(_cpu_sensors(sys_path)):
+        with suppress(OSError, ValueError):
+            return {"cpu_temperature_celsius": int(file.read_text("ascii")) / 1000}
     return {}
+
+
+def _cpu_sensors(sys_path: Path) -> Iterator[tuple[int, Path]]:
+    """Yield the rank and the file of each temperature of a CPU. Reads only names, which never wait for a device."""
+    for names, values in (("hwmon/hwmon*/name", "temp*_input"), ("thermal/thermal_zone*/type", "temp")):
+        for name_file in (sys_path / "class").glob(names):
+            with suppress(OSError, ValueError):
+                name = name_file.read_text("ascii").strip().lower().replace("-", "_")
+                if name in _CPU_CHIPS or any(word in name for word in _CPU_WORDS):
+                    rank = _CPU_CHIPS.index(name) if name in _CPU_CHIPS else len(_CPU_CHIPS)
+                    # By their length first, so that temp1 comes before temp10.
+                    files = sorted(name_file.parent.glob(values), key=lambda file: (len(file.name), file))
+                    yield from ((rank, file) for file in files[:1])
 
 
 def _load() -> dict[str, float]:
