@@ -15,7 +15,9 @@ TOOLS = {
 echo "apt-get $*" >> "$HOME/calls"
 case " $* " in
   *" --simulate "*) printf 'Inst libbroker (1 Debian)\\nInst broker (1 Debian)\\n' ;;
-  *" download "*) for name in "$@"; do [ ! -d "$HOME/$name" ] || dpkg-deb -Znone -b "$HOME/$name" "${name}_1.deb"; done ;;
+  *" download "*) for name in "$@"; do
+    [ ! -d "$HOME/$name" ] || dpkg-deb -Znone -b "$HOME/$name" "${name}_1.deb"
+  done ;;
 esac
 """,
     ".venv/bin/python": 'echo "python $*" >> "$HOME/calls"',
