@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 import click
 
 from appliance.importing.number_times import UNITS
+from appliance.importing.written_times import DATE_ORDERS
 from appliance.importing.zones import UTC_ZONE, Zone, parse_zone
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -56,9 +57,9 @@ _OPTIONS: Final = (
     click.option(
         "--dates",
         default="",
-        type=click.Choice(["", "dmy", "mdy"]),
-        metavar="dmy|mdy",
-        help="Whether 03/04/2026 is 3 April or 4 March.",
+        type=click.Choice(["", *DATE_ORDERS]),
+        metavar="|".join(DATE_ORDERS),
+        help="Whether 03/04/26 is 3 April, 4 March or 26 April 2003.",
     ),
     click.option(
         "--timezone",

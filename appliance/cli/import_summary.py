@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from appliance.cli.import_influxdb import DatabaseReport
 from appliance.cli.import_lines import LinesReport
 from appliance.cli.times import format_time
 from appliance.importing.collected import Collected, CollectedSeries
+from appliance.importing.columns import Naming
 from appliance.importing.home_assistant import HistoryReport
+from appliance.importing.number_times import BY_SIZE, SECONDS_OR_NANO
 from appliance.importing.numbers import COMMA
 from appliance.importing.opening import encoding_name
+from appliance.importing.refusal import listed
+from appliance.importing.survey import TablePlan
 from appliance.importing.table import TableReport
 
 _SEPARATORS = {"\t": "tabs", ";": "';'", ",": "','"}
+_UNITS = {BY_SIZE: "s, ms, us or ns by their size", SECONDS_OR_NANO: "s or ns by their size"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,21 +57,18 @@ def describe_lines(name: str, report: LinesReport) -> Iterator[str]:
         yield f"  not read: {', '.join(left_out)}"
 
 
-def describe_file(name: str, report: TableReport) -> Iterator[str]:
+def describe_file(name: str, report: TableReport, *, is_sheet: bool = False) -> Iterator[str]:
     """Yield lines that say how a file was understood, and which parts of it are not read."""
-    layout = report.plan.layout
-    times = report.plan.times
-    columns = report.plan.columns
-    separator = _SEPARATORS.get(layout.separator, repr(layout.separator))
-    decimal = ", decimal comma" if columns.decimal == COMMA else ""
-    yield f"{name}: {report.row_count} rows, {encoding_name(report.encoding)}, {separator} between columns{decimal}"
-    where = " + ".join(layout.names[place] or f"column {place + 1}" for place in times.columns)
-    unit = f", as {times.unit}" if times.unit else ""
-    zone = f", in {times.zone.name} ({times.zone_source})" if times.zone_source else ""
-    yield f"  time: {where}{unit}{zone}"
-    left_out = [layout.names[place] or f"column {place + 1}" for place in columns.left_out]
-    if left_out:
-        yield f"  not read: {', '.join(left_out)}"
+    if not report.plans:
+        yield f"{name}: no rows"
+        return
+    first = report.plans[0]
+    separator = _SEPARATORS.get(first.layout.separator, repr(first.layout.separator))
+    decimal = ", decimal comma" if first.columns.decimal == COMMA else ""
+    text = f", {encoding_name(report.encoding)}, {separator} between columns{decimal}"
+    yield f"{name}: {report.row_count} rows{'' if is_sheet else text}"
+    yield from dict.fromkeys(line for plan in report.plans for line in _describe_plan(plan))
+    yield from (f"  {note}" for note in report.notes)
     if report.rows_left_out:
         yield f"  {report.rows_left_out} rows without readings left out: titles, units, comments, totals"
     if report.zero_count:
@@ -74,6 +76,29 @@ def describe_file(name: str, report: TableReport) -> Iterator[str]:
     if report.bad.count:
         yield f"  {report.bad.count} left out because they cannot be read:"
         yield from (f"    {one}" for one in report.bad.listed)
+
+
+def _describe_plan(plan: TablePlan) -> Iterator[str]:
+    """Yield lines that say how the columns of a table are read."""
+    times = plan.times
+    columns = plan.columns
+
+    def names(places: Iterable[int]) -> list[str]:
+        return [plan.layout.names[place] or f"column {place + 1}" for place in places]
+
+    unit = f", as {_UNITS.get(times.unit, times.unit)}" if times.unit else ""
+    zone = f", in {times.zone.name} ({times.zone_source})" if times.zone_source else ""
+    yield f"  time: {' + '.join(names(times.columns))}{unit}{zone}"
+    if columns.naming is Naming.INFLUX_1 and (
+        tags := names(place for place in columns.keys if place > times.columns[0])
+    ):
+        yield f"  taken for tags: {listed(tags)}; leave out a field of text with --leave-out"
+    if not columns.values:
+        yield "  a table is left out because its fields hold text"
+    elif columns.left_out:
+        yield f"  not read: {listed(names(columns.left_out))}"
+    if columns.gap_number is not None:
+        yield f"  {columns.gap_number:g} is a missing reading"
 
 
 def describe_series(collected: Collected) -> Iterator[str]:

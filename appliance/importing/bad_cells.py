@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from appliance.importing.blocks import Block
 from appliance.importing.cells import Distinct
-from appliance.importing.refusal import FileRefused, quoted
+from appliance.importing.refusal import Unreadable, quoted
 
 LISTED_MAX: Final = 10
 
@@ -28,7 +28,7 @@ class BadCells:
         """Refuse the file because of this line, or note that the cell or row is left out."""
         text = f"line {line}, {complaint}"
         if not self._skips:
-            raise FileRefused(f"{text}; --skip-bad leaves such out")
+            raise Unreadable(f"{text}; --skip-bad leaves such out")
         self.count += count
         if len(self.listed) < LISTED_MAX:
             self.listed.append(text)
@@ -37,7 +37,10 @@ class BadCells:
         self, is_bad: NDArray[np.bool_], cells: Distinct[str], block: Block, where: str, complaint: str
     ) -> None:
         """Refuse the file because of these distinct cells of a column, or note that they are left out."""
+        if not is_bad.any():
+            return
+        first_rows = cells.first_rows()
+        counts = np.bincount(cells.rows)
         for place in np.flatnonzero(is_bad).tolist():
-            rows = np.flatnonzero(cells.rows == place)
             cell = quoted(cells.cells[place].strip())
-            self.refuse(block.lines[int(rows[0])], f"{where}: {cell} {complaint}", len(rows))
+            self.refuse(block.lines[first_rows[place]], f"{where}: {cell} {complaint}", int(counts[place]))

@@ -8,23 +8,37 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import Final
 
 import numpy as np
 
-from appliance.importing.cells import Distinct, distinct_cells
+from appliance.importing.cells import Distinct, distinct_cells, repeated_cell
 from appliance.importing.cutting import cut_columns
 from appliance.importing.opening import LINE_CHARACTERS_MAX, OpenText
-from appliance.importing.refusal import FileRefused
+from appliance.importing.refusal import FileRefused, Unreadable
 
 BLOCK_CHARACTERS: Final = 1 << 20
 COLUMN_CHARACTERS: Final = 1 << 18
 """The size of a block per column, up to BLOCK_CHARACTERS. Small blocks stay in the processor's cache."""
 
+WIDE_COLUMN_CHARACTERS: Final = 1 << 10
+WIDE_BLOCK_CHARACTERS: Final = 1 << 24
+"""Each column of a block has a fixed cost. So the blocks of a very wide table grow with its columns, up to this
+size."""
+
+MISSING_CELLS_FREE: Final = 1 << 22
+MISSING_CELLS_PER_CELL: Final = 20
+"""Short rows are filled up to the longest row of their block. Beyond MISSING_CELLS_FREE, this many cells may be added
+for each one that the file has."""
+
 QUOTED_CHARACTERS_MAX: Final = 1 << 20
 """The greatest length of a cell in quotes. In a longer one the closing quote is missing."""
+
+Row = tuple[int, list[str]]
+"""The number of the line in which a row ends, and its cells."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +57,11 @@ class Block:
     def at(self, places: Sequence[int]) -> Block:
         """Return a block of the rows at these places."""
         rows = np.array(places, np.intp)
-        columns = [distinct_cells(Distinct(one.cells, one.rows[rows]).by_row()) for one in self.columns]
-        return Block(columns, [self.lines[place] for place in places])
+        return Block([one.at(rows) for one in self.columns], [self.lines[place] for place in places])
+
+    def cell(self, row: int, column: int) -> str:
+        """Return one cell."""
+        return self.columns[column].cells[self.columns[column].rows[row]]
 
     def row(self, place: int) -> list[str]:
         """Return the cells of one row."""
@@ -59,20 +76,67 @@ def read_blocks(text: OpenText, *, separator: str, width: int, skipped_lines: in
     for _ in range(skipped_lines):
         text.read_line()
     line = text.line_count
-    while content := text.read(min(BLOCK_CHARACTERS, width * COLUMN_CHARACTERS)):
-        content = _with_closed_quotes(text, content, line)
-        if columns := cut_columns(content, separator, width):
-            yield Block(columns, range(line + 1, text.line_count + 1))
-        else:
-            yield _parse(content, separator, width, line)
+    while content := text.read(block_characters(width)):
+        yield block_of_text(text, content, line, separator, width)
         line = text.line_count
 
 
-def read_rows(content: str, separator: str, line: int = 0) -> Iterator[tuple[int, list[str]]]:
-    """Yield each row with the number of the line in which it ends. `line` is the number of lines before `content`."""
+def block_characters(width: int) -> int:
+    """Return the length of the text of a block with this many columns."""
+    usual = min(BLOCK_CHARACTERS, width * COLUMN_CHARACTERS)
+    return max(usual, min(width * WIDE_COLUMN_CHARACTERS, WIDE_BLOCK_CHARACTERS))
+
+
+def block_of_text(text: OpenText, content: str, line: int, separator: str, width: int) -> Block:
+    """Return the rows of `content`, which was read last from `text`. `line` is the number of lines before it."""
+    if columns := cut_columns(content, separator, width):
+        return Block(columns, range(line + 1, text.line_count + 1))
+    return block_of_rows(whole_rows(text, content, separator, line), width)
+
+
+def read_rows(content: str, separator: str) -> Iterator[Row]:
+    """Yield the rows of a text that may end within a cell."""
+    return _parse(io.StringIO(content), separator, 0)
+
+
+def whole_rows(text: OpenText, content: str, separator: str, line: int) -> Iterator[Row]:
+    """Yield the rows of `content`, which was read last from `text`. Read on if it ends within a quoted cell."""
+    last_line = text.line_count
+    ended = line
+
+    def lines() -> Iterator[str]:
+        yield from io.StringIO(content)
+        added = 0
+        while ended < last_line:
+            more = text.read_line()
+            if not more or added >= QUOTED_CHARACTERS_MAX:
+                raise Unreadable(f'line {ended + 1}: a quote (") is opened and never closed')
+            added += len(more)
+            yield more
+
+    for ended, row in _parse(lines(), separator, line):
+        yield ended, row
+
+
+def block_of_rows(rows: Iterable[Row], width: int) -> Block:
+    """Return rows as a block, without empty lines. Missing cells at the end of a row are empty."""
+    lines: list[int] = []
+    kept: list[list[str]] = []
+    for line, row in rows:
+        if row:
+            kept.append(row if len(row) <= width else _shortened(row, width, line))
+            lines.append(line)
+    _check_missing_cells(kept, lines)
+    columns = [distinct_cells(column) for column in zip_longest(*kept, fillvalue="")]
+    empty = repeated_cell("", len(kept))
+    return Block(columns + [empty] * (width - len(columns)), lines)
+
+
+def _parse(lines: Iterable[str], separator: str, line: int) -> Iterator[Row]:
+    """Parse lines with the csv module. `line` is the number of lines before them."""
     # The default limit of the csv module would refuse a cell of 128 KiB.
     csv.field_size_limit(LINE_CHARACTERS_MAX)
-    reader = csv.reader(io.StringIO(content), delimiter=separator, skipinitialspace=True)
+    reader = csv.reader(lines, delimiter=separator, skipinitialspace=True)
     ended = line
     try:
         for row in reader:
@@ -84,39 +148,22 @@ def read_rows(content: str, separator: str, line: int = 0) -> Iterator[tuple[int
         ) from error
 
 
-def _with_closed_quotes(text: OpenText, content: str, line: int) -> str:
-    """Return the content, extended to the end of a quoted cell that is open at its end."""
-    if content.count('"') % 2 == 0:
-        return content
-    parts = [content]
-    added = 0
-    while added < QUOTED_CHARACTERS_MAX and (more := text.read_line()):
-        parts.append(more)
-        added += len(more)
-        if more.count('"') % 2:
-            return "".join(parts)
-    opened = line + 1 + content.count("\n", 0, content.rfind('"'))
-    raise FileRefused(f'line {opened}: a quote (") is opened and never closed')
-
-
-def _parse(content: str, separator: str, width: int, line: int) -> Block:
-    """Parse text with the csv module."""
-    lines: list[int] = []
-    rows: list[list[str]] = []
-    for number, row in read_rows(content, separator, line):
-        if len(row) != width:
-            row = _fitted(row, width, number)
-        rows.append(row)
-        lines.append(number)
-    columns = list(zip(*rows, strict=True)) or [()] * width
-    return Block([distinct_cells(column) for column in columns], lines)
-
-
-def _fitted(row: list[str], width: int, line: int) -> list[str]:
-    """Return the row with as many cells as the header has. Only a comment may have more."""
-    if any(cell.strip() for cell in row[width:]) and not row[0].startswith("#"):
+def _check_missing_cells(rows: Sequence[list[str]], lines: Sequence[int]) -> None:
+    """Refuse rows that would take far more work than their text, if they were filled up to the longest one."""
+    lengths = list(map(len, rows))
+    longest = max(lengths, default=0)
+    if longest * len(rows) > MISSING_CELLS_FREE + (MISSING_CELLS_PER_CELL + 1) * sum(lengths):
         raise FileRefused(
+            f"line {lines[lengths.index(longest)]} has {longest} columns, and the lines around it have "
+            f"{sum(lengths) // len(rows)} on average: make a file of the long lines, and one of the short"
+        )
+
+
+def _shortened(row: list[str], width: int, line: int) -> list[str]:
+    """Return the row with as many cells as the table has. Only a comment may have more."""
+    if any(cell.strip() for cell in row[width:]) and not row[0].startswith("#"):
+        raise Unreadable(
             f"line {line}: {len(row)} columns, the header has {width}; a decimal comma? Save the numbers in quotes, or "
             "with ';' between the columns"
         )
-    return row[:width] + [""] * (width - len(row))
+    return row[:width]

@@ -35,6 +35,18 @@ class Distinct(NamedTuple, Generic[Cell]):
         """Return the cell of each row."""
         return list(map(self.cells.__getitem__, self.rows.tolist()))
 
+    def first_rows(self) -> NDArray[np.intp]:
+        """Return the first row of each cell."""
+        if len(self.cells) == 1:
+            return np.zeros(1, np.intp)
+        return np.searchsorted(np.maximum.accumulate(self.rows), np.arange(len(self.cells)))
+
+    def at(self, rows: NDArray[np.intp]) -> Distinct[Cell]:
+        """Return the distinct cells of these rows."""
+        if len(self.cells) == 1 and len(rows):
+            return repeated_cell(self.cells[0], len(rows))
+        return distinct_cells(Distinct(self.cells, self.rows[rows]).by_row())
+
 
 class Group(NamedTuple):
     """Cells of one shape, and their indices among the distinct cells."""
@@ -49,6 +61,11 @@ def distinct_cells(column: Sequence[Cell]) -> Distinct[Cell]:
     number_of: defaultdict[Cell, int] = defaultdict(count().__next__)
     rows = np.fromiter(map(number_of.__getitem__, column), np.intp, len(column))
     return Distinct(list(number_of), rows)
+
+
+def repeated_cell(cell: Cell, row_count: int) -> Distinct[Cell]:
+    """Return a column that has one cell in all rows. It takes no memory per row."""
+    return Distinct([cell], np.broadcast_to(np.intp(0), row_count))
 
 
 def shapes_of(cells: list[str]) -> list[str]:

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from appliance.importing.numbers import INTEGER_MAX, CellState, Values
 from appliance.importing.readings import Readings
-from appliance.importing.refusal import FileRefused
+from appliance.importing.refusal import FileRefused, Unreadable
 from appliance.importing.sorted_runs import SortedRuns
 from appliance.series_names import sensor_name
 
@@ -92,7 +92,7 @@ class Collected:
         """Set the unit of a series. Raise FileRefused if it has another one."""
         series = self.series[number]
         if unit and series.unit and unit != series.unit:
-            raise FileRefused(
+            raise Unreadable(
                 f"{series.name} has readings in {series.unit} and in {unit}: make one unit of them first"
             )
         series.unit = series.unit or unit

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from itertools import count
 from typing import Final
 
 from appliance.importing.facts import ColumnFacts, Example, TableFacts
+from appliance.importing.influx_columns import Role, roles_of_version_1, roles_of_version_2
+from appliance.importing.layout import Form, Layout
 from appliance.importing.numbers import COMMA, POINT, Kind, separator_in, value_shape
 from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused, quoted
+from appliance.importing.refusal import FileRefused, Unreadable, listed, quoted
 from appliance.importing.time_plan import TimePlan, may_be_epoch
-from appliance.importing.units_of_measure import split_unit
+from appliance.importing.units_of_measure import split_unit, without_square_brackets
 from appliance.series_names import switch_value
 from appliance.spreadsheet_text import from_spreadsheet
 
@@ -41,8 +43,14 @@ AGGREGATION: Final = "aggregation"
 """The column in which `raftberry query --aggregate` prints the aggregate. A mean belongs to another series than the
 readings."""
 
+KEY_NAMES: Final = SENSOR_NAMES | METRIC_NAMES | UNIT_NAMES | {AGGREGATION}
+
 EXPORTED_COLUMNS: Final = ("time", "sensor", "metric", "value")
 """The columns of an export of many series, of `raftberry query`, and of a download from the web port."""
+
+DWD_COLUMNS: Final = frozenset(("stations_id", "mess_datum"))
+DWD_GAP: Final = -999.0
+"""The number with which the German weather service marks a missing reading."""
 
 
 class Naming(Enum):
@@ -58,7 +66,7 @@ class Naming(Enum):
     """Columns name the sensors and metrics, if there are such columns."""
 
     INFLUX_1 = auto()
-    """The columns `name` and `tags`, as the shell `influx` prints them."""
+    """The column `name`, and the column `tags` or one column per tag."""
 
     INFLUX_2 = auto()
     """The columns `_measurement` and `_field`, and one column per tag."""
@@ -74,6 +82,8 @@ class ValueColumn:
     sensor: str = ""
     """The sensor that the header names for this column, if it does."""
 
+    is_boolean: bool = False
+
 
 @dataclass(frozen=True, slots=True)
 class ColumnPlan:
@@ -87,43 +97,57 @@ class ColumnPlan:
     values: tuple[ValueColumn, ...]
     left_out: tuple[int, ...]
     decimal: str
+    gap_number: float | None = None
+    """The number that stands for a missing reading."""
 
 
-def plan_columns(
-    names: Sequence[str], table: TableFacts, times: TimePlan, options: ImportOptions
-) -> ColumnPlan:
-    """Return the role of each column. Raise FileRefused if none holds numbers, or if they can be read in two ways."""
+def plan_columns(layout: Layout, table: TableFacts, times: TimePlan, options: ImportOptions) -> ColumnPlan:
+    """Return the role of each column. Raise FileRefused if none holds numbers, or if they can be read in two ways.
+
+    One of InfluxDB's tables may hold only text. Its plan has no values.
+    """
+    names = layout.names
     folded = [name.casefold() for name in names]
-    ignored = _named_columns(folded, options.left_out, "--leave-out")
-    sensors = _named_columns(folded, options.sensor_columns, "--sensor-column")
-    naming = Naming.EXPORTED if tuple(names) == EXPORTED_COLUMNS else _naming(folded)
+    ignored = _named_columns(folded, options.left_out)
+    sensors = _named_columns(folded, options.sensor_columns)
+    naming = _naming(layout, folded, options)
     free = [place for place in range(len(names)) if place not in times.columns and place not in ignored]
-    keys = [
-        place for place in free if place in sensors or _is_key(folded[place], naming, table.columns[place])
-    ]
-    values = [place for place in free if place not in keys and _is_value(names[place], table, place, options)]
-    if options.takes_plain_form(names):
-        values = [place for place in values if folded[place] == "value"]
-    if not values:
+    if naming in (Naming.INFLUX_1, Naming.INFLUX_2):
+        roles = (roles_of_version_1 if naming is Naming.INFLUX_1 else roles_of_version_2)(layout, table)
+        keys = {place for place in free if place in sensors or roles[place] is Role.KEY}
+        values = _fields(names, table, roles, [place for place in free if place not in keys], options)
+    else:
+        keys = {place for place in free if place in sensors or _is_key(folded[place], table.columns[place])}
+        values = _value_columns(
+            layout, _value_places(layout, table, [one for one in free if one not in keys], options)
+        )
+    if not values and layout.form is not Form.INFLUX:
         _refuse_without_values(names, table, times, keys)
     if options.metric and len(values) > 1:
-        columns = ", ".join(quoted(names[place]) for place in values)
+        columns = listed(quoted(names[one.place]) for one in values)
         raise FileRefused(
             f"the columns {columns} hold numbers, and --metric names one: leave it out, or the others with --leave-out"
         )
-    left_out = tuple(
-        place
-        for place in range(len(names))
-        if place not in times.columns and place not in keys and place not in values
-    )
+    used = {*times.columns, *keys, *(one.place for one in values)}
+    key_names = names if naming in (Naming.INFLUX_1, Naming.INFLUX_2) else folded
     return ColumnPlan(
         naming,
-        tuple(keys),
-        tuple(folded[place] for place in keys),
-        _value_columns(names, values),
-        left_out,
-        _decimal([table.columns[place] for place in values], options),
+        tuple(sorted(keys)),
+        tuple(key_names[place] for place in sorted(keys)),
+        values,
+        tuple(place for place in range(len(names)) if place not in used),
+        _decimal([table.columns[one.place] for one in values], options),
+        DWD_GAP if DWD_COLUMNS.issubset(folded) else None,
     )
+
+
+def check_named_columns(names: Sequence[str], options: ImportOptions) -> None:
+    """Raise FileRefused if an option names a column that is not among these."""
+    folded = {name.casefold() for name in names}
+    for option, wanted in (("--leave-out", options.left_out), ("--sensor-column", options.sensor_columns)):
+        for name in wanted:
+            if name.casefold() not in folded:
+                raise FileRefused(f"there is no column {quoted(name)} for {option}")
 
 
 def plan_wide_columns(
@@ -136,10 +160,9 @@ def plan_wide_columns(
     if options.sensor_columns:
         raise FileRefused("its first row names the sensors: leave out --sensor-column")
     folded = [name.casefold() for name in names]
-    _named_columns(folded, options.left_out, "--leave-out")
     ignored = {name.casefold() for name in options.left_out}
     left_out = tuple(place for place in range(1, len(names)) if folded[place] in ignored)
-    places = [place for place in range(1, len(names)) if place not in left_out]
+    places = [place for place in range(1, len(names)) if folded[place] not in ignored]
     if not places:
         raise FileRefused("--leave-out names all its columns")
     values = tuple(
@@ -150,35 +173,63 @@ def plan_wide_columns(
     return ColumnPlan(Naming.WIDE, (), (), values, left_out, decimal)
 
 
-def _named_columns(folded: Sequence[str], names: Sequence[str], option: str) -> set[int]:
+def _named_columns(folded: Sequence[str], names: Sequence[str]) -> set[int]:
     """Return the columns that an option names."""
-    unknown = next((name for name in names if name.casefold() not in folded), None)
-    if unknown is not None:
-        raise FileRefused(f"there is no column {quoted(unknown)} for {option}")
-    return {folded.index(name.casefold()) for name in names}
+    return {folded.index(name.casefold()) for name in names if name.casefold() in folded}
 
 
-def _naming(folded: Sequence[str]) -> Naming:
-    if "name" in folded and "tags" in folded:
-        return Naming.INFLUX_1
-    if "_measurement" in folded or "_field" in folded:
+def _naming(layout: Layout, folded: Sequence[str], options: ImportOptions) -> Naming:
+    if layout.names == EXPORTED_COLUMNS:
+        return Naming.EXPORTED
+    if options.takes_plain_form(layout.names):
+        return Naming.COLUMNS
+    if "_measurement" in layout.names or "_field" in layout.names:
         return Naming.INFLUX_2
+    if layout.form is Form.INFLUX or ("name" in folded and "tags" in folded):
+        return Naming.INFLUX_1
     return Naming.COLUMNS
 
 
-def _is_key(name: str, naming: Naming, facts: ColumnFacts) -> bool:
+def _is_key(name: str, facts: ColumnFacts) -> bool:
     """Return whether the cells of a column decide to which series a row belongs."""
-    if naming is Naming.INFLUX_1:
-        return name in ("name", "tags")
-    if naming is Naming.INFLUX_2:
-        is_tag = not name.startswith("_") and name not in ("", "result", "table") and _has_text(facts)
-        return is_tag or name in ("_measurement", "_field")
-    is_known = name in SENSOR_NAMES or name in METRIC_NAMES or name in UNIT_NAMES or name == AGGREGATION
-    return is_known and any(facts.shapes)
+    return name in KEY_NAMES and any(facts.shapes)
 
 
-def _has_text(facts: ColumnFacts) -> bool:
-    return facts.is_text or bool(facts.shapes_of_kind(Kind.TEXT))
+def _fields(
+    names: Sequence[str],
+    table: TableFacts,
+    roles: Sequence[Role],
+    places: Sequence[int],
+    options: ImportOptions,
+) -> tuple[ValueColumn, ...]:
+    """Return the columns of InfluxDB's fields that give readings. Their names stay as they are."""
+
+    def gives_readings(place: int) -> bool:
+        if roles[place] is Role.TEXT and options.takes_switches:
+            return any(switch_value(shape) is not None for shape in table.columns[place].shapes)
+        return roles[place] in (Role.NUMBER, Role.BOOLEAN)
+
+    return tuple(
+        ValueColumn(
+            place, names[place], "", is_boolean=roles[place] is Role.BOOLEAN or names[place] == "_value"
+        )
+        for place in places
+        if gives_readings(place)
+    )
+
+
+def _value_places(
+    layout: Layout, table: TableFacts, places: Sequence[int], options: ImportOptions
+) -> list[int]:
+    """Return those of the places whose columns hold readings."""
+    names = layout.names
+    if options.takes_plain_form(names):
+        places = [place for place in places if names[place].casefold() == "value"][:1]
+        if layout.form is Form.PLAIN and not any(
+            table.columns[one].shapes_of_kind(Kind.TEXT) for one in places
+        ):
+            return places
+    return [place for place in places if _is_value(names[place], table, place, options)]
 
 
 def _is_value(name: str, table: TableFacts, place: int, options: ImportOptions) -> bool:
@@ -195,16 +246,14 @@ def _is_value(name: str, table: TableFacts, place: int, options: ImportOptions) 
     if numbers and texts and not options.skips_bad_cells:
         example = next(iter(texts.values()))
         hint = "" if switch_value(example.cell) is None else "--on-off reads it as 1 or 0, "
-        raise FileRefused(
+        raise Unreadable(
             f"line {example.line}, column {name}: {quoted(example.cell)} is not a number; {hint}--skip-bad leaves such "
             f"cells out, --leave-out {quoted(name)} the column"
         )
     return bool(numbers)
 
 
-def _refuse_without_values(
-    names: Sequence[str], table: TableFacts, times: TimePlan, keys: Sequence[int]
-) -> None:
+def _refuse_without_values(names: Sequence[str], table: TableFacts, times: TimePlan, keys: set[int]) -> None:
     for place, facts in enumerate(table.columns):
         texts = facts.shapes_of_kind(Kind.TEXT)
         if place in times.columns or place in keys or not texts:
@@ -218,29 +267,29 @@ def _refuse_without_values(
         raise FileRefused(
             f"line {example.line}, column {names[place]}: {quoted(example.cell)} is not a number"
         )
-    raise FileRefused(f"no column holds numbers beside the time; the columns are {', '.join(names)}")
+    raise FileRefused(f"no column holds numbers beside the time; the columns are {listed(names)}")
 
 
-def _value_columns(names: Sequence[str], places: Sequence[int]) -> tuple[ValueColumn, ...]:
+def _value_columns(layout: Layout, places: Sequence[int]) -> tuple[ValueColumn, ...]:
     """Return the columns of numbers, each with a different name."""
-    split = {place: split_unit(from_spreadsheet(names[place])) for place in places}
-    short = [name for name, _ in split.values()]
+    if not layout.header_line and len(places) == 1:
+        return (ValueColumn(places[0], "value", ""),)
+    whole = {place: from_spreadsheet(layout.names[place]) for place in places}
+    split = {place: split_unit(name) for place, name in whole.items()}
+    short = Counter(name for name, _ in split.values())
     columns: list[ValueColumn] = []
+    numbers: Counter[str] = Counter()
     taken: set[str] = set()
     for place, (name, unit) in split.items():
         # Only the unit distinguishes "Temperature (°C)" from "Temperature (°F)".
-        wanted = from_spreadsheet(names[place]) if short.count(name) > 1 else name
-        wanted = wanted or ("value" if len(places) == 1 else f"column {place + 1}")
-        unique = next(one for one in _numbered(wanted) if one not in taken)
+        wanted = without_square_brackets(whole[place] if short[name] > 1 else name)
+        unique = wanted
+        while unique in taken:
+            numbers[wanted] += 1
+            unique = f"{wanted} {numbers[wanted] + 1}"
         taken.add(unique)
         columns.append(ValueColumn(place, unique, unit))
     return tuple(columns)
-
-
-def _numbered(name: str) -> Iterator[str]:
-    yield name
-    for number in count(2):
-        yield f"{name} {number}"
 
 
 def _decimal(columns: Sequence[ColumnFacts], options: ImportOptions) -> str:

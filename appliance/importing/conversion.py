@@ -2,52 +2,79 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import numpy as np
 
 from appliance.importing.bad_cells import BadCells
 from appliance.importing.blocks import Block
+from appliance.importing.cells import Distinct
 from appliance.importing.collected import Collected
+from appliance.importing.layout import Form
 from appliance.importing.mixing import MixingGuard
 from appliance.importing.numbers import CellState, read_values
 from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused
-from appliance.importing.row_sources import RowSources
+from appliance.importing.row_sources import Origins, RowSources
 from appliance.importing.row_times import RowTimes
 from appliance.importing.survey import TablePlan
+
+_BOOLEANS: Final = {"true": "1", "True": "1", "TRUE": "1", "false": "0", "False": "0", "FALSE": "0"}
 
 
 class Converter:
     """Converts blocks to readings, in the order of the file."""
 
     def __init__(
-        self, plan: TablePlan, options: ImportOptions, file_sensor: str, collected: Collected
+        self,
+        plan: TablePlan,
+        options: ImportOptions,
+        file_sensor: str,
+        collected: Collected,
+        bad: BadCells,
+        origins: Origins,
     ) -> None:
+        """Take the plan of a table. All tables of a file share `bad` and `origins`."""
         self.plan = plan
         self.row_count = 0
-        self.bad = BadCells(skips=options.skips_bad_cells)
-        self.failure: FileRefused | None = None
-        """The error that `try_to_add` caught."""
-
+        self.bad = bad
         self._options = options
         self._collected = collected
-        self._sources = RowSources(plan.columns, options, file_sensor, collected, self.bad)
+        self._sources = RowSources(
+            plan.columns,
+            options,
+            file_sensor,
+            collected,
+            bad,
+            origins,
+            is_plain=plan.layout.form is Form.PLAIN,
+        )
         self._mixing = MixingGuard(plan, options)
         names = " + ".join(plan.layout.names[place] for place in plan.times.columns)
         self._times = RowTimes(plan.times, f"column {names or 'of times'}", self.bad)
 
     def add(self, block: Block) -> None:
         """Convert the rows of the next block."""
+        if not self.plan.columns.values:
+            return
         sources = self._sources.number(block)
         times, is_good = self._times.read(block, sources)
         is_good &= self._sources.has_names(sources)
         self.row_count += int(is_good.sum())
         good = np.flatnonzero(is_good)
         self._mixing.check(block, good, sources, times)
+        self._sources.note_times(sources[good], times[good])
         for number, column in enumerate(self.plan.columns.values):
             cells = block.columns[column.place]
+            if cells.cells == [""]:
+                self._collected.gap_count += len(good)
+                continue
+            if column.is_boolean:
+                cells = Distinct([_BOOLEANS.get(cell, cell) for cell in cells.cells], cells.rows)
             values = read_values(
                 cells, self.plan.columns.decimal, takes_switches=self._options.takes_switches
             )
+            if self.plan.columns.gap_number is not None:
+                values.state[values.numbers == self.plan.columns.gap_number] = CellState.GAP
             where = f"column {column.name}"
             self.bad.refuse_cells(values.are(CellState.TEXT), cells, block, where, "is not a number")
             self.bad.refuse_cells(
@@ -65,9 +92,6 @@ class Converter:
                 self._sources.series(sources[good], number), times[good], values.at(cells.rows[good])
             )
 
-    def try_to_add(self, block: Block) -> None:
-        """Convert the next block. Keep a FileRefused in `failure` instead of raising it."""
-        try:
-            self.add(block)
-        except FileRefused as error:
-            self.failure = error
+    def finish(self) -> str:
+        """Check what only all rows together show. Return a note for the user, or an empty text."""
+        return self._sources.check_spans()

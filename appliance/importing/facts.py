@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Final
 
 from appliance.importing.blocks import Block
 from appliance.importing.cells import Distinct, Group, group_by_shape
 from appliance.importing.number_times import NUMBER_SHAPE, NumberRange
 from appliance.importing.numbers import COMMA, POINT, Kind, separator_in, value_shape
-from appliance.importing.written_times import first_parts, time_shape
 
 SHAPES_MAX: Final = 500
 """A column with more shapes is text."""
@@ -32,10 +33,6 @@ class ColumnFacts:
     decimals: dict[str, Example] = field(default_factory=dict)
     """Examples of cells that can be read in one way only, by POINT or COMMA."""
 
-    first_above_12: Example | None = None
-    second_above_12: Example | None = None
-    """Examples of dates whose first or second part is above 12, and so cannot be the month."""
-
     numbers: NumberRange = field(default_factory=NumberRange)
     """The range of the numbers, in columns that may hold times."""
 
@@ -43,20 +40,18 @@ class ColumnFacts:
         """Add the cells of the next block."""
         if self.is_text:
             return
+        first_rows = cache(column.first_rows)
+
+        def example(place: int) -> Example:
+            return Example(column.cells[place].strip(), block.lines[first_rows()[place]])
+
         for group in group_by_shape(column.cells):
             if group.shape not in self.shapes:
-                self.shapes[group.shape] = _example(column, block, int(group.places[0]))
+                self.shapes[group.shape] = example(int(group.places[0]))
                 self._note_decimals(group.shape, self.shapes[group.shape])
-            self._note_leading_zero(group, column, block)
+            self._note_leading_zero(group, example)
             if is_time and NUMBER_SHAPE.fullmatch(group.shape):
                 self.numbers.add(group.shape, group.cells, now_unix_nano=now_unix_nano)
-            shape = time_shape(group.shape)
-            if shape and shape.is_day_or_month_first and not (self.first_above_12 and self.second_above_12):
-                first, second = first_parts(group.cells, shape)
-                if (first > 12).any():
-                    self.first_above_12 = _example(column, block, int(group.places[first.argmax()]))
-                if (second > 12).any():
-                    self.second_above_12 = _example(column, block, int(group.places[second.argmax()]))
         if len(self.shapes) > SHAPES_MAX:
             self.is_text = True
 
@@ -69,7 +64,7 @@ class ColumnFacts:
         if found.kind is Kind.NUMBER and len(found.decimals) == 1:
             self.decimals.setdefault(next(iter(found.decimals)), example)
 
-    def _note_leading_zero(self, group: Group, column: Distinct[str], block: Block) -> None:
+    def _note_leading_zero(self, group: Group, example: Callable[[int], Example]) -> None:
         """Record that the separator in `0.123` begins the decimals: groups of thousands do not begin with zero."""
         separator = separator_in(group.shape)
         decimal = POINT if separator == "." else COMMA
@@ -77,7 +72,7 @@ class ColumnFacts:
             return
         for place, cell in enumerate(group.cells):
             if cell.lstrip("+-−").startswith("0"):
-                self.decimals[decimal] = _example(column, block, int(group.places[place]))
+                self.decimals[decimal] = example(int(group.places[place]))
                 return
 
 
@@ -95,9 +90,3 @@ class TableFacts:
         """Add the next block."""
         for place, (facts, column) in enumerate(zip(self.columns, block.columns, strict=True)):
             facts.add(column, block, is_time=place in self.time_places, now_unix_nano=self.now_unix_nano)
-
-
-def _example(column: Distinct[str], block: Block, place: int) -> Example:
-    """Return a distinct cell with the number of the first line that holds it."""
-    row = int((column.rows == place).argmax())
-    return Example(column.cells[place].strip(), block.lines[row])

@@ -9,13 +9,19 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Final
 
-from appliance.importing.blocks import read_rows
+from appliance.importing.blocks import Row, read_rows
 from appliance.importing.cells import shapes_of
-from appliance.importing.number_times import NUMBER_SHAPE
-from appliance.importing.refusal import FileRefused, quoted
+from appliance.importing.number_times import BY_SIZE, NUMBER_SHAPE, read_number_times
+from appliance.importing.numbers import Kind, value_shape
+from appliance.importing.options import ImportOptions
+from appliance.importing.refusal import FileRefused, NoTable, quoted
 from appliance.importing.written_times import is_clock, is_date, time_shape
+
+COLUMNS_MAX: Final = 100_100
+"""The most series that a cluster can hold, and some columns for times and names."""
 
 SEPARATORS: Final = (";", "\t", ",")
 SEPARATOR_LINE: Final = re.compile(r"sep=(.)\n?", re.IGNORECASE)
@@ -40,9 +46,20 @@ _WORDS: Final = re.compile(r"[^\W\d_]+")
 _CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
+class Form(Enum):
+    """The kinds of tables whose header says how to read them."""
+
+    OTHER = auto()
+    PLAIN = auto()
+    """See plain_form.py."""
+
+    INFLUX = auto()
+    """See influx_tables.py."""
+
+
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The layout of the table in a file. `names` holds the cells of the header, and is empty if there is none."""
+    """The layout of a table. `names` holds the cells of the header. Without one, it holds `column 1` and so on."""
 
     separator: str
     names: tuple[str, ...]
@@ -59,17 +76,38 @@ class Layout:
     """The sensor of each column, in an export that has a column for each series. They stand in the row above the
     names."""
 
+    form: Form = Form.OTHER
+    time_place: int | None = None
+    """The column of the times, if the layout decides it."""
 
-def find_layout(beginning: str) -> Layout:
-    """Return the layout of the table that begins in this text."""
+    annotations: tuple[tuple[str, ...], ...] = ()
+    """The rows above the header in which InfluxDB declares its columns."""
+
+    def __post_init__(self) -> None:
+        if len(self.names) > COLUMNS_MAX:
+            raise FileRefused(f"it has {len(self.names)} columns, more than a cluster has series")
+
+
+def plain_layout(beginning: str, options: ImportOptions) -> Layout | None:
+    """Return the layout if the table has the plain form, else None."""
+    line, row = next(read_rows(beginning, ","), (0, []))
+    names = tuple(cell.strip() for cell in row)
+    return Layout(",", names, line, line, 0, form=Form.PLAIN) if options.takes_plain_form(names) else None
+
+
+def split_beginning(beginning: str, separator: str = "") -> tuple[str, list[Row]]:
+    """Return the separator and the rows of the beginning of a file. The text decides if no separator is given."""
     declared = SEPARATOR_LINE.match(beginning)
     if declared:
         separator = declared[1]
         # An empty line replaces the removed one, so that all lines keep their numbers.
         beginning = "\n" + beginning[declared.end() :]
-    else:
-        separator = _likely_separator(beginning)
-    rows = list(read_rows(beginning, separator))
+    separator = separator or _likely_separator(beginning)
+    return separator, list(read_rows(beginning, separator))
+
+
+def find_layout(rows: Sequence[Row], separator: str) -> Layout:
+    """Return the layout of the table that begins with these rows."""
     if _is_wide_export(rows):
         (_, sensors), (line, metrics) = [row for row in rows if any(row[1])][:2]
         return Layout(separator, tuple(metrics), line, line, 0, tuple(sensors))
@@ -89,7 +127,7 @@ def names_time(name: str) -> bool:
     return bool(TIME_WORDS & _words_of(name))
 
 
-def _is_wide_export(rows: Sequence[tuple[int, list[str]]]) -> bool:
+def _is_wide_export(rows: Sequence[Row]) -> bool:
     """Return whether the first two rows name sensors and metrics, as `raftberry export --wide` writes them."""
     first = [row for _, row in rows if any(row)][:2]
     if len(first) < 2 or len(first[0]) != len(first[1]) or len(first[0]) < 2:
@@ -120,15 +158,16 @@ def _likely_separator(beginning: str) -> str:
     return best
 
 
-def _find_header(rows: Sequence[tuple[int, list[str]]]) -> int | None:
+def _find_header(rows: Sequence[Row]) -> int | None:
     """Return the index of the last row above the first reading that names a time. None if there is none."""
-    shapes = [shapes_of([cell.strip() for cell in row]) for _, row in rows]
+    filled = [(place, row) for place, (_, row) in enumerate(rows) if any(cell.strip() for cell in row)]
+    shapes = [shapes_of([cell.strip() for cell in row]) for _, row in filled]
     found = None
-    for place, (_, row) in enumerate(rows):
+    for index, (place, row) in enumerate(filled):
         if found is not None and place > found + ROWS_BELOW_HEADER_MAX:
             break
-        below = [cells for cells in shapes[place + 1 :] if any(cells)][: ROWS_BELOW_HEADER_MAX + 1]
-        is_reading = any(time_shape(shape) for shape in shapes[place])
+        below = shapes[index + 1 : index + ROWS_BELOW_HEADER_MAX + 2]
+        is_reading = any(time_shape(shape) for shape in shapes[index])
         if not is_reading and any(_is_time_header(name, column, below) for column, name in enumerate(row)):
             found = place
     return found
@@ -149,27 +188,57 @@ def _can_be_time(shape: str, is_named: bool) -> bool:
     return is_named and NUMBER_SHAPE.fullmatch(shape) is not None
 
 
-def _without_header(rows: Sequence[tuple[int, list[str]]], separator: str) -> Layout:
+def _without_header(rows: Sequence[Row], separator: str) -> Layout:
     """Return the layout of a file that has no header, or one that names no time."""
-    above: list[tuple[int, list[str]]] = []
-    for line, row in rows:
-        shapes = shapes_of([cell.strip() for cell in row])
-        if any(time_shape(shape) for shape in shapes):
-            last_line, last = above[-1] if above else (0, [])
-            is_header = len(last) == len(row) and all(cell.strip() for cell in last)
-            names = tuple(cell.strip() for cell in last) if is_header else ("",) * len(row)
-            return Layout(
-                separator, names, last_line if is_header else 0, line - 1, max(0, len(above) - is_header)
-            )
-        if any(cell.strip() for cell in row):
-            above.append((line, row))
+    filled = [(line, cells) for line, row in rows if any(cells := [cell.strip() for cell in row])]
+    for index, (_, cells) in enumerate(filled):
+        if any(map(time_shape, shapes_of(cells))):
+            return _from_first_reading(filled, index, separator, None)
+    for index, (_, cells) in enumerate(filled):
+        if len(cells) > 1 and _is_epoch(cells[0]):
+            return _from_first_reading(filled, index, separator, 0)
+        if index > ROWS_BELOW_HEADER_MAX and NUMBER_SHAPE.fullmatch(shapes_of(cells)[0]):
+            break
+    raise _no_table(filled, separator)
+
+
+def _is_epoch(cell: str) -> bool:
+    """Return whether a cell is a time since 1970, in any unit."""
+    if not NUMBER_SHAPE.fullmatch(shapes_of([cell])[0]):
+        return False
+    return bool(read_number_times([cell], BY_SIZE).is_good[0])
+
+
+def _from_first_reading(rows: Sequence[Row], index: int, separator: str, time_place: int | None) -> Layout:
+    """Return the layout of rows whose first reading is at this index. The row above it may be a header."""
+    line, cells = rows[index]
+    header_line, header = rows[index - 1] if index else (0, [])
+    if _names_columns(header, cells):
+        return Layout(separator, tuple(header), header_line, line - 1, index - 1, time_place=time_place)
+    names = tuple(f"column {place + 1}" for place in range(len(cells)))
+    return Layout(separator, names, 0, line - 1, index, time_place=time_place)
+
+
+def _names_columns(header: Sequence[str], reading: Sequence[str]) -> bool:
+    """Return whether a row has a name for each number of the reading below it. The first cell may have none."""
+    numbers = [
+        place
+        for place, shape in enumerate(shapes_of(list(reading)))
+        if value_shape(shape).kind is Kind.NUMBER
+    ]
+    is_named = all(place < len(header) and header[place] for place in numbers if place)
+    return len(header) > 1 and any(header[1:]) and is_named
+
+
+def _no_table(above: Sequence[Row], separator: str) -> NoTable:
+    """Return the refusal of rows without a time."""
     if not above:
-        raise FileRefused("it holds no rows")
+        return NoTable("it holds no rows")
     has_header = any(map(names_time, above[0][1]))
     if has_header and len(above) == 1:
-        raise FileRefused("it has a header and no readings")
+        return NoTable("it has a header and no readings")
     line, row = above[1] if has_header else above[0]
-    raise FileRefused(
+    return NoTable(
         f"line {line}: {quoted(separator.join(row))} has no time that can be read. Times are like "
-        "2026-01-31 12:00:00 or 31.01.2026 12:00, or seconds since 1970 below a column called timestamp"
+        "2026-01-31 12:00:00 or 31.01.2026 12:00, or seconds since 1970 in the first column or below the name timestamp"
     )

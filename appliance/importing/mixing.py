@@ -13,11 +13,13 @@ from numpy.typing import NDArray
 
 from appliance.importing.blocks import Block
 from appliance.importing.columns import ROW_NUMBERS
+from appliance.importing.layout import Form
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused, quoted
 from appliance.importing.survey import TablePlan
 
 SAMPLE_ROWS: Final = 1_000
+PLAIN_REPEATS_SHARE: Final = 0.4
 
 _HASH_FACTOR: Final = 0x61C8_8646_80B5_83EB
 """An odd number, so that different times keep different hashes."""
@@ -28,6 +30,7 @@ class MixingGuard:
 
     def __init__(self, plan: TablePlan, options: ImportOptions) -> None:
         self._names = plan.layout.names
+        self._is_plain = plan.layout.form is Form.PLAIN
         chosen = {name.casefold() for name in options.left_out}
         self._sample = np.empty((3, 0), np.int64)
         """The sampled rows, each with its line number, its source and a hash of its time."""
@@ -54,8 +57,15 @@ class MixingGuard:
         rows = rows[:, order]
         self._sample = rows[:, :SAMPLE_ROWS]
         repeated = np.flatnonzero((np.diff(rows[1:]) == 0).all(axis=0))
+        # A second sensor repeats about half of all times. In the plain form, fewer repeats are corrections.
+        if self._is_plain and len(repeated) < PLAIN_REPEATS_SHARE * rows.shape[1]:
+            repeated = repeated[:0]
         for place, sample in self._sample_cells.items():
             column = block.columns[place]
+            if column.cells == [""] and not len(sample):
+                continue
+            if not len(sample):
+                sample = np.full(len(order) - len(good), "", object)
             cells = np.concatenate((sample, np.array(column.cells, object)[column.rows[good]]))[order]
             self._sample_cells[place] = cells[:SAMPLE_ROWS].copy()
             if not _describes_rows(self._names[place], cells, len(repeated)):

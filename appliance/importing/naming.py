@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -20,6 +21,10 @@ from appliance.spreadsheet_text import from_spreadsheet
 PLAIN_VALUE: Final = "value"
 """The name of a value column that adds nothing to the name of the metric, if another column holds metrics."""
 
+_BETWEEN_TAGS: Final = re.compile(r"(?<!\\),")
+_AFTER_KEY: Final = re.compile(r"(?<!\\)=")
+_ESCAPED: Final = re.compile(r"\\([,= ])")
+
 
 def name_series(
     plan: ColumnPlan, keys: tuple[str, ...], column: ValueColumn, file_sensor: str
@@ -32,18 +37,30 @@ def name_series(
         return column.sensor, column.name, column.unit
     if plan.naming is Naming.EXPORTED and len(keys) == 2 and all(keys):
         return from_spreadsheet(keys[0]), from_spreadsheet(keys[1]), column.unit
+    if plan.naming in (Naming.INFLUX_1, Naming.INFLUX_2):
+        return *_name_as_line(plan, keys, column.name), ""
     cells = {name: from_spreadsheet(cell.strip()) for name, cell in zip(plan.key_names, keys, strict=True)}
-    if plan.naming is Naming.INFLUX_1:
-        sensor, metric = series_name(cells["name"], _tags(cells["tags"]), column.name)
-        return sensor, metric, column.unit
-    if plan.naming is Naming.INFLUX_2:
-        field = cells.pop("_field", column.name)
-        measurement = cells.pop("_measurement", field)
-        sensor, metric = series_name(
-            measurement, {key: value for key, value in cells.items() if value}, field
-        )
-        return sensor, metric, column.unit
     return _name_by_columns(cells, column, file_sensor)
+
+
+def _name_as_line(plan: ColumnPlan, keys: tuple[str, ...], field: str) -> tuple[str, str]:
+    """Return the sensor and the metric that `/write` gives to the line from which InfluxDB made this row."""
+    cells = list(zip(plan.key_names, (cell.strip() for cell in keys), strict=True))
+    if plan.naming is Naming.INFLUX_2:
+        tags = dict(cells)
+        field = tags.pop("_field", field)
+        measurement = tags.pop("_measurement", field)
+    else:
+        # A tag may also be called `name`. Its column comes later.
+        measurement = _take(cells, "name") or field
+        tags = {**_tags(_take(cells, "tags")), **dict(cells)}
+    return series_name(measurement, {key: value for key, value in tags.items() if value}, field)
+
+
+def _take(cells: list[tuple[str, str]], wanted: str) -> str:
+    """Remove and return the cell of the first column with this name. Return an empty text if there is none."""
+    place = next((place for place, (name, _) in enumerate(cells) if name.casefold() == wanted), None)
+    return "" if place is None else cells.pop(place)[1]
 
 
 def _name_by_columns(cells: Mapping[str, str], column: ValueColumn, file_sensor: str) -> tuple[str, str, str]:
@@ -62,5 +79,12 @@ def _name_by_columns(cells: Mapping[str, str], column: ValueColumn, file_sensor:
 
 
 def _tags(text: str) -> dict[str, str]:
-    """Parse tags as the shell `influx` prints them: `room=kitchen,floor=1`."""
-    return dict(part.split("=", 1) for part in text.split(",") if "=" in part)
+    """Parse tags such as `room=living\\ room,floor=1`. The shell `influx` prints them without backslashes."""
+    tags: list[tuple[str, list[str]]] = []
+    for part in _BETWEEN_TAGS.split(text):
+        key, *value = _AFTER_KEY.split(part, maxsplit=1)
+        if value:
+            tags.append((key.strip(), value))
+        elif tags:
+            tags[-1][1].append(part)
+    return {_ESCAPED.sub(r"\1", key): _ESCAPED.sub(r"\1", ",".join(parts)) for key, parts in tags}

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import dataclass
+from decimal import Decimal
 from enum import Enum, IntEnum, auto
 from functools import lru_cache
 from typing import Final
@@ -31,6 +32,7 @@ GAPS: Final = frozenset(
         "undefined",
         "nan",
         "-nan",
+        "+nan",
         "none",
         "null",
         "-",
@@ -61,7 +63,7 @@ _COMMA_NUMBER: Final = re.compile(
     rf"{_SIGN}(?:(?:0+|0{{1,3}}(?:[.{_GROUPS}]000)+)(?:,0*)?|,0+)(?:[eE][-+]?0+)?"
 )
 _INFINITY: Final = re.compile(r"[-+]?inf(?:inity)?", re.IGNORECASE)
-_WITH_UNIT: Final = re.compile(rf"({_SIGN}[0.,{_GROUPS}]*0[.,]?)([{_SPACES}]?)([^0{_SPACES}].*)")
+_WITH_UNIT: Final = re.compile(rf"({_SIGN}[0.,{_GROUPS}]*0[.,]?)([{_SPACES}]?)([^0{_SPACES}].*)", re.DOTALL)
 
 
 class Kind(Enum):
@@ -213,6 +215,6 @@ def _read_large(text: str, place: int, values: Values) -> None:
     if math.isinf(float(text)):
         if _INFINITY.fullmatch(text) is None:
             values.state[place] = CellState.TOO_LARGE
-    elif text.lstrip("+-").isdecimal() and -(2**63) <= int(text) < 2**63:
-        values.exact[place] = int(text)
+    elif text.lstrip("+-").isdecimal() and -(2**63) <= (whole := int(Decimal(text))) < 2**63:
+        values.exact[place] = whole
         values.is_exact[place] = True

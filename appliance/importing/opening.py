@@ -9,6 +9,7 @@ import codecs
 import gzip
 import io
 import os
+import re
 import zipfile
 import zlib
 from collections.abc import Iterator
@@ -56,6 +57,26 @@ _FOREIGN: Final = (
 
 _WORKBOOKS: Final = (".xlsx", ".xlsm", ".ods")
 
+BYTE_ORDER_MARK: Final = "\ufeff"
+
+_LEADING_MARKS: Final = re.compile('^(?:\ufeff|ï»¿)+|(?<=^")(?:\ufeff|ï»¿)', re.MULTILINE)
+"""Byte-order marks at the start of a line, also as Windows-1252 shows them. Joined files have one for each part."""
+
+_CUT_CHARACTER: Final = "raftberry-cut-character"
+"""The name of the handler for errors of decoding."""
+
+
+def _replace_cut_character(error: UnicodeError) -> tuple[str, int]:
+    """Replace a character that the end of the file or zero bytes cut off. Raise all other errors."""
+    if isinstance(error, UnicodeDecodeError):
+        is_before_zeros = error.encoding == "utf-8" and error.object[error.end : error.end + 1] == b"\0"
+        if is_before_zeros or error.reason in ("unexpected end of data", "truncated data"):
+            return "\ufffd", error.end
+    raise error
+
+
+codecs.register_error(_CUT_CHARACTER, _replace_cut_character)
+
 
 @dataclass(slots=True)
 class OpenText:
@@ -68,6 +89,10 @@ class OpenText:
     """The number of zero bytes that were left out."""
     line_count: int = 0
     """The number of lines that were read."""
+    drops_unfinished: bool = False
+    """Whether to leave out a last line that has no line end."""
+    unfinished: str = ""
+    """The last line of the file, if it was read and has no line end."""
 
     def read(self, characters: int) -> str:
         """Read whole lines, at least this many characters if the file has them. Return "" at the end of the file.
@@ -85,6 +110,12 @@ class OpenText:
                 self._check_last_line(text)
         except (EOFError, gzip.BadGzipFile, zlib.error) as error:
             raise FileRefused(f"the packed file is damaged or cut off: {error}") from error
+        if BYTE_ORDER_MARK in text or "ï»¿" in text:
+            text = _LEADING_MARKS.sub("", text)
+        if text and not text.endswith("\n"):
+            self.unfinished = text[text.rfind("\n") + 1 :]
+            if self.drops_unfinished:
+                text = text.removesuffix(self.unfinished)
         self.line_count += text.count("\n") + (text != "" and not text.endswith("\n"))
         return text
 
@@ -117,14 +148,14 @@ def open_bytes(path: Path) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
 
 
 @contextmanager
-def open_text(path: Path, encoding: str = "") -> Iterator[OpenText]:
+def open_text(path: Path, encoding: str = "", *, drops_unfinished: bool = False) -> Iterator[OpenText]:
     """Open a file as text. If no encoding is given, use that of the byte-order mark, else UTF-8."""
     with path.open("rb") as raw:
         before = _state(raw)
         content = _unpacked(raw)
         chosen = encoding or _marked_encoding(content)
-        with io.TextIOWrapper(content, encoding=chosen) as lines:
-            yield OpenText(lines, chosen, raw)
+        with io.TextIOWrapper(content, encoding=chosen, errors=_CUT_CHARACTER) as lines:
+            yield OpenText(lines, chosen, raw, drops_unfinished=drops_unfinished)
             _check_unchanged(raw, before)
 
 

@@ -28,7 +28,7 @@ class ImportOptions:
     """A key of number_times.UNITS."""
 
     dates: str = ""
-    """The order in dates: dmy or mdy."""
+    """The order in dates: one of written_times.DATE_ORDERS."""
 
     zone: Zone = field(default=UTC_ZONE)
     decimal: str = ""

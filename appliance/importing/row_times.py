@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from appliance.importing.bad_cells import BadCells
 from appliance.importing.blocks import Block
-from appliance.importing.cells import distinct_cells, group_by_shape
+from appliance.importing.cells import distinct_cells, group_by_shape, shapes_of
 from appliance.importing.number_times import NUMBER_SHAPE, WALL_UNITS, read_number_times
 from appliance.importing.refusal import FileRefused, quoted
 from appliance.importing.time_plan import TimePlan
@@ -41,9 +41,7 @@ class RowTimes:
                 nano[group.places] = found.nano
                 is_good[group.places] = found.is_good
                 is_wall[group.places] = names_no_zone
-        self._bad.refuse_cells(
-            ~is_good, cells, block, self._where, "is not a time that exists between 1678 and 2261"
-        )
+        self._bad.refuse_cells(~is_good, cells, block, self._where, self._complaint(cells.cells, is_good))
         times = nano[cells.rows]
         rows = np.flatnonzero((is_wall & is_good)[cells.rows])
         if len(rows):
@@ -54,13 +52,21 @@ class RowTimes:
     def _read_group(self, shape: str, cells: list[str]) -> tuple[Times | None, bool]:
         """Return the times of cells of one shape, and whether they are local times."""
         unit = self._plan.unit
-        if unit:
-            is_number = NUMBER_SHAPE.fullmatch(shape)
-            return (read_number_times(cells, unit) if is_number else None), unit in WALL_UNITS
+        if unit and NUMBER_SHAPE.fullmatch(shape):
+            return read_number_times(cells, unit), unit in WALL_UNITS
         found = time_shape(shape)
-        if found is None:
+        if found is None or (found.is_date_in_zone and not self._plan.takes_dates_in_zones):
             return None, False
-        return read_times(cells, found, is_day_first=self._plan.is_day_first), not found.has_zone
+        return read_times(cells, found, self._plan.order), not found.has_zone
+
+    def _complaint(self, cells: list[str], is_good: NDArray[np.bool_]) -> str:
+        """Return what is wrong with the first cell that is no time."""
+        (shape,) = shapes_of([cells[int(is_good.argmin())].strip()])
+        if NUMBER_SHAPE.fullmatch(shape):
+            return "is no likely time; --time-unit names the unit of numbers"
+        if (found := time_shape(shape)) and found.needs_order:
+            return f"is not a time that exists if dates are {self._plan.order}; --dates names another order"
+        return "is not a time that exists between 1678 and 2261"
 
     def _check_not_skipped(self, wall: NDArray[np.int64], rows: NDArray[np.intp], block: Block) -> None:
         """Refuse local times that do not exist in the zone."""
@@ -69,7 +75,7 @@ class RowTimes:
         skipped = np.flatnonzero(self._clock.skipped(wall))
         if len(skipped):
             row = int(rows[skipped[0]])
-            cell = " ".join(block.row(row)[place].strip() for place in self._plan.columns)
+            cell = " ".join(block.cell(row, place).strip() for place in self._plan.columns)
             raise FileRefused(
                 f"line {block.lines[row]}: {quoted(cell)} does not exist in {self._clock.zone.name}, where clocks were "
                 "put forward; a device that keeps winter time needs a fixed offset, such as --timezone +01:00"

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from appliance.importing.blocks import Block
 from appliance.importing.columns import ColumnPlan, plan_columns, plan_wide_columns
+from appliance.importing.date_order import DateEvidence
 from appliance.importing.facts import ColumnFacts, TableFacts
-from appliance.importing.layout import Layout, names_time
+from appliance.importing.layout import Form, Layout, names_time
 from appliance.importing.options import ImportOptions
+from appliance.importing.plain_form import with_usual_digits
 from appliance.importing.refusal import FileRefused
 from appliance.importing.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
+from appliance.importing.written_times import time_shape
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +23,8 @@ class TablePlan:
     layout: Layout
     times: TimePlan
     columns: ColumnPlan
+    note: str = field(default="", compare=False)
+    """A doubt that the user should know of."""
 
 
 class Survey:
@@ -29,22 +34,27 @@ class Survey:
         self.rows_left_out = 0
         """The number of rows without readings: titles, comments, units, totals."""
 
-        self.zero_count = 0
         self._layout = layout
         self._options = options
         self._now_unix_nano = now_unix_nano
-        self._facts = self._no_facts()
+        self._facts = self._no_facts(frozenset())
         self._time_columns: tuple[int, ...] = ()
+        self._dates = DateEvidence(now_unix_nano)
 
-    def only_readings(self, block: Block) -> Block:
+    def only_readings(self, block: Block, *, is_unfinished: bool) -> Block:
         """Return the rows that hold readings, and count the others.
 
-        The first block decides which columns hold the times.
+        The first block decides which columns hold the times. Its last row has no say if it may be cut off.
         """
         if not self._time_columns:
-            facts = self._no_facts()
-            facts.add(block)
-            self._time_columns = find_time_columns(self._layout.names, facts, self._options)
+            whole = block.at(range(block.row_count - 1)) if is_unfinished and block.row_count > 1 else block
+            facts = self._no_facts(frozenset())
+            facts.add(whole)
+            self._time_columns = find_time_columns(self._layout, facts, whole, self._options)
+            self._facts = self._no_facts(frozenset(self._time_columns[:1]))
+        if self._layout.form is Form.PLAIN:
+            place = [name.casefold() for name in self._layout.names].index("value")
+            block.columns[place] = with_usual_digits(block.columns[place])
         column = block.columns[self._time_columns[0]]
         cells = column.cells
         name = self._layout.names[self._time_columns[0]]
@@ -59,46 +69,48 @@ class Survey:
         if not others:
             return block
         kept = []
+        filled = [place for place, one in enumerate(block.columns) if one.cells != [""]]
         for place, cell in enumerate(column.by_row()):
             if cell not in others:
                 kept.append(place)
-            else:
+            elif any(block.cell(place, one).strip() for one in filled):
                 self._leave_out(block, place)
         return block.at(kept)
 
     def add(self, block: Block) -> None:
         """Add the facts of the next block."""
         self._facts.add(block)
+        shapes = map(time_shape, self._facts.columns[self._time_columns[0]].shapes)
+        if not self._options.dates and any(shape and shape.needs_order for shape in shapes):
+            self._dates.add(block, self._time_columns)
 
     def plan(self) -> TablePlan:
         """Return how to read the table. Raise FileRefused if there is no way, or more than one."""
         names = self._layout.names
-        if not self._time_columns:
-            raise FileRefused("it has a header and no readings")
-        times = plan_times(names, self._facts, self._time_columns, self._options)
+        order, note = (self._options.dates, "") if self._options.dates else self._dates.decide()
+        times = plan_times(self._layout, self._facts, self._time_columns, order, self._options)
         if self._layout.sensors:
             columns = plan_wide_columns(names, self._layout.sensors, self._facts, self._options)
         else:
-            columns = plan_columns(names, self._facts, times, self._options)
-        return TablePlan(self._layout, times, columns)
+            columns = plan_columns(self._layout, self._facts, times, self._options)
+        return TablePlan(self._layout, times, columns, note)
 
     def _leave_out(self, block: Block, place: int) -> None:
         """Count a row without a reading. Raise FileRefused if it is the header of another table."""
-        row = [cell.strip() for cell in block.row(place)]
-        if not any(row):
-            return
         names = self._layout.names
         time_column = self._time_columns[0]
-        if names[time_column] and row[time_column] == names[time_column] and row[1:] != list(names[1:]):
+        is_header = names[time_column] and block.cell(place, time_column).strip() == names[time_column]
+        if is_header and tuple(cell.strip() for cell in block.row(place)[1:]) != names[1:]:
             raise FileRefused(
                 f"line {block.lines[place]}: another table begins here, with other columns: make a file of each"
             )
         self.rows_left_out += 1
 
-    def _no_facts(self) -> TableFacts:
+    def _no_facts(self, time_places: frozenset[int]) -> TableFacts:
+        """Return empty facts. They will hold the range of numbers at these places, and below names of times."""
         names = self._layout.names
         chosen = self._options.time_column.casefold()
-        may_be_times = frozenset(
+        may_be_times = time_places | frozenset(
             place
             for place, name in enumerate(names)
             if names_time(name) or (chosen and name.casefold() == chosen)

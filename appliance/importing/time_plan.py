@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 import re
-from calendar import month_name
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from appliance.importing.blocks import Block
 from appliance.importing.facts import ColumnFacts, Example, TableFacts
-from appliance.importing.layout import names_time
-from appliance.importing.number_times import NUMBER_SHAPE, WALL_UNITS, choose_unit
+from appliance.importing.layout import Form, Layout, names_time
+from appliance.importing.number_times import (
+    BY_SIZE,
+    NUMBER_SHAPE,
+    SECONDS_OR_NANO,
+    WALL_UNITS,
+    choose_unit,
+    fitting_units,
+)
 from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused, quoted
-from appliance.importing.written_times import is_clock, is_date, time_shape
+from appliance.importing.plain_form import plain_time_unit
+from appliance.importing.refusal import FileRefused, Unreadable, listed, quoted
+from appliance.importing.twin_times import find_twin
+from appliance.importing.written_times import DAY_FIRST, is_clock, is_date, time_shape
 from appliance.importing.zones import UTC_ZONE, Zone, parse_zone
 
 _NO_READINGS_TEXT: Final = """
@@ -27,6 +37,10 @@ _ZONE_IN_NAME: Final = re.compile(
     r"(?:^|[^a-z])((?:UTC|GMT)(?:\s?[-+]\d{1,2}(?::?\d{2})?)?)(?![a-z])", re.IGNORECASE
 )
 
+_PLACE_IN_NAME: Final = re.compile(
+    r"\b(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific)(?:/[A-Za-z_-]+){1,2}"
+)
+
 _EXACT_NAMES: Final = ("_time", "timestamp", "time")
 """Names that decide between several columns of times: the column with such a name holds the time of the reading."""
 
@@ -37,9 +51,14 @@ class TimePlan:
 
     columns: tuple[int, ...]
     unit: str = ""
-    """The unit of times that are numbers, one of number_times.UNITS. Empty for times with dashes, dots or slashes."""
+    """The unit of times that are numbers, as `read_number_times` takes it. Empty if no time is a number."""
 
-    is_day_first: bool = True
+    order: str = DAY_FIRST
+    """The order in dates, one of written_times.DATE_ORDERS."""
+
+    takes_dates_in_zones: bool = False
+    """Whether `2026-01-05-0100` is midnight in the zone -01:00."""
+
     zone: Zone = UTC_ZONE
     """The zone of times that name none."""
 
@@ -53,28 +72,47 @@ def is_no_reading(cell: str) -> bool:
     return not cell or cell.startswith("#") or cell.lower().rstrip(":") in NO_READINGS
 
 
-def find_time_columns(names: Sequence[str], table: TableFacts, options: ImportOptions) -> tuple[int, ...]:
-    """Return the column of the times, or the columns of the date and the time of day."""
+def find_time_columns(
+    layout: Layout, table: TableFacts, block: Block, options: ImportOptions
+) -> tuple[int, ...]:
+    """Return the column of the times, or the columns of the date and the time of day. `table` describes `block`."""
+    names = layout.names
     if options.time_column:
         return _chosen(names, options.time_column)
-    return _chosen(names, "timestamp") if options.takes_plain_form(names) else _found(names, table.columns)
+    if options.takes_plain_form(names):
+        return _chosen(names, "timestamp")
+    if layout.time_place is not None:
+        return (layout.time_place,)
+    candidates = _candidates(names, table.columns)
+    if len(candidates) == 2:
+        twins = {find_twin(one, names, table, block) for one in candidates}
+        if len(twins) == 1:
+            return twins.pop()
+    return find_twin(_preferred(names, candidates), names, table, block)
 
 
 def plan_times(
-    names: Sequence[str], table: TableFacts, places: tuple[int, ...], options: ImportOptions
+    layout: Layout, table: TableFacts, places: tuple[int, ...], order: str, options: ImportOptions
 ) -> TimePlan:
     """Return how to read the times in these columns. Raise FileRefused if there is no way, or more than one."""
     facts = table.columns[places[0]]
-    others = [shape for shape in time_cells(facts) if not _is_written(shape)]
-    unit = ""
-    if others and all(NUMBER_SHAPE.fullmatch(shape) for shape in time_cells(facts)):
-        unit = options.time_unit or choose_unit(facts.numbers, now_unix_nano=table.now_unix_nano)
-    elif others and not options.skips_bad_cells:
-        _refuse_cell(facts.shapes[others[0]], names[places[0]])
-    zone, source = _zone_of([names[place] for place in places], facts, unit, options)
-    return TimePlan(
-        places, unit, _is_day_first([table.columns[place] for place in places], options), zone, source
-    )
+    is_plain = layout.form is Form.PLAIN and not options.skips_bad_cells
+    shapes = time_cells(facts)
+    numbers = [shape for shape in shapes if NUMBER_SHAPE.fullmatch(shape)]
+    others = [shape for shape in shapes if not _is_written(shape) and not NUMBER_SHAPE.fullmatch(shape)]
+    if others and not options.skips_bad_cells:
+        _refuse_cell(facts.shapes[others[0]], layout.names[places[0]])
+    if not numbers:
+        unit = ""
+    elif options.time_unit:
+        unit = options.time_unit
+    elif len(numbers) == len(shapes):
+        choose = plain_time_unit if is_plain else choose_unit
+        unit = choose(facts.numbers, now_unix_nano=table.now_unix_nano)
+    else:
+        unit = _unit_among_others(facts, table.now_unix_nano, is_plain=is_plain)
+    zone, source = _zone_of([layout.names[place] for place in places], facts, unit, options)
+    return TimePlan(places, unit, order, layout.form is Form.PLAIN, zone, source)
 
 
 def time_cells(facts: ColumnFacts) -> list[str]:
@@ -84,13 +122,15 @@ def time_cells(facts: ColumnFacts) -> list[str]:
 
 def may_be_epoch(facts: ColumnFacts, *, now_unix_nano: int) -> bool:
     """Return whether all numbers of a column can be times since 1970 in some unit."""
-    if not facts.numbers.lowest:
-        return False
-    try:
-        choose_unit(facts.numbers, now_unix_nano=now_unix_nano)
-    except FileRefused:
-        return False
-    return True
+    return len(fitting_units(facts.numbers, now_unix_nano=now_unix_nano)) == 1
+
+
+def _unit_among_others(facts: ColumnFacts, now_unix_nano: int, *, is_plain: bool) -> str:
+    """Return the unit of the numbers in a column that also has other cells."""
+    fitting = fitting_units(facts.numbers, now_unix_nano=now_unix_nano)
+    if is_plain and fitting not in (["ms"], ["us"]):
+        return SECONDS_OR_NANO
+    return fitting[0] if len(fitting) == 1 else BY_SIZE
 
 
 def _is_written(shape: str) -> bool:
@@ -105,12 +145,12 @@ def _chosen(names: Sequence[str], name: str) -> tuple[int, ...]:
     parts = [part.strip().casefold() for part in name.split("+")]
     if len(parts) == 2 and all(part in folded for part in parts):
         return tuple(folded.index(part) for part in parts)
-    raise FileRefused(f"there is no column {quoted(name)} for --time; the columns are {', '.join(names)}")
+    raise FileRefused(f"there is no column {quoted(name)} for --time; the columns are {listed(names)}")
 
 
-def _found(names: Sequence[str], columns: Sequence[ColumnFacts]) -> tuple[int, ...]:
-    """Return the column in which every cell is a time, or adjacent columns of the date and the time of day."""
-    joined = _date_and_clock(columns)
+def _candidates(names: Sequence[str], columns: Sequence[ColumnFacts]) -> list[tuple[int, ...]]:
+    """Return the columns that hold times, and adjacent columns of the date and the time of day."""
+    joined = _date_and_clock(names, columns)
     used = {place for pair in joined for place in pair}
     whole = [
         (place,)
@@ -125,25 +165,29 @@ def _found(names: Sequence[str], columns: Sequence[ColumnFacts]) -> tuple[int, .
             for place, facts in enumerate(columns)
             if facts.numbers.lowest and all(NUMBER_SHAPE.fullmatch(shape) for shape in time_cells(facts))
         ]
-    return _preferred(names, good or candidates)
+        candidates = [(place,) for place, facts in enumerate(columns) if facts.numbers.lowest]
+    return good or candidates
 
 
 def _is_good(facts: ColumnFacts) -> bool:
     return all(_is_written(shape) for shape in time_cells(facts))
 
 
-def _date_and_clock(columns: Sequence[ColumnFacts]) -> list[tuple[int, ...]]:
-    """Return pairs of adjacent columns, of which one holds only dates and the other only times of day."""
+def _date_and_clock(names: Sequence[str], columns: Sequence[ColumnFacts]) -> list[tuple[int, ...]]:
+    """Return pairs of adjacent columns, of which one holds dates and the other times of day."""
 
-    def has_only(place: int, form: Callable[[str], bool]) -> bool:
+    def holds(place: int, form: Callable[[str], bool]) -> bool:
         shapes = time_cells(columns[place])
+        # One damaged cell must not turn a column of times into notes, which would leave all rows at midnight.
+        if names_time(names[place]):
+            shapes = [shape for shape in shapes if _is_written(shape)]
         return bool(shapes) and all(form(shape) for shape in shapes)
 
     return [
         pair
         for left in range(len(columns) - 1)
         for pair in ((left, left + 1), (left + 1, left))
-        if has_only(pair[0], is_date) and has_only(pair[1], is_clock)
+        if holds(pair[0], is_date) and holds(pair[1], is_clock)
     ]
 
 
@@ -151,7 +195,7 @@ def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple
     """Return the only candidate, or the one whose name decides. Raise FileRefused if none does."""
     if not candidates:
         raise FileRefused(
-            f"no column holds times that can be read; the columns are {', '.join(filter(None, names))}. "
+            f"no column holds times that can be read; the columns are {listed(filter(None, names))}. "
             "Times are like 2026-01-31 12:00:00 or 31.01.2026 12:00; --time names their column"
         )
     if len(candidates) == 1:
@@ -165,12 +209,12 @@ def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple
         return named[0]
     choices = [" + ".join(names[place] for place in one) for one in candidates]
     raise FileRefused(
-        f"{' and '.join(map(quoted, choices))} are times: name the readings' own with --time NAME"
+        f"{' and '.join(map(quoted, choices[:4]))} are times: name the readings' own with --time NAME"
     )
 
 
 def _refuse_cell(example: Example, name: str) -> None:
-    raise FileRefused(
+    raise Unreadable(
         f"line {example.line}, column {name or 'of times'}: {quoted(example.cell)} is not a time like "
         "2026-01-31 12:00:00; --skip-bad leaves such rows out"
     )
@@ -178,49 +222,16 @@ def _refuse_cell(example: Example, name: str) -> None:
 
 def _zone_of(names: Sequence[str], facts: ColumnFacts, unit: str, options: ImportOptions) -> tuple[Zone, str]:
     """Return the zone of times that name none, and the source of this zone."""
-    if unit and unit not in WALL_UNITS:
-        return UTC_ZONE, ""
-    shapes = [found for shape in time_cells(facts) if (found := time_shape(shape))]
-    if shapes and all(shape.has_zone for shape in shapes):
+    has_local_times = unit in WALL_UNITS or any(
+        not found.has_zone for shape in time_cells(facts) if (found := time_shape(shape))
+    )
+    if not has_local_times:
         return UTC_ZONE, ""
     for name in names:
-        if match := _ZONE_IN_NAME.search(name):
-            return parse_zone(match[1].replace(" ", "")), f"column {name}"
+        # A name such as `UTC+99` names no zone.
+        with suppress(ValueError):
+            if match := _ZONE_IN_NAME.search(name):
+                return parse_zone(match[1].replace(" ", "")), f"column {name}"
+            if (match := _PLACE_IN_NAME.search(name)) and options.zone is UTC_ZONE:
+                return parse_zone(match[0]), f"column {name}"
     return options.zone, "--timezone"
-
-
-def _is_day_first(columns: Sequence[ColumnFacts], options: ImportOptions) -> bool:
-    """Return whether dates have the day before the month.
-
-    It matters only for dates that do not begin with the year.
-    """
-    examples = [
-        example
-        for facts in columns
-        for shape, example in facts.shapes.items()
-        if (found := time_shape(shape)) and found.is_day_or_month_first
-    ]
-    if not examples:
-        return True
-    if options.dates:
-        return options.dates == "dmy"
-    first = next((facts.first_above_12 for facts in columns if facts.first_above_12), None)
-    second = next((facts.second_above_12 for facts in columns if facts.second_above_12), None)
-    if first and second:
-        raise FileRefused(
-            f"{quoted(first.cell)} in line {first.line} begins with a day, {quoted(second.cell)} in line {second.line} "
-            "with a month: --dates dmy|mdy and --skip-bad read one of both"
-        )
-    if first is None and second is None:
-        raise FileRefused(f"line {examples[0].line}: {_two_dates(examples[0].cell)} --dates dmy|mdy")
-    return first is not None
-
-
-def _two_dates(cell: str) -> str:
-    """Return a question with both meanings of a date: `03/04/2026: 3 April or 4 March?`."""
-    numbers = re.findall(r"\d+", cell)
-    first = int(numbers[0])
-    second = int(numbers[1])
-    if not (1 <= first <= 12 and 1 <= second <= 12):
-        return f"{quoted(cell)}: day or month first?"
-    return f"{quoted(cell)}: {first} {month_name[second]} or {second} {month_name[first]}?"

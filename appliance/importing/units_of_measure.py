@@ -19,6 +19,14 @@ _IN_BRACKETS: Final = re.compile(r"(.+?)\s*[(\[\uff08]\s*([^()\[\]]{1,10}(?:\(A\
 _BEHIND_COMMA: Final = re.compile(r"(.+?),\s*([^\s,()]{1,10})(?:\s*\(.*\))?")
 """The column names of HOBO loggers: `Temp, °C (LGR S/N: 1, SEN S/N: 1)`."""
 
+_IN_SQUARE_BRACKETS: Final = re.compile(r"(.+?)\s*\[\s*([^\[\]]{1,24}?)\s*\]")
+_SIGNS_OF_UNITS: Final = re.compile(r"[/^*°%²³·µ]|[a-zA-Z]-[123]\b")
+_FOLDED_UNITS: Final = frozenset(unit.casefold() for unit in _UNITS if len(unit) > 1)
+_POWERS: Final = re.compile(r"(?:\^|\*\*)([23])")
+
+NAME_CHARACTERS_MAX: Final = 400
+"""A longer column name is not searched for a unit."""
+
 
 def known_unit(text: str) -> str:
     """Return the unit that the text names, in its standard spelling. Empty if it names none."""
@@ -28,8 +36,21 @@ def known_unit(text: str) -> str:
 
 def split_unit(name: str) -> tuple[str, str]:
     """Split a column name into the name without the unit, and the unit. The unit is empty if there is none."""
+    name = name.strip()
+    if len(name) > NAME_CHARACTERS_MAX:
+        return name, ""
     for pattern in (_IN_BRACKETS, _BEHIND_COMMA):
-        match = pattern.fullmatch(name.strip())
+        match = pattern.fullmatch(name)
         if match and (unit := known_unit(match[2])):
             return match[1], unit
-    return name.strip(), ""
+    # Square brackets are the custom for units, so the unit need not be a known one.
+    match = _IN_SQUARE_BRACKETS.fullmatch(name)
+    if match and (_SIGNS_OF_UNITS.search(match[2]) or match[2].casefold() in _FOLDED_UNITS):
+        unit = _POWERS.sub(lambda power: "²" if power[1] == "2" else "³", match[2])
+        return match[1], unit.replace("\u03bc", "µ")
+    return name, ""
+
+
+def without_square_brackets(name: str) -> str:
+    """Return a column name with round brackets for square ones, which a metric cannot have."""
+    return name.replace("[", "(").replace("]", ")") if "[" in name else name

@@ -17,7 +17,13 @@ from appliance.importing.zones import NANO
 
 DAY_S: Final = 86_400
 SECONDS_MAX: Final = (2**63 - 1) // NANO - 1
-"""The limit of 64-bit nanoseconds, which hold the years 1677 to 2262."""
+"""The limit of 64-bit nanoseconds, which hold the years 1677 to 2262. Any fraction may be added to it."""
+
+DAY_FIRST: Final = "dmy"
+MONTH_FIRST: Final = "mdy"
+YEAR_FIRST: Final = "ymd"
+DATE_ORDERS: Final = (DAY_FIRST, MONTH_FIRST, YEAR_FIRST)
+"""The values of --dates. They do not apply to dates that begin with a year of four digits."""
 
 _DATE: Final = (
     r"(?:(?P<Y>0000)(?P<s>[-/.])(?P<m>00?)(?P=s)(?P<d>00?)"
@@ -26,11 +32,14 @@ _DATE: Final = (
 _CLOCK: Final = (
     r"(?P<H>00?):(?P<M>00)(?::(?P<S>00)(?:[.,](?P<f>0{1,9}))?)?(?:\s?(?P<half>[AaPp])\.?(?:[Mm]\.?)?)?"
 )
-_ZONE: Final = r"\s?(?P<zone>[Zz]|(?:UTC|GMT)?(?P<sign>[-+])(?P<h>00)(?::?(?P<n>00))?|UTC|GMT)"
+_ZONE: Final = r"\s*(?P<zone>[Zz]|(?:UTC|GMT)?(?P<sign>[-+])(?P<h>00)(?::?(?P<n>00))?|UTC|GMT)"
 _COMPACT: Final = r"(?P<Y>0000)(?P<m>00)(?P<d>00)[Tt](?P<H>00)(?P<M>00)(?:(?P<S>00)(?:[.,](?P<f>0{1,9}))?)?"
 
 _TIME: Final = re.compile(rf"{_DATE}(?:(?:[Tt]|,?\s{{1,2}}){_CLOCK}(?:{_ZONE})?)?")
 _BASIC: Final = re.compile(rf"{_COMPACT}(?:{_ZONE})?")
+_DATE_IN_ZONE: Final = re.compile(
+    r"(?P<Y>0000)-(?P<m>00)-(?P<d>00)\s*(?P<zone>Z|(?P<sign>[-+])(?P<h>00):?(?P<n>00))"
+)
 _DATE_ALONE: Final = re.compile(_DATE)
 _CLOCK_ALONE: Final = re.compile(rf"{_CLOCK}(?:{_ZONE})?")
 
@@ -44,15 +53,25 @@ class TimeShape:
     is_zone_utc: bool
 
     @property
-    def is_day_or_month_first(self) -> bool:
-        """Whether the date begins with the day or the month, and has dashes or slashes."""
-        return "a" in self.parts and "dots" not in self.parts
+    def needs_order(self) -> bool:
+        """Whether the date can be read in several of the DATE_ORDERS."""
+        return "a" in self.parts
+
+    @property
+    def has_dots(self) -> bool:
+        """Whether such a date has dots between its parts."""
+        return "dots" in self.parts
+
+    @property
+    def is_date_in_zone(self) -> bool:
+        """Whether a zone follows the date directly. `2026-01-05-1000` may also mean ten o'clock."""
+        return self.has_zone and "H" not in self.parts
 
 
 @lru_cache(maxsize=4096)
 def time_shape(shape: str) -> TimeShape | None:
     """Return how to read cells of this shape as times. None if they are not times."""
-    match = _TIME.fullmatch(shape) or _BASIC.fullmatch(shape)
+    match = _TIME.fullmatch(shape) or _BASIC.fullmatch(shape) or _DATE_IN_ZONE.fullmatch(shape)
     if match is None:
         return None
     parts = {name: slice(*match.span(name)) for name, found in match.groupdict().items() if found}
@@ -115,37 +134,41 @@ class Times:
     is_good: NDArray[np.bool_]
 
 
-def read_times(cells: list[str], shape: TimeShape, *, is_day_first: bool) -> Times:
-    """Return the times of cells of one shape."""
+def read_times(cells: list[str], shape: TimeShape, order: str) -> Times:
+    """Return the times of cells of one shape. `order` is one of DATE_ORDERS."""
     digits = Digits(cells, shape)
-    days, is_date_good = _days(digits, is_day_first=is_day_first)
+    days, is_date_good = _days(digits, order)
     seconds, is_clock_good = _seconds_of_day(digits)
     total = days * DAY_S + seconds
-    is_good = is_date_good & is_clock_good & (np.abs(total) <= SECONDS_MAX)
+    is_good = is_date_good & is_clock_good
     if shape.has_zone and not shape.is_zone_utc:
         offset = digits.number("h") * 3600 + digits.number("n") * 60
         is_good &= offset < DAY_S
         total = np.where(digits.character("sign") == ord("-"), total + offset, total - offset)
     fraction = digits.number("f") * 10 ** (9 - digits.digit_count("f")) if digits.has("f") else 0
+    if (np.abs(total) > SECONDS_MAX).any():
+        exact = total.astype(object) * NANO + fraction
+        is_good &= (exact >= -(2**63)) & (exact < 2**63)
+        return Times(np.where(is_good, exact, 0).astype(np.int64), is_good)
     return Times(np.where(is_good, total, 0) * NANO + fraction, is_good)
 
 
-def first_parts(cells: list[str], shape: TimeShape) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
-    """Return the first two numbers of dates that begin with the day or the month."""
+def date_parts(cells: list[str], shape: TimeShape) -> list[NDArray[np.int64]]:
+    """Return the three numbers of dates that need an order."""
     digits = Digits(cells, shape)
-    return digits.number("a"), digits.number("b")
+    return [digits.number(part) for part in "aby"]
 
 
-def _days(digits: Digits, *, is_day_first: bool) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
+def _days(digits: Digits, order: str) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
     """Return days since the epoch, and which dates exist."""
-    if digits.has("a"):
-        year = digits.number("y")
-        if digits.digit_count("y") == 2:
-            year = np.where(year < 69, year + 2000, year + 1900)
-        day, month = (digits.number(part) for part in ("ab" if is_day_first else "ba"))
-    else:
-        year, month, day = (digits.number(part) for part in "Ymd")
-    return civil_days(year, month, day)
+    if not digits.has("a"):
+        return civil_days(*(digits.number(part) for part in "Ymd"))
+    part_of = dict(zip(order, "aby", strict=True))
+    year, month, day = (digits.number(part_of[letter]) for letter in "ymd")
+    if digits.digit_count(part_of["y"]) <= 2:
+        year = np.where(year < 69, year + 2000, year + 1900)
+    days, exists = civil_days(year, month, day)
+    return days, exists & (digits.digit_count(part_of["y"]) > 1 and digits.digit_count(part_of["d"]) <= 2)
 
 
 def civil_days(

@@ -16,7 +16,7 @@ from appliance.importing.collected import Collected
 from appliance.importing.opening import LINE_CHARACTERS_MAX, check_is_text
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused
-from appliance.importing.table import read_table
+from appliance.importing.table import TableReport, read_table
 from appliance.importing.zones import parse_zone
 
 NOW: Final = 1_790_000_000 * 10**9
@@ -25,11 +25,15 @@ Found = dict[tuple[str, str], list[tuple[str, float]]]
 
 def read(folder: Path, content: str | bytes, **options: Any) -> Found:
     """Return the readings of each series of a file `logger.csv`."""
+    return read_with_report(folder, content, **options)[0]
+
+
+def read_with_report(folder: Path, content: str | bytes, **options: Any) -> tuple[Found, TableReport]:
     path = folder / "logger.csv"
     path.write_bytes(content if isinstance(content, bytes) else content.encode())
     collected = Collected()
     check_is_text(path)
-    read_table(
+    report = read_table(
         path,
         collected,
         ImportOptions(**options),
@@ -44,7 +48,7 @@ def read(folder: Path, content: str | bytes, **options: Any) -> Found:
             series = collected.series[int(number)]
             moment = datetime.fromtimestamp(int(time) // 10**9, UTC).strftime("%Y-%m-%d %H:%M:%S")
             found[series.sensor, series.metric].append((moment, float(value)))
-    return found
+    return found, report
 
 
 TEN: Final = "2026-01-05 10:00:00"
