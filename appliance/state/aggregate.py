@@ -106,15 +106,18 @@ class Aggregator:
 
     def run(self, pieces: Iterator[Columns]) -> Iterator[Result]:
         """Yield the results of complete windows in order of time, several windows at once."""
-        with np.errstate(all="ignore"):
-            for piece in pieces:
+        # The caller may go on in another thread, so numpy's setting for this one must end before each yield.
+        for piece in pieces:
+            with np.errstate(all="ignore"):
                 piece = without_nan(piece)
-                if len(piece.times):
-                    yield from self._feed(piece)
-            if self._open is not None:
-                yield self._results(
+                results = list(self._feed(piece)) if len(piece.times) else []
+            yield from results
+        if self._open is not None:
+            with np.errstate(all="ignore"):
+                last = self._results(
                     self._open, self._percentiles(self._open_values, [len(self._open_values)])
                 )
+            yield last
 
     def _feed(self, piece: Columns) -> Iterator[Result]:
         windows, begins = self._reduce(piece)

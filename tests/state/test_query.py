@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import statistics
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import numpy as np
@@ -366,3 +367,12 @@ def test_sums_of_whole_numbers_are_exact() -> None:
     assert small == [(0, 3.0)]
     assert isinstance(small[0][1], float)
     assert integers([0, 1], [2**62, 2**62], Aggregation.SUM) == [(0, 2.0**63)]
+
+
+def test_an_aggregate_may_go_on_in_another_thread() -> None:
+    """The node computes each batch of a query in whichever thread of its pool is free."""
+    aggregator = Aggregator((Aggregation.SUM,), WindowGrid(1, None))
+    results = aggregator.run(iter([Columns(np.array([1, 2, 3]), np.array([4.0, 5.0, 6.0]))]))
+    with ThreadPoolExecutor(1) as other:
+        first = other.submit(next, results).result()
+    assert [time for one in (first, *results) for time in one[Aggregation.SUM].times.tolist()] == [1, 2, 3]
