@@ -19,13 +19,17 @@ from google.protobuf.message import DecodeError, Message
 
 from appliance.api import failures
 from appliance.errors import ClientStalled, InvalidArgument
-from appliance.limits import STREAM_STALL_S_MAX
+from appliance.limits import KIB, MESSAGE_BYTES_MAX, STREAM_STALL_S_MAX
 from appliance.rpc import Call, CallOver, Immediate, ImmediateStream
 
 log = logging.getLogger(__name__)
 
 UNARY_DEADLINE_DEFAULT_NS: Final = 10_000_000_000
 """The deadline of unary calls, and of the read barrier of streams, when the client sets none."""
+
+REQUEST_BYTES_MAX: Final = 64 * KIB
+"""The largest request without readings or a key's value. A token with the most globs has 52 KB. Parsing and checking
+4 MiB of empty elements would take seconds."""
 
 ANSWER_NS: Final = 500_000_000
 """The time reserved for an answer to reach the client from a busy Pi, or by radio."""
@@ -55,6 +59,11 @@ def answer_by_ns(context: Context) -> int:
 async def abort(context: Context, error: BaseException) -> NoReturn:
     """End the call with the rich status of an error. Bugs are logged here and nowhere else."""
     await context.abort(*_status(error))
+
+
+def fail(context: Context, error: BaseException) -> None:
+    """End a call that has no task with the rich status of an error."""
+    context.end(*_status(error))
 
 
 def _status(error: BaseException) -> tuple[grpc.StatusCode, str, tuple[tuple[str, bytes], ...]]:
@@ -94,7 +103,7 @@ def immediate(
     def tell(context: Context, outcome: Any) -> None:
         nonlocal last_outcome, last_response
         if isinstance(outcome, Exception):
-            context.end(*_status(outcome))
+            fail(context, outcome)
             return
         # The writes of an entry share their outcome.
         if outcome is not last_outcome:
@@ -106,7 +115,7 @@ def immediate(
         try:
             begin(raw, context, partial(tell, context))
         except Exception as error:  # noqa: BLE001 the top of a call (style rule 11)
-            context.end(*_status(error))
+            fail(context, error)
 
     return Immediate(call)
 
@@ -185,7 +194,7 @@ def immediate_stream(begin: Callable[[Context, Callable[[Exception], None]], Non
     """
 
     def call(context: Context) -> None:
-        begin(context, lambda error: context.end(*_status(error)))
+        begin(context, partial(fail, context))
 
     return ImmediateStream(call)
 
@@ -198,8 +207,11 @@ def _parser(request: type[Message]) -> Callable[[bytes], Message]:
     """Return a parser to run inside the call, so that an invalid message gives INVALID_ARGUMENT and not INTERNAL."""
     from_string = request.FromString
     full_name = request.DESCRIPTOR.full_name
+    size_max = MESSAGE_BYTES_MAX if "value" in request.DESCRIPTOR.fields_by_name else REQUEST_BYTES_MAX
 
     def parse(raw: bytes) -> Message:
+        if len(raw) > size_max:
+            raise InvalidArgument("request", f"{len(raw)} bytes; a {full_name} has at most {size_max}")
         try:
             return from_string(raw)
         except DecodeError as error:

@@ -21,6 +21,9 @@ DETAILS_KEY: Final = "grpc-status-details-bin"
 NOT_APPLIED: Final = "NOT_APPLIED"
 OUTCOME_UNKNOWN: Final = "OUTCOME_UNKNOWN"
 
+TEXT_BYTES_MAX: Final = 1_200
+"""The longest message. It travels three times in the trailers, and clients take 8 KiB of these."""
+
 RETRY_DELAY_MS: Final = 250
 """The retry delay in RetryInfo: about half an election timeout, so that the second attempt finds the new leader."""
 
@@ -68,12 +71,22 @@ def status_of(error: BaseException) -> status_pb2.Status:
     # grpc's type stubs do not say that code.value is (number, text).
     number: int = verdict.code.value[0]
     message = str(error) if verdict is not _INTERNAL else "internal error; the node's journal says more"
+    message = _shortened(message)
     status = status_pb2.Status(code=number, message=message)
     for detail in _details(error, verdict):
         packed = Any()
         packed.Pack(detail)
         status.details.append(packed)
     return status
+
+
+def _shortened(text: str) -> str:
+    """Return a text without its middle if it is long, as when it repeats a client's input."""
+    raw = text.encode("utf-8", "replace")
+    if len(raw) <= TEXT_BYTES_MAX:
+        return text
+    half = TEXT_BYTES_MAX // 2
+    return f"{raw[:half].decode('utf-8', 'ignore')} … {raw[-half:].decode('utf-8', 'ignore')}"
 
 
 def code_of(error: BaseException) -> StatusCode:
@@ -107,7 +120,7 @@ def _details(
         info.metadata["last_index"] = str(error.last_index)
     if isinstance(error, errors.InvalidArgument):
         violation = error_details_pb2.BadRequest.FieldViolation(
-            field=error.field, description=error.description, reason=verdict.reason
+            field=error.field, description=_shortened(error.description), reason=verdict.reason
         )
         details.append(error_details_pb2.BadRequest(field_violations=[violation]))
     if verdict.code is StatusCode.UNAVAILABLE or isinstance(error, errors.RateLimited):

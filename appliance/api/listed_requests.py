@@ -20,6 +20,7 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
+from appliance.api.message_parts import PART_BYTES
 from appliance.api.port import Node
 from appliance.api.single_readings import (
     ONE_READING,
@@ -50,6 +51,9 @@ _KNOWN_OVERHEAD: Final = 1_000
 """The size of the Python objects of a known request."""
 
 _READINGS_TAG: Final = b"\x0a"
+
+_TAGS_MAX: Final = 10 * limits.SERIES_PER_REQUEST_MAX
+"""The most bytes of a request that look like the beginning of a Readings. With more, parsing may take long."""
 
 _KEY: Final = slice(-READING_BYTES)
 _BLANK: Final = np.void(READING_BYTES)
@@ -133,12 +137,12 @@ class ListedRequests:
             return None
         if not known.has_series_of(raw) or (readings := known.readings_of(raw)) is None:
             return None
-        rest = wire_pb2.WriteRequestParts.FromString(raw[known.length :])
-        return None if rest.readings else _operation(known, readings, rest)
+        rest = _parts(raw[known.length :])
+        return None if rest is None or rest.readings else _operation(known, readings, rest)
 
     def _look_up(self, raw: bytes, name: bytes, caller: Caller) -> command_pb2.Operation | None:
-        request = wire_pb2.WriteRequestParts.FromString(raw)
-        if len(request.readings) > limits.SERIES_PER_REQUEST_MAX:
+        request = _parts(raw)
+        if request is None or len(request.readings) > limits.SERIES_PER_REQUEST_MAX:
             return None
         parts = request.readings[:]
         keys = [part[_KEY] for part in parts]
@@ -165,6 +169,8 @@ class ListedRequests:
         time_tag, time, value_tag, value = ONE_READING.unpack_from(raw, end - READING_BYTES)
         if time_tag != TIME_TAG or value_tag != VALUE_TAGS[listed & 1]:
             return None
+        if len(raw) > PART_BYTES:
+            return None
         try:
             rest = wire_pb2.WriteRequestParts.FromString(raw[end:]) if len(raw) > end else None
         except DecodeError:
@@ -183,6 +189,13 @@ class ListedRequests:
         one.time_unix_nano = time
         one.value = value
         return operation
+
+
+def _parts(raw: bytes) -> wire_pb2.WriteRequestParts | None:
+    """Return a request with its Readings as bytes. None: it may have far too many. Raises DecodeError."""
+    if len(raw) > 2 * _TAGS_MAX and raw.count(_READINGS_TAG) > _TAGS_MAX:
+        return None
+    return wire_pb2.WriteRequestParts.FromString(raw)
 
 
 def _begins_in(raw: bytes, parts: list[bytes]) -> Begins | None:

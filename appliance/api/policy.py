@@ -12,6 +12,7 @@ from appliance.api.port import Node
 from appliance.api.spelled_globs import stored_globs
 from appliance.calendar_windows import ZoneOffsets, find_zone
 from appliance.errors import InvalidArgument
+from appliance.limits import ROLL_UPS_MAX
 from appliance.model import Position
 from appliance.spelling import spellings
 from appliance.state.retention import Policy, RollUp, check_policy, delete_policy, set_policy
@@ -101,7 +102,9 @@ class PolicyService:
         metric = validate.required_pattern("policy.metric", wanted.metric)
         if wanted.time_zone and not any(one.step for one in wanted.roll_ups):
             raise InvalidArgument("time_zone", "set without a roll-up that has a step; give one, as in 1d")
-        roll_ups = tuple(RollUp(_width(one, wanted.time_zone), one.keep_nano) for one in wanted.roll_ups)
+        # One more than the limit is enough for the refusal.
+        asked = wanted.roll_ups[: ROLL_UPS_MAX + 1]
+        roll_ups = tuple(RollUp(_width(one, wanted.time_zone), one.keep_nano) for one in asked)
         spelled = await stored_globs(self._node, sensor, metric)
         return [Policy(*globs, wanted.keep_nano, roll_ups) for globs in spelled]
 

@@ -8,15 +8,17 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from google.protobuf.message import Message
 
 from appliance.api import convert, validate
-from appliance.api.access import check_write, present_caller
+from appliance.api.access import present_caller
 from appliance.api.calls import (
     Context,
     Handlers,
     deadline_ns,
+    fail,
     immediate,
     immediate_stream,
     message_stream,
@@ -24,7 +26,7 @@ from appliance.api.calls import (
     unary,
 )
 from appliance.api.columns import grouped
-from appliance.api.listed_requests import ListedRequests
+from appliance.api.conversions import Conversions
 from appliance.api.port import AppliedEffects, Node
 from appliance.api.slices import in_slices
 from appliance.api.span_deletes import delete_span
@@ -32,7 +34,6 @@ from appliance.api.spelled_globs import readable, stored_globs
 from appliance.api.stream_write import StreamWriter
 from appliance.api.watch_messages import WatchMessages
 from appliance.api.watching import FanOut, run_watch
-from appliance.api.write_request import write_operation
 from appliance.errors import InvalidArgument
 from appliance.limits import UNIT_BYTES_MAX
 from appliance.node.reads.series_search import Search, series_filter
@@ -51,7 +52,7 @@ class ReadingService:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._listed = ListedRequests(node)
+        self._conversions = Conversions(node)
         self._fan_out = FanOut()
         self._watch_messages = WatchMessages()
 
@@ -71,14 +72,22 @@ class ReadingService:
 
     def begin_write(self, raw: bytes, context: Context, tell: Done) -> None:
         caller = present_caller()
-        operation = self._listed.operation(raw, caller)
+        operation = self._conversions.convert_now(raw, caller)
         if operation is None:
-            operation = write_operation(raw, self._node.wall_ns, self._node.state.keeps_spelling)
-            check_write(caller, operation)
-        self._node.submit(operation, tell, deadline_ns=deadline_ns(context))
+            self._conversions.convert_later(raw, caller, partial(self._submit, context, tell))
+        else:
+            self._node.submit(operation, tell, deadline_ns=deadline_ns(context))
+
+    def _submit(self, context: Context, tell: Done, converted: command_pb2.Operation | Exception) -> None:
+        try:
+            if isinstance(converted, Exception):
+                raise converted
+            self._node.submit(converted, tell, deadline_ns=deadline_ns(context))
+        except Exception as error:  # noqa: BLE001 the top of a call (style rule 11)
+            fail(context, error)
 
     def begin_stream_write(self, context: Context, fail: Callable[[Exception], None]) -> None:
-        StreamWriter(self._node, self._listed, context, fail).start()
+        StreamWriter(self._node, self._conversions, context, fail).start()
 
     async def GetLatest(
         self, request: reading_pb2.GetLatestRequest, context: Context

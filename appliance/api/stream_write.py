@@ -17,14 +17,15 @@ from typing import Final
 
 from appliance import limits
 from appliance.api import failures
-from appliance.api.access import check_write, present_caller
+from appliance.api.access import present_caller
 from appliance.api.calls import Context, log
-from appliance.api.listed_requests import ListedRequests
+from appliance.api.conversions import Conversions
 from appliance.api.port import Node
-from appliance.api.write_request import sequence_of, write_operation
+from appliance.api.write_request import sequence_of
 from appliance.errors import Fatal, NotApplied, OutcomeUnknown
 from appliance.rpc import EOF
 from appliance.state import OperationResult
+from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
 
 STREAM_IN_FLIGHT_BYTES_MAX: Final = 2 * limits.MESSAGE_BYTES_MAX
@@ -44,10 +45,10 @@ class StreamWriter:
     """The state of one StreamWrite call. `fail` ends the call with an error that concerns the whole stream."""
 
     def __init__(
-        self, node: Node, listed: ListedRequests, call: Context, fail: Callable[[Exception], None]
+        self, node: Node, conversions: Conversions, call: Context, fail: Callable[[Exception], None]
     ) -> None:
         self._node = node
-        self._listed = listed
+        self._conversions = conversions
         self._call = call
         self._fail = fail
         self._caller = present_caller()
@@ -68,15 +69,32 @@ class StreamWriter:
             self._call.receive(self._received)
 
     def _received(self, raw: bytes | None) -> None:
-        self._is_reading = False
         if raw is EOF:
+            self._is_reading = False
             self._is_read = True
             self._answer()
             return
+        converted: command_pb2.Operation | Exception | None
         try:
-            request = self._submit(raw)
+            if self._caller.is_limited:
+                self._caller.check()
+            converted = self._conversions.convert_now(raw, self._caller)
+            if converted is None:
+                self._conversions.convert_later(raw, self._caller, partial(self._converted, raw))
+                return
+        except Exception as error:  # noqa: BLE001 the top of a call (style rule 11)
+            converted = error
+        self._converted(raw, converted)
+
+    def _converted(self, raw: bytes, converted: command_pb2.Operation | Exception) -> None:
+        """Submit a request. Only then is the next one read, so that they keep their order."""
+        self._is_reading = False
+        try:
+            request = self._submit(raw, converted)
         except Exception as error:  # noqa: BLE001 the top of a call (style rule 11)
             self._fail(error)
+            return
+        if self._has_left:
             return
         self._in_flight.append(request)
         self._in_flight_bytes += request.size_bytes
@@ -84,16 +102,12 @@ class StreamWriter:
             self._answer()
         self._read_on()
 
-    def _submit(self, raw: bytes) -> _InFlight:
+    def _submit(self, raw: bytes, converted: command_pb2.Operation | Exception) -> _InFlight:
         try:
-            if self._caller.is_limited:
-                self._caller.check()
-            operation = self._listed.operation(raw, self._caller)
-            if operation is None:
-                operation = write_operation(raw, self._node.wall_ns, self._node.state.keeps_spelling)
-                check_write(self._caller, operation)
-            request = _InFlight(operation.sequence, len(raw))
-            self._node.submit(operation, partial(self._told, request), deadline_ns=None)
+            if isinstance(converted, Exception):
+                raise converted
+            request = _InFlight(converted.sequence, len(raw))
+            self._node.submit(converted, partial(self._told, request), deadline_ns=None)
         except NotApplied as error:
             return _InFlight(sequence_of(raw), len(raw), error)
         return request

@@ -8,8 +8,7 @@ on the loop thread. The only clock is the wall_ns that the caller passes.
 
 from __future__ import annotations
 
-from array import array
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from google.protobuf.message import DecodeError
@@ -17,6 +16,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from appliance import limits
 from appliance.api import validate
+from appliance.api.message_parts import PART_BYTES, has_more_fields, parts_of
 from appliance.errors import InvalidArgument
 from appliance.spelling import KeepsSpelling, kept_name
 from appliance.state.columns import CODEC_RAW, encode_columns
@@ -29,6 +29,12 @@ _ENCODE_BYTES_MIN: Final = limits.ENCODE_READINGS_MIN * 8
 """The least size of a column for encode_columns. Smaller ones are passed on unchanged, without numpy: it would leave
 them raw too."""
 
+_FIELDS_MAX: Final = 1_000
+"""The most fields of a Readings that is parsed with the alias message, which makes an object of each."""
+
+Steps = Iterator[command_pb2.Operation | None]
+"""The conversion of a request: None after each step, and the operation at the end."""
+
 
 def write_operation(
     raw: bytes, wall_ns: Callable[[], int], keeps_spelling: KeepsSpelling
@@ -37,14 +43,66 @@ def write_operation(
 
     wall_ns gives the time of readings that have none. keeps_spelling tells which names stay as they are spelled.
     """
-    request, written = _parse(raw)
+    request, written = _parse(raw, len(raw))
+    _check_series_count(len(written))
+    operation = _numbered(request)
+    _add_columns(operation, written, 0, wall_ns, keeps_spelling)
+    return operation
+
+
+def write_steps(
+    raw: bytes,
+    wall_ns: Callable[[], int],
+    keeps_spelling: KeepsSpelling,
+    check_series: Callable[[str, str], None] | None,
+) -> Steps:
+    """Do the same as write_operation in steps of about a millisecond, and give each series to check_series."""
+    whole = wire_pb2.WriteRequestColumns()
+    parsed: list[Sequence[wire_pb2.ReadingsColumns]] = []
+    series_count = 0
+    try:
+        for part in parts_of(raw):
+            is_unpacked = len(part) > PART_BYTES and part[0] >> 3 == 1 and has_more_fields(part, _FIELDS_MAX)
+            request, written = _parse(part, len(raw), is_unpacked=is_unpacked)
+            whole.producer_id = request.producer_id or whole.producer_id
+            whole.sequence = request.sequence or whole.sequence
+            series_count += len(written)
+            if series_count > limits.SERIES_PER_REQUEST_MAX:
+                break
+            parsed.append(written)
+            yield None
+    except DecodeError as error:
+        raise _no_request(len(raw)) from error
+    _check_series_count(series_count)
+    operation = _numbered(whole)
+    reading_count = 0
+    for written in parsed:
+        first = len(operation.write.columns)
+        reading_count = _add_columns(operation, written, reading_count, wall_ns, keeps_spelling)
+        if check_series is not None:
+            for columns in operation.write.columns[first:]:
+                check_series(columns.sensor, columns.metric)
+        yield None
+    yield operation
+
+
+def _numbered(request: wire_pb2.WriteRequestColumns) -> command_pb2.Operation:
     sequence = request.sequence
-    operation = command_pb2.Operation(
+    return command_pb2.Operation(
         producer_id=validate.producer(request.producer_id, sequence), sequence=sequence
     )
+
+
+def _add_columns(
+    operation: command_pb2.Operation,
+    written: Sequence[wire_pb2.ReadingsColumns],
+    reading_count: int,
+    wall_ns: Callable[[], int],
+    keeps_spelling: KeepsSpelling,
+) -> int:
+    """Add readings to an operation that has reading_count of them. Return the new count."""
     columns = operation.write.columns
-    reading_count = 0
-    for position, readings in enumerate(written):
+    for position, readings in enumerate(written, len(columns)):
         sensor, metric, times, values, integer = _columns(readings, position, wall_ns)
         if not (sensor.isascii() and metric.isascii()):
             sensor, metric = kept_name(keeps_spelling, sensor, metric)
@@ -63,22 +121,23 @@ def write_operation(
             )
         else:
             columns.append(encode_columns(sensor, metric, times, values, integer=integer))
-    return operation
+    return reading_count
 
 
 def sequence_of(raw: bytes) -> int:
     """Return the sequence of a refused request, for its response. 0 if the bytes don't parse."""
     try:
-        return wire_pb2.WriteRequestColumns.FromString(raw).sequence
+        return wire_pb2.WriteRequestSequence.FromString(raw).sequence
     except DecodeError:
         return 0
 
 
-def _parse(raw: bytes) -> tuple[wire_pb2.WriteRequestColumns, Sequence[wire_pb2.ReadingsColumns]]:
-    """Return the request, and its readings as a list: access through the field itself takes twice as long."""
+def _parse(
+    raw: bytes, whole_bytes: int, *, is_unpacked: bool = False
+) -> tuple[wire_pb2.WriteRequestColumns, Sequence[wire_pb2.ReadingsColumns]]:
+    """Return a request or a part of one, and its readings as a list: access through the field takes twice as long."""
     try:
-        request = wire_pb2.WriteRequestColumns.FromString(raw)
-        _check_series_count(len(request.readings))
+        request = _repacked(raw) if is_unpacked else wire_pb2.WriteRequestColumns.FromString(raw)
         written = request.readings[:]
         for readings in written:
             unknown = UnknownFieldSet(readings)
@@ -88,11 +147,15 @@ def _parse(raw: bytes) -> tuple[wire_pb2.WriteRequestColumns, Sequence[wire_pb2.
                 request = _repacked(raw)
                 return request, request.readings
     except DecodeError as error:
-        raise InvalidArgument(
-            "request",
-            f"{len(raw)} bytes that are not a raftberry.v1.WriteRequest; see proto/raftberry/v1/reading.proto",
-        ) from error
+        raise _no_request(whole_bytes) from error
     return request, written
+
+
+def _no_request(size_bytes: int) -> InvalidArgument:
+    return InvalidArgument(
+        "request",
+        f"{size_bytes} bytes that are not a raftberry.v1.WriteRequest; see proto/raftberry/v1/reading.proto",
+    )
 
 
 def _repacked(raw: bytes) -> wire_pb2.WriteRequestColumns:
@@ -102,13 +165,9 @@ def _repacked(raw: bytes) -> wire_pb2.WriteRequestColumns:
         producer_id=request.producer_id.encode(), sequence=request.sequence
     )
     for readings in request.readings:
-        columns.readings.add(
-            sensor=readings.sensor.encode(),
-            metric=readings.metric.encode(),
-            time_unix_nano=[array("q", readings.time_unix_nano).tobytes()],
-            value=[array("d", readings.value).tobytes()],
-            int_value=[array("q", readings.int_value).tobytes()],
-        )
+        # The public message writes its columns packed.
+        readings.DiscardUnknownFields()
+        columns.readings.add().MergeFromString(readings.SerializeToString())
     return columns
 
 
@@ -174,7 +233,7 @@ def _check_series_count(series_count: int) -> None:
     if series_count > limits.SERIES_PER_REQUEST_MAX:
         raise InvalidArgument(
             "readings",
-            f"{series_count} elements; at most {limits.SERIES_PER_REQUEST_MAX} in a request: split it",
+            f"{series_count} elements or more; at most {limits.SERIES_PER_REQUEST_MAX} in a request: split it",
         )
 
 

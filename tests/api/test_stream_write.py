@@ -8,7 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from appliance import limits
-from appliance.api.listed_requests import ListedRequests
+from appliance.api import conversions
+from appliance.api.conversions import Conversions
 from appliance.api.stream_write import STREAM_IN_FLIGHT_BYTES_MAX, StreamWriter
 from appliance.errors import Fatal, OutcomeUnknown
 from raftberry.v1 import reading_pb2
@@ -33,7 +34,8 @@ class Client:
         self.errors: list[Exception] = []
 
     def start(self, node: FakeNode) -> None:
-        StreamWriter(node, ListedRequests(node), self, self.errors.append).start()  # type: ignore[arg-type]
+        self.conversions = Conversions(node)  # type: ignore[arg-type]
+        StreamWriter(node, self.conversions, self, self.errors.append).start()  # type: ignore[arg-type]
 
     def receive(self, then: Callable[[bytes | None], None]) -> None:
         def give() -> None:
@@ -53,7 +55,7 @@ class Client:
 async def settle(client: Client) -> None:
     """Let the stream run until it reads no more."""
     before = -1
-    while client.read_count != before:
+    while client.read_count != before or client.conversions._waiting:
         before = client.read_count
         for _ in range(10):
             await asyncio.sleep(0)
@@ -123,3 +125,13 @@ async def test_a_fatal_error_ends_the_call(node: FakeNode) -> None:
     await settle(client)
     assert [str(error) for error in client.errors] == ["the disk failed"]
     assert not client.responses
+
+
+async def test_a_small_request_does_not_overtake_a_large_one(node: FakeNode, monkeypatch) -> None:
+    monkeypatch.setattr(conversions, "SLICE_NS", 0)
+    client = Client(100_000)
+    client.start(node)
+    await asyncio.sleep(0)
+    client.raw = Client().raw
+    await settle(client)
+    assert [operation.write.columns[0].count for operation in node.operations[:2]] == [100_000, 1]

@@ -1,0 +1,84 @@
+"""Turns the bytes of writes into operations, large ones in slices of the loop's time.
+
+Invariant: a request that has arrived whole is converted and submitted, also if its client leaves meanwhile. Large
+requests are converted one after the other, so only one of them is in memory twice. Loop thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from appliance import limits
+from appliance.api.access import check_write
+from appliance.api.listed_requests import ListedRequests
+from appliance.api.message_parts import PART_BYTES
+from appliance.api.port import Node
+from appliance.api.write_request import Steps, write_operation, write_steps
+from appliance.errors import Overloaded
+from appliance.node.access.access import Caller
+from appliance.time_slice import begin_slice
+from raftberry.internal.v1 import command_pb2
+
+SLICE_NS: Final = 5_000_000
+WAITING_BYTES_MAX: Final = limits.PROPOSALS_PENDING_BYTES_MAX
+
+Converted = Callable[[command_pb2.Operation | Exception], None]
+"""Gets the operation of a request, or the reason why there is none. It raises nothing."""
+
+
+class _Waiting(NamedTuple):
+    steps: Steps
+    size_bytes: int
+    converted: Converted
+
+
+class Conversions:
+    """The conversions of one node's writes."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._listed = ListedRequests(node)
+        self._waiting: deque[_Waiting] = deque()
+        self._waiting_bytes = 0
+
+    def convert_now(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:
+        """Return the operation if that takes little time. None: use `convert_later`. Raises NotApplied."""
+        operation = self._listed.operation(raw, caller)
+        if operation is None and len(raw) <= PART_BYTES:
+            operation = write_operation(raw, self._node.wall_ns, self._node.state.keeps_spelling)
+            check_write(caller, operation)
+        return operation
+
+    def convert_later(self, raw: bytes, caller: Caller, converted: Converted) -> None:
+        """Convert a request after those that wait. Without any, it begins at once. Raises Overloaded."""
+        if self._waiting_bytes + len(raw) > WAITING_BYTES_MAX:
+            raise Overloaded(
+                f"large writes of {self._waiting_bytes} bytes wait on this node: nothing was written; retry later"
+            )
+        check = caller.check_write if caller.is_limited else None
+        steps = write_steps(raw, self._node.wall_ns, self._node.state.keeps_spelling, check)
+        self._waiting.append(_Waiting(steps, len(raw), converted))
+        self._waiting_bytes += len(raw)
+        if len(self._waiting) == 1:
+            self._work()
+
+    def _work(self) -> None:
+        """Go on with the oldest request for a slice of time."""
+        first = self._waiting[0]
+        is_slice_over = begin_slice(SLICE_NS)
+        outcome: command_pb2.Operation | Exception | None
+        try:
+            while (outcome := next(first.steps)) is None and not is_slice_over():
+                pass
+        except Exception as error:  # noqa: BLE001 the top of a call (style rule 11)
+            outcome = error
+        if outcome is not None:
+            self._waiting.popleft()
+            self._waiting_bytes -= first.size_bytes
+        if self._waiting:
+            asyncio.get_running_loop().call_soon(self._work)
+        if outcome is not None:
+            first.converted(outcome)
