@@ -42,7 +42,9 @@ class Server:
         self.node.apply(write([1], [3], "greenhouse/room=north", "climate.fans", integer=True))
         self.node.apply(write([1], [7.5], "cellar/room=south", "level"))
         access = Access(lambda: self.node.state.access, system_clock, is_token_required=is_token_required)
-        queries = Queries(self.node, access, authorization_of, {"X-Test": "1"}, wall_ns=lambda: NOW_NS)
+        self.queries = queries = Queries(
+            self.node, access, authorization_of, {"X-Test": "1"}, wall_ns=lambda: NOW_NS
+        )
         app: Any = Starlette(routes=[Route("/query", queries.respond, methods=["GET", "POST"])])
         self.http = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://pi")
 
