@@ -1,0 +1,1 @@
+"""Inputs at the limits of every way in and out, and what they cost a real node."""

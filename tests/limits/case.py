@@ -1,0 +1,60 @@
+"""An input whose size can be chosen, and the node that it is sent to."""
+
+from __future__ import annotations
+
+import http.client
+import itertools
+import os
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from tests.process.nodes import READY_TIMEOUT_S, Node
+
+_UNIQUE: Final = itertools.count(os.getpid() * 1_000)
+
+
+@dataclass(frozen=True)
+class Target:
+    """A running node, and the port of the broker that its cluster reads."""
+
+    node: Node
+    broker_port: int = 0
+
+    def http(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] = {}) -> str:
+        """Send a request, read the whole answer, and return its status."""
+        connection = http.client.HTTPConnection(self.node.web_address, timeout=READY_TIMEOUT_S)
+        try:
+            try:
+                connection.request(method, path, body or None, dict(headers))
+            except ConnectionError:
+                # A node may refuse a request before it has arrived whole.
+                pass
+            answer = connection.getresponse()
+            while answer.read(1 << 20):
+                pass
+            return str(answer.status)
+        finally:
+            connection.close()
+
+
+@dataclass(frozen=True)
+class Case:
+    """One shape of input."""
+
+    name: str
+    send: Callable[[Target, int], str]
+    """Sends the input in a size, waits until the node is done with it, and returns the outcome."""
+
+    size: int
+    """The largest size, in a unit of the case's own. It is at or near a limit."""
+
+    outcomes: str
+    """The outcomes that are right for the largest size, with spaces between them."""
+
+    makes_series: bool = False
+
+
+def unique() -> int:
+    """Return a number for names that no cache of the node knows."""
+    return next(_UNIQUE)

@@ -1,0 +1,185 @@
+"""Requests by gRPC. Each text, list and map of each method is made as large as a message may be.
+
+The cases come from the services' descriptors, so a new method or field gets its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+import grpc
+from google.protobuf import json_format, message_factory
+from google.protobuf.descriptor import Descriptor, FieldDescriptor, MethodDescriptor
+
+from api.v1 import key_value_pb2 as seed_key_value_pb2
+from api.v1 import raft_pb2
+from appliance import limits
+from raftberry.v1 import (
+    access_pb2,
+    alarm_pb2,
+    cluster_pb2,
+    join_pb2,
+    key_value_pb2,
+    maintenance_pb2,
+    policy_pb2,
+    reading_pb2,
+)
+from tests.limits.case import Case, Target, unique
+from tests.process.nodes import READY_TIMEOUT_S
+
+BYTES: Final = limits.MESSAGE_BYTES_MAX - 1_000
+SMALL_BYTES: Final = 65_000
+"""The limit of requests without readings."""
+
+FILES: Final = (
+    *(access_pb2, alarm_pb2, cluster_pb2, join_pb2, key_value_pb2, maintenance_pb2, policy_pb2, reading_pb2),
+    *(seed_key_value_pb2, raft_pb2),
+)
+METHODS: Final = {
+    method.full_name: method
+    for file in FILES
+    for service in file.DESCRIPTOR.services_by_name.values()
+    for method in service.methods
+}
+WRITE: Final = METHODS["raftberry.v1.ReadingService.Write"]
+
+_READINGS: Final = {"readings": [{"sensor": "s", "metric": "m", "value": [1]}]}
+_POLICY: Final = {"policy": {"sensor": "none", "metric": "m", "keep_nano": 10**15}}
+_SERIES: Final = {"sensor": "none", "metric": "m"}
+VALID: Final[dict[str, dict[str, Any]]] = {
+    "WriteRequest": _READINGS,
+    "StreamWriteRequest": _READINGS,
+    "SetSeriesRequest": _SERIES,
+    "DeleteSeriesRequest": _SERIES,
+    "DeleteReadingsRequest": _SERIES | {"start_time_unix_nano": 1},
+    "QueryRequest": _SERIES | {"aggregations": [3], "step": "1d"},
+    "PutRequest": {"key": "k"},
+    "DeleteRequest": {"key": "k"},
+    "SetValueRequest": {"key": "k"},
+    "SetAlarmRequest": {"alarm": _SERIES | {"name": "a", "above": 1}},
+    "MuteAlarmRequest": {"name": "a"},
+    "SetPolicyRequest": _POLICY,
+    "GetPolicyForecastRequest": _POLICY,
+    "DeletePolicyRequest": _SERIES,
+    "CreateTokenRequest": {"name": "t", "rights": {"read": ["*"]}},
+}
+"""Requests that pass the first checks, so that the large field is looked at. Others begin empty."""
+
+ANSWERED: Final = (
+    "OK INVALID_ARGUMENT NOT_FOUND FAILED_PRECONDITION PERMISSION_DENIED UNAUTHENTICATED UNIMPLEMENTED"
+)
+
+
+def call(target: Target, method: MethodDescriptor, request: bytes) -> str:
+    """Call a method and return its status. A watch ends after its first message."""
+    path = f"/{method.containing_service.full_name}/{method.name}"
+    responses = target.node.channel.stream_stream(path)(iter([request]), timeout=READY_TIMEOUT_S)
+    try:
+        for _ in responses:
+            if method.name.startswith("Watch"):
+                responses.cancel()
+                break
+    except grpc.RpcError as error:
+        return error.code().name
+    return "OK"
+
+
+def large_fields(message: Descriptor) -> Iterator[tuple[FieldDescriptor, ...]]:
+    """Yield the path to each field that can be large."""
+    for field in message.fields:
+        if field.is_repeated or field.type in (field.TYPE_STRING, field.TYPE_BYTES):
+            yield (field,)
+        if field.message_type is not None and not field.message_type.GetOptions().map_entry:
+            yield from ((field, *rest) for rest in large_fields(field.message_type))
+
+
+def delimited(number: int, content: bytes) -> bytes:
+    """Return a field with a length, as it is on the wire."""
+    size, length = len(content), b""
+    while size > 127:
+        size, length = size >> 7, length + bytes([size & 127 | 128])
+    assert number < 16
+    return bytes([number << 3 | 2]) + length + bytes([size]) + content
+
+
+def enlarged(request: Any, path: tuple[FieldDescriptor, ...], size: int) -> bytes:
+    """Return the bytes of a request in which the field at the end of the path takes `size` bytes."""
+    field, *rest = path
+    if rest:
+        inner = getattr(request, field.name)
+        inner = (inner[0] if inner else inner.add()) if field.is_repeated else inner
+        large = delimited(field.number, enlarged(inner, tuple(rest), size))
+        request.ClearField(field.name)
+    elif not field.is_repeated:
+        large = delimited(field.number, b"1" * size)
+    elif field.message_type is not None and field.message_type.GetOptions().map_entry:
+        keys = (delimited(1, b"%06d" % key) for key in range(size // 10))
+        large = b"".join(delimited(field.number, key) for key in keys)
+    elif field.message_type is not None:
+        large = delimited(field.number, b"") * (size // 2)
+    elif field.type == field.TYPE_STRING:
+        large = delimited(field.number, b"a") * (size // 3)
+    else:
+        large = delimited(field.number, b"\x01" * (size // 8 * 8))
+    return request.SerializeToString() + large
+
+
+def valid(method: MethodDescriptor) -> Any:
+    request = message_factory.GetMessageClass(method.input_type)()
+    return json_format.ParseDict(VALID.get(method.input_type.name, {}), request)
+
+
+def large_field(method: MethodDescriptor, path: tuple[FieldDescriptor, ...], size: int) -> Case:
+    name = f"{method.full_name}: {'.'.join(field.name for field in path)} of {size} bytes"
+    return Case(
+        name, lambda target, size: call(target, method, enlarged(valid(method), path, size)), size, ANSWERED
+    )
+
+
+def write(name: str, make: Callable[[int], bytes], size: int, outcomes: str = "OK", **more: bool) -> Case:
+    return Case(name, lambda target, size: call(target, WRITE, make(size)), size, outcomes, **more)
+
+
+def series(count: int, length: int, name: str = "s") -> bytes:
+    """Return a write of new series with `length` readings each."""
+    house = unique()
+    readings = (
+        reading_pb2.Readings(
+            sensor=f"{house}-{number}{name}",
+            metric="m",
+            time_unix_nano=range(1, length + 1),
+            value=[(number + place * place) % 977 / 7 for place in range(length)],
+        )
+        for number in range(count)
+    )
+    return reading_pb2.WriteRequest(readings=readings).SerializeToString()
+
+
+def one_series(rest: bytes) -> bytes:
+    return delimited(1, delimited(1, b"s") + delimited(2, b"m") + rest)
+
+
+_VALUE: Final = delimited(5, bytes(8))
+
+CASES: Final = [
+    *(
+        large_field(method, path, size)
+        for method in METHODS.values()
+        for path in large_fields(method.input_type)
+        for size in (SMALL_BYTES, BYTES)
+    ),
+    write("new series", lambda count: series(count, 1), limits.SERIES_PER_REQUEST_MAX, makes_series=True),
+    write("series of 20 readings", lambda count: series(count, 20), 10_000, makes_series=True),
+    write("series of 64 readings", lambda count: series(count, 64), 3_000, makes_series=True),
+    write("names to compose", lambda count: series(count, 1, "a\u0308" * 60), 10_000, makes_series=True),
+    write("one long series", lambda count: series(1, count), limits.READINGS_PER_REQUEST_MAX),
+    write("one series again and again", lambda count: one_series(_VALUE) * count, 10_000),
+    write("unknown fields", lambda size: one_series(_VALUE + b"\x78\x01" * (size // 2)), BYTES, ANSWERED),
+    write("empty pieces", lambda size: one_series(_VALUE + delimited(5, b"") * (size // 2)), BYTES, ANSWERED),
+    write(
+        "unpacked columns",
+        lambda count: one_series((b"\x21" + bytes(8) + b"\x29" + bytes(8)) * count),
+        200_000,
+    ),
+]

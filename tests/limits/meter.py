@@ -1,0 +1,80 @@
+"""Measures what an input costs a node. All times are CPU time, so other programs do not change them."""
+
+from __future__ import annotations
+
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from benchmarks.timed_turns import VARIABLE, Turn, turns_since
+from raftberry.v1 import reading_pb2, reading_pb2_grpc
+from tests.limits.case import Case, Target
+from tests.process.nodes import READY_TIMEOUT_S, Node, Program
+
+TIMED: Final = Program(command=(sys.executable, "-m", "tests.limits.timed_node"), may_fork=False)
+
+REFERENCE_MS: Final = 20
+"""The time of `_reference_work` on the machine for which the bounds are given."""
+
+
+@dataclass(frozen=True)
+class Cost:
+    outcome: str
+    cpu_ms: float
+    turns: list[Turn]
+    peak_mib: int
+
+
+def time_turns(node: Node) -> None:
+    """Let a node note its long turns from its next start."""
+    node.program = TIMED
+    node.settings[VARIABLE] = str(_turns_path(node))
+
+
+def measure(case: Case, target: Target, size: int) -> Cost:
+    node = target.node
+    process = psutil.Process(node.pid)
+    Path(f"/proc/{node.pid}/clear_refs").write_text("5")
+    begun, cpu_s = time.monotonic(), sum(process.cpu_times()[:2])
+    outcome = case.send(target, size)
+    # The turn that answered is noted before a later one answers this.
+    node.status(timeout_s=READY_TIMEOUT_S)
+    cost = Cost(
+        outcome,
+        1_000 * (sum(process.cpu_times()[:2]) - cpu_s),
+        turns_since(_turns_path(node), begun),
+        peak_mib(node),
+    )
+    if case.makes_series:
+        delete_series(node)
+    return cost
+
+
+def delete_series(node: Node) -> None:
+    request = reading_pb2.DeleteSeriesRequest(sensor="*", metric="*")
+    reading_pb2_grpc.ReadingServiceStub(node.channel).DeleteSeries(request, timeout=READY_TIMEOUT_S)
+
+
+def peak_mib(node: Node) -> int:
+    lines = Path(f"/proc/{node.pid}/status").read_text().splitlines()
+    return next(int(line.split()[1]) >> 10 for line in lines if line.startswith("VmHWM"))
+
+
+def slowness() -> float:
+    """Return by how much this machine is slower now than the one for which the bounds are given."""
+    begun = time.thread_time()
+    _reference_work()
+    return max(1, 1_000 * (time.thread_time() - begun) / REFERENCE_MS)
+
+
+def _reference_work() -> None:
+    names = {f"sensor{number}": (number, [number]) for number in range(50_000)}
+    sorted(names)
+
+
+def _turns_path(node: Node) -> Path:
+    return node.data.with_suffix(".turns")

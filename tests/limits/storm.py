@@ -1,0 +1,133 @@
+"""Three nodes take a write every 10 ms while the inputs of this package arrive by every way at once.
+
+Nothing may be lost, no election may happen, and no node may take more than 300 MiB. It needs a machine that is
+otherwise idle, because an election is a matter of time.
+"""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import statistics
+import sys
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Sequence
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
+from pathlib import Path
+from typing import Final
+
+import grpc
+
+from raftberry.v1 import reading_pb2_grpc
+from tests.intake.mosquitto import Mosquitto
+from tests.limits import grpc_requests, line_bodies, mqtt_messages, reads
+from tests.limits.case import Case, Target
+from tests.limits.meter import peak_mib
+from tests.process.client import readings_of, write_request
+from tests.process.nodes import READY_TIMEOUT_S, Cluster, Node
+
+MEMORY_MIB_MAX: Final = 300
+INTERVAL_S: Final = 0.01
+
+WAYS: Final[dict[str, Sequence[Case]]] = {
+    "line protocol": line_bodies.CASES,
+    "line protocol, backwards": line_bodies.CASES[::-1],
+    "MQTT": mqtt_messages.CASES,
+    "gRPC": grpc_requests.CASES[::-1],
+    "InfluxQL": reads.INFLUXQL,
+    "InfluxQL, backwards": reads.INFLUXQL[::-1],
+    "other reads": [*reads.GRPC, *reads.WEB],
+}
+
+
+class Sensor(threading.Thread):
+    """Writes a reading every INTERVAL_S, or as soon as the one before is acknowledged."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(daemon=True)
+        self._stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
+        self.stopping = threading.Event()
+        self.took_s: list[float] = []
+        self.failures: list[str] = []
+
+    def write(self) -> None:
+        number, begun = len(self.took_s) + 1, time.monotonic()
+        try:
+            self._stub.Write(write_request("steady", "count", [number], [number]), timeout=READY_TIMEOUT_S)
+        except grpc.RpcError as error:
+            self.failures.append(error.details())
+        else:
+            self.took_s.append(time.monotonic() - begun)
+
+    def run(self) -> None:
+        while not self.stopping.wait(INTERVAL_S):
+            self.write()
+
+
+def send(way: str, addresses: tuple[str, str], broker_port: int, seconds: float) -> Counter[str]:
+    """Send all cases of a way in their largest size, and go on until the time is over. Return the outcomes."""
+    target = Target(Node("", Path(), client_address=addresses[0], web_address=addresses[1]), broker_port)
+    end = time.monotonic() + seconds
+    outcomes: Counter[str] = Counter()
+    for case in itertools.cycle(WAYS[way]):
+        if outcomes.total() >= len(WAYS[way]) and time.monotonic() > end:
+            break
+        outcomes[case.send(target, case.size)] += 1
+    return outcomes
+
+
+def storm(cluster: Cluster, broker: Mosquitto, seconds: float) -> list[str]:
+    """Run the storm against the leader, print the figures, and return what went wrong."""
+    mqtt_messages.start_reading(cluster, broker)
+    leader = cluster.leader()
+    reads.fill(Target(leader))
+    term = leader.status(timeout_s=READY_TIMEOUT_S).term
+    sensor = Sensor(leader)
+    sensor.write()
+    sensor.start()
+    addresses = leader.client_address, leader.web_address
+    with ProcessPoolExecutor(len(WAYS), get_context("spawn")) as senders:
+        sent = {way: senders.submit(send, way, addresses, broker.port, seconds) for way in WAYS}
+        outcomes = {way: future.result() for way, future in sent.items()}
+    sensor.stopping.set()
+    sensor.join()
+    for way, counts in outcomes.items():
+        print(f"{way}: {dict(counts)}")
+    elections = max(node.status(timeout_s=READY_TIMEOUT_S).term for node in cluster) - term
+    peaks = [peak_mib(node) for node in cluster]
+    took_ms = [1_000 * took_s for took_s in sensor.took_s]
+    print(
+        f"{len(took_ms)} writes acknowledged: median {statistics.median(took_ms):.0f} ms, "
+        f"longest {max(took_ms):.0f} ms; {elections} elections; most memory of each node {peaks} MiB"
+    )
+    stored = [[value for _, value in readings_of(node.channel, "steady", "count")] for node in cluster]
+    checks = {
+        "there was an election": elections > 0,
+        f"a node took more than {MEMORY_MIB_MAX} MiB": max(peaks) > MEMORY_MIB_MAX,
+        f"writes failed: {sensor.failures[:1]}": bool(sensor.failures),
+        "an acknowledged reading is missing": any(one != list(range(1, len(took_ms) + 1)) for one in stored),
+        "a node logged a fault": any("Traceback" in node.log for node in cluster),
+    }
+    return [fault for fault, is_found in checks.items() if is_found]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=float, default=60, help="the least time for which inputs arrive")
+    seconds = parser.parse_args().seconds
+    with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder)) as cluster:
+        broker = Mosquitto(Path(folder) / "mosquitto")
+        try:
+            faults = storm(cluster, broker, seconds)
+        finally:
+            broker.stop()
+    print("\n".join(faults) or "all checks passed")
+    return int(bool(faults))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

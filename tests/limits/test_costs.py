@@ -1,0 +1,87 @@
+"""Every parser and route gets inputs at its limits, on a real node.
+
+An input of ten times the size may cost about ten times as much, and none may keep the loop from consensus for long.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.intake.mosquitto import Mosquitto
+from tests.limits import grpc_requests, line_bodies, mqtt_messages, reads
+from tests.limits.case import Case, Target
+from tests.limits.meter import measure, slowness, time_turns
+from tests.process.nodes import Cluster
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(1_200)]
+
+TURN_MS_MAX: Final = 50
+APPLYING: Final = "Node._cycle"
+APPLYING_MS_MAX: Final = 150
+"""A committed entry is applied whole. The largest has 10,000 series."""
+
+GROWTH_MAX: Final = 30
+"""The most that ten times the size may cost. A quadratic cost would give 100."""
+
+UNMEASURED_MS: Final = 100
+"""The cost of a request below which the kernel's ticks and the node's own upkeep decide."""
+
+MEMORY_MIB_MAX: Final = 300
+ATTEMPTS: Final = 3
+"""A checkpoint or a pass of the garbage collector may fall into a measurement. It only ever adds to the cost."""
+
+WAYS: Final[dict[str, Sequence[Case]]] = {
+    "line protocol": line_bodies.CASES,
+    "MQTT": mqtt_messages.CASES,
+    "gRPC": grpc_requests.CASES,
+    "reads": reads.CASES,
+}
+
+
+@pytest.fixture
+def target(way: str, tmp_path: Path) -> Iterator[Target]:
+    broker = Mosquitto(tmp_path / "mosquitto") if way == "MQTT" else None
+    with Cluster(tmp_path, size=1) as cluster:
+        (node,) = cluster
+        time_turns(node)
+        try:
+            if broker is not None:
+                mqtt_messages.start_reading(cluster, broker)
+            cluster.start()
+            if way == "reads":
+                reads.fill(Target(node))
+            yield Target(node, broker.port if broker else 0)
+        finally:
+            if broker is not None:
+                broker.stop()
+
+
+def faults_of(case: Case, target: Target) -> list[str]:
+    small, large = (measure(case, target, size) for size in (case.size // 10, case.size))
+    faults = []
+    if large.outcome not in case.outcomes.split():
+        faults.append(f"the outcome is {large.outcome}")
+    if large.cpu_ms > GROWTH_MAX * small.cpu_ms + UNMEASURED_MS * slowness():
+        faults.append(f"a tenth takes {small.cpu_ms:.0f} ms, all of it {large.cpu_ms:.0f} ms")
+    for turn in (*small.turns, *large.turns):
+        turn_ms_max = APPLYING_MS_MAX if turn.what == APPLYING else TURN_MS_MAX
+        if turn.took_ms > turn_ms_max and turn.took_ms > turn_ms_max * slowness():
+            faults.append(f"the loop waits {turn.took_ms:.0f} ms: {turn.what}")
+    if large.peak_mib > MEMORY_MIB_MAX:
+        faults.append(f"the node takes {large.peak_mib} MiB")
+    return faults
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_inputs_at_the_limits_cost_no_more_than_their_size(way: str, target: Target) -> None:
+    for case in WAYS[way]:
+        faults = faults_of(case, target)
+        for _ in range(ATTEMPTS - 1):
+            if faults and "outcome" not in faults[0]:
+                faults = faults_of(case, target)
+        assert not faults, f"{case.name}: {faults}"
+    assert "Traceback" not in target.node.log

@@ -1,0 +1,46 @@
+"""Runs a node that notes when its loop has to wait: `python -m tests.limits.timed_node serve ...`.
+
+The loop waits for its own long turns, and for another thread that keeps Python's lock within one call of C. Both are
+noted as in benchmarks/timed_turns.py, in milliseconds of CPU.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+import time
+from pathlib import Path
+from typing import Final
+
+import uvloop
+
+from appliance.__main__ import main
+from benchmarks.timed_turns import VARIABLE, note_turns
+
+NOTED_MS: Final = 10
+LOCK_HELD: Final = "another thread kept the lock"
+
+
+def note_held_lock(path: Path) -> None:
+    """Wake often, and note how much CPU one thread of the pool could use in between."""
+    notes = path.open("a", buffering=1)
+    before: dict[int, float] = {}
+    while True:
+        begun = time.monotonic()
+        time.sleep(0.005)
+        for thread in threading.enumerate():
+            if thread.name.startswith("asyncio_") and thread.ident is not None:
+                used_ms = 1_000 * time.clock_gettime(time.pthread_getcpuclockid(thread.ident))
+                took_ms = used_ms - before.get(thread.ident, used_ms)
+                before[thread.ident] = used_ms
+                if took_ms > NOTED_MS:
+                    notes.write(f"{begun:.3f} {took_ms:.3f} {LOCK_HELD}\n")
+
+
+if __name__ == "__main__":
+    turns = Path(os.environ.pop(VARIABLE))
+    note_turns(turns, NOTED_MS)
+    threading.Thread(target=note_held_lock, args=(turns,), daemon=True).start()
+    uvloop.run = asyncio.run
+    main()
