@@ -20,6 +20,7 @@ from appliance.intake.mqtt.broker import Broker, parse_broker
 from appliance.intake.mqtt.connection import Connection
 from appliance.intake.mqtt.inbox import Arrival
 from appliance.intake.mqtt.messages import MessageRefused, read_message
+from appliance.intake.mqtt.topics import Filters
 
 COLUMNS: Final = ("topic", "sensor", "metric", "value", "remark")
 RETAINED: Final = "an old value that the broker keeps: not stored"
@@ -30,7 +31,7 @@ def mqtt() -> None:
     """See what your MQTT broker would bring.
 
     \b
-    Example: raftberry mqtt preview 'zigbee2mqtt/+'
+    Example: raftberry mqtt preview 'zigbee2mqtt/#'
     """
 
 
@@ -64,13 +65,14 @@ def preview(topics: tuple[str, ...], config_file: Path | None, output: str) -> N
 
 def rows_from(broker: Broker, topics: Sequence[str]) -> Iterator[Row]:
     """Yield rows until the connection ends. Then raises NotApplied."""
+    filters = Filters(topics)
     with asyncio.Runner() as runner:
         connection = runner.run(_connection(broker, topics))
         try:
             while arrivals := runner.run(connection.take()):
                 connection.acknowledge(arrivals)
                 for arrival in arrivals:
-                    yield from rows_of(arrival, time.time_ns())
+                    yield from rows_of(arrival, time.time_ns(), filters)
         finally:
             connection.close()
         raise NotApplied(f"{broker.address}: {connection.ended.result()}")
@@ -80,17 +82,22 @@ async def _connection(broker: Broker, topics: Sequence[str]) -> Connection:
     return Connection(broker, f"raftberry-preview-{secrets.token_hex(2)}", topics, is_remembered=False)
 
 
-def rows_of(arrival: Arrival, now_ns: int) -> Iterator[Row]:
-    """Yield a row for each value of a message, and one for the parts that would not be stored."""
+def rows_of(arrival: Arrival, now_ns: int, filters: Filters) -> Iterator[Row]:
+    """Yield a row for each value of a message, and for each part that would not be stored."""
     empty: Row = {**dict.fromkeys(COLUMNS, ""), "topic": arrival.topic}
     try:
-        found = read_message(arrival.topic, arrival.payload, now_ns)
+        found = read_message(arrival.topic, arrival.payload, now_ns, filters)
     except MessageRefused as error:
         yield empty | {"remark": f"not stored: {error}"}
         return
     remark = RETAINED if arrival.is_retained else ""
-    for (sensor, metric), value in found.values:
+    for (sensor, metric), value, _ in found.values:
         yield {"topic": arrival.topic, "sensor": sensor, "metric": metric, "value": value, "remark": remark}
-    if found.text_count:
-        more = f", and {found.text_count - 1} more" if found.text_count > 1 else ""
-        yield empty | {"remark": f"text is not stored: {found.first_text}{more}"}
+    for omission in found.omissions:
+        part = f"{omission.path} = {omission.text}" if omission.path else omission.text
+        more = f", and {omission.part_count - 1} more" if omission.part_count > 1 else ""
+        yield empty | {"remark": f"{omission.remark}: {part}{more}"}
+    if unlisted := found.counts.total() - sum(omission.part_count for omission in found.omissions):
+        yield empty | {"remark": f"not stored: {unlisted} more parts"}
+    if not found.values and not found.omissions:
+        yield empty | {"remark": "not stored: it has no value"}

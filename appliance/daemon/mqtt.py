@@ -9,31 +9,37 @@ import asyncio
 import hashlib
 import secrets
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
+from functools import partial
+from typing import Final
 
 from appliance.config_sections import MqttOptions
 from appliance.intake.left_out import LeftOut
 from appliance.intake.mqtt.broker import parse_broker
 from appliance.intake.mqtt.connection import Connection
+from appliance.intake.mqtt.recorder import Recorder
 from appliance.intake.mqtt.subscriber import Subscriber
+from appliance.intake.series_cache import Series
 from appliance.model import ClusterId, Role, hex_id
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.notices.mqtt import MqttSender, is_notice
+from appliance.state.results import QuerySpec
 from raftberry.v1 import reading_pb2
+
+URL: Final = "mqtt.url"
+TOPICS: Final = "mqtt.topics"
 
 
 def hash_settings(options: MqttOptions, cluster_id: ClusterId) -> dict[str, bytes]:
     """Return hashes of the settings that all nodes must share, by name. They do not reveal the password."""
     topics = "\n".join(sorted(options.topics)).encode()
-    found = {"mqtt.url": b"", "mqtt.topics": hashlib.sha256(topics).digest()}
+    found = {URL: b"", TOPICS: hashlib.sha256(topics).digest()}
     if options.url:
         broker = parse_broker(options.url)
         login = repr((broker.host, broker.port, broker.is_encrypted, broker.user, broker.password)).encode()
         # Slow on purpose: a plain hash would let others try many passwords.
-        found["mqtt.url"] = hashlib.scrypt(
-            login, salt=hex_id(cluster_id).encode(), n=2**14, r=8, p=1, dklen=32
-        )
+        found[URL] = hashlib.scrypt(login, salt=hex_id(cluster_id).encode(), n=2**14, r=8, p=1, dklen=32)
     return found
 
 
@@ -44,16 +50,53 @@ def make_subscriber(options: MqttOptions, core: NodeCore, node: Node, left_out: 
     broker = parse_broker(options.url, options.ca)
     # The same on all nodes: the broker keeps one queue for the cluster.
     client_id = f"raftberry-{hex_id(core.me.cluster_id)}"
-    return Subscriber(
+    recorder = Recorder(
         node,
         left_out,
+        options.topics,
+        stored_number=partial(_stored_number, node),
+        is_own=lambda arrival: is_notice(arrival.topic, arrival.payload, core.state.alarms.targets.values()),
+    )
+    return Subscriber(
+        node,
+        recorder,
         host=broker.address,
         connect=lambda: Connection(broker, client_id, options.topics),
         is_leading=lambda: core.role is Role.LEADER and node.is_serving(),
         confirm=lambda: node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None),
-        topics=options.topics,
-        is_own=lambda arrival: is_notice(arrival.topic, arrival.payload, core.state.alarms.targets.values()),
     )
+
+
+async def _stored_number(node: Node, series: Series, time_ns: int) -> float | None:
+    """Return the value of a series at exactly this time, or None if it has none."""
+    async with aclosing(await node.query(QuerySpec(*series, start=time_ns, end=time_ns + 1))) as result:
+        numbers: list[float] = [
+            number async for chunks in result for chunk in chunks for number in chunk.values.tolist()
+        ]
+    return numbers[0] if numbers else None
+
+
+def describe_settings(core: NodeCore) -> str:
+    """Return the problem for the node's status if the leader lacks MQTT settings that another node has."""
+    leader = core.engine.leader
+    if leader is None:
+        return ""
+    settings = core.shared_settings
+    hashes = {
+        member: (settings.hash_of(member, URL), settings.hash_of(member, TOPICS)) for member in core.members
+    }
+    hashes[core.me.member_id] = core.me.shared_settings[URL], core.me.shared_settings[TOPICS]
+    url, topics = hashes.get(leader, (None, None))
+    others = [member for member, own in hashes.items() if own[0] and own != (url, topics)]
+    if url is None or not others:
+        return ""
+    names = ", ".join(sorted(map(core.contacts.name_of, others)))
+    leader_name = core.leader_name()
+    if url:
+        return (
+            f"mqtt: the settings on {names} differ from those of the leader {leader_name}, which alone reads"
+        )
+    return f"mqtt: a broker is set on {names}, but not on the leader {leader_name}: no message is stored"
 
 
 def make_alarm_sender(options: MqttOptions, ringing: Callable[[], Collection[str]]) -> MqttSender | None:
@@ -68,12 +111,14 @@ def make_alarm_sender(options: MqttOptions, ringing: Callable[[], Collection[str
 
 
 @asynccontextmanager
-async def reading_mqtt(subscriber: Subscriber | None, node: Node) -> AsyncIterator[None]:
+async def reading_mqtt(subscriber: Subscriber | None, core: NodeCore, node: Node) -> AsyncIterator[None]:
     """Read the broker while the body runs and this node leads."""
+    node.other_problems.append(partial(describe_settings, core))
     if subscriber is None:
         yield
         return
-    node.other_problems.append(subscriber.describe)
+    recorder = subscriber.recorder
+    node.other_problems += (subscriber.describe, recorder.set_aside.describe, recorder.silent.describe)
     task = asyncio.create_task(subscriber.run(), name="mqtt")
     try:
         yield

@@ -3,8 +3,9 @@
 0. An unfinished join is completed first, also after a power cut (joining.py). 1. The data directory is opened and
 locked, or refused. 2. The peer port opens. Founders find each other, once in the life of a cluster. 3. Journal and
 store are recovered. A node that finds damage serves only its status. 4. The web and the client port open, systemd
-gets READY=1, and peers are dialled. 5. On SIGTERM leadership is transferred, a checkpoint is written, and the ports
-are closed. When the ports must change (invite, join), all steps are repeated in the same process.
+gets READY=1, and peers are dialled. 5. On SIGTERM the received MQTT messages are stored, leadership is transferred, a
+checkpoint is written, and the ports are closed. When the ports must change (invite, join), all steps are repeated in
+the same process.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ from appliance.host.machine_id import machine_id
 from appliance.host.memory import bound_memory
 from appliance.host.notify import from_environment as notifier_from_environment
 from appliance.host.start_timeout import more_time
+from appliance.intake.mqtt.subscriber import Subscriber
 from appliance.intake.writing import Common
 from appliance.model import Role, hex_id
 from appliance.node.access.access import Access
@@ -370,18 +372,18 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
             hex_id(core.me.cluster_id),
             lambda: core.role is Role.LEADER and parts.node.is_serving(),
         ),
-        reading_mqtt(mqtt, parts.node),
+        reading_mqtt(mqtt, core, parts.node),
     ):
         parts.node.other_problems.append(backups.describe)
         await client.start()
-        await _run_until_stopped(life, serving, parts)
+        await _run_until_stopped(life, serving, parts, mqtt)
     keeping.cancel()
     await client.stop(grace=1.0)
     await parts.links.stop()
     await parts.node.close()
 
 
-async def _run_until_stopped(life: Life, serving: Serving, parts: Parts) -> None:
+async def _run_until_stopped(life: Life, serving: Serving, parts: Parts, mqtt: Subscriber | None) -> None:
     parts.node.start()
     await parts.links.start()
     log.info(
@@ -405,6 +407,8 @@ async def _run_until_stopped(life: Life, serving: Serving, parts: Parts) -> None
     if life.is_ending:
         serving.notifier.stopping("handing over")
     log.info("%s name=%s", "stopping" if life.is_ending else "listening anew", serving.config.node.name)
+    if mqtt is not None:
+        await mqtt.finish()
     with more_time(serving.notifier, "writing a checkpoint"):
         await parts.node.stop(deadline_ns=system_clock.monotonic_ns() + STOP_BOUND_NS)
 

@@ -18,10 +18,12 @@ EXAMPLE_CHARACTERS_MAX: Final = 120
 TEXT: Final = "text"
 UNREADABLE: Final = "unreadable"
 REFUSED: Final = "refused"
+METADATA: Final = "metadata"
+"""Commands, metadata and identifiers: numbers that are no readings."""
 
 
 class LeftOut:
-    """Counts by (source, reason). source: http or mqtt. reason: TEXT, UNREADABLE or REFUSED."""
+    """Counts by (source, reason). source: http or mqtt. reason: TEXT, UNREADABLE, REFUSED or METADATA."""
 
     def __init__(self) -> None:
         self.counts: Counter[tuple[str, str]] = Counter()

@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 
 from appliance.cli.doctor import _configuration_text
-from appliance.cli.mqtt import RETAINED, rows_from
+from appliance.cli.mqtt import RETAINED, rows_from, rows_of
 from appliance.config import Config, load
 from appliance.errors import ConfigurationError, NotApplied
 from appliance.intake.mqtt.broker import Broker
+from appliance.intake.mqtt.inbox import Arrival
+from appliance.intake.mqtt.topics import Filters
 from tests.intake.mosquitto import Mosquitto
 
 
@@ -39,6 +41,29 @@ def test_preview_shows_what_would_be_stored_until_the_broker_ends(tmp_path: Path
         broker.stop()
     with pytest.raises(NotApplied, match="ended the connection"):
         next(rows)
+
+
+@pytest.mark.parametrize(
+    ("topic", "payload", "remarks"),
+    [
+        (
+            "a/b",
+            '{"mode":"eco","t":nan,"serial":123}',
+            [
+                "text is not stored: mode = eco",
+                "text is not stored: t = nan",
+                "an identifier is not stored, unless its series exists: serial = 123",
+            ],
+        ),
+        ("a/set", '{"level":8}', ["a command is not stored, unless its series exists: level = 8"]),
+        ("a/b", '{"t":', ["not stored: it is not valid JSON"]),
+        ("a/b", "", ["not stored: it has no value"]),
+        ("a/b", "[" + '"x",' * 204 + '"x"]', ["text is not stored: b.199 = x", "not stored: 5 more parts"]),
+    ],
+)
+def test_preview_shows_all_that_is_not_stored(topic: str, payload: str, remarks: list[str]) -> None:
+    rows = list(rows_of(Arrival(1, 0, topic, payload.encode()), 0, Filters(["#"])))
+    assert [row["remark"] for row in rows][-len(remarks) :] == remarks
 
 
 def test_topics_in_the_environment_are_separated_by_commas() -> None:

@@ -61,9 +61,9 @@ class Mosquitto:
     def publish(self, topic: str, payload: str, *, qos: int = 1, retain: bool = False) -> None:
         publish.single(topic, payload, qos=qos, retain=retain, hostname="127.0.0.1", port=self.port)
 
-    def publish_all(self, messages: Iterable[tuple[str, str]]) -> None:
+    def publish_all(self, messages: Iterable[tuple[str, str]], *, qos: int = 1) -> None:
         """Publish (topic, payload) pairs in their order over one connection."""
-        found = [(topic, payload, 1, False) for topic, payload in messages]
+        found = [(topic, payload, qos, False) for topic, payload in messages]
         publish.multiple(found, hostname="127.0.0.1", port=self.port)
 
     def _answers(self) -> bool:

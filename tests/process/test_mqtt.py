@@ -159,3 +159,50 @@ def test_doctor_names_the_node_with_other_settings(make_cluster: Callable[..., C
 
     expected = [f"mqtt.{key} on {third.name} is not the same as on {first.name}" for key in ("url", "topics")]
     wait_for("both findings", lambda: findings() == expected)
+
+
+def test_a_restart_loses_neither_qos_0_nor_values_under_a_time_that_stands_still(
+    make_cluster: Callable[..., Cluster], broker: Mosquitto
+) -> None:
+    cluster = make_cluster()
+    for node in cluster:
+        node.settings |= {
+            "RAFTBERRY_MQTT__URL": f"mqtt://127.0.0.1:{broker.port}",
+            "RAFTBERRY_MQTT__TOPICS": "home/#",
+        }
+    cluster.start()
+    wait_for("a node to read", lambda: any("reading from the MQTT broker" in node.log for node in cluster))
+    seen_ms = time.time_ns() // 1_000_000 - 3_600_000
+
+    def publish(*counts: int) -> None:
+        payloads = [json.dumps({"count": count, "last_seen": seen_ms}) for count in counts]
+        broker.publish_all([("home/pump", payload) for payload in payloads], qos=0)
+
+    leader = cluster.leader()
+    other = next(node for node in cluster if node is not leader)
+    publish(5, 900)
+    leader.terminate()
+    publish(7)
+    wait_for("all values", lambda: values_of(other, "home/pump") == [5, 900, 7])
+
+
+def test_status_says_that_the_leader_has_no_broker(
+    make_cluster: Callable[..., Cluster], broker: Mosquitto
+) -> None:
+    cluster = make_cluster()
+    cluster.start()
+    leader = cluster.leader()
+    other = next(node for node in cluster if node is not leader)
+    other.terminate()
+    other.settings |= {
+        "RAFTBERRY_MQTT__URL": f"mqtt://127.0.0.1:{broker.port}",
+        "RAFTBERRY_MQTT__TOPICS": "#",
+    }
+    other.start()
+    other.wait_serving()
+
+    def is_told(node: Node) -> bool:
+        shown = run_command("status", "-e", node.client_address, "-o", "json", status=None).stdout
+        return f"a broker is set on {other.name}, but not on the leader {leader.name}" in shown
+
+    wait_for("the problem", lambda: is_told(leader) and is_told(other))

@@ -16,7 +16,7 @@ from typing import Any, Final
 from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode, MQTTProtocolVersion
 
-from appliance.intake.mqtt.broker import Broker
+from appliance.intake.mqtt.broker import TOPIC_BYTES_MAX, Broker
 from appliance.intake.mqtt.inbox import Arrival, Inbox
 from appliance.intake.mqtt.messages import PAYLOAD_BYTES_MAX
 
@@ -25,6 +25,25 @@ KEEPALIVE_S: Final = 15
 
 UNUSED_FILTER: Final = "raftberry/never-subscribed"
 """A filter to unsubscribe from. The answer confirms that the broker has read all earlier packets."""
+
+PACKET_BYTES_MAX: Final = 2 + TOPIC_BYTES_MAX + 2 + PAYLOAD_BYTES_MAX + 1
+"""The part of a packet that is kept: topic, message id, and enough of the payload to show that it is too large."""
+
+RECEIVE_BYTES: Final = 64 << 10
+
+LAST_MESSAGES_S: Final = 1.0
+"""The time for the messages that are under way when this side has closed the connection."""
+
+
+class _BoundedClient(Client):
+    """A client that discards the middle of a huge packet. paho would hold its 256 MiB several times over.
+
+    MQTT 3.1.1 cannot tell the broker a limit, and paho has no option for one.
+    """
+
+    def _sock_recv(self, bufsize: int) -> bytes:
+        del self._in_packet["packet"][PACKET_BYTES_MAX:]
+        return super()._sock_recv(min(bufsize, RECEIVE_BYTES))
 
 
 class Connection:
@@ -48,8 +67,13 @@ class Connection:
         self._keepalive_s = keepalive_s
         self._inbox = Inbox(self._call_in_loop)
         self._is_closed = False
+        self._left_to_finish: int | None = None
+        """The number of messages that are still to be acknowledged, after `finish`."""
+
+        self._is_receiving = True
+        self._last_request: int | None = None
         self._published: dict[int, Callable[[str], None]] = {}
-        self._client = Client(
+        self._client = _BoundedClient(
             CallbackAPIVersion.VERSION2,
             client_id=client_id,
             clean_session=not is_remembered,
@@ -73,13 +97,40 @@ class Connection:
     def acknowledge(self, batch: Sequence[Arrival]) -> None:
         """Acknowledge the batch that `take` returned, so that the broker deletes its messages."""
         kept = [arrival for arrival in batch if arrival.qos]
-        if kept and not self.ended.done():
+        if kept and self._is_receiving and not self.ended.done():
             for arrival in kept:
                 self._client.ack(arrival.mid, arrival.qos)
             self._client.unsubscribe(UNUSED_FILTER)
             self._inbox.expect_confirmation()
         # Last: the thread of paho may wait for space, and is to find the acknowledgements when it goes on.
-        self._inbox.remove(len(batch))
+        self._inbox.remove_batch()
+        if self._left_to_finish is not None:
+            self._left_to_finish -= len(batch)
+            if self._left_to_finish <= 0:
+                self.stop_receiving()
+
+    def finish(self) -> None:
+        """Hand out the messages that wait now without delay. Stop receiving when they are acknowledged."""
+        self._left_to_finish = len(self._inbox)
+        self._inbox.hurry()
+        if not self._left_to_finish:
+            self.stop_receiving()
+
+    def stop_receiving(self) -> None:
+        """End the connection without losing a message with QoS 0, which the broker sends only once.
+
+        `take` still returns these, also those that are under way. All others stay with the broker.
+        """
+        if not self._is_receiving:
+            return
+        self._is_receiving = False
+        self._inbox.leave_repeatable()
+        self._inbox.hurry()
+        if self.connected.is_set() and not self.ended.done():
+            # The reply comes after all that the broker has queued for sending.
+            _, self._last_request = self._client.unsubscribe(UNUSED_FILTER)
+        if self._last_request is None:
+            self.close()
 
     def publish(self, topic: str, payload: bytes, done: Callable[[str], None], *, is_retained: bool) -> None:
         """Send a message to the broker, then call `done` once: with "" if the broker has it, else with the reason."""
@@ -134,17 +185,15 @@ class Connection:
         else:
             self._call_in_loop(self.connected.set)
 
-    def _on_unsubscribe(
-        self, _client: Client, _data: Any, _mid: int, _reasons: Any, _properties: Any
-    ) -> None:
-        self._call_in_loop(self._inbox.confirm)
+    def _on_unsubscribe(self, _client: Client, _data: Any, mid: int, _reasons: Any, _properties: Any) -> None:
+        self._call_in_loop(self._confirm, mid)
 
     def _on_message(self, _client: Client, _data: Any, message: MQTTMessage) -> None:
         try:
             topic = message.topic
         except UnicodeDecodeError:
             topic = ""
-        # One byte above the limit is enough for `read_message` to refuse the payload.
+        # One byte above the limit is enough for `MessageReader` to refuse the payload.
         payload = bytes(message.payload[: PAYLOAD_BYTES_MAX + 1])
         self._inbox.put(Arrival(message.mid, message.qos, topic, payload, message.retain, message.dup))
 
@@ -162,6 +211,17 @@ class Connection:
             self._loop.call_soon_threadsafe(call, *arguments)
 
     # Loop thread -------------------------------------------------------------------------------------
+
+    def _confirm(self, mid: int) -> None:
+        if mid != self._last_request:
+            self._inbox.confirm()
+            return
+        # Close only the sending half, and read until the broker closes its own. After DISCONNECT paho would read no
+        # more. The method of the plain socket leaves TLS working.
+        if isinstance(opened := self._client.socket(), socket.socket):
+            with suppress(OSError):
+                socket.socket.shutdown(opened, socket.SHUT_WR)
+        self._loop.call_later(LAST_MESSAGES_S, self.close)
 
     def _settle(self, mid: int) -> None:
         if done := self._published.pop(mid, None):

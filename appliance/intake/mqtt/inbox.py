@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 WAITING_MAX: Final = 1_000
+WAITING_BYTES_MAX: Final = 8 << 20
 BATCH_MESSAGES_MAX: Final = 20
 """The most messages with QoS 1 in a batch. These may count twice after a change of leader."""
 
@@ -22,7 +24,7 @@ BATCH_DELAY_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """A message as it was received.
+    """A message as it was received, at `monotonic_ns`.
 
     `topic` is empty if it is not UTF-8. `is_repeated` says that the broker may have sent the message before.
     """
@@ -33,54 +35,69 @@ class Arrival:
     payload: bytes
     is_retained: bool = False
     is_repeated: bool = False
+    monotonic_ns: int = field(default_factory=time.monotonic_ns)
+
+    @property
+    def size_bytes(self) -> int:
+        """The memory of topic and payload. A character takes up to four bytes."""
+        return len(self.topic) * (1 if self.topic.isascii() else 4) + len(self.payload)
 
 
 class Inbox:
-    """A queue of at most WAITING_MAX messages. The thread of paho calls `put`, the loop thread all else."""
+    """A queue that is full at WAITING_MAX messages or WAITING_BYTES_MAX.
+
+    The thread of paho calls `put`, the loop thread all else.
+    """
 
     def __init__(self, call_in_loop: Callable[[Callable[[], None]], None]) -> None:
         self._call_in_loop = call_in_loop
         self._waiting: list[Arrival] = []
+        self._size_bytes = 0
+        self._batch_count = 0
+        """The number of messages at the front that were handed out."""
+
         self._has_space = threading.Condition()
         self._changed = asyncio.Event()
         self._confirmations_due = 0
+        self._is_hurried = False
+        self._takes_repeatable = True
         self._is_closed = False
+
+    def __len__(self) -> int:
+        return len(self._waiting)
 
     def put(self, arrival: Arrival) -> None:
         """Add a message. Blocks while the inbox is full, so that the broker keeps the rest."""
         with self._has_space:
-            self._has_space.wait_for(lambda: len(self._waiting) < WAITING_MAX or self._is_closed)
-            if self._is_closed:
+            self._has_space.wait_for(lambda: not self._is_full() or self._is_closed)
+            if self._is_closed or (arrival.qos and not self._takes_repeatable):
                 return
             self._waiting.append(arrival)
-            count = len(self._waiting)
-        if count in (1, BATCH_MESSAGES_MAX, WAITING_MAX):
+            self._size_bytes += arrival.size_bytes
+            is_awaited = len(self._waiting) in (1, BATCH_MESSAGES_MAX) or self._is_full()
+        if is_awaited:
             self._call_in_loop(self._changed.set)
 
     async def next_batch(self) -> list[Arrival]:
-        """Return the oldest messages, which stay until `remove`. An empty list means that the inbox is closed.
+        """Return the oldest messages, which stay until `remove_batch`. An empty list means that the inbox is closed.
 
         Waits up to BATCH_DELAY_S after the first message for BATCH_MESSAGES_MAX of them.
         """
-        await self._wait_until(lambda: bool(self._waiting))
-        with suppress(TimeoutError):
-            async with asyncio.timeout(BATCH_DELAY_S):
-                await self._wait_until(lambda: len(self._waiting) >= BATCH_MESSAGES_MAX)
-        # A full inbox cannot wait: the confirmation comes after messages for which there is no space.
-        await self._wait_until(lambda: self._confirmations_due <= 0 or len(self._waiting) >= WAITING_MAX)
-        with self._has_space:
-            repeatable = 0
-            for index, arrival in enumerate(self._waiting):
-                repeatable += bool(arrival.qos)
-                if repeatable > BATCH_MESSAGES_MAX:
-                    return self._waiting[:index]
-            return self._waiting.copy()
+        while True:
+            await self._wait_until(lambda: bool(self._waiting))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(BATCH_DELAY_S):
+                    await self._wait_until(lambda: len(self) >= BATCH_MESSAGES_MAX or self._is_urgent())
+            await self._wait_until(lambda: self._confirmations_due <= 0 or self._is_urgent())
+            # `leave_repeatable` may have emptied the inbox meanwhile.
+            if self._waiting or self._is_closed:
+                return self._take_batch()
 
-    def remove(self, count: int) -> None:
-        """Remove the oldest messages."""
+    def remove_batch(self) -> None:
+        """Remove the messages that `next_batch` returned."""
         with self._has_space:
-            del self._waiting[:count]
-            self._has_space.notify()
+            self._keep(self._waiting[self._batch_count :])
+            self._batch_count = 0
 
     def expect_confirmation(self) -> None:
         """Hold the next batch back until `confirm` is called."""
@@ -90,12 +107,43 @@ class Inbox:
         self._confirmations_due -= 1
         self._changed.set()
 
+    def hurry(self) -> None:
+        """Hand out batches without waiting from now on."""
+        self._is_hurried = True
+        self._changed.set()
+
+    def leave_repeatable(self) -> None:
+        """Hand out no more messages with QoS 1. The broker sends them to the next reader."""
+        with self._has_space:
+            self._takes_repeatable = False
+            rest = [arrival for arrival in self._waiting[self._batch_count :] if not arrival.qos]
+            self._keep(self._waiting[: self._batch_count] + rest)
+
     def close(self) -> None:
         """Refuse new messages. Those that wait are still handed out: a broker that crashed may have lost them."""
         with self._has_space:
             self._is_closed = True
             self._has_space.notify()
         self._changed.set()
+
+    def _take_batch(self) -> list[Arrival]:
+        with self._has_space:
+            repeatable = [index for index, arrival in enumerate(self._waiting) if arrival.qos]
+            is_too_many = len(repeatable) > BATCH_MESSAGES_MAX
+            self._batch_count = repeatable[BATCH_MESSAGES_MAX] if is_too_many else len(self._waiting)
+            return self._waiting[: self._batch_count]
+
+    def _keep(self, arrivals: list[Arrival]) -> None:
+        self._waiting = arrivals
+        self._size_bytes = sum(arrival.size_bytes for arrival in arrivals)
+        self._has_space.notify()
+
+    def _is_full(self) -> bool:
+        return len(self._waiting) >= WAITING_MAX or self._size_bytes >= WAITING_BYTES_MAX
+
+    def _is_urgent(self) -> bool:
+        # A full inbox cannot wait: the confirmation comes after messages for which there is no space.
+        return self._is_hurried or self._is_full()
 
     async def _wait_until(self, is_ready: Callable[[], bool]) -> None:
         while not (self._is_closed or is_ready()):

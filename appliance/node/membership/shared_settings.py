@@ -27,6 +27,10 @@ class SharedSettings:
             setting.name: setting.hash for setting in frame.hello.shared_settings
         }
 
+    def hash_of(self, member: MemberId, name: str) -> bytes | None:
+        """Return the hash that a peer named for a setting, or None if it named none."""
+        return self._heard.get(member, {}).get(name)
+
     def differing(self, member: MemberId) -> tuple[str, ...]:
         """Return the names of the settings that both nodes know and that differ."""
         heard = self._heard.get(member, {})

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.proxy import Proxy
-from tests.intake.fake_node import FakeNode
 from tests.intake.mosquitto import Mosquitto
-from tests.intake.mqtt.test_subscriber import Leader, has, until
+from tests.intake.mqtt.recording import FakeNode
+from tests.intake.mqtt.test_subscriber import Leader, has, until, values_of
 
 pytestmark = pytest.mark.slow
 
@@ -40,12 +40,6 @@ async def queue_messages(broker: Mosquitto, count: int) -> None:
     await leader.connected()
     await leader.stop()
     await asyncio.to_thread(broker.publish_all, [("home/hall/count", str(value)) for value in range(count)])
-
-
-def values_of(node: FakeNode) -> list[float]:
-    if not has(node, "home/hall", "count"):
-        return []
-    return [value for _, value in node.readings("home/hall", "count")]
 
 
 async def test_at_most_20_messages_count_twice_when_the_leader_dies(

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import pytest
 
 from appliance.intake.mqtt import inbox as module
-from appliance.intake.mqtt.inbox import WAITING_MAX, Arrival, Inbox
+from appliance.intake.mqtt.inbox import WAITING_BYTES_MAX, WAITING_MAX, Arrival, Inbox
 
 
 def inbox_with(qos_levels: Iterable[int]) -> Inbox:
@@ -32,8 +32,8 @@ async def test_a_batch_has_at_most_20_messages_that_the_broker_may_repeat(
 
 @pytest.mark.parametrize(
     "release",
-    [Inbox.confirm, Inbox.close, lambda inbox: inbox.put(Arrival(0, 1, "a/b", b"1"))],
-    ids=["confirmed", "closed", "full"],
+    [Inbox.confirm, Inbox.close, Inbox.hurry, lambda inbox: inbox.put(Arrival(0, 1, "a/b", b"1"))],
+    ids=["confirmed", "closed", "hurried", "full"],
 )
 async def test_the_next_batch_waits_while_a_confirmation_can_come(release) -> None:
     inbox = inbox_with([1] * (WAITING_MAX - 1))
@@ -44,3 +44,33 @@ async def test_the_next_batch_waits_while_a_confirmation_can_come(release) -> No
     release(inbox)
     await asyncio.sleep(0)
     assert len(batch.result()) == 20
+
+
+@pytest.mark.parametrize(
+    ("topic", "payload"), [("a", bytes(65_535)), ("a" * 65_535, b"1")], ids=["payload", "topic"]
+)
+async def test_large_messages_fill_the_inbox_by_their_bytes(topic: str, payload: bytes) -> None:
+    loop = asyncio.get_running_loop()
+    inbox = Inbox(loop.call_soon_threadsafe)
+    inbox.expect_confirmation()
+
+    def put_all() -> None:
+        for mid in range(200):
+            inbox.put(Arrival(mid, 0, topic, payload))
+
+    putting = loop.run_in_executor(None, put_all)
+    assert len(await inbox.next_batch()) == WAITING_BYTES_MAX // 65_536
+    inbox.remove_batch()
+    await putting
+    assert len(inbox) == 200 - WAITING_BYTES_MAX // 65_536
+
+
+async def test_only_messages_with_qos_0_follow_the_batch_when_the_others_are_left() -> None:
+    inbox = inbox_with([1] * 21 + [0, 1, 0])
+    inbox.hurry()
+    await inbox.next_batch()
+    inbox.leave_repeatable()
+    inbox.put(Arrival(24, 1, "a/b", b"1"))
+    inbox.put(Arrival(25, 0, "a/b", b"1"))
+    inbox.remove_batch()
+    assert [arrival.mid for arrival in await inbox.next_batch()] == [21, 23, 25]

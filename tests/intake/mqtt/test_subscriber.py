@@ -14,12 +14,11 @@ from appliance.errors import NoLeader
 from appliance.intake.left_out import LeftOut
 from appliance.intake.mqtt.broker import Broker
 from appliance.intake.mqtt.connection import Connection
-from appliance.intake.mqtt.inbox import Arrival
-from appliance.intake.mqtt.subscriber import REMEMBERED_MAX, ArrivalTimes, Subscriber
+from appliance.intake.mqtt.subscriber import Subscriber
 from appliance.state.operations import encode_command, raise_feature_level, set_series
 from tests.cluster.proxy import Proxy
-from tests.intake.fake_node import FakeNode
 from tests.intake.mosquitto import Mosquitto
+from tests.intake.mqtt.recording import FakeNode, recorder_for
 
 
 async def until(is_so: Callable[[], bool]) -> None:
@@ -45,13 +44,11 @@ class Leader:
         self.left_out = LeftOut()
         self.subscriber = Subscriber(
             node,
-            self.left_out,
+            recorder_for(node, self.left_out, ["home/#"], series_max=series_max),
             host=address.address,
             connect=lambda: Connection(address, "raftberry-test", ["home/#"], keepalive_s=keepalive_s),
             is_leading=lambda: self.leads,
             confirm=lambda: asyncio.sleep(0),
-            topics=["home/#"],
-            series_max=series_max,
         )
         self.task = asyncio.create_task(self.subscriber.run())
 
@@ -73,6 +70,12 @@ async def broker(tmp_path: Path) -> AsyncIterator[Mosquitto]:
 
 def has(node: FakeNode, sensor: str, metric: str) -> bool:
     return node.state.find_series(sensor, metric) is not None
+
+
+def values_of(node: FakeNode) -> list[float]:
+    if not has(node, "home/hall", "count"):
+        return []
+    return [value for _, value in node.readings("home/hall", "count")]
 
 
 @pytest.mark.slow
@@ -166,19 +169,58 @@ async def test_mqtt_does_not_create_the_last_tenth_of_the_series(broker: Mosquit
     await leader.stop()
 
 
-def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:
-    times = ArrivalTimes()
-    first = [times.time_of(Arrival(mid, 1, "a/b", b"1"), 1_000) for mid in range(1, 51)]
-    assert first == sorted(set(first))
-    again = [times.time_of(Arrival(mid, 1, "a/b", b"1", is_repeated=True), 9_000_000) for mid in range(1, 51)]
-    assert again == first
-    assert times.time_of(Arrival(1, 1, "a/b", b"2", is_repeated=True), 20_000_000) == 20_000_000
+@pytest.mark.slow
+async def test_finish_stores_what_was_received_and_leaves_the_rest_to_the_next_leader(
+    broker: Mosquitto,
+) -> None:
+    first, second = FakeNode(), FakeNode()
+    leader = Leader(broker, first, keepalive_s=60)
+    await leader.connected()
+    sent = [("home/hall/count", str(value)) for value in range(1_500)]
+    sending = asyncio.create_task(asyncio.to_thread(broker.publish_all, sent, qos=0))
+    await until(lambda: leader.subscriber.message_count > 0)
+    await leader.subscriber.finish()
+    await leader.stop()
+    await sending
+    await asyncio.to_thread(broker.publish, "home/hall/end", "1")
+    successor = Leader(broker, second)
+    await until(lambda: has(second, "home/hall", "end"))
+    await successor.stop()
+    assert values_of(first) + values_of(second) == list(range(1_500))
 
 
-@pytest.mark.parametrize("count", [REMEMBERED_MAX - 1, REMEMBERED_MAX, REMEMBERED_MAX + 1])
-def test_the_oldest_arrival_time_is_forgotten_above_the_limit(count: int) -> None:
-    times = ArrivalTimes()
-    for mid in range(1, count + 1):
-        times.time_of(Arrival(mid, 1, "a/b", b"1"), 1_000)
-    again = times.time_of(Arrival(1, 1, "a/b", b"1", is_repeated=True), 9_000_000)
-    assert again == (1_000 if count <= REMEMBERED_MAX else 9_000_000)
+@pytest.mark.slow
+async def test_a_node_that_no_longer_leads_still_stores_the_messages_with_qos_0(broker: Mosquitto) -> None:
+    node = FakeNode()
+    node.failures.extend([NoLeader("no leader")] * 10_000)
+    leader = Leader(broker, node, keepalive_s=60)
+    await leader.connected()
+    await asyncio.to_thread(broker.publish, "home/hall/count", "1", qos=0)
+    await until(lambda: len(node.failures) < 10_000)
+    await asyncio.to_thread(broker.publish, "home/hall/count", "2", qos=0)
+    await asyncio.to_thread(broker.publish, "home/hall/count", "3", qos=1)
+    leader.leads = False
+    await until(lambda: not leader.subscriber.is_connected)
+    node.failures.clear()
+    await until(lambda: leader.subscriber.connection is None)
+    assert values_of(node) == [1, 2]
+    leader.leads = True
+    await until(lambda: values_of(node) == [1, 2, 3])
+    await leader.stop()
+
+
+@pytest.mark.slow
+async def test_a_message_that_is_set_aside_does_not_reach_the_next_leader(broker: Mosquitto) -> None:
+    leader = Leader(broker, FakeNode(), keepalive_s=60)
+    await leader.connected()
+    await asyncio.to_thread(broker.publish, "home/camera", "1" * 1_000_000)
+    await until(lambda: leader.subscriber.message_count == 1)
+    assert "'home/camera'" in leader.subscriber.recorder.set_aside.describe()
+    await leader.subscriber.finish()
+    await leader.stop()
+    node = FakeNode()
+    successor = Leader(broker, node)
+    await asyncio.to_thread(broker.publish, "home/hall/end", "1")
+    await until(lambda: has(node, "home/hall", "end"))
+    await successor.stop()
+    assert not successor.left_out.counts

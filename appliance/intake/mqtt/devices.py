@@ -1,0 +1,99 @@
+"""Keys that say which device sent a message, and other identifiers, which are no readings. Pure functions.
+
+Invariant: the same topic and payload give the same sensor in every version.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+NAME_CHARACTERS_MAX: Final = 100
+"""The longest model, id or channel. A longer text is no name."""
+
+EXACT_DIGITS_MAX: Final = 15
+
+_RTL_433: Final = re.compile(r"rtl[_-]?433", re.IGNORECASE)
+_RTL_433_KEYS: Final = ("mic", "battery_ok", "temperature_C", "temperature_F")
+_DOMOTICZ_KEYS: Final = ("nvalue", "svalue", "svalue1")
+_THEENGS: Final = "/BTtoMQTT/"
+
+_SEPARATORS: Final = re.compile(r"[\W_]+")
+_WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+")
+_KEY_END_CHARACTERS: Final = 32
+_IDENTIFIER_WORDS: Final = frozenset((
+    "addr", "address", "appeui", "bssid", "chipid", "devaddr", "deveui", "deviceid", "eui", "firmware", "guid",
+    "hwid", "iccid", "id", "idx", "imei", "imsi", "mac", "serial", "serialno", "serialnr", "serialnumber", "sn",
+    "ssid", "tid", "uid", "uuid", "version",
+))  # fmt: skip
+"""The last word of a key, or its last two words joined, if its value names something."""
+
+
+@dataclass(frozen=True, slots=True)
+class Device:
+    """A device that shares its topic with others. `keys` gave its `name`.
+
+    `is_certain` says that the sender is known to share its topic. Any other sender may have a topic of its own.
+    """
+
+    name: str
+    keys: tuple[str, ...]
+    is_certain: bool
+
+
+def device_of(topic: str, content: Mapping[str, object]) -> Device | None:
+    """Return the device that the message names, or None if it names none, or the topic names it too."""
+    if is_domoticz(topic, content):
+        idx = _text(content["idx"])
+        return None if idx in topic.split("/") else Device(idx, ("idx",), is_certain=True)
+    parts = {key: text for key in ("model", "id", "channel") if (text := _text(content.get(key)))}
+    if "model" not in parts or _THEENGS in topic:
+        return None
+    is_certain = bool(_RTL_433.search(topic)) or any(key in content for key in _RTL_433_KEYS)
+    if (len(parts) == 1 and not is_certain) or _is_named(_RTL_433.sub("", topic), parts):
+        return None
+    return Device("/".join(parts.values()), tuple(parts), is_certain)
+
+
+def is_domoticz(topic: str, content: Mapping[str, object]) -> bool:
+    is_likely = topic.startswith("domoticz/") or any(key in content for key in _DOMOTICZ_KEYS)
+    return is_likely and bool(_text(content.get("idx")))
+
+
+def is_identifier(key: str, value: object) -> bool:
+    """Return whether a number names something, as a serial number does, and measures nothing."""
+    if isinstance(value, str) and len(value) > EXACT_DIGITS_MAX and value.isdigit():
+        return True
+    words = _WORD.findall(key[-_KEY_END_CHARACTERS:])
+    return any("".join(words[-count:]).lower() in _IDENTIFIER_WORDS for count in (1, 2))
+
+
+def _is_named(topic: str, parts: Mapping[str, str]) -> bool:
+    """Return whether the topic names the device: by its id, or by its model and channel."""
+    levels = [_plain(level) for level in topic.split("/")]
+    has_model = _plain(parts["model"]) in levels
+    if has_model and "channel" in parts and _plain(parts["channel"]) in levels:
+        return True
+    if "id" not in parts:
+        return has_model and "channel" not in parts
+    own = _plain(parts["id"])
+    # The shorter an id is, the likelier it is in a topic by chance.
+    if len(own) >= 6:
+        return any(own in level for level in levels)
+    if own in levels and (has_model or len(own) >= 3):
+        return True
+    return own in _SEPARATORS.split(topic.rpartition("/")[2].lower())
+
+
+def _plain(text: str) -> str:
+    """Return only letters and digits. Gateways drop or replace the other characters in topics."""
+    return _SEPARATORS.sub("", text).lower()
+
+
+def _text(value: object) -> str:
+    """Return a value as a part of a name, or an empty text if it is none."""
+    if isinstance(value, float):
+        value = f"{value:.0f}" if value.is_integer() else str(value)
+    return value.strip() if isinstance(value, str) and len(value) <= NAME_CHARACTERS_MAX else ""

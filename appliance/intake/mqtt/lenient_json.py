@@ -1,0 +1,46 @@
+"""JSON as devices write it: also with a bare `nan`, a missing value or a comma too many. Pure functions.
+
+Invariant: the cost is linear in the length of the text, and a repair never changes a valid value.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Generator
+from typing import Final
+
+Members = tuple[tuple[str, object], ...]
+"""An object, as its keys and values. Unlike a dict, it shows a key that is there twice."""
+
+TOKENS_PER_STEP: Final = 512
+
+_DECODER: Final = json.JSONDecoder(parse_int=float, object_pairs_hook=tuple, strict=False)
+_TOKEN: Final = re.compile(r""""(?:[^"\\]++|\\.)*+"?|([^\s"'\\{}\[\],:]++)|\S""", re.DOTALL)
+"""A string, a bare word (the group), or any other character."""
+
+_LITERAL: Final = re.compile(r"true|false|null|-?(?:0|[1-9]\d*+)(?:\.\d++)?(?:[eE][+-]?\d++)?", re.ASCII)
+
+
+def parse(text: str) -> Generator[None, None, object]:
+    """Return the content, in steps. Objects are `Members`, numbers are floats, and other bare words are text.
+
+    Raises ValueError, and RecursionError if the text is nested too deeply.
+    """
+    try:
+        return _DECODER.decode(text)
+    except ValueError:
+        yield
+    tokens = [""]
+    for count, match in enumerate(_TOKEN.finditer(text), start=1):
+        token = match[0]
+        if match[1] and not _LITERAL.fullmatch(token):
+            token = f'"{token}"'
+        elif token in (",", "}") and tokens[-1] == ":":
+            tokens.append("null")
+        elif token in ("}", "]") and tokens[-1] == ",":
+            tokens.pop()
+        tokens.append(token)
+        if count % TOKENS_PER_STEP == 0:
+            yield
+    return _DECODER.decode(" ".join(tokens).lstrip())

@@ -1,0 +1,74 @@
+"""Topics: which filter matches one, and which topics carry commands or metadata instead of readings. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+COMMAND: Final = "a command"
+METADATA: Final = "metadata"
+
+_CONVENTIONS: Final = tuple(
+    (re.compile(pattern), kind)
+    for pattern, kind in (
+        # Zigbee2MQTT, evcc, Homie, ESPHome, Shelly, ChirpStack
+        (r"/(set|get|cmd|command)(?:/[^/]*)?\Z", COMMAND),
+        # Tasmota, OpenMQTTGateway
+        (r"(?:\A|/)(cmnd|commands)/", COMMAND),
+        # Shelly sends its readings at events/rpc.
+        (r"(?<!/events)/(rpc)\Z", COMMAND),
+        # Victron
+        (r"\A([RW])/[0-9a-f]{12}/", COMMAND),
+        # The Things Stack
+        (r"\Av3/[^/]*/devices/[^/]*/(down)/", COMMAND),
+        # Zigbee2MQTT, also under another base topic
+        (r"\Azigbee2mqtt[^/]*/(bridge)/", METADATA),
+        (r"/(bridge)/(?:info|devices|groups|definitions|extensions|logging|event|request|response)\b", METADATA),
+        # Discovery of Home Assistant, Shelly, Tasmota and ESPHome
+        (r"/(config|announce|INFO[123])\Z", METADATA),
+        (r"\A(?:tasmota|esphome)/(discovery?)/", METADATA),
+        # Homie's attributes
+        (r"/(\$(?!state\Z|stats/)[^/]*)", METADATA),
+    )
+)  # fmt: skip
+"""Topics that hold no readings. The group is the level that says so."""
+
+
+class Filters:
+    """The topic filters that are read."""
+
+    def __init__(self, filters: Iterable[str] = ()) -> None:
+        self._levels = {each: each.split("/") for each in filters}
+
+    def matching(self, topic: str) -> list[str]:
+        """Return the filters that match a topic."""
+        levels = topic.split("/")
+        return [each for each, wanted in self._levels.items() if _matches(wanted, levels)]
+
+    def names_level(self, topic: str, index: int) -> bool:
+        """Return whether a filter that matches the topic spells out its level with this index."""
+        level = topic.split("/")[index]
+        return any(self._levels[each][index : index + 1] == [level] for each in self.matching(topic))
+
+    def other_content(self, topic: str) -> str:
+        """Return COMMAND or METADATA if the topic holds no readings, else an empty text.
+
+        A filter that spells out the telling level, as `+/set` does, asks for these messages.
+        """
+        for pattern, kind in _CONVENTIONS:
+            match = pattern.search(topic)
+            if match and not self.names_level(topic, topic.count("/", 0, match.start(1))):
+                return kind
+        return ""
+
+
+def _matches(wanted: Sequence[str], levels: Sequence[str]) -> bool:
+    if levels[0].startswith("$") and wanted[0] in ("+", "#"):
+        return False
+    if wanted[-1] == "#":
+        wanted = wanted[:-1]
+        levels = levels[: len(wanted)]
+    return len(wanted) == len(levels) and all(
+        one in ("+", level) for one, level in zip(wanted, levels, strict=True)
+    )

@@ -1,0 +1,185 @@
+"""From messages to stored readings: their times, series that exist, and the problems for the status."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from appliance.intake.left_out import LeftOut
+from appliance.intake.mqtt import lenient_json
+from appliance.intake.mqtt.inbox import Arrival
+from appliance.intake.mqtt.problems import SHOWN_S, SILENT_AFTER_S, SetAsideTopics, SilentFilters
+from appliance.intake.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
+from appliance.intake.mqtt.recorder import PENDING_VALUES_MAX
+from tests.intake.fake_node import NOW_NS
+from tests.intake.mqtt.recording import FakeNode, recorder_for
+
+SECOND_NS = 1_000_000_000
+YESTERDAY_NS = NOW_NS - 86_400 * SECOND_NS
+
+
+def message(topic: str, content: object, mid: int = 1) -> Arrival:
+    return Arrival(mid, 1, topic, (content if isinstance(content, str) else json.dumps(content)).encode())
+
+
+def power(watts: int, time_ns: int) -> Arrival:
+    return message("pump", {"power": watts, "last_seen": time_ns // 1_000_000})
+
+
+async def recorded(node: FakeNode, *arrivals: Arrival) -> LeftOut:
+    """Record one batch, as a leader that has seen no message before."""
+    left_out = LeftOut()
+    await recorder_for(node, left_out, ["#"]).record(arrivals)
+    return left_out
+
+
+@pytest.mark.parametrize("seen_ns", [YESTERDAY_NS, NOW_NS + 200 * SECOND_NS], ids=["behind", "ahead"])
+@pytest.mark.parametrize("how", ["one batch", "one leader", "a new leader for each"])
+async def test_a_time_that_stands_still_loses_no_changed_value(how: str, seen_ns: int) -> None:
+    node = FakeNode()
+    sent = [5, 900, 5, 7]
+    recorder = recorder_for(node, LeftOut(), ["#"])
+    if how == "one batch":
+        await recorder.record([power(watts, seen_ns) for watts in sent])
+    else:
+        for watts in sent:
+            await recorder.record([power(watts, seen_ns)])
+            if how != "one leader":
+                recorder.forget()
+    readings = node.readings("pump", "power")
+    assert [value for _, value in readings] == sent
+    assert readings[0][0] == seen_ns
+    assert readings[1][0] >= NOW_NS
+
+
+async def test_a_message_that_repeats_time_and_value_counts_once() -> None:
+    node = FakeNode()
+    await recorded(node, *(power(watts, YESTERDAY_NS) for watts in (5, 5, 900, 900)))
+    assert [value for _, value in node.readings("pump", "power")] == [5, 900]
+
+
+async def test_messages_with_times_count_once_when_the_next_leader_gets_them_again() -> None:
+    node = FakeNode()
+    expected = [(YESTERDAY_NS + watts * SECOND_NS, watts) for watts in range(5)]
+    arrivals = [power(watts, time_ns) for time_ns, watts in expected]
+    await recorded(node, *arrivals)
+    await recorded(node, *(replace(arrival, is_repeated=True) for arrival in arrivals))
+    assert node.readings("pump", "power") == expected
+
+
+async def test_messages_out_of_order_keep_their_times() -> None:
+    node = FakeNode()
+    for watts in (3, 1, 2):
+        await recorded(node, power(watts, YESTERDAY_NS + watts * SECOND_NS))
+    assert node.readings("pump", "power") == [
+        (YESTERDAY_NS + watts * SECOND_NS, watts) for watts in (1, 2, 3)
+    ]
+
+
+async def test_lines_of_one_series_without_times_are_all_stored() -> None:
+    node = FakeNode()
+    await recorded(node, message("in", "air t=1\nair t=2"), message("in", "air t=3"))
+    assert [value for _, value in node.readings("air", "t")] == [1, 2, 3]
+
+
+@pytest.mark.parametrize(
+    ("topic", "content", "metric"),
+    [
+        ("lamp/set", {"level": 7}, "level"),
+        ("plug", {"id": 7}, "id"),
+        ("plug", {"timestamp": NOW_NS // SECOND_NS}, "timestamp"),
+        ("attic", {"model": "BME280", "id": "x", "t": 7}, "t"),
+    ],
+)
+async def test_a_series_that_exists_goes_on(topic: str, content: dict[str, object], metric: str) -> None:
+    node = FakeNode()
+    await recorded(node, message(topic, content))
+    assert node.state.find_series(topic, metric) is None
+    await recorded(node, message("in", f"{topic} {metric}=1"))
+    await recorded(node, message(topic, content))
+    assert [value for _, value in node.readings(topic, metric)].count(content[metric]) == 1
+
+
+async def test_a_series_in_which_rtl_433_mixed_its_devices_does_not_go_on() -> None:
+    node = FakeNode()
+    await recorded(node, message("rtl_433/events", {"t": 1}))
+    await recorded(node, message("rtl_433/events", {"model": "X", "id": 11, "t": 2}))
+    assert node.state.series_count == 2
+    assert len(node.readings("rtl_433/events", "t")) == len(node.readings("rtl_433/events/X/11", "t")) == 1
+
+
+async def test_a_large_batch_is_stored_in_parts() -> None:
+    node = FakeNode()
+    await recorded(node, *(message(f"d{each}", dict.fromkeys(map(str, range(200)), 1)) for each in range(12)))
+    assert node.state.series_count == 2_400
+    assert max(len(operation.write.columns) for operation in node.operations) == PENDING_VALUES_MAX
+
+
+async def test_a_message_on_which_the_parser_fails_is_set_aside(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lenient_json, "parse", lambda _: 1 / 0)
+    node = FakeNode()
+    left_out = LeftOut()
+    recorder = recorder_for(node, left_out, ["#"])
+    await recorder.record([message("a/bad", {"x": 1}), message("a/good", "1")])
+    assert list(node.state.series_names()) == [("a", "good")]
+    assert left_out.counts == {("mqtt", "unreadable"): 1}
+    assert "1 from 'a/bad' (the parser failed with ZeroDivisionError)" in recorder.set_aside.describe()
+
+
+def test_the_status_names_the_last_topics_that_were_set_aside_for_a_day() -> None:
+    now_s = 0.0
+    topics = SetAsideTopics(lambda: now_s)
+    for topic in ("first", "b", "c", "b", "\x1b" + "d" * 60_000):
+        topics.add(topic, "why")
+    now_s = SHOWN_S - 1
+    problem = topics.describe()
+    assert "2 from 'b' (why), 1 from 'c'" in problem
+    assert "first" not in problem
+    assert problem.isprintable()
+    assert len(problem) < 300
+    now_s = SHOWN_S
+    assert not topics.describe()
+
+
+async def test_the_status_names_filters_without_a_message_and_without_a_series() -> None:
+    now_s = 0.0
+    silent = SilentFilters(["typo/#", "heard/+", "door/+/state", "tele/+/SENSOR", "radio"], lambda: now_s)
+    await silent.start(iter([("door/back", "state"), ("tele/a/SENSOR", "t"), ("radio/X/11", "t")]))
+    silent.hear(["heard/+"])
+    assert not silent.describe()
+    now_s = SILENT_AFTER_S
+    assert silent.describe() == "mqtt: no message has come yet from the topics 'typo/#'"
+    silent.stop()
+    assert not silent.describe()
+
+
+def arrival_at(
+    monotonic_ns: int, mid: int = 1, payload: bytes = b"1", *, is_repeated: bool = False
+) -> Arrival:
+    return Arrival(mid, 1, "a/b", payload, is_repeated=is_repeated, monotonic_ns=monotonic_ns)
+
+
+def test_messages_of_one_batch_have_the_times_of_their_arrival() -> None:
+    times = ArrivalTimes(lambda: 10 * SECOND_NS)
+    found = [times.time_of(arrival_at(second * SECOND_NS), NOW_NS) for second in (3, 9)]
+    assert found == [NOW_NS - 7 * SECOND_NS, NOW_NS - SECOND_NS]
+
+
+def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:
+    times = ArrivalTimes(lambda: 0)
+    first = [times.time_of(arrival_at(0, mid), NOW_NS) for mid in range(1, 51)]
+    assert first == sorted(set(first))
+    later_ns = NOW_NS + SECOND_NS
+    assert [times.time_of(arrival_at(0, mid, is_repeated=True), later_ns) for mid in range(1, 51)] == first
+    assert times.time_of(arrival_at(0, 1, b"2", is_repeated=True), later_ns) == later_ns
+
+
+@pytest.mark.parametrize("count", [REMEMBERED_MAX - 1, REMEMBERED_MAX, REMEMBERED_MAX + 1])
+def test_the_oldest_arrival_time_is_forgotten_above_the_limit(count: int) -> None:
+    times = ArrivalTimes(lambda: 0)
+    for mid in range(1, count + 1):
+        times.time_of(arrival_at(0, mid), NOW_NS)
+    again = times.time_of(arrival_at(0, is_repeated=True), NOW_NS + SECOND_NS)
+    assert again == (NOW_NS if count <= REMEMBERED_MAX else NOW_NS + SECOND_NS)
