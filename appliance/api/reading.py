@@ -38,7 +38,7 @@ from appliance.errors import InvalidArgument
 from appliance.limits import UNIT_BYTES_MAX
 from appliance.node.reads.series_search import Search, series_filter
 from appliance.node.writes.outcome import Done
-from appliance.spelling import composed, kept_name
+from appliance.spelling import composed, is_same_unit, kept_name
 from appliance.state import Aggregation, OperationResult, QuerySpec
 from appliance.state.chunks import TIME_MAX, TIME_MIN, Span
 from raftberry.internal.v1 import command_pb2, wire_pb2
@@ -159,6 +159,11 @@ class ReadingService:
             async for group in in_slices(series, convert.series_message, share):
                 yield reading_pb2.ListSeriesResponse(series=group, index=position.index, term=position.term)
 
+    def _spelled_as_stored(self, sensor: str, metric: str, unit: str) -> str:
+        """Return the series' unit if it is the same unit in another spelling, so that it is not refused as a change."""
+        stored = next((info.unit for info in self._node.state.series(sensor, metric)), "")
+        return stored if is_same_unit(stored, unit) else composed(unit, UNIT_BYTES_MAX)
+
     async def SetSeries(
         self, request: reading_pb2.SetSeriesRequest, context: Context
     ) -> reading_pb2.SetSeriesResponse:
@@ -171,7 +176,7 @@ class ReadingService:
         attributes = command_pb2.SetSeriesAttributes(
             sensor=sensor,
             metric=metric,
-            unit=composed(request.unit, UNIT_BYTES_MAX),
+            unit=self._spelled_as_stored(sensor, metric, request.unit),
             labels=request.labels,
         )
         present_caller().check_write(attributes.sensor, attributes.metric)

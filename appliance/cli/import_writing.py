@@ -26,7 +26,7 @@ from appliance.errors import PermissionDenied
 from appliance.importing.collected import Collected, CollectedSeries
 from appliance.importing.readings import Readings
 from appliance.importing.refusal import FileRefused
-from appliance.spelling import composed
+from appliance.spelling import composed, is_same_unit
 from raftberry.v1 import reading_pb2
 
 BATCH_READINGS: Final = 8_000
@@ -247,7 +247,7 @@ def _holds_integers(series: CollectedSeries, known: reading_pb2.Series | None, *
     """Return whether the readings are written as integers. Raises FileRefused if the series cannot take them."""
     if known is None:
         return is_integer or (series.needs_integers and series.is_whole)
-    if series.unit and known.unit and composed(series.unit) != composed(known.unit):
+    if series.unit and known.unit and not is_same_unit(series.unit, known.unit):
         raise FileRefused(
             f"{series.name} is kept in {known.unit}, and the file has {series.unit}: convert it first"
         )

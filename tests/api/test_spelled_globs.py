@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from appliance.node.reads.series_search import series_filter
@@ -99,3 +101,13 @@ def test_a_watch_by_a_pattern_sees_either_spelling() -> None:
     assert is_wanted(SPELLED, "t")
     assert is_wanted(COMPOSED, "t")
     assert not is_wanted("Tur", "t")
+
+
+@pytest.mark.parametrize(("given", "proposed"), [("\u03bcg", "\u00b5g"), ("mg", "mg")])
+async def test_a_unit_with_the_greek_mu_is_the_stored_one_with_the_micro_sign(
+    api: Api, given: str, proposed: str
+) -> None:
+    api.node.state.series_list = [replace(info("air"), unit="\u00b5g")]
+    request = reading_pb2.SetSeriesRequest(sensor="air", metric="t", unit=given)
+    await api.call(f"{READING}/SetSeries", request, reading_pb2.SetSeriesResponse)
+    assert api.node.operations[0].set_series.unit == proposed
