@@ -86,6 +86,7 @@ class ClientServer:
         fingerprint: bytes = NO_FINGERPRINT,
         inviter: tokens.Inviter | None = None,
         extras: Mapping[str, Handlers] | None = None,
+        ask_peers: cluster.AskPeers | None = None,
     ) -> None:
         """Prepare the server. `address` may be unix:PATH. If `access` is None, clients need no token.
 
@@ -94,6 +95,7 @@ class ClientServer:
         self._fingerprint = fingerprint
         self._inviter = inviter
         self._extras = extras or {}
+        self._ask_peers = ask_peers
         self._node = node
         self._access = access
         self._address = address
@@ -144,7 +146,7 @@ class ClientServer:
         services: dict[str, Handlers] = {
             reading.SERVICE: reading.ReadingService(self._node).handlers(),
             key_value.SERVICE: key_value.KeyValueService(self._node).handlers(),
-            cluster.CLUSTER: cluster.ClusterService(self._node).handlers(),
+            cluster.CLUSTER: cluster.ClusterService(self._node, self._ask_peers).handlers(),
             cluster.MAINTENANCE: cluster.MaintenanceService(self._node).handlers(),
             alarms.SERVICE: alarms.AlarmService(self._node).handlers(),
             policy.SERVICE: policy.PolicyService(self._node).handlers(),

@@ -21,6 +21,7 @@ from pathlib import Path
 
 from appliance import __version__
 from appliance.api import join, local
+from appliance.api.cluster import AskPeers
 from appliance.api.credentials import Credentials, server_credentials
 from appliance.api.server import UNIX_PREFIX, ClientServer
 from appliance.clock import system_clock, system_random
@@ -307,7 +308,11 @@ def _client_credentials(trust: Trust | None) -> Credentials | None:
 
 @asynccontextmanager
 async def _local_socket(
-    life: Life, config: Config, node: Node | StandbyNode, admission: Admission | None = None
+    life: Life,
+    config: Config,
+    node: Node | StandbyNode,
+    admission: Admission | None = None,
+    ask_peers: AskPeers | None = None,
 ) -> AsyncIterator[None]:
     """Serve the local socket, for root and the service's group, while the body runs."""
     path = socket_path(config)
@@ -319,7 +324,12 @@ async def _local_socket(
         services[join.SERVICE] = join.JoinService(admission).handlers()
     fingerprint = life.serving.trust.fingerprint if life.serving else NO_FINGERPRINT
     server = ClientServer(
-        node, f"{UNIX_PREFIX}{path}", fingerprint=fingerprint, inviter=admission, extras=services
+        node,
+        f"{UNIX_PREFIX}{path}",
+        fingerprint=fingerprint,
+        inviter=admission,
+        extras=services,
+        ask_peers=ask_peers,
     )
     await server.start()
     try:
@@ -342,6 +352,8 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         fingerprint=trust.fingerprint,
         inviter=admission,
         extras={join.SERVICE: join.JoinService(admission).handlers()},
+        # The Observing is made below, because it needs this server's tally.
+        ask_peers=lambda names, timeout_s: observing.peer_statuses(names, timeout_s),  # noqa: PLW0108
     )
     intake = Common()
     mqtt = make_subscriber(config.mqtt, core, parts.node, intake.tallies.left_out)
@@ -355,7 +367,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         trust.keep(lambda: addresses_of(core.contacts.peers.values(), core.contacts))
     )
     async with (
-        _local_socket(life, config, parts.node, admission),
+        _local_socket(life, config, parts.node, admission, observing.peer_statuses),
         open_web(config, parts.node, facts, access, observing, trust.web_context()),
         open_devices(
             trust.devices_address,

@@ -1,0 +1,26 @@
+"""`raftberry status` on one node of a real cluster shows all nodes."""
+
+from __future__ import annotations
+
+import json
+
+from tests.process.nodes import Cluster, wait_for
+
+
+def test_a_follower_shows_the_leader_and_names_a_dead_node(cluster: Cluster) -> None:
+    asked, other = cluster.followers()
+    socket = f"unix:{asked.data}/raftberry.sock"
+
+    def status(endpoint: str) -> tuple[dict[str, str], str]:
+        done = asked.program.run("status", "-e", endpoint, "-o", "json")
+        return {row["name"]: row["role"] for row in json.loads(done.stdout or "[]")}, done.stderr
+
+    whole = ["follower", "follower", "leader"]
+    wait_for("all roles by the socket", lambda: sorted(status(socket)[0].values()) == whole or None)
+    wait_for(
+        "all roles by the port", lambda: sorted(status(asked.client_address)[0].values()) == whole or None
+    )
+    other.kill()
+    problem = f"{asked.name}: {other.name} is not connected"
+    wait_for("the problem", lambda: problem in status(socket)[1] or None)
+    assert status(socket)[0][other.name] == "unreachable"
