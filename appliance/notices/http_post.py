@@ -8,12 +8,13 @@ from __future__ import annotations
 import socket
 import ssl
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from email.message import Message as Headers
-from email.parser import BytesParser
 from email.utils import parsedate_to_datetime
 from typing import Final
+
+import h11
 
 from appliance import __version__
 from appliance.notices.address_check import refusal
@@ -39,14 +40,16 @@ class Withheld(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Answer:
+    """The answer of a receiver. The names of the headers are in lower case."""
+
     status: int
-    headers: Headers
-    content: bytes
+    headers: Mapping[str, str]
+    content: bytes = b""
 
     @property
     def retry_after_ns(self) -> int:
         """Return the time that the receiver asks to wait before the next request. 0 if it names none."""
-        text = str(self.headers.get("Retry-After", "")).strip()
+        text = self.headers.get("retry-after", "")
         if text.isascii() and text.isdigit():
             return int(text[:9]) * 1_000_000_000
         try:
@@ -87,9 +90,12 @@ class HttpPost:
                 if not may_send():
                     raise Withheld
                 connection.settimeout(_left(deadline))
-                connection.sendall(_head(url, body) + body.content)
-                answer = _read_answer(connection, deadline)
-                return _complete(connection, answer, deadline) if wants_content else answer
+                client = h11.Connection(h11.CLIENT, max_incomplete_event_size=ANSWER_BYTES_MAX)
+                connection.sendall(_request(client, url, body))
+                answer = _read_head(client, connection, deadline)
+                if not wants_content:
+                    return answer
+                return replace(answer, content=_read_content(client, connection, deadline))
         except TimeoutError as error:
             raise NotSent(f"no answer within {self.timeout_s:g} s") from error
         except ssl.SSLCertVerificationError as error:
@@ -139,7 +145,7 @@ def _left(deadline: float) -> float:
     return left
 
 
-def _head(url: TargetUrl, body: Body) -> bytes:
+def _request(client: h11.Connection, url: TargetUrl, body: Body) -> bytes:
     headers = {
         "Host": url.host_header,
         "User-Agent": f"raftberry/{__version__}",
@@ -149,49 +155,43 @@ def _head(url: TargetUrl, body: Body) -> bytes:
         **({"Authorization": url.authorization} if url.authorization else {}),
         **body.headers,
     }
-    lines = [f"POST {url.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
-    return ("\r\n".join(lines) + "\r\n\r\n").encode("ascii")
-
-
-def _read_answer(connection: socket.socket, deadline: float) -> Answer:
-    """Read the head, and the content that came with it. Skips interim answers (1xx)."""
-    received = b""
-    while True:
-        head, end, rest = received.partition(b"\r\n\r\n")
-        if end:
-            answer = _parse(head, rest)
-            if answer.status >= 200:
-                return answer
-            received = rest
-            continue
-        if len(received) > ANSWER_BYTES_MAX:
-            raise NotSent("the answer is no HTTP")
-        connection.settimeout(_left(deadline))
-        chunk = connection.recv(16_384)
-        if not chunk:
-            raise NotSent("the connection ended without an answer")
-        received += chunk
-
-
-def _complete(connection: socket.socket, answer: Answer, deadline: float) -> Answer:
-    """Read until the connection ends, as the request demands, or until the content has its declared length."""
-    length = str(answer.headers.get("Content-Length", "")).strip()
-    end = (
-        min(int(length[:9]), ANSWER_BYTES_MAX) if length.isascii() and length.isdigit() else ANSWER_BYTES_MAX
+    request = h11.Request(method="POST", target=url.path, headers=list(headers.items()))
+    return b"".join(
+        client.send(event) or b"" for event in (request, h11.Data(body.content), h11.EndOfMessage())
     )
-    content = answer.content
-    while len(content) < end:
-        connection.settimeout(_left(deadline))
-        chunk = connection.recv(16_384)
-        if not chunk:
-            break
-        content += chunk
-    return replace(answer, content=content)
 
 
-def _parse(head: bytes, content: bytes) -> Answer:
-    status_line, _, headers = head.partition(b"\r\n")
-    words = status_line.split(None, 2)
-    if len(words) < 2 or not words[0].startswith(b"HTTP/") or not (len(words[1]) == 3 and words[1].isdigit()):
-        raise NotSent("the answer is no HTTP")
-    return Answer(int(words[1]), BytesParser().parsebytes(headers + b"\r\n\r\n", headersonly=True), content)
+def _read_head(client: h11.Connection, connection: socket.socket, deadline: float) -> Answer:
+    """Read the status and the headers. Skips interim answers (1xx)."""
+    while not isinstance(event := _next_event(client, connection, deadline), h11.Response):
+        _left(deadline)
+    return Answer(
+        event.status_code, {name.decode(): value.decode("latin-1") for name, value in event.headers}
+    )
+
+
+def _read_content(client: h11.Connection, connection: socket.socket, deadline: float) -> bytes:
+    """Read the content up to ANSWER_BYTES_MAX, or as much as comes. The status has said that the message arrived."""
+    content = b""
+    with suppress(NotSent, OSError):
+        while len(content) < ANSWER_BYTES_MAX and isinstance(
+            event := _next_event(client, connection, deadline), h11.Data
+        ):
+            content += event.data
+    return content[:ANSWER_BYTES_MAX]
+
+
+def _next_event(client: h11.Connection, connection: socket.socket, deadline: float) -> object:
+    """Return the next part of the answer. Raises NotSent, OSError."""
+    has_ended = False
+    try:
+        while (event := client.next_event()) is h11.NEED_DATA:
+            connection.settimeout(_left(deadline))
+            received = connection.recv(16_384)
+            has_ended = not received
+            client.receive_data(received)
+    except h11.RemoteProtocolError as error:
+        raise NotSent(
+            "the connection ended without an answer" if has_ended else "the answer is no HTTP"
+        ) from error
+    return event

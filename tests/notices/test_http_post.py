@@ -13,7 +13,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.model import ClusterId, MemberId
-from appliance.notices.http_post import HttpPost, NotSent, Withheld
+from appliance.notices.http_post import ANSWER_BYTES_MAX, HttpPost, NotSent, Withheld
 from appliance.notices.requests import Body
 from appliance.security.profile import NEVER, build_authority, build_node, pem_of, pem_of_key
 from appliance.state.alarm_urls import parse_url
@@ -86,6 +86,25 @@ def test_interim_answers_and_answers_in_pieces_are_understood() -> None:
 
     with receiver(answer) as (port, _):
         assert post(port) == (429, 120 * 10**9)
+
+
+@pytest.mark.parametrize(
+    ("said", "content"),
+    [
+        (b"Transfer-Encoding: chunked\r\n\r\n3\r\nseq\r\n5\r\nuence\r\n0\r\n\r\n", b"sequence"),
+        (b"Content-Length: 8\r\n\r\nsequence and more", b"sequence"),
+        (b"\r\nsequence", b"sequence"),
+        (b"Content-Length: 8\r\n\r\nseq", b"seq"),
+        (b"\r\n" + bytes(2 * ANSWER_BYTES_MAX), bytes(ANSWER_BYTES_MAX)),
+    ],
+    ids=["chunked", "length", "until the end", "cut off", "too long"],
+)
+def test_the_content_of_an_answer_is_decoded(said: bytes, content: bytes) -> None:
+    http = HttpPost(ssl.create_default_context(), lambda *_: ["127.0.0.1"])
+    with receiver(lambda to: to.sendall(b"HTTP/1.1 200 OK\r\n" + said)) as (port, _):
+        url = parse_url(f"http://phone.example:{port}/")
+        answer = http.send(url, BODY, is_loopback_allowed=True, may_send=lambda: True, wants_content=True)
+    assert (answer.status, answer.content) == (200, content)
 
 
 def test_retry_after_may_be_a_date() -> None:
