@@ -10,9 +10,11 @@ import click
 from appliance.cli.alarm_target import target, test
 from appliance.cli.common import DurationType, connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit, emit_one
-from appliance.cli.policy import describe_globs, split_globs
+from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.times import Instant
+from appliance.client.connection import Connection
 from appliance.client.methods import DELETE_ALARM, LIST_ALARMS, MUTE_ALARM, SET_ALARM
+from appliance.errors import PermissionDenied
 from appliance.units import Duration, format_duration
 from raftberry.v1 import alarm_pb2
 
@@ -78,6 +80,8 @@ def set_alarm(
 ) -> None:
     """Set an alarm, or replace the one of that name. Globs are those of `raftberry policy set`.
 
+    If the pattern matches no series but names sensors, the alarm watches all their metrics.
+
     \b
     Examples:
       raftberry alarm set freezer freezer/temperature --above -10 --until -12 --for 10m
@@ -88,8 +92,7 @@ def set_alarm(
         raise click.UsageError("Give one of --above, --below and --silent.")
     if silent is not None and (until is not None or duration is not None):
         raise click.UsageError("--until and --for belong to --above and --below; --silent is a time already.")
-    sensor, metric = split_globs(series)
-    wanted = alarm_pb2.Alarm(name=name, sensor=sensor, metric=metric, to=to, for_nano=duration or 0)
+    wanted = alarm_pb2.Alarm(name=name, to=to, for_nano=duration or 0)
     if above is not None:
         wanted.above = above
     elif below is not None:
@@ -99,13 +102,16 @@ def set_alarm(
     if until is not None:
         wanted.until = until
     with connect(endpoints, timeout) as connection:
+        sensor, metric, remark = _globs_of(connection, series)
+        wanted.sensor = sensor
+        wanted.metric = metric
         response = connection.call(SET_ALARM, alarm_pb2.SetAlarmRequest(alarm=wanted), is_repeatable=True)
         listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
     watched_count = next((one.watched_count for one in listed.alarms if one.alarm.name == name), 0)
     row = {"alarm": name, "series": f"{sensor}/{metric}", "condition": _condition(wanted)}
     emit_one(row | {"watched": watched_count, "index": response.index, "term": response.term}, output)
-    if not watched_count:
-        note(f"it watches no series now: {describe_globs(sensor, metric)}")
+    if remark:
+        note(remark)
     if not listed.targets:
         note(
             "nobody is told yet: `sudo raftberry alarm target set phone https://ntfy.sh/TOPIC` names a receiver"
@@ -127,7 +133,7 @@ def list_alarms(history: bool, endpoints: tuple[str, ...], timeout: Duration, ou
     if history:
         emit(map(_event_row, response.history), HISTORY_COLUMNS, output)
     else:
-        emit((row for one in response.alarms for row in _rows(one)), COLUMNS, output)
+        emit((row for one in response.alarms for row in _rows(one, output)), COLUMNS, output)
 
 
 @alarm.command()
@@ -175,14 +181,36 @@ def delete(name: str, endpoints: tuple[str, ...], timeout: Duration, output: str
     emit_one({"deleted": name, "index": response.index, "term": response.term}, output)
 
 
-def _rows(one: alarm_pb2.AlarmState) -> Iterator[Row]:
-    """Yield a row for each series that rings, or one that says that none does."""
+def _globs_of(connection: Connection, series: str) -> tuple[str, str, str]:
+    """Return the globs of sensor and metric that a pattern means, and what to tell the user about them."""
+    sensor, metric = split_globs(series)
+    try:
+        if matching(connection, sensor, metric):
+            return sensor, metric, ""
+        if series == f"{sensor}/{metric}" and matching(connection, series, "*"):
+            return (
+                series,
+                "*",
+                f"no series matches '{series}', but sensors do: the alarm watches '{series}/*'",
+            )
+        return sensor, metric, f"it watches no series now: {describe_mismatch(connection, sensor, metric)}"
+    except PermissionDenied as error:
+        return sensor, metric, f"which series it watches is not known: {error}"
+
+
+def _rows(one: alarm_pb2.AlarmState, output: str) -> Iterator[Row]:
+    """Yield a row for each series that rings, or one that says that none does.
+
+    Programs know the states quiet, running, ringing and muted. A table has plainer words.
+    """
+    is_table = output == "table"
+    pending = "pending" if is_table else "running"
     row: Row = {
         "alarm": one.alarm.name,
         "series": f"{one.alarm.sensor}/{one.alarm.metric}",
         "condition": _condition(one.alarm),
         "watched": one.watched_count,
-        "state": "running" if one.running_count else "quiet",
+        "state": pending if one.running_count else "quiet",
         "sensor": None,
         "metric": None,
         "value": None,
@@ -190,13 +218,19 @@ def _rows(one: alarm_pb2.AlarmState) -> Iterator[Row]:
         "since": None,
         "to": list(one.alarm.to),
         "muted_for": format_duration(one.muted_nano) if one.muted_nano else None,
+        "recovering": False,
     }
     if not one.ringing:
         yield row
     for series in one.ringing:
         kind = series.WhichOneof("newest")
         yield row | {
-            "state": "muted" if series.muted else "ringing",
+            "state": "recovering"
+            if is_table and series.recovering
+            else "muted"
+            if series.muted
+            else "ringing",
+            "recovering": series.recovering,
             "sensor": series.sensor,
             "metric": series.metric,
             "value": getattr(series, kind) if kind else None,

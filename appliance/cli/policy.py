@@ -17,6 +17,7 @@ from appliance.cli.common import (
     parse_bounded_duration,
 )
 from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.time_options import present_zone, zone_option
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed, Unanswered
@@ -24,14 +25,12 @@ from appliance.client.methods import (
     DELETE_POLICY,
     GET_POLICY_FORECAST,
     LIST_POLICIES,
-    LIST_SERIES,
     SET_POLICY,
 )
 from appliance.errors import Overloaded, RaftberryError
-from appliance.state.names import is_pattern
-from appliance.state.roll_up_names import ROLL_UP_FIGURES, is_roll_up
+from appliance.state.roll_up_names import ROLL_UP_FIGURES
 from appliance.units import Duration, format_duration
-from raftberry.v1 import policy_pb2, reading_pb2
+from raftberry.v1 import policy_pb2
 
 COLUMNS: Final = ("sensor", "metric", "keep", "roll_ups")
 FOR_EVER: Final = "for ever"
@@ -160,23 +159,6 @@ def delete(series: str, endpoints: tuple[str, ...], timeout: Duration, output: s
     emit_one({"deleted": f"{sensor}/{metric}", "index": response.index, "term": response.term}, output)
 
 
-def describe_globs(sensor: str, metric: str) -> str:
-    """Return a text that names two globs that match nothing, and suggests others."""
-    text = f"sensor {sensor!r}, metric {metric!r}"
-    if is_pattern(sensor):
-        return text
-    return f"{text}. Sensors that are named {sensor}/... are matched by '{sensor}/*/{metric}'"
-
-
-def split_globs(series: str) -> tuple[str, str]:
-    """Split at the last slash: names of sensors often contain slashes, those of metrics rarely.
-
-    Without a slash it is a sensor with all its metrics.
-    """
-    sensor, _, metric = series.rpartition("/")
-    return (sensor, metric or "*") if sensor else (series.rstrip("/"), "*")
-
-
 def _forecast(connection: Connection, wanted: policy_pb2.Policy) -> Row:
     """Say which roll-ups will not fit, and return the counts."""
     found = connection.call(GET_POLICY_FORECAST, policy_pb2.GetPolicyForecastRequest(policy=wanted))
@@ -216,17 +198,13 @@ def _warn(connection: Connection, wanted: policy_pb2.Policy) -> None:
 
 def _note_matching(connection: Connection, sensor: str, metric: str) -> None:
     """Say how many series the globs match. A policy that matches none looks like any other."""
-    request = reading_pb2.ListSeriesRequest(sensor=sensor, metric=metric)
     try:
-        responses = connection.collect(LIST_SERIES, request)
+        if found := matching(connection, sensor, metric):
+            note(f"it matches {len(found)} series now")
+        else:
+            note(f"it matches no series now: {describe_mismatch(connection, sensor, metric)}")
     except RaftberryError as error:
         note(f"the policy is set; how many series it matches is not known: {error}")
-        return
-    count = sum(not is_roll_up(one.metric) for response in responses for one in response.series)
-    if count:
-        note(f"it matches {count} series now")
-        return
-    note(f"it matches no series now: {describe_globs(sensor, metric)}")
 
 
 def _find(connection: Connection, sensor: str, metric: str) -> tuple[str, str]:

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import re
 import time
+from contextlib import suppress
 from typing import Final
 
 import click
 
 from appliance.cli.common import DurationType, connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.series_globs import matching, split_globs
 from appliance.cli.times import Instant
+from appliance.client.connection import Connection
 from appliance.client.methods import CREATE_TOKEN, GET_AUTHORITY, LIST_TOKENS, REVOKE_TOKEN
+from appliance.errors import RaftberryError
 from appliance.iso_times import TIME_UNIX_NANO_MAX
+from appliance.state.names import matcher
 from appliance.units import Duration
 from raftberry.v1 import access_pb2, join_pb2
 
@@ -93,7 +98,9 @@ def create(
     request = access_pb2.CreateTokenRequest(name=name, rights=rights)
     with connect(endpoints, timeout) as connection:
         response = connection.call(CREATE_TOKEN, request, is_repeatable=False)
-    emit_one({"name": name, "token": response.token}, output)
+        emit_one({"name": name, "token": response.token}, output)
+        for glob in dict.fromkeys((*write, *read)):
+            _warn_of_sensors(connection, glob)
     note(
         "the token is shown this once; clients send it as `authorization: Bearer TOKEN`, commands as RAFTBERRY_TOKEN"
     )
@@ -143,6 +150,20 @@ def ca(endpoints: tuple[str, ...], timeout: Duration) -> None:
     with connect(endpoints, timeout) as connection:
         response = connection.call(GET_AUTHORITY, join_pb2.GetAuthorityRequest())
     click.echo(response.authority_pem.decode("ascii"), nl=False)
+
+
+def _warn_of_sensors(connection: Connection, glob: str) -> None:
+    """Warn if a glob matches sensors but no series. The token keeps the glob, so it allows only what was typed."""
+    if "/" not in glob or glob.endswith("*"):
+        return
+    # The token is made and shown. A caller that may not list series only misses the warning.
+    with suppress(RaftberryError):
+        found = matching(connection, glob, "*")
+        if found and not any(map(matcher(glob), found)) and not matching(connection, *split_globs(glob)):
+            note(
+                f"warning: '{glob}' matches no series now, as its last part names a metric. "
+                f"'{glob}/*' matches {len(found)} series, such as {found[0]}"
+            )
 
 
 def _row(one: access_pb2.Token) -> Row:

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from appliance.cli.policy import split_globs
+from appliance.cli.series_globs import split_globs
 from appliance.errors import Overloaded
 from appliance.limits import MIB
 from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions

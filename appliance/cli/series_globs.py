@@ -1,0 +1,44 @@
+"""Finds out what a SENSOR/METRIC that a user typed matches, and what the user may have meant.
+
+Names of sensors often contain slashes. So `zigbee2mqtt/Living room` may mean a sensor, although it reads as the metric
+`Living room` of the sensor `zigbee2mqtt`.
+"""
+
+from __future__ import annotations
+
+from appliance.client.connection import Connection
+from appliance.client.methods import LIST_SERIES
+from appliance.limits import NAME_BYTES_MAX
+from appliance.state.roll_up_names import is_roll_up
+from raftberry.v1 import reading_pb2
+
+
+def split_globs(series: str) -> tuple[str, str]:
+    """Split at the last slash: names of sensors often contain slashes, those of metrics rarely.
+
+    Without a slash it is a sensor with all its metrics.
+    """
+    sensor, _, metric = series.rpartition("/")
+    return (sensor, metric or "*") if sensor else (series.rstrip("/"), "*")
+
+
+def matching(connection: Connection, sensor: str, metric: str) -> list[str]:
+    """Return the series that two globs match, as SENSOR/METRIC. Only a glob with an @ matches roll-ups."""
+    if max(len(sensor.encode()), len(metric.encode())) > NAME_BYTES_MAX:
+        return []
+    responses = connection.collect(LIST_SERIES, reading_pb2.ListSeriesRequest(sensor=sensor, metric=metric))
+    return [
+        f"{one.sensor}/{one.metric}"
+        for response in responses
+        for one in response.series
+        if "@" in metric or not is_roll_up(one.metric)
+    ]
+
+
+def describe_mismatch(connection: Connection, sensor: str, metric: str) -> str:
+    """Return a text that names two globs that match nothing, and a pattern that does match, if there is one."""
+    text = f"sensor {sensor!r}, metric {metric!r}"
+    for other in ((f"{sensor}/{metric}", "*"), (f"{sensor}/*", metric)):
+        if found := matching(connection, *other):
+            return f"{text}. '{'/'.join(other)}' matches {len(found)} series, such as {found[0]}"
+    return text
