@@ -37,7 +37,16 @@ CALENDAR_ROLL_UPS: Final = 7
 ROLL_UP_ALLOWANCE: Final = 7
 """Roll-ups of one width do not count towards the limit on series: see state/series_limit.py."""
 
-LEVEL: Final = 7
+PRESENT_READINGS: Final = 8
+"""Alarms ignore readings of the future, and only new values end a silence: see state/present_readings.py."""
+
+PRODUCERS_PER_TOKEN: Final = 8
+"""Each token has its own sequences of a producer: see state/producers.py."""
+
+NODE_PROBLEMS: Final = 8
+"""Alarm targets are told of problems of nodes: see state/node_problems.py."""
+
+LEVEL: Final = 8
 """The highest level that this version knows."""
 
 REQUIRED: Final[Mapping[str, int]] = {
@@ -53,6 +62,7 @@ REQUIRED: Final[Mapping[str, int]] = {
     "turn_alarms": ALARMS,
     "take_notices": ALARMS,
     "close_notices": ALARMS,
+    "report_node": NODE_PROBLEMS,
 }
 """The level that each kind of operation (a field of Operation.kind) needs. Kinds that are not listed need FIRST."""
 

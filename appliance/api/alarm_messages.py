@@ -99,16 +99,17 @@ def ringing_message(watch: Watch, alarms: AlarmTable, elapsed_ns: int) -> alarm_
     message = alarm_pb2.RingingSeries(
         sensor=sensor,
         metric=metric,
-        since_unix_nano=watch.since_unix_ns,
+        since_unix_nano=watch.shown_since_unix_ns,
         muted=watch.is_muted(elapsed_ns),
+        recovering=watch.is_recovering,
     )
     series = alarms.series_of(watch)
-    if series is not None:
+    if series is not None and (present := alarms.present_of(series)) is not None:
         message.unit = series.unit
         if series.integer:
-            message.int_value = int(series.last_value)
+            message.int_value = int(present.value)
         else:
-            message.value = series.last_value
+            message.value = present.value
     return message
 
 
@@ -119,6 +120,7 @@ def target_message(target: Target, waiting_count: int) -> alarm_pb2.AlarmTargetS
         address=shown(target.url),
         heartbeat_nano=target.heartbeat_ns,
         waiting_count=waiting_count,
+        no_node_problems=not target.wants_node_problems,
     )
 
 

@@ -9,6 +9,7 @@ from appliance.api import validate
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
 from appliance.api.port import Node
 from appliance.errors import ConditionFailed, InvalidArgument
+from appliance.node.upkeep.heartbeats import check_interval
 from appliance.node.upkeep.sender_protocol import Verdict
 from appliance.state.alarm_operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarm_rules import Target
@@ -82,7 +83,8 @@ class LocalService:
         url = request.url.strip()
         kind = request.kind or guess_kind(url)
         check_url(url, kind)
-        target = Target(validate.name("name", request.name), kind, url, request.heartbeat_nano)
+        name = validate.name("name", request.name)
+        target = Target(name, kind, url, request.heartbeat_nano, not request.no_node_problems)
         if target.heartbeat_ns:
             await self._check_heartbeat(target)
         outcome = await self._node.write(set_alarm_target(target), deadline_ns=deadline_ns(context))
@@ -102,6 +104,7 @@ class LocalService:
                 "heartbeat_nano",
                 f"{target.kind} would show each one: use a service that notices silence, or ntfy",
             )
+        check_interval(target)
         if target.kind != "ntfy":
             return
         delivery = await self._node.try_heartbeat(target)

@@ -21,7 +21,7 @@ from appliance.client.methods import (
 from appliance.units import Duration, format_duration
 from raftberry.v1 import alarm_pb2, local_pb2
 
-COLUMNS: Final = ("target", "kind", "address", "heartbeat", "waiting")
+COLUMNS: Final = ("target", "kind", "address", "heartbeat", "waiting", "node_problems")
 TEST_COLUMNS: Final = ("target", "node", "sent", "took", "reason")
 KINDS: Final = ("ntfy", "slack", "discord", "json")
 
@@ -44,6 +44,9 @@ def target() -> None:
 @click.option(
     "--heartbeat", type=DurationType(), help="Tell it so often that the cluster lives.  [default: never]"
 )
+@click.option(
+    "--no-node-problems", is_flag=True, help="Do not tell it of nodes that are down, full or quarantined."
+)
 @connection_options
 @output_option
 def set_target(
@@ -51,6 +54,7 @@ def set_target(
     url: str,
     kind: str | None,
     heartbeat: Duration | None,
+    no_node_problems: bool,
     endpoints: tuple[str, ...],
     timeout: Duration,
     output: str,
@@ -64,7 +68,7 @@ def set_target(
       sudo raftberry alarm target set broker mqtt:home/alarms
     """
     request = local_pb2.SetAlarmTargetRequest(
-        name=name, url=url, kind=kind or "", heartbeat_nano=heartbeat or 0
+        name=name, url=url, kind=kind or "", heartbeat_nano=heartbeat or 0, no_node_problems=no_node_problems
     )
     with connect(endpoints, timeout) as connection:
         response = connection.call(SET_ALARM_TARGET, request, is_repeatable=True)
@@ -144,6 +148,7 @@ def _row(one: alarm_pb2.AlarmTargetState) -> Row:
         "address": one.address,
         "heartbeat": format_duration(one.heartbeat_nano) if one.heartbeat_nano else None,
         "waiting": one.waiting_count,
+        "node_problems": not one.no_node_problems,
     }
 
 

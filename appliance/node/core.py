@@ -38,6 +38,7 @@ from appliance.node.snapshots.sender import SnapshotSender
 from appliance.node.upkeep.alarms import AlarmKeeper
 from appliance.node.upkeep.heartbeats import Heartbeats
 from appliance.node.upkeep.housekeeping import Housekeeping
+from appliance.node.upkeep.node_problems import NodeProblems
 from appliance.node.upkeep.notices import NoticeDelivery
 from appliance.node.upkeep.pacing import UpkeepPacing
 from appliance.node.upkeep.verification import Verification
@@ -153,6 +154,7 @@ class NodeCore:
         self.alarms = AlarmKeeper(self)
         self.notices = NoticeDelivery(self, hooks.notices)
         self.heartbeats = Heartbeats(self, hooks.notices, self.notices.may_send)
+        self.node_problems = NodeProblems(self, hooks.notices, self.notices.may_send, self._lack_of_space)
         self.interruption_listeners: list[Callable[[], None]] = []
         """Callbacks for the moment when the state is replaced, or the node stops serving."""
 
@@ -187,11 +189,17 @@ class NodeCore:
             no_room=lambda: self.housekeeping.no_room(),  # noqa: PLW0108 - there is no housekeeping yet
             pace_ns=lambda: self.housekeeping.pace_ns(),  # noqa: PLW0108 - the same
             with_names=self._with_names,
+            wall_ns=lambda: self.housekeeping.clocks.wall_ns(),  # noqa: PLW0108 - the same
         )
 
     def _with_names(self, operation: command_pb2.Operation) -> command_pb2.Operation | None:
         with self.store.snapshot() as reader:
             return with_names(operation, partial(self.state.find_keys, reader=reader))
+
+    def _lack_of_space(self, member: MemberId) -> str:
+        if member == self.me.member_id:
+            return self.housekeeping.space.refusal()
+        return self.housekeeping.members_with_space.reason_of(member)
 
     # callers ---------------------------------------------------------------------------------------------
 
@@ -261,6 +269,7 @@ class NodeCore:
         if not self.quarantine_reason:
             self._hooks.on_quarantined(reason)
             self._step_aside("quarantined", reason)
+            self.node_problems.quarantined(reason)
 
     def remove(self, reason: str) -> None:
         """Take no part any more, because the node was removed. A hook stores the reason for the next start."""
@@ -391,6 +400,7 @@ class NodeCore:
     def upkeep(self) -> None:
         """Do a slice of each background task, after the commits, replies and watch events of the cycle."""
         self._pacing.began()
+        self.node_problems.cycle()
         if self.quarantine_reason:
             return
         now = self.clock.monotonic_ns()

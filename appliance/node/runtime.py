@@ -101,7 +101,7 @@ class Node:
         self._security = security
         self.remedy = remedy
         self.on_serving_change: list[Callable[[bool], None]] = []
-        self.other_problems: list[Callable[[], str]] = []
+        self.other_problems: list[Callable[[], str]] = [core.heartbeats.problem]
         """Functions of other parts of the process that return a problem for the status, or an empty text."""
 
     # start and stop --------------------------------------------------------------------------------------

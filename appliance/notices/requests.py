@@ -51,7 +51,7 @@ def event_id(event: command_pb2.AlarmEvent) -> str:
 
 
 def is_ringing(message: Message) -> bool:
-    return any(event.ringing for event in message.events)
+    return message.is_problem or any(event.ringing for event in message.events)
 
 
 def header_text(text: str) -> str:

@@ -7,6 +7,7 @@ from typing import Final
 
 from appliance.node.upkeep.sender_protocol import Message
 from appliance.state.alarm_words import duration_text, sentence
+from appliance.state.node_problems import NODES_ALARM
 
 LINES_MAX: Final = 20
 LATE_FROM_NS: Final = 120 * 1_000_000_000
@@ -17,9 +18,9 @@ A shorter delay may just be the wait for other events to share the request."""
 
 def title_of(message: Message) -> str:
     """Return the name of the alarm, or the number of alarms."""
-    if message.note:
-        return "Raftberry"
     names = {event.rule.name for event in message.events}
+    if message.note or names == {NODES_ALARM}:
+        return "Raftberry"
     return names.pop() if len(names) == 1 else f"{len(names)} alarms"
 
 
@@ -43,7 +44,7 @@ def lines_of(message: Message) -> list[str]:
     """Return a line for each event. If there are several alarms, each line begins with the name of its alarm."""
     has_one_alarm = len({event.rule.name for event in message.events}) == 1
     return [
-        ("" if has_one_alarm else f"{event.rule.name}: ") + sentence(event) + _lateness(age_ns)
+        ("" if has_one_alarm or event.text else f"{event.rule.name}: ") + sentence(event) + _lateness(age_ns)
         for event, age_ns in zip(message.events, message.ages_ns, strict=True)
     ]
 

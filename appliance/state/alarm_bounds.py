@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from appliance.state.alarm_watches import Now, Watch
 from appliance.state.facts import INTEGER, KIND, LAST_BITS, Facts
 from appliance.state.head import Rows
+from appliance.state.present_readings import PresentReadings
 from appliance.state.series_lists import Watched
 
 _PLACES_MIN: Final = 64
@@ -35,6 +36,7 @@ class AlarmBounds:
         """Whether each watch, by place, is a silence for which a reading only renews the time. Such a watch does not
         ring, and the next checkpoint will write it anyway."""
 
+        self._is_silence: NDArray[np.bool_] = np.zeros(_PLACES_MIN, bool)
         self._watches: list[Watch] = []
         self._free: list[int] = []
 
@@ -49,6 +51,7 @@ class AlarmBounds:
                 self._grow()
         self._share_time(watch)
         self.is_renewable[watch.place] = False
+        self._is_silence[watch.place] = watch.rule.is_silence
         self.changed(watch)
 
     def _grow(self) -> None:
@@ -56,6 +59,7 @@ class AlarmBounds:
         self._high = np.tile(self._high, 2)
         self._since = np.tile(self._since, (2, 1))
         self.is_renewable = np.tile(self.is_renewable, 2)
+        self._is_silence = np.tile(self._is_silence, 2)
         for watch in self._watches:
             self._share_time(watch)
 
@@ -74,6 +78,14 @@ class AlarmBounds:
         self._free.append(watch.place)
         watch.since = watch.since.copy()
 
+    def concerned(self, watched: Watched, is_heard: NDArray[np.bool_]) -> Watched:
+        """Return these watches without the silences whose row was not heard."""
+        if is_heard.all():
+            return watched
+        rows, places = watched
+        is_concerned = is_heard | ~self._is_silence[places]
+        return Watched(rows[is_concerned], places[is_concerned])
+
     def renew_silences(self, watched: Watched, now: Now) -> Watched:
         """Set the time of the renewable watches among these, and return the others."""
         rows, places = watched
@@ -87,15 +99,17 @@ class AlarmBounds:
         unix_ns[renewed] = now.unix_ns
         return Watched(rows[~is_renewable], places[~is_renewable])
 
-    def passed(self, watched: Watched, facts: Facts) -> Iterator[Watch]:
+    def passed(self, watched: Watched, facts: Facts, present: PresentReadings) -> Iterator[Watch]:
         """Yield the watches whose state the newest values may change, in the order of the list.
 
-        Watches for silence are always among them.
+        Watches for silence are always among them. So are those of a series whose last reading is of the future.
         """
         rows, places = watched
         if len(rows):
             values = _newest_values(facts, rows)
             is_steady = (self._low[places] <= values) & (values <= self._high[places])
+            if (is_kept := present.is_kept(rows)) is not None:
+                is_steady &= ~is_kept
             for place in places[~is_steady].tolist():
                 yield self._watches[place]
 

@@ -1,7 +1,8 @@
 """Records of alarms in the store. Pure functions.
 
 table alarms: key: one letter for the kind, then the name, the event's number or a digest of the watch's names
-              value: format 1, then an encoded AlarmRecord, AlarmTarget, AlarmEvent or WatchRecord, deterministic
+              value: format 1, then an encoded AlarmRecord, AlarmTarget, AlarmEvent, NodeProblem or WatchRecord,
+              deterministic; for a group of present readings, see present_readings.py
 """
 
 from __future__ import annotations
@@ -14,16 +15,27 @@ from appliance.errors import CorruptData, InvalidArgument, WrittenByNewer
 from appliance.state.alarm_events import GIVEN_UP, OPEN
 from appliance.state.alarm_rules import Target, rule_message, rule_of, target_message, target_of
 from appliance.state.alarm_watches import AlarmState, Watch, WatchKey, watch_record, watch_record_key
+from appliance.state.node_problems import ProblemKey
+from appliance.state.present_readings import Kept, decode_group
 from raftberry.internal.v1 import command_pb2
 
 _FORMAT: Final = b"\x01"
 _RULE: Final = b"r"
 _TARGET: Final = b"t"
 _EVENT: Final = b"e"
+_PRESENT: Final = b"n"
+_PROBLEM: Final = b"p"
 _WATCH: Final = b"w"
 """The letters are in the order of loading: events, rules and targets come before the watches."""
 
-Stored = command_pb2.AlarmEvent | command_pb2.WatchRecord | AlarmState | Target
+Stored = (
+    command_pb2.AlarmEvent
+    | command_pb2.WatchRecord
+    | command_pb2.NodeProblem
+    | AlarmState
+    | Target
+    | dict[int, Kept]
+)
 
 
 def rule_key(name: str) -> bytes:
@@ -40,6 +52,15 @@ def event_key(number: int) -> bytes:
 
 def watch_key(key: WatchKey) -> bytes:
     return _WATCH + watch_record_key(key)
+
+
+def present_key(group: int) -> bytes:
+    return _PRESENT + group.to_bytes(8, "big")
+
+
+def stored_problem(key: ProblemKey) -> tuple[bytes, bytes]:
+    message = command_pb2.NodeProblem(node=key[0], kind=key[1])
+    return _PROBLEM + "\0".join(key).encode(), _FORMAT + message.SerializeToString(deterministic=True)
 
 
 def stored_rule(state: AlarmState) -> tuple[bytes, bytes]:
@@ -68,6 +89,8 @@ def decode_record(key: bytes, value: bytes) -> Stored:
             f"store alarms {key!r}: format {value[:1].hex()} is not known to this version; start the version "
             "that wrote it, or a later one"
         )
+    if key[:1] == _PRESENT:
+        return decode_group(key, value)
     try:
         return _decode(key[:1], value[1:])
     except (DecodeError, InvalidArgument) as error:
@@ -91,6 +114,8 @@ def _decode(kind: bytes, value: bytes) -> Stored:
         return command_pb2.AlarmEvent.FromString(value)
     if kind == _TARGET:
         return target_of(command_pb2.AlarmTarget.FromString(value))
+    if kind == _PROBLEM:
+        return command_pb2.NodeProblem.FromString(value)
     if kind == _WATCH:
         return command_pb2.WatchRecord.FromString(value)
     record = command_pb2.AlarmRecord.FromString(value)

@@ -93,6 +93,7 @@ class Target:
     kind: str
     url: str
     heartbeat_ns: int = 0
+    wants_node_problems: bool = True
 
 
 def rule_of(message: command_pb2.AlarmRule) -> Rule:
@@ -163,10 +164,16 @@ def target_of(message: command_pb2.AlarmTarget) -> Target:
         raise InvalidArgument("url", f"a URL has 1 to {TARGET_URL_BYTES_MAX} bytes")
     if message.heartbeat_nano and not HEARTBEAT_MIN_NS <= message.heartbeat_nano <= limits.ALARM_TIME_MAX_NS:
         raise InvalidArgument("heartbeat_nano", "a heartbeat comes every minute to every 30 days")
-    return Target(message.name, message.kind, message.url, message.heartbeat_nano)
+    return Target(
+        message.name, message.kind, message.url, message.heartbeat_nano, not message.no_node_problems
+    )
 
 
 def target_message(target: Target) -> command_pb2.AlarmTarget:
     return command_pb2.AlarmTarget(
-        name=target.name, kind=target.kind, url=target.url, heartbeat_nano=target.heartbeat_ns
+        name=target.name,
+        kind=target.kind,
+        url=target.url,
+        heartbeat_nano=target.heartbeat_ns,
+        no_node_problems=not target.wants_node_problems,
     )

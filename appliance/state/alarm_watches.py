@@ -47,10 +47,13 @@ class Watch:
     `is_bad` says whether the newest value is bad, and `since_ns` when that last changed. For a silence, `is_bad`
     means that the alarm rang and no reading has come since, and `since_ns` is the time of the last reading.
     `is_told` says whether a message announced the alarm. `place` is its place in AlarmBounds, once it has one.
+
+    `silent_before_ns` is how long a sensor had been silent when its alarm was set: NEVER if it had no reading, and 0
+    once a reading has come.
     """
 
     __slots__ = (
-        "is_bad", "is_ringing", "is_told", "key", "muted_until_ns", "place", "rule", "since",
+        "is_bad", "is_ringing", "is_told", "key", "muted_until_ns", "place", "rule", "silent_before_ns", "since",
     )  # fmt: skip
 
     def __init__(self, rule: Rule, sensor: str, metric: str, now: Now) -> None:
@@ -63,6 +66,7 @@ class Watch:
         self.is_ringing = False
         self.is_told = False
         self.muted_until_ns = 0
+        self.silent_before_ns = 0
         self.place = -1
 
     def set_bad(self, is_bad: bool, now: Now) -> None:
@@ -77,6 +81,20 @@ class Watch:
     @property
     def since_unix_ns(self) -> int:
         return int(self.since[1])
+
+    @property
+    def is_never_heard(self) -> bool:
+        return self.silent_before_ns == NEVER
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether the alarm still rings, although the value is good again or the sensor has sent."""
+        return self.is_ringing and not self.is_bad
+
+    @property
+    def shown_since_unix_ns(self) -> int:
+        """The time of `since`, or that of the last reading of a sensor that was silent before its alarm was set."""
+        return self.since_unix_ns - (0 if self.is_never_heard else self.silent_before_ns)
 
     def is_muted(self, elapsed_ns: int) -> bool:
         return elapsed_ns < self.muted_until_ns
@@ -148,6 +166,8 @@ def watch_record(watch: Watch) -> bytes:
         ringing=watch.is_ringing,
         told=watch.is_told,
         muted_until_nano=watch.muted_until_ns,
+        silent_before_nano=0 if watch.is_never_heard else watch.silent_before_ns,
+        never_heard=watch.is_never_heard,
     ).SerializeToString(deterministic=True)
 
 
@@ -157,4 +177,5 @@ def load_watch(rule: Rule, record: command_pb2.WatchRecord) -> Watch:
     watch.is_ringing = record.ringing
     watch.is_told = record.told
     watch.muted_until_ns = record.muted_until_nano
+    watch.silent_before_ns = NEVER if record.never_heard else record.silent_before_nano
     return watch

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import struct
 from typing import Final
 
@@ -15,25 +16,39 @@ Rule = command_pb2.AlarmRule
 
 def sentence(event: Event) -> str:
     """Return a sentence about the event: `freezer temperature is -7.2 °C, above -10 °C for 10 min`."""
+    if event.text:
+        return event.text
     subject = f"{event.sensor} {event.metric}".rstrip()
     if event.deleted:
         return f"{subject} was deleted: the alarm is over"
-    if event.rule.condition == Rule.SILENT:
-        if not event.ringing:
-            return f"{subject} sends again"
-        return (
-            f"{subject} still sends nothing"
-            if event.reminder
-            else f"{subject} has sent nothing{_duration(event.rule)}"
-        )
-    value = _with_unit(value_text(event), event.unit)
+    return f"{subject} {_silence(event) if event.rule.condition == Rule.SILENT else _value(event)}"
+
+
+def _silence(event: Event) -> str:
     if not event.ringing:
-        return f"{subject} is back at {value}"
-    side = "above" if event.rule.condition == Rule.ABOVE else "below"
-    limit = _with_unit(number_text(event.rule.limit), event.unit)
+        return "sends again"
     if event.reminder:
-        return f"{subject} is still {value}, {side} {limit}"
-    return f"{subject} is {value}, {side} {limit}{_duration(event.rule)}"
+        return "still sends nothing"
+    if event.silent_nano >= 2 * event.rule.for_nano > 0:
+        return f"has sent nothing for {duration_text(event.silent_nano)}"
+    return f"has sent nothing{_duration(event.rule)}"
+
+
+def _value(event: Event) -> str:
+    """Say the value and the limit. By now, the value may be NaN or lie between the limit and `until`."""
+    rule = event.rule
+    kind = event.WhichOneof("newest")
+    number = getattr(event, kind) if kind else math.nan
+    value = _with_unit(value_text(event), event.unit)
+    side = "above" if rule.condition == Rule.ABOVE else "below"
+    beyond = f"{side} {_with_unit(number_text(rule.limit), event.unit)}"
+    if math.isnan(number):
+        return f"was {beyond}, and has no value now" if event.ringing else f"is no longer {beyond}"
+    if not event.ringing:
+        return f"is back at {value}"
+    if not (number > rule.limit if rule.condition == Rule.ABOVE else number < rule.limit):
+        return f"is {value}: it was {beyond}, and is not back at {_with_unit(number_text(rule.until), event.unit)}"
+    return f"is still {value}, {beyond}" if event.reminder else f"is {value}, {beyond}{_duration(rule)}"
 
 
 def value_text(event: Event) -> str:

@@ -27,8 +27,10 @@ from appliance.state.alarm_events import AlarmEvents
 from appliance.state.alarm_records import (
     decode_record,
     event_key,
+    present_key,
     rule_key,
     stored_event,
+    stored_problem,
     stored_rule,
     stored_target,
     target_key,
@@ -37,6 +39,7 @@ from appliance.state.alarm_records import (
 from appliance.state.alarm_rules import Rule, Target, rule_message, rule_of, target_of
 from appliance.state.alarm_schedule import AlarmSchedule
 from appliance.state.alarm_watches import (
+    NEVER,
     UNTIL_OVER,
     AlarmState,
     Now,
@@ -45,10 +48,13 @@ from appliance.state.alarm_watches import (
     load_watch,
 )
 from appliance.state.globs import GlobIndex
+from appliance.state.head import Rows
 from appliance.state.moment import Moments
 from appliance.state.names import matcher
+from appliance.state.node_problems import NODES_ALARM, ProblemKey
+from appliance.state.present_readings import Reading
 from appliance.state.series import Series
-from appliance.state.series_keys import Names, names_of
+from appliance.state.series_keys import Names, key_of, names_of
 from appliance.state.series_lists import SeriesList
 from appliance.state.series_table import SeriesTable
 from raftberry.internal.v1 import command_pb2
@@ -62,17 +68,23 @@ ALARM_KINDS: Final = (
     "turn_alarms",
     "take_notices",
     "close_notices",
+    "report_node",
 )
 
 
 class AlarmTable:
-    """The alarms of the cluster. Other modules only read rules, targets, watches and events."""
+    """The alarms of the cluster. Other modules only read its public attributes."""
 
     def __init__(self, series: SeriesTable) -> None:
         self._series = series
+        self._present = series.present
         self.rules: dict[str, AlarmState] = {}
         self.targets: dict[str, Target] = {}
         self.watches: dict[WatchKey, Watch] = {}
+        self.node_problems: set[ProblemKey] = set()
+        self.ahead: dict[str, Names] = {}
+        """A series of each rule whose latest write was of the future. It is a hint for the status, and no state."""
+
         self.events = AlarmEvents()
         self.moments: Moments[Watch] = Moments()
         self.schedule = AlarmSchedule()
@@ -86,6 +98,7 @@ class AlarmTable:
 
         self._dirty_rules: set[str] = set()
         self._dirty_targets: set[str] = set()
+        self._dirty_problems: set[ProblemKey] = set()
         self._dirty_watches: dict[WatchKey, None] = {}
         self._appliers: dict[str, Callable[[command_pb2.Operation, Now], None]] = {
             "set_alarm": self._set_alarm,
@@ -96,6 +109,7 @@ class AlarmTable:
             "turn_alarms": self._turn,
             "take_notices": self._take_notices,
             "close_notices": self._close_notices,
+            "report_node": self._report_node,
         }
 
     def apply(self, operation: command_pb2.Operation, now: Now) -> None:
@@ -107,21 +121,34 @@ class AlarmTable:
         _, sensor, metric = watch.key
         return self._series.find(sensor, metric)
 
+    def present_of(self, series: Series | None) -> Reading | None:
+        """Return the reading that alarms judge: the newest one outside the future."""
+        return None if series is None else self._present.of(series)
+
     def state_counts(self, elapsed_ns: int) -> Counter[str]:
         """Count the watches by state: see Watch.state."""
         return Counter(watch.state(elapsed_ns) for watch in self.watches.values())
 
     def told_names(self) -> set[str]:
         """Return the names of the alarms that ring and whose beginning was reported in a message."""
-        return {watch.rule.name for watch in self.watches.values() if watch.is_told}
+        names = {watch.rule.name for watch in self.watches.values() if watch.is_told}
+        return names | {NODES_ALARM} if self.node_problems else names
 
     # Readings
 
     def written(self, names: Iterable[Names], now: Now) -> None:
         """Update the watches of these series, which have just been written."""
         for name in names:
-            for watch in self._watches_for_series(name, now):
-                self._tell(watch, now)
+            watches = self._watches_for_series(name, now)
+            if watches:
+                row = self._series.rows[key_of(*name)]
+                is_alive = self._present.is_alive(row)
+                for watch in watches:
+                    if is_alive or not watch.rule.is_silence:
+                        self._tell(watch, now)
+                if self.ahead or not is_alive:
+                    self._note_ahead(name, row, watches)
+        self._present.end_operation()
 
     def written_listed(self, found: SeriesList, now: Now) -> None:
         """Update the watches of a list of series. The list remembers its watches."""
@@ -129,12 +156,31 @@ class AlarmTable:
             watches = (self._watches_for_series(names, now) for names in map(names_of, found.keys()))
             found.watched = watched_rows(zip(found.rows.tolist(), watches, strict=True))
             found.watched_version = self._version
+        rows = found.watched.rows
+        watched = self._bounds.concerned(found.watched, self._present.are_alive(rows))
         # An open moment must be told of each watch before it changes.
-        watched = (
-            found.watched if self.moments.is_any_open else self._bounds.renew_silences(found.watched, now)
-        )
-        for watch in self._bounds.passed(watched, self._series.facts):
+        if not self.moments.is_any_open:
+            watched = self._bounds.renew_silences(watched, now)
+        for watch in self._bounds.passed(watched, self._series.facts, self._present):
             self._tell(watch, now)
+        self._note_list_ahead(rows)
+        self._present.end_operation()
+
+    def _note_ahead(self, name: Names, row: int, watches: Iterable[Watch]) -> None:
+        for watch in watches:
+            if self._present.is_ahead(row):
+                self.ahead[watch.rule.name] = name
+            elif self.ahead.get(watch.rule.name) == name and self._present.is_alive(row):
+                del self.ahead[watch.rule.name]
+
+    def _note_list_ahead(self, rows: Rows) -> None:
+        """Update `ahead` after a list. One new series of the list is enough for a hint."""
+        names = list(self.ahead.values())
+        if (row := self._present.first_ahead(rows)) is not None:
+            names.append(names_of(self._series.facts.keys[row]))
+        for name in names:
+            if (series := self._series.find(*name)) is not None:
+                self._note_ahead(name, series.row, self._watches_of.get(name, ()))
 
     def series_deleted(self, sensors: Collection[str], now: Now) -> None:
         """End the alarms of deleted series. sensors: their names, or one glob."""
@@ -163,10 +209,10 @@ class AlarmTable:
             self._judge(watch, self._series.get(watch.key[1:]), now)
 
     def _judge(self, watch: Watch, series: Series, now: Now) -> None:
-        value = series.last_value
-        if math.isnan(value) or not series.reading_count:
+        present = self._present.of(series)
+        if present is None or math.isnan(present.value) or not series.reading_count:
             return
-        is_bad = watch.rule.is_bad(value, was_bad=watch.is_bad)
+        is_bad = watch.rule.is_bad(present.value, was_bad=watch.is_bad)
         if is_bad is not watch.is_bad:
             self._change(watch)
             watch.set_bad(is_bad, now)
@@ -174,10 +220,11 @@ class AlarmTable:
             self.schedule.changed(watch)
 
     def _heard(self, watch: Watch, now: Now) -> None:
-        if watch.since_ns == now.elapsed_ns and not watch.is_bad:
+        if watch.since_ns == now.elapsed_ns and not watch.is_bad and not watch.silent_before_ns:
             return
         self._change(watch)
         watch.set_bad(False, now)
+        watch.silent_before_ns = 0
         if watch.is_ringing:
             self.schedule.changed(watch)
         else:
@@ -236,6 +283,7 @@ class AlarmTable:
         """Clear the cache of watches. Series that were left out are tried again, as there may be space now."""
         self._watches_of.clear()
         self._version += 1
+        self.ahead.clear()
         for state in self.rules.values():
             if state.left_out is not None:
                 state.left_out = None
@@ -281,13 +329,20 @@ class AlarmTable:
     def _watches_for(self, rule: Rule, now: Now) -> dict[WatchKey, Watch]:
         """Return the watches with which a new rule begins."""
         watches: dict[WatchKey, Watch] = {}
+        heard: dict[WatchKey, int] = {}
         for series in self._series.match(rule.sensor, rule.metric):
             if series.reading_count and rule.means_metric(series.metric):
                 watch = Watch(rule, series.sensor, series.metric, now)
                 watches[watch.key] = watch
+                if rule.is_silence and (present := self._present.of(series)) is not None:
+                    heard[watch.key] = max(heard.get(watch.key, present.time), present.time)
         if rule.names_one_sensor and not watches:
             watch = Watch(rule, rule.sensor, "", now)
+            watch.silent_before_ns = NEVER if self._present.is_enabled else 0
             watches[watch.key] = watch
+        if self._present.is_enabled:
+            for key, time in heard.items():
+                watches[key].silent_before_ns = min(max(now.unix_ns - time, 0), NEVER - 1)
         return watches
 
     def _delete_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
@@ -297,6 +352,7 @@ class AlarmTable:
     def _put(self, state: AlarmState) -> None:
         rule = state.rule
         self.rules[rule.name] = state
+        self._present.notes_life = True
         self._dirty_rules.add(rule.name)
         globs = rule.sensor, rule.metric
         others = self._rules_by_globs.values.get(globs, ())
@@ -307,6 +363,7 @@ class AlarmTable:
     def _remove(self, name: str) -> None:
         """Remove a rule and its watches. Alarms that ring end without a message."""
         rule = self.rules.pop(name).rule
+        self._present.notes_life = bool(self.rules)
         self._dirty_rules.add(name)
         globs = rule.sensor, rule.metric
         if others := tuple(one for one in self._rules_by_globs.values[globs] if one != name):
@@ -434,15 +491,38 @@ class AlarmTable:
             elapsed_nano=now.elapsed_ns,
         )
         series = self._series.find(sensor, metric)
-        if series is not None and series.reading_count:
+        if series is not None and series.reading_count and (present := self._present.of(series)) is not None:
             event.unit = series.unit
             if series.integer:
-                event.integer_value = int(series.last_value)
+                event.integer_value = int(present.value)
             else:
-                event.value = series.last_value
+                event.value = present.value
+        if watch.is_bad and watch.silent_before_ns and not watch.is_never_heard:
+            event.silent_nano = watch.silent_before_ns + now.elapsed_ns - watch.since_ns
         if watch.is_told:
             for name in rule.to or sorted(self.targets):
                 event.notices.add(target=name, taker=taker)
+        self.events.add(event)
+
+    def _report_node(self, operation: command_pb2.Operation, now: Now) -> None:
+        report = operation.report_node
+        key = report.problem.node, report.problem.kind
+        if report.ringing == (key in self.node_problems):
+            return
+        self.node_problems ^= {key}
+        self._dirty_problems.add(key)
+        event = command_pb2.AlarmEvent(
+            rule=command_pb2.AlarmRule(name=NODES_ALARM),
+            sensor=key[0],
+            metric=key[1],
+            ringing=report.ringing,
+            text=report.text,
+            time_unix_nano=now.unix_ns,
+            elapsed_nano=now.elapsed_ns,
+        )
+        for name, target in sorted(self.targets.items()):
+            if target.wants_node_problems:
+                event.notices.add(target=name, taker=report.taker)
         self.events.add(event)
 
     def _take_notices(self, operation: command_pb2.Operation, now: Now) -> None:
@@ -468,6 +548,8 @@ class AlarmTable:
                 *map(stored_rule, self.rules.values()),
                 *map(stored_target, self.targets.values()),
                 *map(stored_event, self.events.by_id.values()),
+                *map(stored_problem, self.node_problems),
+                *((present_key(group), record) for group, record in self._present.records().items()),
             ]
         )
 
@@ -483,6 +565,11 @@ class AlarmTable:
         for number in self.events.dirty:
             event = self.events.by_id.get(number)
             found[event_key(number)] = stored_event(event)[1] if event else None
+        for problem in self._dirty_problems:
+            record_key, record = stored_problem(problem)
+            found[record_key] = record if problem in self.node_problems else None
+        for group, changed in self._present.take_changes().items():
+            found[present_key(group)] = changed
         watches = [self.watches[key] for key in self._dirty_watches if key in self.watches]
         deletes = [key for key in sorted(found) if found[key] is None]
         deletes += [watch_key(key) for key in self._dirty_watches if key not in self.watches]
@@ -500,6 +587,10 @@ class AlarmTable:
                 self._put(stored)
             elif isinstance(stored, Target):
                 self.targets[stored.name] = stored
+            elif isinstance(stored, command_pb2.NodeProblem):
+                self.node_problems.add((stored.node, stored.kind))
+            elif isinstance(stored, dict):
+                self._present.load(stored)
             elif stored.alarm not in self.rules:
                 raise CorruptData(
                     f"store alarms {key!r}",
@@ -513,5 +604,6 @@ class AlarmTable:
     def _forget_changes(self) -> None:
         self._dirty_rules = set()
         self._dirty_targets = set()
+        self._dirty_problems = set()
         self._dirty_watches = {}
         self._bounds.is_renewable.fill(False)

@@ -9,6 +9,7 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
     members    >Q member id                   >QB number, 1 voter or 2 promotable or 0; text name, address
     producers  producer id                    >QQHB highest, used, details, has results; 129 bytes of bits;
                                               details indexes >Q, then fingerprints >I, then results >Q
+               producer id, *, token          format 2: the same, then details subjects >Q
     keys       key                            >QQQQQ create, mod, version, ttl s, deadline ns (2^64-1: none);
                                               the value
     series     >Q series id                   >BB kind (0 none, 1 float, 2 integer), has attributes;
@@ -58,6 +59,7 @@ _SERIES: Final = struct.Struct(">BB")
 _OUTCOME: Final = struct.Struct(">II")
 _CHANGE: Final = struct.Struct(">IIQQQ")
 _META_WITH_FACTS: Final = 2
+_PRODUCER_WITH_SUBJECTS: Final = 2
 BLOCK_FORMAT: Final = 2
 _BLOCK_1: Final = struct.Struct(">BBIqI")
 _BLOCK: Final = struct.Struct(">BH")
@@ -168,7 +170,7 @@ def encode_producer(producer: Producer) -> bytes:
         column.byteswap()
     return b"".join(
         (
-            _FORMAT,
+            bytes([_PRODUCER_WITH_SUBJECTS]) if producer.subjects else _FORMAT,
             _PRODUCER.pack(producer.highest, producer.used, producer.details_size, bool(producer.results)),
             producer.bits.to_bytes(_BITS_BYTES, "big"),
             *(column.tobytes() for column in columns),
@@ -186,11 +188,13 @@ def decode_producer(key: bytes, record: bytes) -> Producer:
         producer.indexes = array("Q", cursor.take(8 * size))
         producer.fingerprints = array("I", cursor.take(4 * size))
         producer.results = array("Q", cursor.take(8 * size if has_results else 0))
+        producer.subjects = array("Q", cursor.take(8 * size if has_subjects else 0))
         for column in _rings(producer):
             column.byteswap()
         return producer
 
-    return decode("producers", key, record, read)
+    has_subjects = record[:1] == bytes([_PRODUCER_WITH_SUBJECTS])
+    return decode("producers", key, record, read, wanted=_PRODUCER_WITH_SUBJECTS if has_subjects else FORMAT)
 
 
 def encode_key(record: KeyRecord) -> bytes:
@@ -338,5 +342,5 @@ def _decode_block_1(key: bytes, record: bytes) -> Block:
     return decode("blocks", key, record, read)
 
 
-def _rings(producer: Producer) -> tuple[array[int], array[int], array[int]]:
-    return producer.indexes, producer.fingerprints, producer.results
+def _rings(producer: Producer) -> tuple[array[int], ...]:
+    return producer.indexes, producer.fingerprints, producer.results, producer.subjects

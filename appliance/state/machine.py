@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet
@@ -35,7 +36,7 @@ from appliance.state.entry import command_of
 from appliance.state.keys import ELAPSED_MAX
 from appliance.state.merging import MergedStrip, merge_some
 from appliance.state.operations import decode_command
-from appliance.state.producers import FirstTime, check_sequence
+from appliance.state.producers import check_sequence
 from appliance.state.query import PreparedQuery, begin_query
 from appliance.state.reading_writes import ReadingWrites
 from appliance.state.reads import StateReads
@@ -48,6 +49,7 @@ from appliance.state.results import (
     StateOptions,
 )
 from appliance.state.retention import RETENTION_KINDS
+from appliance.state.series_keys import key_of
 from appliance.state.span_deletes import delete_readings
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
@@ -137,6 +139,7 @@ class StateMachine(StateReads):
         tables.position = Position(index, term)
         tables.elapsed_ns = min(tables.elapsed_ns + message.elapsed_nano, ELAPSED_MAX)
         self._now = Now(tables.elapsed_ns, message.time_unix_nano)
+        tables.series.present.begin_entry(message.time_unix_nano)
         plain = OperationResult(Verdict.APPLIED, index, term)
         results: list[OperationResult] = []
         self._writes.reading_count = 0
@@ -324,7 +327,11 @@ class StateMachine(StateReads):
             return applier(operation)
         content = getattr(operation, kind).SerializeToString(deterministic=True)
         fingerprint = zlib.crc32(content, zlib.crc32(kind.encode()))
-        first_time = self._first_time(operation, fingerprint)
+        producers = self._tables.producers
+        subject = partial(_subject_of, operation, kind)
+        first_time = producers.find_first_time(
+            operation.producer_id, operation.sequence, fingerprint, token=operation.token, subject=subject
+        )
         if first_time is not None:
             return OperationResult(
                 Verdict.DUPLICATE,
@@ -335,7 +342,16 @@ class StateMachine(StateReads):
                 series_count=first_time.result if kind == "delete_series" else 0,
             )
         result = applier(operation)
-        self._mark(operation, fingerprint, result.mod_revision or int(result.deleted) or result.series_count)
+        kept = result.mod_revision or int(result.deleted) or result.series_count
+        producers.mark(
+            operation.producer_id,
+            operation.sequence,
+            fingerprint=fingerprint,
+            index=self.position.index,
+            result=kept,
+            token=operation.token,
+            subject=subject,
+        )
         return result
 
     def _took_effect(
@@ -348,18 +364,6 @@ class StateMachine(StateReads):
             mod_revision=mod_revision,
             deleted=deleted,
             series_count=series_count,
-        )
-
-    def _first_time(self, operation: command_pb2.Operation, fingerprint: int) -> FirstTime | None:
-        return self._tables.producers.find_first_time(operation.producer_id, operation.sequence, fingerprint)
-
-    def _mark(self, operation: command_pb2.Operation, fingerprint: int, result: int) -> None:
-        self._tables.producers.mark(
-            operation.producer_id,
-            operation.sequence,
-            fingerprint=fingerprint,
-            index=self.position.index,
-            result=result,
         )
 
     def _put(self, operation: command_pb2.Operation) -> OperationResult:
@@ -430,11 +434,17 @@ class StateMachine(StateReads):
         level = operation.raise_feature_level.level
         if level > self._options.feature_level_max:
             raise Fatal(_TOO_NEW.format(index=self.position.index))
-        self._tables.feature_level = max(self._tables.feature_level, level)
+        level_before = self._tables.feature_level
+        self._tables.feature_level = max(level_before, level)
+        if level_before < features.PRESENT_READINGS <= level:
+            self._tables.series.present.adopt_stored()
         return self._took_effect()
 
     def _delete_readings(self, operation: command_pb2.Operation) -> OperationResult:
+        series_count = self.series_count
         delete_readings(self._tables.series, operation.delete_readings)
+        if self.series_count < series_count and self.feature_level >= features.PRESENT_READINGS:
+            self._tables.alarms.series_deleted([operation.delete_readings.sensor], self._now)
         return self._took_effect()
 
     def _found(self, operation: command_pb2.Operation) -> OperationResult:
@@ -449,3 +459,10 @@ class StateMachine(StateReads):
         tables.configuration = founding_configuration(members, index=self.position.index)
         tables.configuration_changed = True
         return self._took_effect()
+
+
+def _subject_of(operation: command_pb2.Operation, kind: str) -> bytes:
+    """Return the key or the series that an operation changes. Empty for operations that need no right to one."""
+    if kind in ("put", "delete"):
+        return b"key " + str(getattr(operation, kind).key).encode()
+    return key_of(operation.set_series.sensor, operation.set_series.metric) if kind == "set_series" else b""

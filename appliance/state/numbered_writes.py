@@ -55,7 +55,9 @@ def with_numbers(table: SeriesTable, operation: command_pb2.Operation) -> comman
     rows = [row for row in found if row is not None]
     if len(set(rows)) < len(messages):
         return operation
-    numbered = command_pb2.Operation(producer_id=operation.producer_id, sequence=operation.sequence)
+    numbered = command_pb2.Operation(
+        producer_id=operation.producer_id, sequence=operation.sequence, token=operation.token
+    )
     if len(rows) == 1:
         one = numbered.write_one
         message = messages[0]
@@ -81,6 +83,7 @@ def with_names(operation: command_pb2.Operation, find_keys: FindKeys) -> command
     return command_pb2.Operation(
         producer_id=operation.producer_id,
         sequence=operation.sequence,
+        token=operation.token,
         write=command_pb2.WriteReadings(columns=columns),
     )
 

@@ -5,27 +5,43 @@ operation is not marked, so its retry is judged again.
 
 For the latest sequences (DETAILS_MAX at most), the index of the entry, a fingerprint of the content and the result
 are kept too. So the answer to a duplicate can name the first write, and other content is noticed. Producers are
-forgotten in the order of their last marked operation, which follows command time. Loop thread only.
+forgotten in the order of their last marked operation, which follows command time.
+
+From features.PRODUCERS_PER_TOKEN on, a producer has one record for each token with which it writes. So a token cannot
+use up the sequences of another. The records of other tokens only recognize a retry: the same sequence with the same
+content, for the same series or key. So a producer whose token is replaced still counts once. Loop thread only.
 """
 
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable
+from bisect import insort
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from hashlib import blake2b
+from types import MappingProxyType
 from typing import Final
 
 from appliance import limits
 from appliance.errors import InvalidArgument, SequenceReused, SequenceTooOld
+from appliance.state.access import TokenRecord
 from appliance.state.moment import Moments
 from appliance.state.names import check_name
 
 DETAILS_MIN: Final = 8
 DETAILS_MAX: Final = 256
-"""The most details of a producer, 12 to 20 bytes each. They are enough for the writes that one stream has in
+"""The most details of a producer, 12 to 28 bytes each. They are enough for the writes that one stream has in
 flight."""
 
 WINDOW_MASK: Final = (1 << (limits.PRODUCER_WINDOW + 1)) - 1
+
+_SEPARATOR: Final = "*"
+"""The character between the producer and the token in the key of a record. No name holds it."""
+
+_NO_TOKENS: Final[Mapping[str, TokenRecord]] = MappingProxyType({})
+
+Subject = Callable[[], bytes]
+"""Returns the name of the first series or the key that an operation changes. Its token had the right to that."""
 
 assert DETAILS_MAX >= limits.STREAM_IN_FLIGHT_MAX
 
@@ -46,9 +62,11 @@ class Producer:
     `indexes`, `fingerprints` and `results` are ring buffers over the latest `details_size` sequences, at the slot
     `sequence % details_size`. A slot is valid only if the sequence's bit is set and its index is not 0. Index 0
     means that it was marked while the ring was smaller. `results` is empty until the first result other than 0.
+    `subjects` is another such ring, with the digest of each Subject. It is empty for a producer without a token.
+    `producer_id` is the `producer_key`.
     """
 
-    __slots__ = ("bits", "fingerprints", "highest", "indexes", "producer_id", "results", "used")
+    __slots__ = ("bits", "fingerprints", "highest", "indexes", "producer_id", "results", "subjects", "used")
 
     def __init__(self, producer_id: str) -> None:
         self.producer_id = producer_id
@@ -58,10 +76,28 @@ class Producer:
         self.indexes = array("Q", bytes(8 * DETAILS_MIN))
         self.fingerprints = array("I", bytes(4 * DETAILS_MIN))
         self.results = array("Q")
+        self.subjects = array("Q")
 
     @property
     def details_size(self) -> int:
         return len(self.indexes)
+
+    @property
+    def _name(self) -> str:
+        return self.producer_id.partition(_SEPARATOR)[0]
+
+    def has_subject(self, sequence: int, subject: int, *, is_replaced: bool) -> bool:
+        """Return whether an applied sequence can be an operation on this subject that another token repeats.
+
+        The content of an old sequence is no longer known. It counts only if its token is gone (is_replaced), and
+        wrote to the subject too.
+        """
+        if not self.subjects:
+            return True
+        slot = sequence % self.details_size
+        if self.highest - sequence < self.details_size and self.indexes[slot]:
+            return self.subjects[slot] == subject
+        return is_replaced and subject in self.subjects
 
     def is_seen(self, sequence: int) -> bool:
         """Return whether a sequence was applied. Raises SequenceTooOld below the window."""
@@ -70,7 +106,7 @@ class Producer:
             return False
         if below > limits.PRODUCER_WINDOW:
             raise SequenceTooOld(
-                f"sequence {sequence} of producer {self.producer_id} is more than {limits.PRODUCER_WINDOW} "
+                f"sequence {sequence} of producer {self._name} is more than {limits.PRODUCER_WINDOW} "
                 f"below its highest, {self.highest}: whether it was applied is no longer known"
             )
         return bool(self.bits >> below & 1)
@@ -90,12 +126,12 @@ class Producer:
         known = self.fingerprints[slot]
         if known != fingerprint and (fingerprint_before is None or known != fingerprint_before()):
             raise SequenceReused(
-                f"sequence {sequence} of producer {self.producer_id} was applied before with other content "
+                f"sequence {sequence} of producer {self._name} was applied before with other content "
                 f"(index {self.indexes[slot]}): nothing was written; use a higher sequence"
             )
         return FirstTime(self.indexes[slot], self.results[slot] if self.results else 0)
 
-    def mark(self, sequence: int, *, fingerprint: int, index: int, result: int) -> None:
+    def mark(self, sequence: int, *, fingerprint: int, index: int, result: int, subject: int = 0) -> None:
         above = sequence - self.highest
         if above > 0:
             # No bits remain after a gap larger than the window. The shift must not grow with the gap.
@@ -116,29 +152,42 @@ class Producer:
             self.results = array("Q", bytes(8 * size))
         if self.results:
             self.results[slot] = result
+        if subject:
+            self.subjects = self.subjects or array("Q", bytes(8 * size))
+            self.subjects[slot] = subject
 
     def _grow(self) -> None:
         old = self.details_size
         indexes = self.indexes
         fingerprints = self.fingerprints
         results = self.results
+        subjects = self.subjects
         self.indexes = array("Q", bytes(16 * old))
         self.fingerprints = array("I", bytes(8 * old))
         self.results = array("Q", bytes(16 * old)) if results else array("Q")
+        self.subjects = array("Q", bytes(16 * old)) if subjects else array("Q")
         for sequence in range(max(self.highest - old + 1, 1), self.highest + 1):
             slot = sequence % (2 * old)
             self.indexes[slot] = indexes[sequence % old]
             self.fingerprints[slot] = fingerprints[sequence % old]
             if results:
                 self.results[slot] = results[sequence % old]
+            if subjects:
+                self.subjects[slot] = subjects[sequence % old]
 
 
 class ProducerTable:
-    """All producers. records is ordered by use, the longest unused first. Other modules only read it."""
+    """All producers, by `producer_key`. records is ordered by use, the longest unused first. Others only read it."""
 
-    def __init__(self, producers_max: int) -> None:
+    def __init__(self, producers_max: int, tokens: Mapping[str, TokenRecord] = _NO_TOKENS) -> None:
+        """Make an empty table. tokens: those of the state, by name."""
         self._producers_max = producers_max
+        self._tokens = tokens
+        self.is_per_token = False
         self.records: dict[str, Producer] = {}
+        self._tokens_of: dict[str, list[str]] = {}
+        """The tokens that have a record, sorted, by the id of the producer."""
+
         self.uses = 0
         self.dirty: set[str] = set()
         self.moments: Moments[Producer] = Moments()
@@ -150,13 +199,28 @@ class ProducerTable:
     def load(self, producers: list[Producer]) -> None:
         """Load the records of a checkpoint."""
         for producer in sorted(producers, key=lambda producer: producer.used):
-            self.records[producer.producer_id] = producer
+            self._add(producer)
 
     def changed(self) -> tuple[list[Producer], list[str]]:
-        """Return the changed producers, and the ids of those that were forgotten."""
+        """Return the changed producers, and the keys of those that were forgotten."""
         records = self.records
-        changed = [records[producer_id] for producer_id in self.dirty if producer_id in records]
-        return changed, sorted(producer_id for producer_id in self.dirty if producer_id not in records)
+        changed = [records[key] for key in self.dirty if key in records]
+        return changed, sorted(key for key in self.dirty if key not in records)
+
+    def highest(self, producer_id: str, token: str) -> int:
+        """Return the highest sequence of a producer that writes with this token, or 0.
+
+        Until the token has written, the token that it may have replaced answers: the one that wrote last of those
+        that were revoked or have the same rights. A caller without a token may see them all.
+        """
+        if (own := self.records.get(producer_key(producer_id, token))) is not None:
+            return own.highest
+        earlier = [
+            producer
+            for other, producer in self._others(producer_id, token)
+            if not token or other not in self._tokens or self._rights(other) == self._rights(token)
+        ]
+        return max(earlier, key=lambda producer: producer.used).highest if earlier else 0
 
     def find_first_time(
         self,
@@ -164,34 +228,100 @@ class ProducerTable:
         sequence: int,
         fingerprint: int,
         fingerprint_before: Callable[[], int] | None = None,
+        *,
+        token: str = "",
+        subject: Subject = bytes,
     ) -> FirstTime | None:
         """Return the first operation with this sequence, or None if it was not applied yet.
 
         Raises NotApplied if the operation must not be applied. fingerprint_before: see `first_time`.
         """
-        producer = self.records.get(producer_id)
-        if producer is None:
+        token = token if self.is_per_token else ""
+        own = self.records.get(producer_key(producer_id, token))
+        if own is None:
             check_name("producer_id", producer_id)
+        elif own.is_seen(sequence):
+            return own.first_time(sequence, fingerprint, fingerprint_before)
+        if not token and producer_id not in self._tokens_of:
             return None
-        if not producer.is_seen(sequence):
-            return None
-        return producer.first_time(sequence, fingerprint, fingerprint_before)
+        for other, producer in self._others(producer_id, token):
+            try:
+                if producer.is_seen(sequence) and producer.has_subject(
+                    sequence, _digest(subject()), is_replaced=other not in self._tokens
+                ):
+                    return producer.first_time(sequence, fingerprint, fingerprint_before)
+            except (SequenceReused, SequenceTooOld):
+                # The sequences of another token never refuse an operation.
+                continue
+        return None
 
-    def mark(self, producer_id: str, sequence: int, *, fingerprint: int, index: int, result: int) -> None:
+    def mark(
+        self,
+        producer_id: str,
+        sequence: int,
+        *,
+        fingerprint: int,
+        index: int,
+        result: int,
+        token: str = "",
+        subject: Subject = bytes,
+    ) -> None:
         """Mark an operation that took effect. May forget the producer that was silent longest."""
-        producer = self.records.pop(producer_id, None)
+        token = token if self.is_per_token else ""
+        key = producer_key(producer_id, token)
+        producer = self.records.pop(key, None)
         if producer is None:
-            producer = Producer(producer_id)
+            producer = Producer(key)
             if self.is_full:
-                longest_silent = next(iter(self.records))
-                del self.records[longest_silent]
-                self.dirty.add(longest_silent)
+                self._forget(next(iter(self.records)))
+            self._add(producer)
         self.moments.before_change(producer)
-        self.records[producer_id] = producer
+        self.records[key] = producer
         self.uses += 1
         producer.used = self.uses
-        producer.mark(sequence, fingerprint=fingerprint, index=index, result=result)
-        self.dirty.add(producer_id)
+        producer.mark(
+            sequence,
+            fingerprint=fingerprint,
+            index=index,
+            result=result,
+            subject=_digest(subject()) if token else 0,
+        )
+        self.dirty.add(key)
+
+    def _others(self, producer_id: str, token: str) -> Iterator[tuple[str, Producer]]:
+        """Yield the records of a producer under other tokens, or under none, each with the name of its token."""
+        for other in ("", *self._tokens_of.get(producer_id, ())):
+            if other != token and (producer := self.records.get(producer_key(producer_id, other))):
+                yield other, producer
+
+    def _rights(self, token: str) -> tuple[set[str], set[str]] | None:
+        record = self._tokens.get(token)
+        return None if record is None else (set(record.write), set(record.key_write))
+
+    def _add(self, producer: Producer) -> None:
+        self.records[producer.producer_id] = producer
+        producer_id, _, token = producer.producer_id.partition(_SEPARATOR)
+        if token:
+            insort(self._tokens_of.setdefault(producer_id, []), token)
+
+    def _forget(self, key: str) -> None:
+        del self.records[key]
+        self.dirty.add(key)
+        producer_id, _, token = key.partition(_SEPARATOR)
+        if token:
+            self._tokens_of[producer_id].remove(token)
+            if not self._tokens_of[producer_id]:
+                del self._tokens_of[producer_id]
+
+
+def producer_key(producer_id: str, token: str) -> str:
+    """Return the key of the record of a producer that writes with this token, or with none."""
+    return producer_id + _SEPARATOR + token if token else producer_id
+
+
+def _digest(subject: bytes) -> int:
+    """Return 64 bits that a client cannot make equal for two names, as it can with a CRC. Never 0."""
+    return int.from_bytes(blake2b(subject, digest_size=8).digest(), "big") or 1
 
 
 def check_sequence(producer_id: str, sequence: int) -> bool:

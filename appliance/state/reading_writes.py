@@ -22,9 +22,9 @@ from appliance.state.fingerprints import (
     fingerprint_write,
 )
 from appliance.state.listed_writes import decode_readings
-from appliance.state.producers import check_sequence
+from appliance.state.producers import Subject, check_sequence
 from appliance.state.results import OperationResult
-from appliance.state.series_keys import names_of
+from appliance.state.series_keys import SeriesKey, key_of, names_of
 from appliance.state.series_table import decode_write, is_lone
 from appliance.state.tables import Tables
 from raftberry.internal.v1 import command_pb2
@@ -51,9 +51,10 @@ class ReadingWrites:
             self._tables.series.write(columns)
             self.reading_count += sum(message.count for message, _ in columns)
 
-        return self._once(operation, plain, lambda: fingerprint_write(columns), None, apply) or self._judged(
-            write, plain, now
+        duplicate = self._once(
+            operation, plain, lambda: fingerprint_write(columns), None, partial(_first_key, write), apply
         )
+        return duplicate or self._judged(write, plain, now)
 
     def _write_lone(
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
@@ -72,6 +73,7 @@ class ReadingWrites:
             plain,
             lambda: fingerprint_columns(write) if is_list else fingerprint_lone(write),
             (lambda: fingerprint_lone(write)) if is_list else None,
+            partial(_first_key, write),
             apply,
         )
         return duplicate or self._judged(write, plain, now)
@@ -88,7 +90,7 @@ class ReadingWrites:
         if operation.sequence:
             fingerprint = partial(fingerprint_singles, [key], bytes([one.series & 1]), value)
             apply = partial(self._store_one, row, one.time_unix_nano, value)
-            if duplicate := self._once(operation, plain, fingerprint, None, apply):
+            if duplicate := self._once(operation, plain, fingerprint, None, lambda: key, apply):
                 return duplicate
         else:
             self._store_one(row, one.time_unix_nano, value)
@@ -114,6 +116,7 @@ class ReadingWrites:
             plain,
             lambda: fingerprint_list(found.checksum, write.values),
             lambda: fingerprint_singles(found.keys(), found.kinds, write.values),
+            lambda: series.facts.keys[found.rows[0]],
             apply,
         )
         if duplicate is not None:
@@ -132,6 +135,7 @@ class ReadingWrites:
         plain: OperationResult,
         fingerprint: Callable[[], int],
         earlier_fingerprint: Callable[[], int] | None,
+        subject: Subject,
         apply: Callable[[], None],
     ) -> OperationResult | None:
         """Apply a write unless it was applied before, as its producer's sequence shows.
@@ -145,11 +149,22 @@ class ReadingWrites:
             return None
         producers = self._tables.producers
         checksum = fingerprint()
-        first_time = producers.find_first_time(producer_id, sequence, checksum, earlier_fingerprint)
+        token = operation.token
+        first_time = producers.find_first_time(
+            producer_id, sequence, checksum, earlier_fingerprint, token=token, subject=subject
+        )
         if first_time is not None:
             return OperationResult(Verdict.DUPLICATE, first_time.index, plain.term)
         apply()
-        producers.mark(producer_id, sequence, fingerprint=checksum, index=plain.index, result=0)
+        producers.mark(
+            producer_id,
+            sequence,
+            fingerprint=checksum,
+            index=plain.index,
+            result=0,
+            token=token,
+            subject=subject,
+        )
         return None
 
     def _judged(self, write: command_pb2.WriteReadings, plain: OperationResult, now: Now) -> OperationResult:
@@ -157,3 +172,7 @@ class ReadingWrites:
         if self._tables.alarms.rules:
             self._tables.alarms.written([(one.sensor, one.metric) for one in write.columns], now)
         return plain
+
+
+def _first_key(write: command_pb2.WriteReadings) -> SeriesKey:
+    return key_of(write.columns[0].sensor, write.columns[0].metric)

@@ -112,17 +112,16 @@ class StateReads:
         retention = self._tables.retention
         return Survey(list(table.rows), table.by_key, retention.droppable_before)
 
-    def producer_highest(self, producer_id: str) -> int:
-        """Return the highest sequence that took effect, or 0 if the producer is not known."""
-        producer = self._tables.producers.records.get(producer_id)
-        return producer.highest if producer else 0
+    def producer_highest(self, producer_id: str, token: str = "") -> int:
+        """Return the highest sequence that took effect, or 0 if the producer is not known. token: the caller's."""
+        return self._tables.producers.highest(producer_id, token)
 
-    def remembers_producer(self, producer_id: str) -> bool:
-        """Return whether earlier writes of this producer would be known.
+    def remembers_producer(self, key: str) -> bool:
+        """Return whether earlier writes of a producer would be known. key: its `producer_key`.
 
         They are if the producer is known, or if no producer was ever forgotten.
         """
-        return producer_id in self._tables.producers.records or not self._tables.producers.is_full
+        return key in self._tables.producers.records or not self._tables.producers.is_full
 
     def key(self, key: str) -> KeyRecord | None:
         return self._tables.keys.records.get(key)

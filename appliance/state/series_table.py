@@ -36,6 +36,7 @@ from appliance.state.facts import (
 )
 from appliance.state.head import CHUNK_READINGS_MIN, Bits, Rows, bits_of
 from appliance.state.names import check_name, check_pattern, is_pattern, matcher
+from appliance.state.present_readings import PresentReadings
 from appliance.state.results import StateOptions
 from appliance.state.series import Series
 from appliance.state.series_keys import Names, SeriesKey, key_of, names_of
@@ -93,6 +94,7 @@ class SeriesTable:
         self.rows: dict[SeriesKey, int] = {}
         self.facts = Facts()
         self.lists = SeriesLists(self.facts)
+        self.present = PresentReadings(self.facts)
         self.next_id = 1
         self.reading_count = 0
         self.stored = Stored()
@@ -246,6 +248,7 @@ class SeriesTable:
     def _write_rows(self, rows: Rows, where: Rows | slice, times: Times, bits: Bits) -> None:
         """Write one reading for each row. where: the same rows, or a slice, which is several times as fast."""
         facts = self.facts
+        self.present.before_rows(rows, where, times, bits)
         facts.before_changes(rows)
         facts.head.append(rows, times, bits)
         facts.changed[where] = True
@@ -272,6 +275,7 @@ class SeriesTable:
     def write_one(self, row: int, time: int, bits: int) -> None:
         """Write one reading of a series that has a kind."""
         facts = self.facts
+        self.present.before_one(row, time, bits)
         facts.before_change(row)
         facts.head.append_one(row, time, bits)
         facts.changed[row] = True
@@ -288,6 +292,7 @@ class SeriesTable:
     def _note_written(self, row: int, times: Times, bits: Bits, span: Span) -> None:
         """Update the figures of a row from `_writable`."""
         facts = self.facts
+        self.present.before_series(row, times, bits, span)
         count = len(times)
         min_time, max_time = span
         place = count - 1
@@ -327,6 +332,7 @@ class SeriesTable:
         row = series.row
         facts.first_time[row], facts.last_time[row], facts.last_bits[row] = ends
         facts.written_from[row] = min(facts.written_from[row], span.first)
+        self.present.after_delete(series, span)
 
     def _cut(self, series: Series, span: Span) -> None:
         self.begin_change(series)
@@ -377,6 +383,7 @@ class SeriesTable:
         rows = np.array([self.rows.pop(key) for key in keys], np.intp)
         numbers = self.facts.array[NUMBER][rows].tolist()
         self.limit.remove(keys)
+        self.present.forget(numbers)
         self.dropped.extend(numbers)
         self.deleted.extend(zip(numbers, keys, strict=True))
         self.lists.forget()

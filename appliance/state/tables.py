@@ -26,12 +26,12 @@ class Tables:
         self.elapsed_ns = 0
         self.series = SeriesTable(options)
         self.keys = KeyTable(options)
-        self.producers = ProducerTable(options.producers_max)
+        self.access = AccessTable()
+        self.producers = ProducerTable(options.producers_max, self.access.tokens)
         self.outcomes = OutcomeTable()
         self.gone = GoneSeries()
         self.configuration = Configuration()
         self.configuration_changed = False
-        self.access = AccessTable()
         self.feature_level = features.FIRST
         self.retention = Retention(self.series)
         self.alarms = AlarmTable(self.series)
@@ -44,3 +44,5 @@ class Tables:
     def feature_level(self, level: int) -> None:
         self._feature_level = level
         self.series.limit.set_feature_level(level)
+        self.series.present.is_enabled = level >= features.PRESENT_READINGS
+        self.producers.is_per_token = level >= features.PRODUCERS_PER_TOKEN

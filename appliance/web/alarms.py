@@ -22,11 +22,13 @@ from appliance.state.alarm_rules import Rule
 from appliance.state.alarm_watches import Watch
 from appliance.state.alarm_words import number_text
 from appliance.state.names import matcher
+from appliance.state.present_readings import Reading
+from appliance.state.series import Series
 from appliance.web.names import Name
 from appliance.web.port import Node
 from appliance.web.session import BODY_BYTES_MAX, Sessions
 from appliance.web.sliced import ROWS_AT_ONCE, in_order, slices
-from appliance.web.values import NS_PER_MS, newest_reading
+from appliance.web.values import NS_PER_MS, as_json_number
 
 SHOWN_MAX: Final = 100
 LOOK_AGAIN_S: Final = 1.0
@@ -99,6 +101,13 @@ class Alarms:
             "silent_ms": min(spans) // NS_PER_MS if spans else None,
         }
 
+    def present_reading(self, series: Series | None) -> dict[str, Any]:
+        """Return the value and the time of the newest reading outside the future. Empty if there is none."""
+        present = self._node.state.alarms.present_of(series)
+        if present is None:
+            return {}
+        return {"value": as_json_number(present.value), "time_ms": present.time / NS_PER_MS}
+
     def limits_of(self, name: Name) -> list[dict[str, Any]]:
         """Return the condition and the limit of each alarm that watches values of the series."""
         return [
@@ -126,18 +135,33 @@ class Alarms:
         unit = series.unit if series else ""
         condition = rule.condition.name.lower()
         limit = f" {number_text(rule.limit)} {unit}".rstrip()
+        present = self._node.state.alarms.present_of(series)
         return {
             "alarm": alarm,
             "sensor": sensor,
             "metric": metric,
-            "value": newest_reading(series).get("value"),
+            "value": None if present is None else as_json_number(present.value),
             "unit": unit,
             "condition": condition,
             "limit": None if rule.is_silence else rule.limit,
             "text": condition if rule.is_silence else f"{condition}{limit}",
-            "since_ms": watch.since_unix_ns / NS_PER_MS,
+            "since_ms": watch.shown_since_unix_ns / NS_PER_MS,
+            "phase": _phase(watch, present),
             "muted": watch.is_muted(elapsed_ns),
         }
+
+
+def _phase(watch: Watch, present: Reading | None) -> str:
+    """Return what is true of a ringing alarm now.
+
+    bad: its condition holds. was_bad: the value is NaN, or between the limit and `until`. recovering: it is good, but
+    not for long enough. never_heard: the silent sensor has no readings.
+    """
+    if watch.is_recovering:
+        return "recovering"
+    if watch.rule.is_silence:
+        return "never_heard" if watch.is_never_heard else "bad"
+    return "bad" if present is not None and watch.rule.is_bad(present.value, was_bad=False) else "was_bad"
 
 
 def _means(rule: Rule, metric: str) -> bool:

@@ -19,7 +19,6 @@ from appliance.web.alarms import Alarms
 from appliance.web.names import GroupedNames, Name, Names, group_of
 from appliance.web.parameters import series_names, whole
 from appliance.web.port import Node
-from appliance.web.values import newest_reading
 
 GROUPS_MAX: Final = 30
 ROWS_MAX: Final = 6
@@ -79,15 +78,14 @@ def _rows(node: Node, alarms: Alarms, names: Sequence[Name]) -> list[dict[str, A
 
 
 def _row(node: Node, alarms: Alarms, name: Name) -> dict[str, Any] | None:
-    """Return a series with its newest reading. None if the series was deleted or has no reading."""
+    """Return a series with its newest reading outside the future. None if it was deleted or has no reading."""
     series = node.state.find_series(*name)
-    reading = newest_reading(series)
-    if series is None or not reading:
+    if series is None or series.integer is None:
         return None
     return {
         "sensor": name[0],
         "metric": name[1],
         "unit": series.unit,
-        **reading,
+        **alarms.present_reading(series),
         **alarms.of_series(name),
     }

@@ -17,6 +17,7 @@ from appliance.node.status.observing import Observer
 from appliance.node.status.status import NodeStatus
 from appliance.state import QueryChunk, QuerySpec, SeriesInfo
 from appliance.state.alarm_watches import Watch, WatchKey
+from appliance.state.present_readings import Reading
 from appliance.state.series import Series
 from raftberry.internal.v1 import command_pb2
 
@@ -31,6 +32,7 @@ class QueryResult(Protocol):
 class AlarmTable(Protocol):
     @property
     def watches(self) -> Mapping[WatchKey, Watch]: ...
+    def present_of(self, series: Series | None) -> Reading | None: ...
 
 
 class State(Protocol):

@@ -1,4 +1,4 @@
-"""A household with alarms: a sensor that is good, bad or silent, and a phone that is sometimes out of reach.
+"""A household with alarms: a sensor that is good, bad, silent or wrongly dated, and an unreliable phone.
 
 Everything runs on simulated time. checkers/alarms.py examines which messages the phone took, and from which process.
 """
@@ -13,6 +13,7 @@ from functools import partial
 
 import numpy as np
 
+from appliance import features
 from appliance.errors import NotApplied
 from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
 from appliance.node.writes.outcome import Outcome
@@ -22,7 +23,7 @@ from appliance.state.alarm_rules import Condition, Rule, Target
 from appliance.state.operations import encode_columns, write_readings
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.node import Machine, Process
-from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Schedule
+from tests.simulation.schedule import EPOCH_NS, MILLISECOND_NS, SECOND_NS, Schedule
 
 SENSOR = "attic"
 LIMIT = 3 * 10**9
@@ -33,6 +34,13 @@ TARGET = Target("phone", "json", "http://phone.example/")
 HOT = Rule("hot", SENSOR, "temperature", Condition.ABOVE, LIMIT, LIMIT, 300 * MILLISECOND_NS)
 QUIET = Rule("quiet", SENSOR, "*", Condition.SILENT, for_ns=1_200 * MILLISECOND_NS)
 PRODUCER = "household"
+TOKENS = ("old", "new")
+"""The tokens of the sensor. It repeats some writes with the other one."""
+
+NEIGHBOUR = "neighbour"
+"""A sensor and its token. It uses the household's producer, with the highest sequences."""
+
+DAY_NS = 86_400 * SECOND_NS
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +134,7 @@ class Household:
         self._sequence = 0
         self._phase = "good"
         self._phase_ends_ns = 0
+        self._time = EPOCH_NS
         self.is_stopped = False
         self.is_resting = False
         """True while the sensor writes nothing."""
@@ -164,26 +173,50 @@ class Household:
             return
         now_ns = self._schedule.now_ns
         if now_ns >= self._phase_ends_ns:
-            self._phase = self._rng.choice(("good", "bad", "bad", "silent"))
+            self._phase = self._rng.choice(("good", "bad", "bad", "silent", "misdated"))
             self._phase_ends_ns = now_ns + self._rng.randint(300, 2_500) * MILLISECOND_NS
         if self._phase != "silent" and not self.is_resting:
-            value = self._sequence + (LIMIT + 10**9 if self._phase == "bad" else 2 * 10**9)
-            columns = encode_columns(
-                SENSOR, "temperature", np.array([now_ns], "<i8"), np.array([value], "<i8"), integer=True
-            )
-            operation = write_readings([columns])
-            self._number(operation, value)
-            self._submit(operation, lambda _: None)
+            self._write_reading()
         self._schedule.after(self._rng.randint(50, 250) * MILLISECOND_NS, self._write)
+
+    def _write_reading(self) -> None:
+        """Write a reading of now. A misdated one is old, repeats the last time, or is of the future."""
+        rng = self._rng
+        now = EPOCH_NS + self._schedule.now_ns
+        if self._phase == "misdated":
+            time = rng.choice((now - DAY_NS, self._time, now + DAY_NS, now + 3_650 * DAY_NS))
+            is_bad = rng.random() < 0.5
+        else:
+            time = self._time = now
+            is_bad = self._phase == "bad"
+        value = self._sequence + (LIMIT + 10**9 if is_bad else 2 * 10**9)
+        operation = _reading(SENSOR, time, value)
+        self._number(operation, value)
+        for token in rng.sample(TOKENS, rng.choice((1, 1, 1, 2))):
+            with_token = command_pb2.Operation(token=token)
+            with_token.MergeFrom(operation)
+            self._submit(with_token, lambda _: None)
+        if rng.random() < 0.05:
+            foreign = _reading(NEIGHBOUR, now, value)
+            foreign.producer_id, foreign.sequence, foreign.token = PRODUCER, 2**63 + self._sequence, NEIGHBOUR
+            self._by_sequence[PRODUCER, foreign.sequence] = foreign.sequence
+            self._submit(foreign, lambda _: None, level=features.PRODUCERS_PER_TOKEN)
 
     def _number(self, operation: command_pb2.Operation, identity: int) -> None:
         self._sequence += 1
         operation.producer_id, operation.sequence = PRODUCER, self._sequence
         self._by_sequence[PRODUCER, self._sequence] = identity + self._sequence
 
-    def _submit(self, operation: command_pb2.Operation, done: Callable[[Outcome], None]) -> None:
+    def _submit(
+        self,
+        operation: command_pb2.Operation,
+        done: Callable[[Outcome], None],
+        *,
+        level: int = features.FIRST,
+    ) -> None:
+        """Send an operation to any node, if that has applied this feature level."""
         process = self._rng.choice(self._machines).process
-        if process is None:
+        if process is None or process.core.state.feature_level < level:
             done(NotApplied("connection refused"))
             return
         is_told = False
@@ -205,3 +238,8 @@ class Household:
             process.call(submit)
         # A process that died or was paused does not answer.
         self._schedule.after(3 * SECOND_NS, lambda: tell(NotApplied("no answer")))
+
+
+def _reading(sensor: str, time: int, value: int) -> command_pb2.Operation:
+    times, values = np.array([time], "<i8"), np.array([value], "<i8")
+    return write_readings([encode_columns(sensor, "temperature", times, values, integer=True)])

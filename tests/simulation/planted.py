@@ -68,8 +68,8 @@ def producer_checkpoint(patch: Patch) -> None:
         patch,
         ProducerTable,
         "mark",
-        "    self.dirty.add(producer_id)\n",
-        "    if producer.bits == 1:\n        self.dirty.add(producer_id)\n",
+        "    self.dirty.add(key)\n",
+        "    if producer.bits == 1:\n        self.dirty.add(key)\n",
     )
 
 

@@ -9,7 +9,7 @@ from typing import Final
 from appliance.node.upkeep.alarms import AlarmKeeper
 from appliance.node.upkeep.notices import NoticeDelivery
 from appliance.node.upkeep.sender_protocol import Message
-from appliance.state import alarm_operations, alarm_watches
+from appliance.state import alarm_operations, alarm_watches, present_readings, producers
 from appliance.state.alarms import AlarmTable
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.household import QUIET
@@ -83,8 +83,26 @@ def outage_taken_for_silence(patch: Patch) -> None:
     mutate(patch, AlarmKeeper, "cycle", "silences_from_ns=elapsed_ns - majority_for_ns", "silences_from_ns=0")
 
 
+def future_taken_for_present(patch: Patch) -> None:
+    """Let alarms judge readings of the future."""
+    patch.setattr(present_readings, "FUTURE_AFTER_NS", 1 << 61)
+
+
+def present_lost_at_a_restart(patch: Patch) -> None:
+    """Forget at a restart which series have a reading of the future."""
+    patch.setattr(present_readings.PresentReadings, "load", lambda *_: None)
+
+
+def one_producer_for_all_tokens(patch: Patch) -> None:
+    """Let all tokens share the sequences of a producer."""
+    patch.setattr(producers, "producer_key", lambda producer_id, _: producer_id)
+
+
 ALARM_BUGS: Final[dict[Plant, set[str]]] = {
     time_lost_at_a_restart: {"alarm", "alarm_in_time", "state_hash"},
+    future_taken_for_present: {"alarm"},
+    present_lost_at_a_restart: {"alarm", "state_hash"},
+    one_producer_for_all_tokens: {"own_sequences"},
     everybody_sends: {"message_once"},
     sent_before_the_commit: {"message_is_committed", "message_once"},
     no_wait_for_reports: {"message_once"},

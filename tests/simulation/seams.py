@@ -17,7 +17,7 @@ import pysyncobj.syncobj as syncobj
 
 from appliance import limits
 from appliance.consensus import deferral, flow, log, snapshot_chunks
-from appliance.node.upkeep import alarms, log_sizes, notice_queue, notices
+from appliance.node.upkeep import alarms, log_sizes, node_problems, notice_queue, notices
 from appliance.node.writes import batch, forwarding, proposals
 from appliance.state import alarm_watches, facts
 from appliance.state.facts import GROUP_BITS, GROUPS_PER_TURN, FrozenFacts
@@ -50,6 +50,10 @@ ALARM_TIMES: Sizes = (
     (alarm_watches, "END_AFTER_MIN_NS", 400_000_000),
     (alarm_watches, "ENTRY_EVERY_MIN_NS", 200_000_000),
     (alarms, "OUTAGE_NS", 2_000_000_000),
+    (node_problems, "LOOK_EVERY_NS", 200_000_000),
+    (node_problems, "TELL_AFTER_NS", 3_000_000_000),
+    (node_problems, "ANSWERS_WITHIN_NS", 1_000_000_000),
+    (node_problems, "END_AFTER_NS", 1_000_000_000),
     (notice_queue, "NEXT_AFTER_NS", 300_000_000),
     (notice_queue, "RETRY_MIN_NS", 200_000_000),
     (notice_queue, "RETRY_MAX_NS", 1_000_000_000),

@@ -23,7 +23,8 @@ def test_a_sample_of_seeds_passes_every_checker() -> None:
     summary = Summary()
     for _, summary in run_swarm((Plan(seed, has_alarms=True) for seed in SAMPLE), jobs=2):
         assert not summary.failures, [(report.seed, report.failure) for report in summary.failures]
-    expected = ("hot_began", "hot_ended", "quiet_began", "quiet_ended", "messages", "messages_twice")
+    expected = ["hot_began", "hot_ended", "quiet_began", "quiet_ended", "messages", "messages_twice"]
+    expected += ["future_ignored", "nodes_began", "nodes_ended"]
     assert [name for name in expected if not summary.counts[f"alarm_{name}"]] == []
 
 

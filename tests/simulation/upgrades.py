@@ -2,6 +2,8 @@
 
 The earlier version has the state machine of tests/state/objects: it applies, stores and sends snapshots in its own
 way. The rest of its node is today's. `script/test-upgrade` runs whole versions, on real processes.
+
+That version has no alarms. So a world with alarms begins with today's state machine at the level before the newest.
 """
 
 from __future__ import annotations
@@ -69,7 +71,10 @@ class Upgrades:
         rng: random.Random,
         restart: Callable[[Machine], None],
         counts: Counter[str],
+        *,
+        has_alarms: bool = False,
     ) -> None:
+        self._earlier_level = features.LEVEL - 1 if has_alarms else EARLIER_LEVEL
         self._machines = machines
         self._schedule = schedule
         self._rng = rng
@@ -79,7 +84,7 @@ class Upgrades:
     def begin(self) -> None:
         """Give all machines the earlier version. Call it before they start."""
         for machine in self._machines:
-            self._install(machine, EARLIER_LEVEL)
+            self._install(machine, self._earlier_level)
         self._last = self._rng.choice(self._machines)
         """The machine that is upgraded last. While it is a member, the cluster's level cannot rise."""
 
@@ -100,7 +105,7 @@ class Upgrades:
         upgraded = [machine for machine in others if not _is_earlier(machine)]
         if upgraded and self._is_level_held() and self._rng.random() < 0.25:
             self._counts["downgrades"] += 1
-            self._install(self._rng.choice(upgraded), EARLIER_LEVEL)
+            self._install(self._rng.choice(upgraded), self._earlier_level)
         else:
             self._counts["upgrades"] += 1
             self._install(self._rng.choice([*filter(_is_earlier, others)] or [self._last]), features.LEVEL)
@@ -122,4 +127,4 @@ class Upgrades:
 
 
 def _is_earlier(machine: Machine) -> bool:
-    return machine.cluster.state.feature_level_max == EARLIER_LEVEL
+    return machine.cluster.state.feature_level_max < features.LEVEL

@@ -171,7 +171,12 @@ class World:
             only=plan.kinds,
         )
         self.upgrades = Upgrades(
-            self.machines, self.schedule, self._rng("upgrades"), self.restart, self.counts
+            self.machines,
+            self.schedule,
+            self._rng("upgrades"),
+            self.restart,
+            self.counts,
+            has_alarms=plan.has_alarms,
         )
         client_count = rng.randint(3, 9)
         burst_max = rng.choice((2, 4, 8, 16))

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from appliance import features
 from appliance.model import Verdict
 from appliance.state import Applied
 from appliance.state.alarm_operations import set_alarm, set_alarm_target, turn_alarms
 from appliance.state.alarm_rules import Condition, Rule, Target
+from appliance.state.operations import encode_command, raise_feature_level
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
 
 SECOND = 10**9
 MINUTE = 60 * SECOND
+NOW = 1_800_000_000 * SECOND
+YEAR_2036 = 2_085_978_496 * SECOND
 LEADER = 7
 FREEZER = Rule("freezer", "freezer", "temperature", Condition.ABOVE, -10.0, -12.0, 10 * MINUTE)
 SILENT = Rule("greenhouse", "greenhouse", "*", Condition.SILENT, for_ns=15 * MINUTE)
@@ -44,3 +48,23 @@ class Home(Cluster):
             if review.due:
                 self.done(self.apply(turn_alarms(review.due, LEADER)))
         return [event for number, event in self.state.alarms.events.by_id.items() if number not in before]
+
+
+class DatedHome(Home):
+    """A home at a feature level, whose entries have the time `unix_ns`. It begins at NOW."""
+
+    def __init__(self, *rules: Rule, level: int = features.LEVEL) -> None:
+        self.unix_ns = NOW
+        super().__init__()
+        self.done(self.apply(raise_feature_level(level), *map(set_alarm, rules)))
+
+    def apply(self, *operations: command_pb2.Operation, elapsed_ns: int = 0) -> Applied:
+        self.unix_ns += elapsed_ns
+        index = self.state.position.index + 1
+        self.commands[index] = encode_command(
+            operations, time_unix_nano=self.unix_ns, elapsed_nano=elapsed_ns
+        )
+        return self.state.apply(index, 1, self.commands[index])
+
+    def read_at(self, time: int, value: float, sensor: str = "freezer") -> None:
+        self.done(self.apply(write([time], [float(value)], sensor, "temperature")))

@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from appliance.web import alarms
-from tests.state.alarm_home import FREEZER, MINUTE, SILENT, Home
+from tests.state.alarm_home import FREEZER, MINUTE, NOW, SILENT, YEAR_2036, DatedHome, Home
 from tests.web.fakes import StateNode, TokenAccess, client
 
 MUTE = "/api/v1/alarms/mute"
@@ -126,3 +126,32 @@ async def test_many_pages_look_through_the_watches_once(monkeypatch: pytest.Monk
         home.read(-20.0)
         home.wait(10 * MINUTE)
         assert (await shown(http))["alarm_count"] == 2
+
+
+async def test_the_first_page_ignores_readings_of_the_future() -> None:
+    home = DatedHome(FREEZER)
+    home.read_at(NOW, -7.5)
+    home.read_at(YEAR_2036, -19)
+    home.read_at(YEAR_2036, 1, "oracle")
+    home.wait(10 * MINUTE)
+    async with client(StateNode(home)) as http:
+        answer = await shown(http)
+    freezer, oracle = (group["series"][0] for group in answer["groups"])
+    assert (freezer["value"], freezer["time_ms"], answer["alarms"][0]["value"]) == (-7.5, NOW / 1e6, -7.5)
+    assert oracle.keys().isdisjoint({"value", "time_ms"})
+
+
+@pytest.mark.parametrize(
+    ("value", "phase"), [(-5, "bad"), (-11, "was_bad"), (float("nan"), "was_bad"), (-20, "recovering")]
+)
+async def test_an_alarm_says_whether_its_value_is_still_bad(value: float, phase: str) -> None:
+    home = DatedHome(FREEZER, SILENT)
+    home.read_at(NOW, -7.5)
+    home.wait(15 * MINUTE)
+    home.read_at(home.unix_ns, value)
+    async with client(StateNode(home)) as http:
+        answer = await shown(http)
+    assert {one["alarm"]: one["phase"] for one in answer["alarms"]} == {
+        "freezer": phase,
+        "greenhouse": "never_heard",
+    }

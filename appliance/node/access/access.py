@@ -89,6 +89,11 @@ class Everyone:
 EVERYONE: Final = Everyone()
 
 
+def token_of(caller: Caller) -> str:
+    """Return the name of the caller's token, as an operation with a sequence carries it. Empty if it has none."""
+    return caller.name if caller.is_limited else ""
+
+
 class TokenCaller:
     """A caller that has a token."""
 

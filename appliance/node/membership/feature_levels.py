@@ -49,6 +49,8 @@ class Levels:
         """Check that every member of the cluster understands an operation. Raises ConditionFailed."""
         kind = operation.WhichOneof("kind") or ""
         needed = features.REQUIRED.get(kind, features.FIRST)
+        if kind == "set_alarm_target" and operation.set_alarm_target.target.no_node_problems:
+            needed = features.NODE_PROBLEMS
         level = self._node.state.feature_level
         if needed > level:
             raise ConditionFailed(

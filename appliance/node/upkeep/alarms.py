@@ -11,6 +11,8 @@ from typing import Final
 from appliance import limits
 from appliance.node.parts import NodeParts
 from appliance.state.alarm_operations import turn_alarms
+from appliance.state.alarm_words import duration_text
+from appliance.state.present_readings import FUTURE_AFTER_NS
 
 TURNS_MAX: Final = 1_000
 """Alarms that start or end with one entry. The others follow in the next entry."""
@@ -51,8 +53,12 @@ class AlarmKeeper:
             node.writes.propose_own([])
 
     def problems(self) -> list[str]:
-        """Return a line for each alarm that leaves out series because the limit of watched series is reached."""
+        """Return a line for each alarm that leaves out series at the limit, or ignores readings of the future."""
         return [
+            f"alarm {name} ignores the readings of {'/'.join(series)}: they are dated more than "
+            f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes"
+            for name, series in sorted(self._node.state.alarms.ahead.items())
+        ] + [
             f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: there are "
             f"{limits.ALARM_WATCHES_MAX} watched series, the limit; set it with a narrower pattern"
             for name, state in sorted(self._node.state.alarms.rules.items())

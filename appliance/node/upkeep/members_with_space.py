@@ -30,6 +30,10 @@ class MembersWithSpace:
         else:
             self._full.pop(member, None)
 
+    def reason_of(self, member: MemberId) -> str:
+        """Return why a member has no space, as it reported last. Empty if it has space."""
+        return self._full[member][0] if member in self._full else ""
+
     def disk_quotas_bytes(self, members: Mapping[MemberId, Member]) -> list[int]:
         """Return the quotas that the members' disks allow. Those of older versions have the smallest."""
         return [quota for member, quota in self._disk_quotas_bytes.items() if member in members]

@@ -16,7 +16,8 @@ class Message:
     """One request to one target, with all events that wait for it, the oldest first.
 
     ages_ns: the age of each event. note: text that is sent instead of events. sequence: name of a note; the next note
-    with the same name replaces it. delay_s: time for which the receiver holds the note back.
+    with the same name replaces it. delay_s: time for which the receiver holds the note back. is_problem: the note is
+    bad news.
     """
 
     target: Target
@@ -25,6 +26,7 @@ class Message:
     note: str = ""
     sequence: str = ""
     delay_s: int = 0
+    is_problem: bool = False
 
 
 class Verdict(Enum):

@@ -22,6 +22,7 @@ from appliance.model import MemberId
 from appliance.node.writes.batch import Batch
 from appliance.node.writes.outcome import Done, Outcome
 from appliance.state import OperationResult
+from appliance.state.producers import producer_key
 from raftberry.internal.v1 import command_pb2
 
 WithNames = Callable[[command_pb2.Operation], command_pb2.Operation | None]
@@ -189,8 +190,7 @@ class Proposals:
         again = [
             request
             for request, proposal in self._sent.items()
-            if proposal.is_idempotent
-            and is_remembered(command_pb2.Operation.FromString(proposal.body).producer_id)
+            if proposal.is_idempotent and is_remembered(_producer_key_of(proposal))
         ]
         for request in again:
             self._sent[request].is_in_doubt = True
@@ -270,3 +270,8 @@ class Proposals:
 
 def _finished(_outcome: Outcome) -> None:
     raise AssertionError("an outcome was given twice")
+
+
+def _producer_key_of(proposal: Proposal) -> str:
+    operation = command_pb2.Operation.FromString(proposal.body)
+    return producer_key(operation.producer_id, operation.token)

@@ -45,12 +45,13 @@ class WritePath:
         no_room: Callable[[], str],
         pace_ns: Callable[[], int],
         with_names: WithNames,
+        wall_ns: Callable[[], int],
     ) -> None:
         """Take the parts of the node that a write passes, and functions that return what limits it.
 
         feature_level: the cluster's level, as far as this node has applied the log. no_room: why nothing that needs
         disk space is taken; empty: there is space. pace_ns: the least time between two entries that the write budget
-        allows. with_names: returns a write by series number as one by series name.
+        allows. with_names: returns a write by series number as one by series name. wall_ns: the time of an entry.
         """
         self._me = me
         self._engine = engine
@@ -65,6 +66,7 @@ class WritePath:
         self._feature_level = feature_level
         self._no_room = no_room
         self._pace_ns = pace_ns
+        self._wall_ns = wall_ns
         self._last_count: int | None = None
         """The number of operations in the entry that was sent, until it is committed."""
 
@@ -84,6 +86,8 @@ class WritePath:
         """Readings applied since this node started."""
 
     def submit(self, operation: command_pb2.Operation, deadline_ns: int, done: Done) -> None:
+        if operation.token and self._feature_level() < features.PRODUCERS_PER_TOKEN:
+            operation.token = ""
         self._proposals.submit(operation, deadline_ns, done)
 
     def cycle(self, now_ns: int, *, founded: bool) -> None:
@@ -263,7 +267,7 @@ class WritePath:
         elapsed = self.idle_ns()
         self._set_idle_time(0)
         entry = batch.encode(
-            time_unix_nano=self._clock.wall_ns(),
+            time_unix_nano=self._wall_ns(),
             elapsed_ns=elapsed,
             may_deflate=self._feature_level() >= features.DEFLATED_ENTRIES,
         )

@@ -13,8 +13,13 @@ const nameOf = ({ sensor, metric }) => `${sensor} ${metric}`.trim();
 
 function sentence(alarm, now) {
   const since = `since ${format.since(alarm.since_ms, now)} (${format.age(Math.max(now - alarm.since_ms, 0))})`;
-  if (alarm.condition === "silent") return `silent ${since}`;
-  return `${alarm.condition} ${format.reading(alarm.limit, alarm.metric, alarm.unit)} ${since}`;
+  if (alarm.condition === "silent") {
+    if (alarm.phase === "never_heard") return `has no readings, watched ${since}`;
+    return alarm.phase === "recovering" ? "sends again" : `silent ${since}`;
+  }
+  const beyond = `${alarm.condition} ${format.reading(alarm.limit, alarm.metric, alarm.unit)}`;
+  if (alarm.phase === "recovering") return `was ${beyond}, good again ${since}`;
+  return alarm.phase === "was_bad" ? `was ${beyond}, not good ${since}` : `${beyond} ${since}`;
 }
 
 export class AlarmBox {

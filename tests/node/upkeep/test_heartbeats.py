@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
-from appliance.node.upkeep.heartbeats import RETRY_NS
+from appliance.errors import InvalidArgument
+from appliance.node.upkeep.heartbeats import RETRY_NS, check_interval
 from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.state.alarm_operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarm_rules import Target
@@ -75,3 +77,42 @@ def test_a_heartbeat_that_failed_is_tried_again_soon(home: Cluster) -> None:
     home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
     home.run_for(RETRY_NS // 10**6 + SECOND_MS)
     assert len(notes(home)) == 1
+
+
+def test_a_failed_heartbeat_is_a_problem_until_one_arrives(calm_home: Cluster) -> None:
+    calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "it answered 429")
+    submit(calm_home, set_alarm_target(DARK))
+    calm_home.run_for(10 * SECOND_MS)
+    heartbeats = calm_home.leader.core.heartbeats
+    assert heartbeats.problem().startswith("the heartbeat to dark failed (it answered 429)")
+    calm_home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    calm_home.run_for(MINUTE_MS)
+    assert heartbeats.problem() == ""
+
+
+@pytest.mark.parametrize(
+    ("url", "seconds", "refusal"),
+    [
+        ("https://ntfy.example/t", 86_400, ""),
+        ("https://ntfy.example/t", 86_401, "take 1 d or less"),
+        ("https://ntfy.example/t", 60, ""),
+        ("https://ntfy.sh/t", 300, "288 messages a day"),
+        ("https://ntfy.sh/t", 345, "250 messages a day"),
+        ("https://ntfy.sh/t", 346, ""),
+        ("https://:token@ntfy.sh/t", 300, ""),
+    ],
+)
+def test_a_heartbeat_that_ntfy_cannot_take_is_refused(url: str, seconds: int, refusal: str) -> None:
+    target = Target("dark", "ntfy", url, seconds * SECOND_NS)
+    check_interval(replace(target, kind="json"))
+    if refusal:
+        with pytest.raises(InvalidArgument, match=refusal):
+            check_interval(target)
+    else:
+        check_interval(target)
+
+
+def test_a_stored_heartbeat_asks_for_no_more_delay_than_ntfy_gives(calm_home: Cluster) -> None:
+    submit(calm_home, set_alarm_target(replace(DARK, heartbeat_ns=2 * 86_400 * SECOND_NS)))
+    calm_home.run_for(10 * SECOND_MS)
+    assert [message.delay_s for _, message in calm_home.receiver.taken] == [3 * 86_400]

@@ -10,10 +10,12 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from appliance import features
 from appliance.model import MemberId, Verdict
 from appliance.node.upkeep.sender_protocol import Message
 from appliance.state import Applied
 from appliance.state.columns import decode_columns
+from appliance.state.node_problems import NODES_ALARM
 from raftberry.internal.v1 import command_pb2, peer_pb2
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.series_numbers import SeriesNumbers
@@ -28,6 +30,7 @@ REPORT_NS = 2 * SECOND_NS
 
 OUTAGE_NS = 2 * SECOND_NS
 LATE_NS_MAX = 5 * SECOND_NS
+FUTURE_NS = 300 * SECOND_NS
 
 
 @dataclass(slots=True)
@@ -45,6 +48,9 @@ class AlarmReference:
     def __init__(self) -> None:
         self.elapsed_ns = 0
         self.newest = 0
+        self.ignored_count = 0
+        self._knows_future = False
+        self._problems: set[tuple[str, str]] = set()
         self.watched: dict[str, Watched] = {}
         self._numbers = SeriesNumbers()
 
@@ -58,24 +64,43 @@ class AlarmReference:
             if took_effect and kind == "set_alarm":
                 self.watched[operation.set_alarm.rule.name] = Watched(self.elapsed_ns)
             elif took_effect and kind == "write":
-                self._write(operation.write)
+                self._write(operation.write, command.time_unix_nano + FUTURE_NS)
+            elif (
+                kind == "raise_feature_level"
+                and operation.raise_feature_level.level >= features.PRESENT_READINGS
+            ):
+                self._knows_future = True
+                if self.newest > command.time_unix_nano + FUTURE_NS:
+                    self.newest = 0
+            elif kind == "report_node":
+                report = operation.report_node
+                problem = report.problem.node, report.problem.kind
+                if report.ringing is not (problem in self._problems):
+                    self._problems ^= {problem}
+                    events.append((NODES_ALARM, report.ringing))
             elif kind == "turn_alarms":
                 events += [
                     (turn.alarm, turn.ringing) for turn in operation.turn_alarms.turns if self._turn(turn)
                 ]
         return events
 
-    def _write(self, write: command_pb2.WriteReadings) -> None:
+    def _write(self, write: command_pb2.WriteReadings, horizon: int) -> None:
         for columns in write.columns:
             if columns.sensor != SENSOR:
                 continue
             decoded = decode_columns(columns)
             quiet, hot = self.watched.get(QUIET.name), self.watched.get(HOT.name)
-            if quiet:
-                quiet.since_ns, quiet.is_bad = self.elapsed_ns, False
-            if int(decoded.times[-1]) < self.newest:
+            time = int(decoded.times[-1])
+            if self._knows_future and self.newest > horizon:
+                self.newest = 0
+            if self._knows_future and time > horizon:
+                self.ignored_count += 1
                 continue
-            self.newest = int(decoded.times[-1])
+            if quiet and (time > self.newest or not self._knows_future):
+                quiet.since_ns, quiet.is_bad = self.elapsed_ns, False
+            if time < self.newest:
+                continue
+            self.newest = time
             is_bad = int(decoded.values[-1]) > HOT.limit
             if hot and is_bad is not hot.is_bad:
                 hot.since_ns, hot.is_bad = self.elapsed_ns, is_bad
@@ -156,13 +181,21 @@ class AlarmChecker(Checker):
             return
         took_effect = [result.verdict is Verdict.APPLIED for result in applied.results]
         expected = self._reference.apply(applied.command, took_effect)
-        events = process.core.state.alarms.events.by_id
+        alarms = process.core.state.alarms
+        events = alarms.events.by_id
         found = [event for number, event in events.items() if number not in self._events]
         self._events.update({event.id: event for event in found})
         begun = [(event.rule.name, event.ringing) for event in found]
         require(begun == expected, "alarm", f"{begun} at {applied.index}, the log says {expected}")
+        self.counts["future_ignored"] = self._reference.ignored_count
+        for watch in alarms.watches.values():
+            watched = self._reference.watched[watch.rule.name]
+            # The time of a good value counts for nothing, and the reference takes it from the alarm's setting.
+            if watch.rule.is_silence or watch.is_bad or watched.is_bad:
+                state = Watched(watch.since_ns, watch.is_bad, watch.is_ringing)
+                require(state == watched, "alarm", f"{state} at {applied.index}, the log says {watched}")
         for name, is_ringing in begun:
-            self.counts[f"{name}_{'began' if is_ringing else 'ended'}"] += 1
+            self.counts[f"{name.strip('[]')}_{'began' if is_ringing else 'ended'}"] += 1
             if name == QUIET.name and is_ringing and applied.term == process.core.engine.term:
                 self._look()
                 # An entry that a leader proposed just before an outage may be committed after it, also by another

@@ -9,6 +9,7 @@ import struct
 from bisect import bisect_right
 from dataclasses import dataclass
 
+from appliance.errors import SequenceReused, SequenceTooOld
 from appliance.model import Verdict
 from appliance.state import Applied, OperationResult
 from appliance.state.columns import decode_columns
@@ -79,6 +80,8 @@ class Reference:
         if not operation.sequence:
             return
         sequence = (operation.producer_id, operation.sequence)
+        if operation.token and isinstance(result.error, SequenceReused | SequenceTooOld):
+            raise CheckFailed("own_sequences", f"{sequence} of token {operation.token} was refused")
         if result.verdict is Verdict.APPLIED and sequence in self._sequences:
             raise CheckFailed("exactly_once", f"producer and sequence {sequence} were applied twice")
         if result.verdict is Verdict.DUPLICATE and sequence not in self._sequences:

@@ -1,0 +1,149 @@
+"""A token cannot use up the sequences of another, and a producer whose token is replaced still counts once."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+
+from appliance import features
+from appliance.errors import SequenceReused, SequenceTooOld
+from appliance.model import Verdict
+from appliance.state import OperationResult, StateOptions, layouts, reading_writes
+from appliance.state.operations import put_key, raise_feature_level, write_readings
+from appliance.state.producers import DETAILS_MAX, Producer
+from raftberry.internal.v1 import command_pb2
+from tests.state.fakes import Cluster, columns
+
+HIGHEST = (1 << 64) - 1
+
+
+class Boards(Cluster):
+    """A cluster in which all boards call themselves `board`."""
+
+    def __init__(self, level: int = features.LEVEL, options: StateOptions | None = None) -> None:
+        super().__init__(options)
+        self.apply(raise_feature_level(level))
+        for name, glob in (("freezer", "freezer"), ("new", "freezer"), ("balcony", "balcony"), ("all", "*")):
+            token = command_pb2.CreateToken(name=name, hash=name.encode().ljust(32), write=[glob])
+            self.apply(command_pb2.Operation(create_token=token))
+
+    def revoke(self, name: str) -> None:
+        self.apply(command_pb2.Operation(revoke_token=command_pb2.RevokeToken(name=name)))
+
+    def send(self, token: str, sequence: int, operation: command_pb2.Operation) -> OperationResult:
+        operation.producer_id, operation.sequence, operation.token = "board", sequence, token
+        (result,) = self.apply(self.state.with_numbers(operation)).results
+        return result
+
+    def write(
+        self, token: str, sequence: int, value: float = 1.0, sensor: str = "freezer", metrics: str = "t"
+    ) -> OperationResult:
+        time = self.state.position.index
+        written = [columns([time], [value], sensor, metric) for metric in metrics]
+        return self.send(token, sequence, write_readings(written))
+
+
+@pytest.mark.parametrize("other", ["balcony", "all", ""])
+@pytest.mark.parametrize("sequence", [2, HIGHEST])
+def test_a_token_cannot_stop_the_writes_of_another(other: str, sequence: int) -> None:
+    boards = Boards()
+    boards.write("freezer", 1)
+    boards.write(other, sequence, sensor="balcony")
+    boards.checkpoint()
+    boards.restart()
+    assert boards.state.producer_highest("board", "freezer") == 1
+    assert boards.write("freezer", 2).verdict is Verdict.APPLIED
+    assert boards.write("freezer", 2).verdict is Verdict.DUPLICATE
+    assert isinstance(boards.write("freezer", 2, 9.0).error, SequenceReused)
+
+
+def test_below_the_level_all_tokens_share_a_producer() -> None:
+    boards = Boards(features.PRODUCERS_PER_TOKEN - 1)
+    boards.write("balcony", HIGHEST, sensor="balcony")
+    assert isinstance(boards.write("freezer", 2).error, SequenceTooOld)
+    boards.apply(raise_feature_level(features.LEVEL))
+    assert boards.write("freezer", 2).verdict is Verdict.APPLIED
+
+
+def test_an_equal_checksum_for_another_series_is_no_retry() -> None:
+    boards = Boards()
+    with patch.object(reading_writes, "fingerprint_lone", return_value=7):
+        boards.write("balcony", 1, sensor="balcony")
+        assert boards.write("freezer", 1).verdict is Verdict.APPLIED
+
+
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_old_sequences_of_another_board_hide_no_write(is_revoked: bool) -> None:
+    boards = Boards()
+    boards.write("balcony", 1, sensor="balcony")
+    boards.write("balcony", 500, sensor="balcony")
+    if is_revoked:
+        boards.revoke("balcony")
+    assert boards.write("freezer", 1).verdict is Verdict.APPLIED
+
+
+@pytest.mark.parametrize(("old", "new"), [("freezer", "new"), ("freezer", "all"), ("", "new"), ("new", "")])
+@pytest.mark.parametrize("metrics", ["t", "th"])
+def test_a_retry_with_another_token_counts_once(old: str, new: str, metrics: str) -> None:
+    boards = Boards()
+    first = boards.write(old, 1, metrics=metrics)
+    boards.write(old, 2, sensor="door")
+    put = boards.send(old, 3, put_key("k", b"v"))
+    boards.checkpoint()
+    boards.restart()
+    assert boards.write(new, 4).verdict is Verdict.APPLIED
+    again = boards.write(new, 1, metrics=metrics)
+    assert (again.verdict, again.index) == (Verdict.DUPLICATE, first.index)
+    again = boards.send(new, 3, put_key("k", b"v"))
+    assert (again.verdict, again.mod_revision) == (Verdict.DUPLICATE, put.mod_revision)
+
+
+def test_a_retry_after_the_upgrade_counts_once() -> None:
+    boards = Boards(features.PRODUCERS_PER_TOKEN - 1)
+    boards.write("freezer", 1)
+    boards.apply(raise_feature_level(features.LEVEL))
+    assert boards.state.producer_highest("board", "freezer") == 1
+    assert boards.write("freezer", 1).verdict is Verdict.DUPLICATE
+
+
+def test_the_whole_window_of_a_revoked_token_counts_once() -> None:
+    boards = Boards()
+    for sequence in range(1, DETAILS_MAX + 9):
+        boards.write("freezer", sequence)
+    boards.revoke("freezer")
+    assert boards.write("new", 1).verdict is Verdict.DUPLICATE
+
+
+def test_a_new_token_learns_the_highest_sequence_of_the_one_that_it_replaces() -> None:
+    boards = Boards()
+    boards.write("freezer", 7)
+    boards.write("balcony", HIGHEST, sensor="balcony")
+    assert [boards.state.producer_highest("board", token) for token in ("new", "all")] == [7, 0]
+    boards.revoke("freezer")
+    assert boards.state.producer_highest("board", "all") == 7
+
+
+def test_forgotten_producers_leave_nothing_behind() -> None:
+    boards = Boards(options=StateOptions(producers_max=1))
+    boards.write("freezer", 1)
+    boards.checkpoint()
+    boards.write("balcony", 1, sensor="balcony")
+    boards.checkpoint()
+    assert boards.store.count("producers") == 1
+    assert boards.write("new", 1).verdict is Verdict.APPLIED
+
+
+def test_the_record_of_a_producer_with_a_token_has_its_golden_bytes() -> None:
+    producer = Producer("p*t")
+    producer.mark(1, fingerprint=0xAB, index=9, result=0, subject=0xCD)
+    record = bytes.fromhex(
+        "02 0000000000000001 0000000000000000 0008 00"
+        + "00" * 128
+        + "01"
+        + f"{0:016x}{9:016x}{0:096x}"
+        + f"{0:08x}{0xAB:08x}{0:048x}"
+        + f"{0:016x}{0xCD:016x}{0:096x}"
+    )
+    assert layouts.encode_producer(producer) == record
+    assert layouts.encode_producer(layouts.decode_producer(b"p*t", record)) == record
