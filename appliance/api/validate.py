@@ -16,6 +16,7 @@ from appliance.addresses import read_address
 from appliance.calendar_windows import CalendarWindows, find_zone, parse_step
 from appliance.errors import InvalidArgument
 from appliance.model import MemberId
+from appliance.state.names import check_ranges
 from raftberry.v1 import reading_pb2
 
 TTL_SECONDS_MAX: Final = 100 * 366 * 86_400
@@ -90,6 +91,7 @@ def _pattern(field: str, text: str, bytes_max: int) -> str:
     opened = text.rfind("[")
     if opened >= 0 and "]" not in text[opened + 2 :]:
         raise InvalidArgument(field, f"'[' at {opened} is never closed; write [abc], names hold no '['")
+    check_ranges(field, text)
     return text
 
 

@@ -17,6 +17,11 @@ from appliance.errors import InvalidArgument
 
 _WILDCARDS: Final = frozenset("*?[")
 
+RANGES_WIDTH_MAX: Final = 70_000
+"""The characters in all ranges of a client's pattern. Python compiles a range character by character, in 2 ms."""
+
+_RANGE: Final = re.compile(r"(?=(.)-(.))", re.DOTALL)
+
 
 def is_pattern(text: str) -> bool:
     """Return whether a text is a pattern. Names hold no wildcard, so a text without one matches only itself."""
@@ -49,6 +54,15 @@ def check_pattern(field: str, pattern: str) -> None:
     if size > limits.NAME_BYTES_MAX:
         raise InvalidArgument(
             field, f"a pattern has at most {limits.NAME_BYTES_MAX} bytes (this one: {size} bytes)"
+        )
+
+
+def check_ranges(field: str, pattern: str) -> None:
+    """Check a client's pattern of limited length before it is compiled. Patterns in the log are not checked."""
+    ranges = _RANGE.findall(pattern, pattern.index("[")) if "[" in pattern else []
+    if sum(max(0, min(ord(last), 0xFFFF) - ord(first)) for first, last in ranges) > RANGES_WIDTH_MAX:
+        raise InvalidArgument(
+            field, f"its ranges hold more than {RANGES_WIDTH_MAX} characters; write ? for any"
         )
 
 

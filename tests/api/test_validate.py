@@ -29,6 +29,7 @@ REFUSED: list[tuple[str, Callable[[], object], str, str]] = [
     ("surrogate", lambda: validate.name_bytes("sensor", b"\xed\xa0\x80"), "sensor", "not UTF-8"),
     ("long pattern", lambda: validate.pattern("sensor", "*" + TOO_LONG), "sensor", "at most 200"),
     ("control pattern", lambda: validate.pattern("sensor", "a\0*"), "sensor", "control character"),
+    ("wide ranges", lambda: validate.pattern("sensor", "[ -\uffff]" * 2), "sensor", "its ranges hold"),
     ("open bracket", lambda: validate.pattern("sensor", "a[bc"), "sensor", "never closed"),
     ("empty bracket", lambda: validate.pattern("sensor", "a[]"), "sensor", "never closed"),
     ("delete all", lambda: validate.required_pattern("sensor", ""), "sensor", "* for all"),
@@ -79,6 +80,7 @@ def test_a_value_on_a_bound_is_accepted() -> None:
     assert validate.name("sensor", "Gewächshaus 1/Süd]") == "Gewächshaus 1/Süd]"
     assert validate.pattern("sensor", "") == "*"
     assert validate.pattern("sensor", "gr[a-e]en*") == "gr[a-e]en*"
+    assert validate.pattern("sensor", "[一-龥]" * 3)
     assert validate.pattern("sensor", "[]]") == "[]]"
     assert validate.prefix("prefix", "") == ""
     assert validate.producer("", 0) == ""

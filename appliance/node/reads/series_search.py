@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from appliance.spelling import KeepsSpelling, kept_name, spellings
-from appliance.state.names import is_pattern, matcher
+from appliance.state.names import check_ranges, is_pattern, matcher
 
 SERIES_REMEMBERED_MAX: Final = 10_000
 """The number of series for which a watcher remembers whether it wants them: some 2 MB at worst."""
@@ -34,6 +34,8 @@ def search_for(keeps_spelling: KeepsSpelling, check_read: CheckRead, sensor: str
     if is_one(sensor, metric):
         sensor, metric = kept_name(keeps_spelling, sensor, metric)
         return Search(sensor, metric, check_read(sensor, metric))
+    check_ranges("sensor", sensor)
+    check_ranges("metric", metric)
     is_visible = check_read(sensor, metric)
     if len(spellings(sensor)) == len(spellings(metric)) == 1:
         return Search(sensor, metric, is_visible)
