@@ -68,7 +68,7 @@ def import_files(
     **decisions: Any,
 ) -> None:
     """Write the readings of each FILE (- is standard input): CSV and its relatives, line protocol of
-    InfluxDB, both also packed with gzip, or Home Assistant's database. A running InfluxDB 1 is
+    InfluxDB, both also packed with gzip, an .xlsx workbook, or Home Assistant's database. A running InfluxDB 1 is
     http://USER@HOST:8086/DATABASE, with its password in INFLUX_PASSWORD.
 
     What can be read in two ways is refused, with the option that decides. Run it again after an interruption: it

@@ -5,7 +5,9 @@ Invariant: readings get the names that the same lines get on the way in, and mem
 
 from __future__ import annotations
 
+import codecs
 import re
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import chain, repeat
@@ -15,6 +17,7 @@ from typing import IO, Final, NoReturn
 import numpy as np
 
 from appliance.importing.collected import Collected
+from appliance.importing.number_times import EARLIEST_NS, EPOCH_UNITS, YEAR_NS
 from appliance.importing.opening import LINE_CHARACTERS_MAX, head_of, open_bytes
 from appliance.importing.refusal import FileRefused, quoted
 from appliance.intake.line_protocol import LineReader
@@ -29,6 +32,9 @@ OPEN_TEXT_BYTES_MAX: Final = 1 << 20
 
 OWN_DATABASE: Final = "_internal"
 """The database of InfluxDB's own statistics. An export of all databases includes it."""
+
+TRIAL_LINES_MAX: Final = 100
+"""A unit of time is given up after this many lines that cannot be read with it."""
 
 _MARK: Final = re.compile(rb"^# (DDL|DML|CONTEXT-DATABASE:|CONTEXT-RETENTION-POLICY:)(.*)\n?", re.MULTILINE)
 _INTEGER_END: Final = 1 << 63
@@ -45,37 +51,71 @@ class LinesReport:
     first_unreadable: str = ""
     """The line, and the reason."""
 
+    time_unit: str = ""
+    """A key of EPOCH_UNITS. Empty until a line has shown it."""
+
+    cut_line: str = ""
+    """The last line, if it was left out because it is cut off."""
+
     policies: dict[str, bool] = field(default_factory=dict)
     """Whether each DATABASE/POLICY of the file was read."""
 
 
 def holds_lines(path: Path) -> bool:
     """Return whether a file begins as line protocol does."""
-    head = head_of(path)
+    head = head_of(path).removeprefix(codecs.BOM_UTF8)
     if _MARK.search(head):
         return True
     lines = (line for line in head.splitlines() if line.strip() and not line.startswith(b"#"))
-    reader = LineReader(next(lines, b""), 1, SeriesCache(), lambda: 0, goes_on=True)
-    for _ in reader.read():
-        pass
-    return bool(reader.columns or reader.text_count or reader.rest)
+    first = next(lines, b"")
+    trials = (_trial(first, unit) for unit in EPOCH_UNITS)
+    return any(reader.columns or reader.text_count or reader.rest for reader in trials)
 
 
 def read_lines(
-    path: Path, collected: Collected, *, policy: str, skips_bad: bool, on_progress: Callable[[int], None]
+    path: Path,
+    collected: Collected,
+    *,
+    policy: str,
+    time_unit: str,
+    skips_bad: bool,
+    on_progress: Callable[[int], None],
 ) -> LinesReport:
-    """Read a whole file into `collected`. policy: the only one that is read; empty if the file has one."""
-    reader = _FileReader(collected, policy, skips_bad=skips_bad)
+    """Read a whole file into `collected`.
+
+    `policy` is the only one that is read, and may be empty if the file has one. If `time_unit` is empty, the first
+    lines decide it.
+    """
+    reader = _FileReader(collected, policy, time_unit, skips_bad=skips_bad)
     with open_bytes(path) as (content, raw):
         reader.read(content, lambda: on_progress(raw.tell()))
     return reader.report
 
 
+def _trial(content: bytes, unit: str) -> LineReader:
+    """Return a reader that has read up to the first readings, if this unit gives any."""
+    reader = LineReader(content, EPOCH_UNITS[unit], SeriesCache(), lambda: 0, goes_on=True)
+    for _ in reader.read():
+        if reader.columns or reader.unreadable_count > TRIAL_LINES_MAX:
+            break
+    return reader
+
+
+def _likely_unit(content: bytes) -> str:
+    """Return the unit of the times in these lines. Empty if they do not show it."""
+    for unit in reversed(EPOCH_UNITS):
+        reader = _trial(content, unit)
+        times = [times[0] for times, _ in reader.columns.values()]
+        if times and (unit == "ns" or EARLIEST_NS <= max(times) <= time.time_ns() + YEAR_NS):
+            return unit
+    return ""
+
+
 class _FileReader:
     """Reads one file."""
 
-    def __init__(self, collected: Collected, policy: str, *, skips_bad: bool) -> None:
-        self.report = LinesReport()
+    def __init__(self, collected: Collected, policy: str, time_unit: str, *, skips_bad: bool) -> None:
+        self.report = LinesReport(time_unit=time_unit)
         self._collected = collected
         self._policy = policy
         self._skips_bad = skips_bad
@@ -89,16 +129,39 @@ class _FileReader:
         self._database = ""
         self._is_wanted = True
         self._chosen = policy
+        self._last_unix_nano = 0
 
     def read(self, content: IO[bytes], on_piece: Callable[[], None]) -> None:
         """Read everything."""
+        if content.read(len(codecs.BOM_UTF8)) != codecs.BOM_UTF8:
+            content.seek(0)
+        unfinished = b""
         while piece := content.read(PIECE_BYTES):
-            self._take(piece + content.readline(LINE_CHARACTERS_MAX), goes_on=True)
+            piece = unfinished + piece + content.readline(LINE_CHARACTERS_MAX)
+            end = piece.rfind(b"\n") + 1
+            unfinished = piece[end:]
+            if len(unfinished) > LINE_CHARACTERS_MAX:
+                raise FileRefused("a line in it has more than 4 MiB")
+            self._take(piece[:end], goes_on=True)
             on_piece()
-        self._take(b"", goes_on=False)
+        unfinished = unfinished.rstrip(b"\0\r")
+        if unfinished and not self._rest and self._is_cut(unfinished):
+            self.report.cut_line = quoted(unfinished.decode("utf-8", "replace"))
+        else:
+            self._take(unfinished, goes_on=False)
         if self._policy and True not in self.report.policies.values():
             known = ", ".join(self.report.policies) or "none"
             raise FileRefused(f"it has no retention policy {quoted(self._policy)}; it names: {known}")
+
+    def _is_cut(self, line: bytes) -> bool:
+        """Return whether a last line without a line end is cut off: it follows readings, and cannot be read."""
+        if not self.report.reading_count or self._are_commands:
+            return False
+        reader = _trial(line, self.report.time_unit or "ns")
+        times = [times[0] for times, _ in reader.columns.values()]
+        # A time that lacks its last digit lies in the 1970s, and a line without a time gets 0.
+        is_early = any(0 <= one < EARLIEST_NS <= self._last_unix_nano for one in times)
+        return bool(reader.unreadable_count or reader.rest or is_early)
 
     def _take(self, piece: bytes, *, goes_on: bool) -> None:
         """Read whole lines. Hold back a last line whose quoted text continues."""
@@ -133,7 +196,12 @@ class _FileReader:
         """Take in lines. Return the last one if its text goes on after the content."""
         if self._are_commands or not content:
             return b""
-        reader = LineReader(content, 1, self._cache, _refuse_without_time, goes_on=goes_on)
+        self.report.time_unit = self.report.time_unit or _likely_unit(content)
+        # Lines that hold only text show no unit, and any unit will do for them.
+        unit = self.report.time_unit or next(
+            (unit for unit in reversed(EPOCH_UNITS) if _trial(content, unit).text_count), "ns"
+        )
+        reader = LineReader(content, EPOCH_UNITS[unit], self._cache, _refuse_without_time, goes_on=goes_on)
         for _ in reader.read():
             pass
         if self._is_wanted:
@@ -159,6 +227,7 @@ class _FileReader:
         exact: Columns = {}
         others: Columns = {}
         for series, column in columns.items():
+            self._last_unix_nano = column[0][-1]
             is_exact = set(map(type, column[1])) == {int} and max(column[1]) < _INTEGER_END
             (exact if is_exact else others)[series] = column
         for part in (exact, others):

@@ -93,6 +93,13 @@ _OPTIONS: Final = (
         "--leave-out", "left_out", multiple=True, metavar="NAME", help="Column that is not read; repeatable."
     ),
     click.option(
+        "--sheet",
+        "sheets",
+        multiple=True,
+        metavar="NAME",
+        help="Sheet of a workbook that is read; repeatable.  [default: all]",
+    ),
+    click.option(
         "--skip-bad", "skips_bad_cells", is_flag=True, help="Leave out and list what cannot be read."
     ),
     click.option(

@@ -23,14 +23,17 @@ from appliance.cli.import_summary import (
     describe_file,
     describe_history,
     describe_lines,
+    describe_workbook,
 )
 from appliance.importing.collected import Collected
 from appliance.importing.home_assistant import is_sqlite, read_history
-from appliance.importing.opening import check_is_text
+from appliance.importing.number_times import WALL_UNITS
+from appliance.importing.opening import check_is_text, is_workbook
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused
 from appliance.importing.sorted_runs import SPOOL_FOLDER
 from appliance.importing.table import read_table
+from appliance.importing.workbook import read_workbook
 
 STANDARD_INPUT: Final = Path("-")
 PASSWORD_VARIABLE: Final = "INFLUX_PASSWORD"
@@ -96,7 +99,10 @@ def _read_file(file: Path, collected: Collected, options: ImportOptions, policy:
     """Read one file."""
     with _regular(file) as path:
         is_database = is_sqlite(path)
-        if not is_database:
+        has_sheets = is_workbook(path)
+        if options.sheets and not has_sheets:
+            raise FileRefused("it is no workbook: leave out --sheet")
+        if not is_database and not has_sheets:
             check_is_text(path)
             if holds_lines(path):
                 return _read_lines(path, source_name(file), collected, options, policy)
@@ -104,6 +110,9 @@ def _read_file(file: Path, collected: Collected, options: ImportOptions, policy:
             raise FileRefused("it is not InfluxDB's and has no retention policies: leave out --policy")
         if is_database:
             return _read_history(path, source_name(file), collected, options)
+        file_sensor = options.sensor or _sensor_of(file)
+        if has_sheets:
+            return _read_workbook(path, source_name(file), file_sensor, collected, options)
         size = path.stat().st_size
         with click.progressbar(
             length=size, label=f"reading {source_name(file)}", file=sys.stderr
@@ -119,11 +128,28 @@ def _read_file(file: Path, collected: Collected, options: ImportOptions, policy:
                 path,
                 collected,
                 options,
-                file_sensor=options.sensor or _sensor_of(file),
+                file_sensor=file_sensor,
                 now_unix_nano=time.time_ns(),
                 on_progress=show,
             )
         return SourceSummary(report.row_count, tuple(describe_file(source_name(file), report)))
+
+
+def _read_workbook(
+    path: Path, name: str, file_sensor: str, collected: Collected, options: ImportOptions
+) -> SourceSummary:
+    """Read the sheets of an .xlsx workbook."""
+    with click.progressbar(length=1000, label=f"reading {name}", file=sys.stderr) as progress:
+        report = read_workbook(
+            path,
+            collected,
+            options,
+            file_sensor=file_sensor,
+            now_unix_nano=time.time_ns(),
+            on_progress=lambda share: progress.update(round(share * 1000) - progress.pos),
+        )
+    rows = sum(table.row_count for table in report.tables.values())
+    return SourceSummary(rows, tuple(describe_workbook(name, report)))
 
 
 def _read_history(path: Path, name: str, collected: Collected, options: ImportOptions) -> SourceSummary:
@@ -142,7 +168,9 @@ def _read_lines(
     path: Path, name: str, collected: Collected, options: ImportOptions, policy: str
 ) -> SourceSummary:
     """Read line protocol. It describes its own content, so it needs none of the options for tables."""
-    if replace(options, skips_bad_cells=False, is_integer=False) != ImportOptions():
+    if options.time_unit in WALL_UNITS:
+        raise FileRefused("its times count from 1970: --time-unit is s, ms, us or ns")
+    if replace(options, time_unit="", skips_bad_cells=False, is_integer=False) != ImportOptions():
         raise FileRefused("its lines name series and times themselves: leave out the options for tables")
     size = path.stat().st_size
     with click.progressbar(length=size, label=f"reading {name}", file=sys.stderr) as progress:
@@ -150,6 +178,7 @@ def _read_lines(
             path,
             collected,
             policy=policy,
+            time_unit=options.time_unit,
             skips_bad=options.skips_bad_cells,
             on_progress=lambda position: progress.update(position - progress.pos),
         )

@@ -14,9 +14,10 @@ from appliance.importing.home_assistant import HistoryReport
 from appliance.importing.number_times import BY_SIZE, SECONDS_OR_NANO
 from appliance.importing.numbers import COMMA
 from appliance.importing.opening import encoding_name
-from appliance.importing.refusal import listed
+from appliance.importing.refusal import listed, quoted
 from appliance.importing.survey import TablePlan
 from appliance.importing.table import TableReport
+from appliance.importing.workbook import WorkbookReport
 
 _SEPARATORS = {"\t": "tabs", ";": "';'", ",": "','"}
 _UNITS = {BY_SIZE: "s, ms, us or ns by their size", SECONDS_OR_NANO: "s or ns by their size"}
@@ -49,12 +50,24 @@ def describe_database(name: str, report: DatabaseReport) -> Iterator[str]:
 def describe_lines(name: str, report: LinesReport) -> Iterator[str]:
     """Yield lines that say what was read of an export of InfluxDB."""
     yield f"{name}: {report.reading_count} numbers of InfluxDB"
+    if report.time_unit not in ("", "ns"):
+        yield f"  time: as {report.time_unit}"
+    if report.cut_line:
+        yield f"  the last line is cut off and left out: {report.cut_line}"
     if report.text_count:
         yield f"  {report.text_count} texts left out, such as {report.first_text}"
     if report.unreadable_count:
         yield f"  {report.unreadable_count} lines left out that cannot be read, such as {report.first_unreadable}"
     if left_out := [policy for policy, was_read in report.policies.items() if not was_read]:
         yield f"  not read: {', '.join(left_out)}"
+
+
+def describe_workbook(name: str, report: WorkbookReport) -> Iterator[str]:
+    """Yield lines that say how each sheet was understood, and which sheets are not read."""
+    for sheet, table in report.tables.items():
+        yield from describe_file(f"{name}, sheet {quoted(sheet)}", table, is_sheet=True)
+    for sheet, reason in report.left_out.items():
+        yield f"{name}, sheet {quoted(sheet)}: not read: {reason}"
 
 
 def describe_file(name: str, report: TableReport, *, is_sheet: bool = False) -> Iterator[str]:

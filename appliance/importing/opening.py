@@ -47,7 +47,10 @@ SQLITE_MARK: Final = b"SQLite format 3\0"
 
 _FOREIGN: Final = (
     (SQLITE_MARK, "a packed database: unpack it first"),
-    (b"\xd0\xcf\x11\xe0", "a workbook: save it as CSV"),
+    (
+        b"\xd0\xcf\x11\xe0",
+        "an .xls workbook, or one with a password: save it as .xlsx or CSV, without a password",
+    ),
     (b"BZh", "packed with bzip2: unpack it first"),
     (b"\xfd7zXZ", "packed with xz: unpack it first"),
     (b"(\xb5/\xfd", "packed with zstd: unpack it first"),
@@ -55,7 +58,8 @@ _FOREIGN: Final = (
     (b"%PDF", "a PDF: save the table as CSV"),
 )
 
-_WORKBOOKS: Final = (".xlsx", ".xlsm", ".ods")
+ZIP_MARK: Final = b"PK\x03\x04"
+_WORKBOOKS: Final = (".xlsx", ".xlsm")
 
 BYTE_ORDER_MARK: Final = "\ufeff"
 
@@ -175,20 +179,28 @@ def check_is_text(path: Path) -> None:
     for mark, what in _FOREIGN:
         if head.startswith(mark):
             raise FileRefused(f"this is {what}")
-    if head.startswith(b"PK\x03\x04"):
-        raise FileRefused(f"this is {_archive(path)}")
+    if head.startswith(ZIP_MARK):
+        if _archive_names(path) & {"[Content_Types].xml", "content.xml"} or path.suffix.lower() == ".ods":
+            raise FileRefused("this is a document that is no .xlsx workbook: save the table as .xlsx or CSV")
+        raise FileRefused("this is a ZIP archive: unpack it first")
 
 
-def _archive(path: Path) -> str:
-    """Return a description of a ZIP archive. If it is damaged, only its name decides."""
+def is_workbook(path: Path) -> bool:
+    """Return whether a file is an .xlsx workbook. If it is damaged, its name decides."""
+    with path.open("rb") as raw:
+        if raw.read(len(ZIP_MARK)) != ZIP_MARK:
+            return False
+    names = _archive_names(path)
+    return "xl/workbook.xml" in names or (path.suffix.lower() in _WORKBOOKS and "content.xml" not in names)
+
+
+def _archive_names(path: Path) -> set[str]:
+    """Return the names in a ZIP archive. A damaged one has none."""
     try:
         with zipfile.ZipFile(path) as archive:
-            names = set(archive.namelist())
-    except (zipfile.BadZipFile, OSError):
-        names = set()
-    if names & {"[Content_Types].xml", "xl/workbook.xml", "content.xml"} or path.suffix.lower() in _WORKBOOKS:
-        return "a workbook: save it as CSV"
-    return "a ZIP archive: unpack it first"
+            return set(archive.namelist())
+    except (zipfile.BadZipFile, OSError, ValueError, NotImplementedError):
+        return set()
 
 
 def encoding_name(encoding: str) -> str:

@@ -40,6 +40,9 @@ class ImportOptions:
     left_out: tuple[str, ...] = ()
     """Names of columns that are not read."""
 
+    sheets: tuple[str, ...] = ()
+    """Names of the sheets of a workbook that are read."""
+
     skips_bad_cells: bool = False
     takes_switches: bool = False
     """Read words such as on and off as 1 and 0."""

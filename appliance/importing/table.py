@@ -89,6 +89,27 @@ def read_table(
         raise FileRefused("it is neither UTF-8 nor Windows-1252: name its --encoding") from error
 
 
+def check_is_table(path: Path, options: ImportOptions, grid: Grid) -> None:
+    """Raise NoTable if the beginning of a sheet's file has no row with a time."""
+    with open_text(path) as text:
+        _first_layout(text, options, grid)
+
+
+def _first_layout(text: OpenText, options: ImportOptions, grid: Grid | None) -> Layout:
+    """Return the layout of the first table."""
+    head = [text.read(HEAD_CHARACTERS)]
+    while text.line_count < HEAD_LINES_MIN and (line := text.read_line()):
+        head.append(line)
+    beginning = "".join(head)
+    layout = plain_layout(beginning, options)
+    if layout is None:
+        separator, rows = split_beginning(beginning, grid.separator if grid else "")
+        layout = influx_layout(rows, separator) or find_layout(rows, separator)
+    if grid and not layout.sensors:
+        return replace(layout, names=layout.names + ("",) * (grid.width - len(layout.names)))
+    return layout
+
+
 @dataclass(frozen=True, slots=True)
 class _Source:
     """A file, and what is needed to read it."""
@@ -162,7 +183,9 @@ class _TableReader:
 
     def read(self) -> TableReport:
         """Read the file."""
-        first = self._first_layout()
+        with self._open() as text:
+            self._encoding = text.encoding
+            first = _first_layout(text, self._source.options, self._source.grid)
         conversion = _Conversion(self._source, self._collected)
         plans, failure = self._read_by_guess(first, conversion)
         is_guess_right = all(plans[layout] == one.plan for layout, one in conversion.converters.items())
@@ -187,23 +210,6 @@ class _TableReader:
 
     def _open(self) -> AbstractContextManager[OpenText]:
         return open_text(self._source.path, self._encoding, drops_unfinished=self._drops_unfinished)
-
-    def _first_layout(self) -> Layout:
-        """Return the layout of the first table."""
-        with self._open() as text:
-            self._encoding = text.encoding
-            head = [text.read(HEAD_CHARACTERS)]
-            while text.line_count < HEAD_LINES_MIN and (line := text.read_line()):
-                head.append(line)
-        beginning = "".join(head)
-        grid = self._source.grid
-        layout = plain_layout(beginning, self._source.options)
-        if layout is None:
-            separator, rows = split_beginning(beginning, grid.separator if grid else "")
-            layout = influx_layout(rows, separator) or find_layout(rows, separator)
-        if grid and not layout.sensors:
-            return replace(layout, names=layout.names + ("",) * (grid.width - len(layout.names)))
-        return layout
 
     def _read_by_guess(
         self, first: Layout, conversion: _Conversion

@@ -106,12 +106,38 @@ def test_plain_lines_are_known_by_their_content(
     assert nodes[0].memory.series == {("kitchen", "temperature"): {THEN: 21.5}}
 
 
+@pytest.mark.parametrize(("unit", "scale"), [("s", 10**9), ("ms", 10**6), ("us", 10**3), ("ns", 1)])
+@pytest.mark.parametrize("start", ["", "\ufeff", "\ufeff# DML\n"])
+def test_the_unit_of_times_is_recognised(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], unit: str, scale: int, start: str
+) -> None:
+    path = tmp_path / "gas.txt"
+    path.write_text(f'{start}gas note="new" {THEN // scale}\ngas value=64 {THEN // scale}\n')
+    assert raftberry("import", str(path)).status == 0
+    assert raftberry("import", str(path), "--time-unit", unit).status == 0
+    assert nodes[0].memory.series == {("gas", "value"): {THEN: 64}}
+
+
+def test_a_last_line_is_left_out_wherever_it_is_cut(raftberry: Raftberry, tmp_path: Path) -> None:
+    path = tmp_path / "gas.txt"
+    last = f'gas v=2,n="a" {THEN + DAY}'
+    for length in range(1, len(last)):
+        path.write_text(f"gas v=1 {THEN}\n{last[:length]}\0\0")
+        result = raftberry("import", str(path), "--dry-run")
+        assert "the last line is cut off and left out" in result.out
+        assert "gas v: 1 readings" in result.out
+    path.write_text(f"gas v=1 {THEN}\n{last}")
+    assert "gas v: 2 readings" in raftberry("import", str(path), "--dry-run").out
+
+
 @pytest.mark.parametrize(
     ("content", "options", "complaint"),
     [
         ("kitchen temperature=21.5\n", (), "has no time"),
         (f"kitchen temperature=21.5 {THEN}\n", ("--sensor", "a"), "leave out the options for tables"),
         (f'kitchen text="open {THEN}\n', (), "a text is not closed"),
+        ("kitchen temperature=21.5 86400000\n", (), "its time is in 1970"),
+        (f"kitchen temperature=21.5 {THEN}\n", ("--time-unit", "digits"), "count from 1970"),
         ("time,value\n2026-01-01,1\n", ("--policy", "autogen"), "no retention policies"),
     ],
 )

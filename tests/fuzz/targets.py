@@ -8,13 +8,18 @@ one there, so that the code behind it is reached.
 from __future__ import annotations
 
 import io
+import re
 import tempfile
+import zipfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
+from functools import cache
 from pathlib import Path
 from typing import Final
 
 import numpy as np
+import openpyxl
 from google.protobuf.message import DecodeError
 
 from appliance.api.failures import status_of
@@ -36,6 +41,7 @@ from appliance.importing.opening import check_is_text
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused
 from appliance.importing.table import read_table
+from appliance.importing.workbook import read_workbook
 from appliance.iso_times import BareNumber, read_time
 from appliance.model import DEFLATED, Configuration, Entry, HardState, Member, MemberId, PeerMemory, Position
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
@@ -276,8 +282,8 @@ _folder = tempfile.TemporaryDirectory(prefix="raftberry-fuzz-")
 def _csv(data: bytes) -> None:
     file = Path(_folder.name, "rows.csv")
     file.write_bytes(data)
-    for is_lenient in (False, True):
-        options = ImportOptions(skips_bad_cells=is_lenient, takes_switches=is_lenient)
+    lenient = ImportOptions(skips_bad_cells=True, takes_switches=True)
+    for options in (ImportOptions(), lenient, ImportOptions(sensor="s", metric="m", dates="ymd")):
         collected = Collected()
         try:
             check_is_text(file)
@@ -292,6 +298,36 @@ def _csv(data: bytes) -> None:
             collected.finish()
         except FileRefused:
             continue
+
+
+def _sheet(data: bytes) -> None:
+    """Read a workbook whose sheet has these rows."""
+    file = Path(_folder.name, "book.xlsx")
+    with zipfile.ZipFile(io.BytesIO(_empty_workbook())) as empty, zipfile.ZipFile(file, "w") as book:
+        for name in empty.namelist():
+            book.writestr(
+                name, re.sub(rb"(?<=<sheetData>).*(?=</sheetData>)", lambda _: data, empty.read(name))
+            )
+    collected = Collected()
+    read_workbook(
+        file,
+        collected,
+        ImportOptions(),
+        file_sensor="s",
+        now_unix_nano=1_790_000_000 * 10**9,
+        on_progress=lambda _: None,
+    )
+    collected.finish()
+
+
+@cache
+def _empty_workbook() -> bytes:
+    """Return a workbook whose style 1 is that of a time."""
+    book = openpyxl.Workbook()
+    book.worksheets[0].append([datetime(2026, 1, 5)])
+    content = io.BytesIO()
+    book.save(content)
+    return content.getvalue()
 
 
 def _configuration_file(data: bytes) -> None:
@@ -458,8 +494,37 @@ TARGETS: Final[dict[str, Target]] = {
     "write_request": Target(_write_request, _request_bytes(), (), 400),
     "csv": Target(
         _csv,
-        [b"timestamp,value\n2026-01-31T12:00:00Z,1.5\n1700000000,2\n", b'value,timestamp\n"1",1\n'],
-        words=[b'"', b"\n", b"\r", b",", b"\0", b"nan", b"1e999", b"9" * 5_000, b"2026-02-30"],
+        [
+            b"timestamp,value\n2026-01-31T12:00:00Z,1.5\n1700000000,2\n",
+            b'value,timestamp,sensor,note\n"1",1700000000,a,b\n',
+            b"0;04.08.21;23:45;21,5\n1;05.08.21;00:00;21,6\n2;05.0",
+            b'Timestamp;"Timezone : Europe/Rome";t [W/m^2]\n1767607200;"2026/01/05 11:00:00";1\n',
+            b'name,tags,time,room,t\nair,,1767607200000000000,a,1\nname,tags,time,v\nb,"c=d",1767607200,true\n',
+            b"#group,false,false,true\n#datatype,dateTime,double,string\n#default,,,t\n,_time,_value,_field\n"
+            b",2026-01-05T10:00:00Z,1,\n\n,_time,_measurement,a\n,2026-01-05T10:00:00Z,m,2\n",
+        ],
+        words=[
+            b'"',
+            b"\n",
+            b"\r",
+            b",",
+            b"\0",
+            b"nan",
+            b"1e999",
+            b"9" * 5_000,
+            b"2026-02-30",
+            b"\xef\xbb\xbf",
+        ],
+    ),
+    "sheet": Target(
+        _sheet,
+        [
+            b'<row r="1"><c r="A1" t="inlineStr"><is><t>time</t></is></c><c t="str"><v>t</v></c></row>'
+            b'<row r="2"><c r="A2" s="1"><v>46027.5</v></c><c r="B2"><v>21.5</v></c></row>'
+        ],
+        (FileRefused,),
+        100,
+        words=[b"1e999", b"-", b"XFD", b' t="b"', b' t="s"', b' t="d"', b"9" * 5_000],
     ),
     "configuration_file": Target(
         _configuration_file,

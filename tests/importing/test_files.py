@@ -131,7 +131,7 @@ def test_the_order_of_rows_resolves_a_repeated_hour(tmp_path: Path) -> None:
 
 
 def test_the_refusal_of_a_workbook_says_what_it_is(tmp_path: Path) -> None:
-    with pytest.raises(FileRefused, match="a workbook: save it as CSV"):
+    with pytest.raises(FileRefused, match="xls workbook, or one with a password"):
         read(tmp_path, b"\xd0\xcf\x11\xe0" + bytes(100))
 
 

@@ -1,0 +1,157 @@
+"""Workbooks: each sheet is a table, and a huge or damaged workbook is refused."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import zipfile
+from datetime import date, datetime, time
+from pathlib import Path
+from typing import Any, Final
+
+import openpyxl
+import pytest
+
+from appliance.importing import sheets
+from tests.cli.conftest import Raftberry
+from tests.cli.fake_server import FakeNode
+
+TEN: Final = datetime(2026, 1, 5, 10)
+TEN_NS: Final = 1_767_607_200 * 10**9
+TABLE: Final = [["Time", "t"], [TEN, 21.5]]
+SHEET: Final = "xl/worksheets/sheet1.xml"
+
+
+def save(folder: Path, **rows_of: list[list[Any]]) -> Path:
+    book = openpyxl.Workbook()
+    book.remove(book.worksheets[0])
+    for name, rows in rows_of.items():
+        sheet = book.create_sheet(name)
+        sheet.sheet_state = "hidden" if name == "hidden" else "visible"
+        for row in rows:
+            sheet.append(row)
+    book.save(folder / "house.xlsx")
+    return folder / "house.xlsx"
+
+
+def change(path: Path, part: str, old: bytes, new: bytes) -> None:
+    with zipfile.ZipFile(path) as archive:
+        parts = {name: archive.read(name) for name in archive.namelist()}
+    assert old in parts[part]
+    parts[part] = parts[part].replace(old, new)
+    with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, content in parts.items():
+            archive.writestr(name, content)
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        TABLE,
+        [[TEN, 21.5]],
+        [["Report; of May"], [], [None, "Date", "Time", "t (°C)"], [None, date(2026, 1, 5), time(10), 21.5]],
+        [["Zeit", "t"], ["05.01.2026 10:00", "21,5"], ["Summe", 21.5]],
+        [["timestamp", "t"], [1_767_607_200.0, 21.5, None, "a note\nbeside the table", 7]],
+    ],
+)
+def test_a_sheet_is_read_as_a_table(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], rows: list[list[Any]]
+) -> None:
+    result = raftberry("import", str(save(tmp_path, a=rows)), "--metric", "t")
+    assert nodes[0].memory.series == {("house", "t"): {TEN_NS: 21.5}}, result.err
+
+
+def test_a_percentage_is_the_number_that_is_shown(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+) -> None:
+    path = save(tmp_path, a=[["Time", "h", "t"], [TEN, 0.57, 0.1 + 0.7]])
+    book = openpyxl.load_workbook(path)
+    book["a"]["B2"].number_format = "0%"
+    book.save(path)
+    raftberry("import", str(path))
+    assert nodes[0].memory.series == {("house", "h"): {TEN_NS: 57}, ("house", "t"): {TEN_NS: 0.1 + 0.7}}
+
+
+def test_text_with_a_decimal_comma_does_not_change_a_number(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+) -> None:
+    path = save(tmp_path, a=[["Time", "p", "t"], [TEN, 1.013, "21,5"]])
+    assert "--decimal" in raftberry("import", str(path)).err
+    raftberry("import", str(path), "--decimal", "comma")
+    assert nodes[0].memory.series == {("house", "p"): {TEN_NS: 1.013}, ("house", "t"): {TEN_NS: 21.5}}
+
+
+def test_several_sheets_are_several_sensors(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+) -> None:
+    path = str(save(tmp_path, about=[["Made by hand"]], hall=TABLE, attic=TABLE, hidden=TABLE))
+    raftberry("import", path, "--sheet", "Hall")
+    assert list(nodes[0].memory.series) == [("house/hall", "t")]
+    result = raftberry("import", path)
+    assert list(nodes[0].memory.series) == [("house/hall", "t"), ("house/attic", "t")]
+    assert "sheet 'about': not read" in result.err
+    assert "sheet 'hidden': not read: it is hidden" in result.err
+    assert "the sheets are about, hall" in raftberry("import", path, "--sheet", "roof").err
+
+
+def test_a_refusal_names_the_sheet_and_the_row(raftberry: Raftberry, tmp_path: Path) -> None:
+    path = save(tmp_path, a=[["two\nlines"], [], *TABLE, [TEN, "#DIV/0!"]])
+    assert "sheet 'a': line 5, column t: '#DIV/0!'" in raftberry("import", str(path)).err
+
+
+def test_a_wrong_declared_size_loses_no_rows(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+) -> None:
+    path = save(tmp_path, a=TABLE)
+    change(path, SHEET, b'ref="A1:B2"', b'ref="A1:A1"')
+    raftberry("import", str(path))
+    assert nodes[0].memory.series == {("house", "t"): {TEN_NS: 21.5}}
+
+
+FAR_CELLS: Final = "".join(
+    f'<row r="{row}"><c r="XFD{row}"><v>1</v></c></row>' for row in range(3, 300)
+).encode()
+
+
+@pytest.mark.parametrize(
+    ("new", "complaint"),
+    [
+        pytest.param(b" " * (8 << 20) + b"</sheetData>", "unpacks to 8 MiB", id="packed tightly"),
+        pytest.param(FAR_CELLS + b"</sheetData>", "far below or beside", id="far beside"),
+        pytest.param(b'<row r="99999999999"/></sheetData>', "far below or beside", id="far below"),
+        pytest.param(b"<row", "damaged", id="no XML"),
+    ],
+)
+def test_a_huge_or_damaged_sheet_is_refused(
+    raftberry: Raftberry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, new: bytes, complaint: str
+) -> None:
+    monkeypatch.setattr(sheets, "ROWS_MAX", 1000)
+    monkeypatch.setattr(sheets, "EMPTY_CELLS_FREE", 100_000)
+    path = save(tmp_path, a=TABLE)
+    change(path, SHEET, b"</sheetData>", new)
+    result = raftberry("import", str(path))
+    assert (result.status, complaint in result.err) == (1, True), result.err
+
+
+@pytest.mark.parametrize("limit", ["SHEETS_BYTES_MAX", "OTHER_BYTES_MAX"])
+def test_a_workbook_may_be_as_large_as_its_limits(
+    raftberry: Raftberry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    path = save(tmp_path, a=TABLE)
+    with zipfile.ZipFile(path) as archive:
+        is_sheet = limit == "SHEETS_BYTES_MAX"
+        size = sum(part.file_size for part in archive.infolist() if (part.filename == SHEET) == is_sheet)
+    for allowed, status in ((size + 1, 0), (size, 0), (size - 1, 1)):
+        monkeypatch.setattr(sheets, limit, allowed)
+        assert raftberry("import", str(path), "--dry-run").status == status
+
+
+def test_a_workbook_that_is_cut_off_is_called_damaged(raftberry: Raftberry, tmp_path: Path) -> None:
+    path = save(tmp_path, a=TABLE)
+    path.write_bytes(path.read_bytes()[:500])
+    assert "the workbook is damaged or cut off" in raftberry("import", str(path)).err
+
+
+def test_the_command_does_not_load_the_library_before_it_meets_a_workbook() -> None:
+    code = "import sys, appliance.cli.import_command; sys.exit('openpyxl' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
