@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Final
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 import numpy as np
 
@@ -190,6 +190,12 @@ WEB: Final = [
         "a chart",
         lambda count: f"/api/v1/chart?sensor=s00&metric=t&start=0&end={2 * START_S}000&points={count}",
         2_000,
+    ),
+    get(
+        "a glob of wide ranges",
+        lambda count: "/api/v1/readings?sensor=" + quote("[ -\uffff]" * count),
+        28,
+        "400",
     ),
     get("curves", lambda count: "/api/v1/curves?" + "&".join(f"s=s{k:02}%0At" for k in range(count)), 20),
     get("a search of series", lambda count: "/api/v1/series?sort=value&q=" + "o+" * count, 90),
