@@ -56,6 +56,8 @@ ALARMS = [
     ("appliance/daemon/port_security.py", "_alarms"),
     ("appliance/daemon/serve.py", "_found"),
     ("appliance/intake/mqtt/subscriber.py", "describe"),
+    ("appliance/intake/mqtt/problems.py", "describe"),
+    ("appliance/daemon/mqtt.py", "describe_settings"),
 ]
 
 
