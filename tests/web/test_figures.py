@@ -125,3 +125,20 @@ def test_chart_of_a_door_has_steps(tmp_path: Path, chart: dict[str, object], is_
 def test_a_node_whose_store_is_still_empty_does_not_show_0_bytes(tmp_path: Path) -> None:
     assert said(tmp_path, "format.stored(1880, 0)") == "1.8 KiB in the journal"
     assert said(tmp_path, "format.stored(1024, 3 * 1024)") == "4.0 KiB, 1.0 KiB of it in the journal"
+
+
+@pytest.mark.slow
+def test_the_table_of_a_chart_is_exact_for_large_integers(tmp_path: Path) -> None:
+    values = [2**53 + 3, 9, 2**60 + 1, 2**53 + 1]
+    answer = {"step_ms": 0, "values": values, "exact": {"values": list(map(str, values))}}
+    script = f"""
+      import {{ figuresOf }} from "./chart-figures.js";
+      const answer = () => figuresOf({as_script(answer)}).found;
+    """
+    assert run_script(tmp_path, script) == [
+        "9",
+        str((sum(values) + 2) // 4),
+        str(2**60 + 1),
+        str(2**53 + 1),
+        None,
+    ]

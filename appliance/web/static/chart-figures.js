@@ -17,6 +17,23 @@ function meanOf(values) {
   return String((2n * sum + (sum < 0n ? -count : count)) / (2n * count));
 }
 
+// found: minimum, mean, maximum, last value and increase. count: the points that have a value.
+export function figuresOf(answer) {
+  const { step_ms, values, increase, ...windows } = { ...answer, ...answer.exact };
+  const [low, mean, high, last] = ["min", "mean", "max", "last"].map((name) =>
+    (step_ms ? windows[name] : values).filter((each) => each !== null),
+  );
+  const found = mean.length
+    ? [
+        low.reduce((a, b) => (exactly(b) < exactly(a) ? b : a)),
+        meanOf(mean),
+        high.reduce((a, b) => (exactly(b) > exactly(a) ? b : a)),
+        last.at(-1),
+      ]
+    : Array(4).fill(null);
+  return { found: [...found, increase ?? null], count: mean.length };
+}
+
 export class Figures {
   constructor() {
     this.rows = new Map();
@@ -77,30 +94,10 @@ class Row {
   }
 
   show(answer, [begin, end], hasMeter) {
-    const {
-      sensor,
-      metric,
-      unit,
-      step_ms,
-      values,
-      min,
-      mean: means,
-      max,
-      last: lasts,
-      increase,
-    } = { ...answer, ...answer.exact };
-    const known = (column) => column.filter((each) => each !== null);
-    const [low, mean, high, last] = (step_ms ? [min, means, max, lasts] : [values, values, values, values]).map(known);
-    const found = mean.length
-      ? [
-          low.reduce((a, b) => (exactly(b) < exactly(a) ? b : a)),
-          meanOf(mean),
-          high.reduce((a, b) => (exactly(b) > exactly(a) ? b : a)),
-          last.at(-1),
-        ]
-      : Array(4).fill(null);
-    const texts = [...found, increase ?? null].map((each) => format.reading(each, metric, unit));
-    [...texts, `${format.count(mean.length)}${step_ms ? " windows" : ""}`].forEach(
+    const { sensor, metric, unit, step_ms } = answer;
+    const { found, count } = figuresOf(answer);
+    const texts = found.map((each) => format.reading(each, metric, unit));
+    [...texts, `${format.count(count)}${step_ms ? " windows" : ""}`].forEach(
       (text, place) => (this.cells[place].textContent = text),
     );
     this.cells[4].hidden = !hasMeter;
