@@ -1,0 +1,84 @@
+"""Patterns that name sensors with a slash, and the words of `alarm list`, on a real node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+import pytest
+
+from raftberry.v1 import reading_pb2, reading_pb2_grpc
+from tests.process.nodes import READY_TIMEOUT_S, wait_for
+from tests.process.secured import SecuredCluster, SecuredNode
+
+ROOM = "zigbee2mqtt/Living room"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredNode]:
+    with SecuredCluster(tmp_path_factory.mktemp("patterns"), size=1) as made:
+        made.form()
+        write(made.nodes[0], 35, ROOM, "barn/east", "shed")
+        yield made.nodes[0]
+
+
+def write(node: SecuredNode, value: float, *sensors: str) -> None:
+    readings = [reading_pb2.Readings(sensor=one, metric="temperature", value=[value]) for one in sensors]
+    stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
+    stub.Write(reading_pb2.WriteRequest(readings=readings), timeout=READY_TIMEOUT_S)
+
+
+def run(node: SecuredNode, *words: str) -> tuple[dict[str, object], str]:
+    """Return the row that a command prints, and its notes."""
+    done = node.command(*words, "-o", "jsonl")
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout), done.stderr
+
+
+@pytest.mark.parametrize(
+    ("typed", "stored", "note"),
+    [
+        (ROOM, f"{ROOM}/*", f"the alarm watches '{ROOM}/*'"),
+        ("zigbee2mqtt/*", "zigbee2mqtt/*/*", "the alarm watches 'zigbee2mqtt/*/*'"),
+        ("shed/temperature", "shed/temperature", ""),
+        ("barn/temperature", "barn/temperature", "'barn/*/temperature' matches 1 series"),
+        ("barn", "barn/*", "'barn/*/*' matches 1 series"),
+        ("attic/north", "attic/north", "no series now: sensor 'attic', metric 'north'\n"),
+    ],
+)
+def test_an_alarm_watches_the_sensors_of_a_pattern_that_matches_no_series(
+    node: SecuredNode, typed: str, stored: str, note: str
+) -> None:
+    row, notes = run(node, "alarm", "set", "quiet", typed, "--silent", "1h")
+    assert row["series"] == stored
+    assert note in notes
+    assert ("no series" in notes) is bool(note)
+
+
+def test_policies_and_tokens_keep_their_pattern_and_warn(node: SecuredNode) -> None:
+    row, notes = run(node, "policy", "set", ROOM, "--keep", "1d")
+    assert row["series"] == ROOM
+    assert f"'{ROOM}/*' matches 1 series" in notes
+    _, notes = run(
+        node, "token", "create", "t", "--write", ROOM, "--read", "zigbee2mqtt/*", "--read", "shed/t*e"
+    )
+    assert notes.count("warning") == 1
+    assert f"'{ROOM}/*' matches 1 series" in notes
+    assert run(node, "token", "list")[0]["write"] == [ROOM]
+
+
+def test_a_table_says_pending_and_recovering_and_programs_read_the_words_they_know(node: SecuredNode) -> None:
+    def states(output: str) -> dict[str, str]:
+        text = node.command("alarm", "list", "-o", output).stdout
+        if output == "json":
+            return {row["alarm"]: f"{row['state']} {row['recovering']}" for row in json.loads(text)}
+        return {line.split()[0]: line for line in text.splitlines()}
+
+    run(node, "alarm", "set", "slow", "barn/east/temperature", "--above", "30", "--for", "1h")
+    run(node, "alarm", "set", "quick", "shed/temperature", "--above", "30")
+    wait_for("the alarm", lambda: states("json")["quick"] == "ringing False")
+    write(node, 20, "shed")
+    table, rows = states("table"), states("json")
+    assert (rows["slow"], rows["quick"]) == ("running False", "ringing True")
+    assert " pending" in table["slow"]
+    assert " recovering " in table["quick"]
