@@ -13,7 +13,7 @@ from appliance.importing.influx_columns import Role, roles_of_version_1, roles_o
 from appliance.importing.layout import Form, Layout
 from appliance.importing.numbers import COMMA, POINT, Kind, separator_in, value_shape
 from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused, Unreadable, listed, quoted
+from appliance.importing.refusal import FileRefused, Unreadable, column_label, listed, quoted
 from appliance.importing.time_plan import TimePlan, may_be_epoch
 from appliance.importing.units_of_measure import split_unit, without_square_brackets
 from appliance.series_names import switch_value
@@ -207,7 +207,14 @@ def _fields(
     def gives_readings(place: int) -> bool:
         if roles[place] is Role.TEXT and options.takes_switches:
             return any(switch_value(shape) is not None for shape in table.columns[place].shapes)
-        return roles[place] in (Role.NUMBER, Role.BOOLEAN)
+        if roles[place] is Role.MIXED and not options.skips_bad_cells and not options.takes_switches:
+            example = next(iter(table.columns[place].shapes_of_kind(Kind.TEXT).values()))
+            name = quoted(names[place])
+            raise Unreadable(
+                f"line {example.line}, column {name}: {quoted(example.cell)} is not a number, and other cells are; "
+                f"--sensor-column {name} if it is a tag, --leave-out {name} if it is text, else --skip-bad"
+            )
+        return roles[place] in (Role.NUMBER, Role.BOOLEAN, Role.MIXED)
 
     return tuple(
         ValueColumn(
@@ -247,8 +254,8 @@ def _is_value(name: str, table: TableFacts, place: int, options: ImportOptions) 
         example = next(iter(texts.values()))
         hint = "" if switch_value(example.cell) is None else "--on-off reads it as 1 or 0, "
         raise Unreadable(
-            f"line {example.line}, column {name}: {quoted(example.cell)} is not a number; {hint}--skip-bad leaves such "
-            f"cells out, --leave-out {quoted(name)} the column"
+            f"line {example.line}, {column_label(name)}: {quoted(example.cell)} is not a number; {hint}"
+            f"--skip-bad leaves such cells out, --leave-out {quoted(name)} the column"
         )
     return bool(numbers)
 
@@ -261,11 +268,11 @@ def _refuse_without_values(names: Sequence[str], table: TableFacts, times: TimeP
         example = next(iter(texts.values()))
         if switch_value(example.cell) is not None:
             raise FileRefused(
-                f"line {example.line}, column {names[place]}: {quoted(example.cell)} is not a number; --on-off reads "
-                "such words as 1 and 0"
+                f"line {example.line}, {column_label(names[place])}: {quoted(example.cell)} is not a number; "
+                "--on-off reads such words as 1 and 0"
             )
         raise FileRefused(
-            f"line {example.line}, column {names[place]}: {quoted(example.cell)} is not a number"
+            f"line {example.line}, {column_label(names[place])}: {quoted(example.cell)} is not a number"
         )
     raise FileRefused(f"no column holds numbers beside the time; the columns are {listed(names)}")
 

@@ -14,6 +14,7 @@ from appliance.importing.layout import Form
 from appliance.importing.mixing import MixingGuard
 from appliance.importing.numbers import CellState, read_values
 from appliance.importing.options import ImportOptions
+from appliance.importing.refusal import column_label
 from appliance.importing.row_sources import Origins, RowSources
 from appliance.importing.row_times import RowTimes
 from appliance.importing.survey import TablePlan
@@ -50,7 +51,7 @@ class Converter:
         )
         self._mixing = MixingGuard(plan, options)
         names = " + ".join(plan.layout.names[place] for place in plan.times.columns)
-        self._times = RowTimes(plan.times, f"column {names or 'of times'}", self.bad)
+        self._times = RowTimes(plan.times, column_label(names or "of times"), self.bad)
 
     def add(self, block: Block) -> None:
         """Convert the rows of the next block."""
@@ -75,7 +76,7 @@ class Converter:
             )
             if self.plan.columns.gap_number is not None:
                 values.state[values.numbers == self.plan.columns.gap_number] = CellState.GAP
-            where = f"column {column.name}"
+            where = column_label(column.name)
             self.bad.refuse_cells(values.are(CellState.TEXT), cells, block, where, "is not a number")
             self.bad.refuse_cells(
                 values.are(CellState.TOO_LARGE),

@@ -24,6 +24,9 @@ class Role(Enum):
 
     NUMBER = auto()
     BOOLEAN = auto()
+    MIXED = auto()
+    """Numbers and text, in a column whose type is not declared."""
+
     TEXT = auto()
     """A field of text. `/write` does not store these either."""
 
@@ -41,8 +44,9 @@ def roles_of_version_1(layout: Layout, table: TableFacts) -> list[Role]:
     roles = []
     for place, (name, facts) in enumerate(zip(layout.names, table.columns, strict=True)):
         role = _by_cells(facts)
-        is_numbered_sensor = name in SENSOR_TAGS and not any("." in shape for shape in facts.shapes)
-        is_tag = not is_grouped and (role is Role.TEXT or is_numbered_sensor)
+        may_be_names = role is Role.MIXED or name in SENSOR_TAGS
+        has_decimals = any("." in shape for shape in facts.shapes_of_kind(Kind.NUMBER))
+        is_tag = not is_grouped and (role is Role.TEXT or (may_be_names and not has_decimals))
         roles.append(Role.KEY if place in own or is_tag else role)
     return roles
 
@@ -64,10 +68,10 @@ def roles_of_version_2(layout: Layout, table: TableFacts) -> list[Role]:
             role = Role.KEY
         elif name == "_value":
             # Without declared types, one column holds the fields of all types.
-            role = Role.NUMBER if not kind and facts.shapes_of_kind(Kind.NUMBER) else role
+            role = Role.NUMBER if role is Role.MIXED else role
         elif "_value" in names:
             role = Role.KEY if kind in ("", "string") else role
-        elif role is Role.TEXT and "_measurement" not in grouped:
+        elif role in (Role.TEXT, Role.MIXED) and "_measurement" not in grouped:
             role = Role.KEY
         roles.append(role)
     return roles
@@ -85,5 +89,6 @@ def _by_cells(facts: ColumnFacts) -> Role:
         return Role.OTHER
     if filled <= {"true", "false"}:
         return Role.BOOLEAN
-    is_number = facts.shapes_of_kind(Kind.NUMBER) and not facts.shapes_of_kind(Kind.TEXT)
-    return Role.NUMBER if is_number else Role.TEXT
+    if not facts.shapes_of_kind(Kind.NUMBER):
+        return Role.TEXT
+    return Role.MIXED if facts.shapes_of_kind(Kind.TEXT) else Role.NUMBER

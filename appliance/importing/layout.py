@@ -42,6 +42,9 @@ LOOSE_TIME_WORDS: Final = frozenset(
 )
 """Words that mark a column of times only if the cells below are times."""
 
+SHORT_TIME_NAMES: Final = frozenset(("", "t", "dt", "unix", "s", "sec", "seconds", "ms"))
+"""Names that mark a first column as times only if its numbers can be times since 1970."""
+
 _WORDS: Final = re.compile(r"[^\W\d_]+")
 _CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
@@ -214,6 +217,9 @@ def _from_first_reading(rows: Sequence[Row], index: int, separator: str, time_pl
     line, cells = rows[index]
     header_line, header = rows[index - 1] if index else (0, [])
     if _names_columns(header, cells):
+        if header[0].casefold() not in SHORT_TIME_NAMES:
+            # Large numbers below another name may be serial numbers. --time decides.
+            time_place = None
         return Layout(separator, tuple(header), header_line, line - 1, index - 1, time_place=time_place)
     names = tuple(f"column {place + 1}" for place in range(len(cells)))
     return Layout(separator, names, 0, line - 1, index, time_place=time_place)

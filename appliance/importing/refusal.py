@@ -22,6 +22,11 @@ class NoTable(FileRefused):
     """The text has no row with a time."""
 
 
+def column_label(name: str) -> str:
+    """Return how a message names a column. Without a header, its name is `column 3` already."""
+    return name if name.startswith("column ") else f"column {name}"
+
+
 def listed(names: Iterable[str]) -> str:
     """Return names for use in a message, joined by commas. A long list is shortened."""
     every = list(names)

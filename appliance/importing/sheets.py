@@ -1,4 +1,4 @@
-"""The cells of an .xlsx workbook as text. This is the only module that uses openpyxl.
+"""The cells of an .xlsx workbook as text. This is the only module that uses openpyxl, which is slow to load.
 
 Invariant: a workbook that unpacks to something huge is refused before it is unpacked.
 """
@@ -13,6 +13,8 @@ from datetime import datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, Final
+
+import openpyxl
 
 from appliance.importing.refusal import FileRefused, quoted
 
@@ -43,8 +45,6 @@ class Sheets:
 
     def __init__(self, path: Path) -> None:
         """Open the workbook. Raise FileRefused if it is damaged or too large."""
-        import openpyxl  # noqa: PLC0415 - it takes a second to load on a Pi
-
         with _refusing_damage(), ExitStack() as stack:
             file = stack.enter_context(path.open("rb"))
             with zipfile.ZipFile(file) as archive:
@@ -84,7 +84,7 @@ def _refusing_damage() -> Iterator[None]:
     try:
         with warnings.catch_warnings(action="ignore"):
             yield
-    except (FileRefused, ImportError, PermissionError):
+    except (FileRefused, PermissionError):
         raise
     except Exception as error:
         # The library has no error class of its own: it passes on whatever a damaged part causes.

@@ -21,7 +21,7 @@ from appliance.importing.number_times import (
 )
 from appliance.importing.options import ImportOptions
 from appliance.importing.plain_form import plain_time_unit
-from appliance.importing.refusal import FileRefused, Unreadable, listed, quoted
+from appliance.importing.refusal import FileRefused, Unreadable, column_label, listed, quoted
 from appliance.importing.twin_times import find_twin
 from appliance.importing.written_times import DAY_FIRST, is_clock, is_date, time_shape
 from appliance.importing.zones import UTC_ZONE, Zone, parse_zone
@@ -215,7 +215,7 @@ def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple
 
 def _refuse_cell(example: Example, name: str) -> None:
     raise Unreadable(
-        f"line {example.line}, column {name or 'of times'}: {quoted(example.cell)} is not a time like "
+        f"line {example.line}, {column_label(name or 'of times')}: {quoted(example.cell)} is not a time like "
         "2026-01-31 12:00:00; --skip-bad leaves such rows out"
     )
 

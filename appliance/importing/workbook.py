@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import importlib
 import os
 import tempfile
 from collections.abc import Callable, Iterable
@@ -10,15 +11,17 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from appliance.importing.collected import Collected
 from appliance.importing.numbers import COMMA
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused, NoTable, listed, quoted
-from appliance.importing.sheets import Sheets
 from appliance.importing.sorted_runs import SPOOL_FOLDER
 from appliance.importing.table import Grid, TableReport, check_is_table, read_table
+
+if TYPE_CHECKING:
+    from appliance.importing.sheets import Sheets
 
 TRIAL_ROWS: Final = 100
 """The rows that show whether a sheet that is not read holds a table."""
@@ -52,7 +55,7 @@ def read_workbook(
     report = WorkbookReport()
     spool = SPOOL_FOLDER if os.access(SPOOL_FOLDER, os.W_OK) else None
     with (
-        closing(Sheets(path)) as sheets,
+        closing(_open(path)) as sheets,
         tempfile.TemporaryDirectory(prefix="raftberry-import-", dir=spool) as folder,
     ):
         wanted = _wanted(sheets, options, report)
@@ -93,6 +96,12 @@ def read_workbook(
         )
         raise FileRefused(f"no sheet holds readings; {reasons}")
     return report
+
+
+def _open(path: Path) -> Sheets:
+    """Open a workbook. The library is loaded here, as commands are, so that no other import waits for it."""
+    sheets: Sheets = importlib.import_module("appliance.importing.sheets").Sheets(path)
+    return sheets
 
 
 def _wanted(sheets: Sheets, options: ImportOptions, report: WorkbookReport) -> set[str]:

@@ -125,6 +125,7 @@ def test_one_sensor_for_two_tables_is_refused(tmp_path: Path) -> None:
     ("content", "complaint"),
     [
         (f"{BUCKET}#datatype,string,string\n,error,reference\n,out of memory,\n", "with an error"),
+        (f"name,tags,time,t\nair,,{T},21.5\nair,,{U},#DIV/0!\n", "--sensor-column 't' if it is a tag"),
         (table("string", "room", "7,code,tank,cellar"), "hold no numbers"),
         (table("double", "room", "1,t,air,hall", "x,t,air,attic"), "line 6, column _value: 'x'"),
     ],

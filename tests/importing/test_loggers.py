@@ -33,6 +33,13 @@ def test_a_file_needs_no_header_that_names_a_time(tmp_path: Path, content: str, 
     assert read(tmp_path, content) == {("logger", metric): ONE for metric in metrics}
 
 
+def test_large_numbers_below_another_name_are_times_only_by_the_option(tmp_path: Path) -> None:
+    content = "serial,t\n1767607200,21.5\n"
+    with pytest.raises(FileRefused, match="--time names"):
+        read(tmp_path, content)
+    assert read(tmp_path, content, time_column="serial") == {("logger", "t"): ONE}
+
+
 def test_options_name_the_columns_of_a_file_without_a_header(tmp_path: Path) -> None:
     found = read(tmp_path, f"0,{TEN},hall,21.5\n", left_out=("column 1",), sensor_columns=("column 3",))
     assert found == {("hall", "value"): ONE}
