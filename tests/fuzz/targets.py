@@ -42,6 +42,7 @@ from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused
 from appliance.importing.table import read_table
 from appliance.importing.workbook import read_workbook
+from appliance.intake.mqtt.messages import VALUES_MAX, MessageRefused, read_message
 from appliance.iso_times import BareNumber, read_time
 from appliance.model import DEFLATED, Configuration, Entry, HardState, Member, MemberId, PeerMemory, Position
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
@@ -330,6 +331,19 @@ def _empty_workbook() -> bytes:
     return content.getvalue()
 
 
+def _mqtt_message(data: bytes) -> None:
+    """Read a topic, a line end and a payload. A node survives any error of the parser, but each one is a bug."""
+    topic, _, payload = data.partition(b"\n")
+    try:
+        found = read_message(topic.decode(errors="replace"), payload, 1_790_000_000 * 10**9)
+    except MessageRefused as error:
+        if error.__cause__ is not None:
+            raise
+    else:
+        assert len(found.values) <= VALUES_MAX
+        assert all(sensor and metric and number - number == 0 for (sensor, metric), number, _ in found.values)
+
+
 def _configuration_file(data: bytes) -> None:
     file = Path(_folder.name, "raftberry.toml")
     file.write_bytes(data)
@@ -525,6 +539,30 @@ TARGETS: Final[dict[str, Target]] = {
         (FileRefused,),
         100,
         words=[b"1e999", b"-", b"XFD", b' t="b"', b' t="s"', b' t="d"', b"9" * 5_000],
+    ),
+    "mqtt_message": Target(
+        _mqtt_message,
+        [
+            b'rtl_433/events\n{"time":"2026-01-31T12:00:00Z","model":"TH","id":11,"channel":"A","t":nan}',
+            b'domoticz/in\n{"idx":7,"svalue":"20.4;48","ts":1780000000.5,"rx":[{"rssi":-1,"eui":"01"}]}',
+            b'a/set\nair,room=a t=3.5,n=8i,s="x" 1780000000\nair t=4',
+            b"a/b\n1780000000.5:1:2",
+        ],
+        words=[
+            b'"',
+            b"{",
+            b"}",
+            b"[",
+            b"]",
+            b",",
+            b":",
+            b"\\",
+            b"\\ud800",
+            b"1e999",
+            b"1e308",
+            b"9" * 5_000,
+            b"/",
+        ],
     ),
     "configuration_file": Target(
         _configuration_file,
