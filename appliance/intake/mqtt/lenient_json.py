@@ -16,7 +16,7 @@ Members = tuple[tuple[str, object], ...]
 TOKENS_PER_STEP: Final = 512
 
 _DECODER: Final = json.JSONDecoder(parse_int=float, object_pairs_hook=tuple, strict=False)
-_TOKEN: Final = re.compile(r""""(?:[^"\\]++|\\.)*+"?|([^\s"'\\{}\[\],:]++)|\S""", re.DOTALL)
+_TOKEN: Final = re.compile(r""""(?:[^"\\]++|\\.)*"?|([^\s"'\\{}\[\],:]++)|\S""", re.DOTALL)
 """A string, a bare word (the group), or any other character."""
 
 _LITERAL: Final = re.compile(r"true|false|null|-?(?:0|[1-9]\d*+)(?:\.\d++)?(?:[eE][+-]?\d++)?", re.ASCII)

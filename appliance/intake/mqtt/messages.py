@@ -37,11 +37,12 @@ VALUE: Final = "value"
 
 IDENTIFIER: Final = "an identifier"
 
-_NUMBER: Final = re.compile(r"[+-]?+(?:\d++(?:\.\d*+)?+|\.\d++)(?:[eE][+-]?+\d++)?+", re.ASCII)
-_COLLECTD: Final = re.compile(r"(\d{10})(?:\.(\d{1,9}))?((?::[^:\s]++)++)", re.ASCII)
+# No group is possessive: Python 3.11.2 matches such groups wrongly.
+_NUMBER: Final = re.compile(r"[+-]?(?:\d++(?:\.\d*+)?|\.\d++)(?:[eE][+-]?\d++)?", re.ASCII)
+_COLLECTD: Final = re.compile(r"(\d{10})(?:\.(\d{1,9}))?((?::[^:\s]++)+)", re.ASCII)
 """The format of collectd: TIME:VALUE. Further values follow, each after a colon."""
 
-_LINE: Final = re.compile(r"(?!\d)(?:[^\s,=:\\]|\\.)++(?:,(?:[^\s\\]|\\.)++)? ++(?:[^\s,=\\]|\\.)++=\S")
+_LINE: Final = re.compile(r"(?!\d)(?:[^\s,=:\\]++|\\.)+(?:,(?:[^\s\\]++|\\.)+)? ++(?:[^\s,=\\]++|\\.)+=\S")
 """The beginning of InfluxDB's line protocol. Text like `t=21 h=50` or `12:00 t=21` does not match."""
 
 _LINE_TIME: Final = re.compile(r" (\d{1,19})\Z", re.ASCII)

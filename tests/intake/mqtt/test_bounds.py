@@ -49,6 +49,7 @@ PAYLOADS: dict[str, Callable[[int], str]] = {
     "nearly collectd": lambda size: "1767607199" + ":1" * (size // 2) + " x",
     "Domoticz": lambda size: json.dumps({"idx": 1, "svalue": "1;" * (size // 2)}),
     "nearly a line": lambda size: "a" + ",b" * (size // 2),
+    "nearly a line with escapes": lambda size: "a\\," * (size // 6) + ", " + "b\\ " * (size // 6),
     "many lines": lambda size: "a b=1\n" * (size // 6),
     "broken lines": lambda size: "a b=1\n" + "a\n" * (size // 2),
     "lines of text": lambda size: 'a b=""\n' * (size // 7),

@@ -62,6 +62,7 @@ def test_json_has_a_metric_for_each_path(topic: str, payload: str, expected: dic
         ("home/x", b"\xef\xbb\xbf -1.5e1\r\n", {"home x": -15}),
         ("home/x", "21,5", {}),
         ("home/x", "nan", {}),
+        ("home/x", "21.1e", {}),
         ("home/x", "", {}),
         ("home/x", b"\xb0C", {}),
         ("collectd/pi/load/load", "1767607199.500:0.1:0.2:0.3", {
