@@ -102,14 +102,15 @@ class AlarmBounds:
     def passed(self, watched: Watched, facts: Facts, present: PresentReadings) -> Iterator[Watch]:
         """Yield the watches whose state the newest values may change, in the order of the list.
 
-        Watches for silence are always among them. So are those of a series whose last reading is of the future.
+        Watches for silence are always among them. The bounds do not apply to a last reading of the future: such a
+        series is judged whenever it gets another reading.
         """
         rows, places = watched
         if len(rows):
             values = _newest_values(facts, rows)
             is_steady = (self._low[places] <= values) & (values <= self._high[places])
             if (is_kept := present.is_kept(rows)) is not None:
-                is_steady &= ~is_kept
+                is_steady = np.where(is_kept, present.are_ahead(rows), is_steady)
             for place in places[~is_steady].tolist():
                 yield self._watches[place]
 

@@ -51,7 +51,7 @@ from appliance.state.globs import GlobIndex
 from appliance.state.head import Rows
 from appliance.state.moment import Moments
 from appliance.state.names import matcher
-from appliance.state.node_problems import NODES_ALARM, ProblemKey
+from appliance.state.node_problems import NODES_ALARM, ProblemKey, problem_event
 from appliance.state.present_readings import Reading
 from appliance.state.series import Series
 from appliance.state.series_keys import Names, key_of, names_of
@@ -143,8 +143,9 @@ class AlarmTable:
             if watches:
                 row = self._series.rows[key_of(*name)]
                 is_alive = self._present.is_alive(row)
+                is_judged = is_alive or not self._present.is_ahead(row)
                 for watch in watches:
-                    if is_alive or not watch.rule.is_silence:
+                    if is_alive if watch.rule.is_silence else is_judged:
                         self._tell(watch, now)
                 if self.ahead or not is_alive:
                     self._note_ahead(name, row, watches)
@@ -176,7 +177,7 @@ class AlarmTable:
     def _note_list_ahead(self, rows: Rows) -> None:
         """Update `ahead` after a list. One new series of the list is enough for a hint."""
         names = list(self.ahead.values())
-        if (row := self._present.first_ahead(rows)) is not None:
+        for row in rows[self._present.are_ahead(rows)][:1].tolist():
             names.append(names_of(self._series.facts.keys[row]))
         for name in names:
             if (series := self._series.find(*name)) is not None:
@@ -511,19 +512,7 @@ class AlarmTable:
             return
         self.node_problems ^= {key}
         self._dirty_problems.add(key)
-        event = command_pb2.AlarmEvent(
-            rule=command_pb2.AlarmRule(name=NODES_ALARM),
-            sensor=key[0],
-            metric=key[1],
-            ringing=report.ringing,
-            text=report.text,
-            time_unix_nano=now.unix_ns,
-            elapsed_nano=now.elapsed_ns,
-        )
-        for name, target in sorted(self.targets.items()):
-            if target.wants_node_problems:
-                event.notices.add(target=name, taker=report.taker)
-        self.events.add(event)
+        self.events.add(problem_event(report, self.targets, now))
 
     def _take_notices(self, operation: command_pb2.Operation, now: Now) -> None:
         self.events.take(operation.take_notices.notices, operation.take_notices.taker)

@@ -71,7 +71,7 @@ class PresentReadings:
 
         self._operation = 1
         self._notes: NDArray[np.int64] = np.zeros(0, np.int64)
-        """By row: `_operation` for a sign of life, and its negative for readings of the future without one."""
+        """By row: `_operation` for a sign of life, and its negative for readings that are all of the future."""
 
     def begin_entry(self, unix_ns: int) -> None:
         """Take the time of the entry. A leader whose clock was never set cannot tell what the future is."""
@@ -116,15 +116,13 @@ class PresentReadings:
         return alive
 
     def is_ahead(self, row: int) -> bool:
-        """Return whether the current operation wrote a reading of the future to this row, and no sign of life."""
+        """Return whether the current operation wrote only readings of the future to this row."""
         return self._note_of(row) == -self._operation
 
-    def first_ahead(self, rows: Rows) -> int | None:
-        """Return the first of these rows that `is_ahead`, or None."""
-        if not self._kept:
-            return None
-        ahead = rows[self._all_notes()[rows] == -self._operation]
-        return int(ahead[0]) if len(ahead) else None
+    def are_ahead(self, rows: Rows) -> NDArray[np.bool_]:
+        """Return `is_ahead` of each row."""
+        ahead: NDArray[np.bool_] = self._all_notes()[rows] == -self._operation
+        return ahead
 
     def end_operation(self) -> None:
         """Forget the signs of life."""
@@ -176,12 +174,19 @@ class PresentReadings:
         array = self._facts.array
         last_times = array[LAST_TIME][where]
         is_unusual = np.maximum(times, last_times) > self._horizon
-        if (is_kept := self.is_kept(rows)) is not None:
+        is_kept = self.is_kept(rows)
+        if is_kept is not None:
             is_unusual |= is_kept
         if self.notes_life:
             is_newer = (times > last_times) | (array[READING_COUNT][where] == 0)
             is_value = (bits & _MAGNITUDE <= _INFINITY) | (array[KIND][where] == INTEGER)
             self._all_notes()[rows[is_newer & is_value & ~is_unusual]] = self._operation
+        if is_kept is not None:
+            # A gateway whose clock is ahead sends such readings all the time, and they change nothing here.
+            is_still_ahead = is_kept & (times > self._horizon)
+            is_unusual &= ~is_still_ahead
+            if self.notes_life:
+                self._all_notes()[rows[is_still_ahead]] = -self._operation
         if is_unusual.any():
             unusual = (column[is_unusual].tolist() for column in (rows, times, bits))
             for row, time, one in zip(*unusual, strict=True):
@@ -193,13 +198,13 @@ class PresentReadings:
         number = facts.number[row]
         last = (facts.last_time[row], facts.last_bits[row]) if facts.reading_count[row] else None
         present = self._kept.get(number, last)
-        if present is not None and present[0] > self._horizon:
+        if present is not None and present[0] > self._horizon and (newest or number not in self._kept):
             # The clock of an earlier leader was ahead.
             present = None
         if self.notes_life:
             if value_time is not None and (present is None or value_time > present[0]):
                 self._all_notes()[row] = self._operation
-            elif has_future and not self.is_alive(row):
+            elif newest is None and not self.is_alive(row):
                 self._all_notes()[row] = -self._operation
         if newest is not None and (present is None or newest[0] >= present[0]):
             present = newest

@@ -132,6 +132,7 @@ class Household:
         self._schedule = schedule
         self._rng = rng
         self._sequence = 0
+        self.phases: tuple[str, ...] = ("good", "bad", "bad", "silent", "misdated")
         self._phase = "good"
         self._phase_ends_ns = 0
         self._time = EPOCH_NS
@@ -173,7 +174,7 @@ class Household:
             return
         now_ns = self._schedule.now_ns
         if now_ns >= self._phase_ends_ns:
-            self._phase = self._rng.choice(("good", "bad", "bad", "silent", "misdated"))
+            self._phase = self._rng.choice(self.phases)
             self._phase_ends_ns = now_ns + self._rng.randint(300, 2_500) * MILLISECOND_NS
         if self._phase != "silent" and not self.is_resting:
             self._write_reading()

@@ -114,6 +114,7 @@ def an_outage_and_a_sensor_that_needs_time() -> None:
     """Cut all connections for three seconds. The sensor writes again half a second after a leader is elected."""
     with calm_world(has_alarms=True) as world:
         world.phone.is_well = True
+        world.household.phases = ("good",)
         world.run_for(3 * SECOND_NS)
         world.household.is_resting = True
         world.run_for(9 * QUIET.for_ns // 12)

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from appliance import features
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import MemberId, Verdict
 from appliance.node.upkeep.sender_protocol import Message
 from appliance.state import Applied
@@ -57,6 +58,8 @@ class AlarmReference:
     def apply(self, command: command_pb2.Command, is_applied: Sequence[bool]) -> list[tuple[str, bool]]:
         """Return the alarms that began (True) or ended."""
         self.elapsed_ns += command.elapsed_nano
+        is_clock_set = command.time_unix_nano >= CLOCK_EARLIEST_UNIX_NANO
+        horizon = command.time_unix_nano + FUTURE_NS if is_clock_set else 1 << 63
         events: list[tuple[str, bool]] = []
         for operation, took_effect in zip(command.operations, is_applied, strict=True):
             operation = self._numbers.named(operation, took_effect=took_effect)
@@ -64,13 +67,13 @@ class AlarmReference:
             if took_effect and kind == "set_alarm":
                 self.watched[operation.set_alarm.rule.name] = Watched(self.elapsed_ns)
             elif took_effect and kind == "write":
-                self._write(operation.write, command.time_unix_nano + FUTURE_NS)
+                self._write(operation.write, horizon)
             elif (
                 kind == "raise_feature_level"
                 and operation.raise_feature_level.level >= features.PRESENT_READINGS
             ):
                 self._knows_future = True
-                if self.newest > command.time_unix_nano + FUTURE_NS:
+                if self.newest > horizon:
                     self.newest = 0
             elif kind == "report_node":
                 report = operation.report_node
