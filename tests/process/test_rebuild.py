@@ -10,10 +10,12 @@ import pytest
 
 from appliance.storage.directory import QUARANTINE_FILE
 from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2, reading_pb2_grpc
+from tests.process.alarm_steps import set_target, texts
 from tests.process.client import RotatingClient, key_of, readings_of
 from tests.process.nodes import Cluster, Node, wait_for
 from tests.process.secured import SecuredCluster
 from tests.process.test_damage import cut_journal_short, flip_bit_in_a_block, is_out
+from tests.process.webhooks import Receiver
 
 
 def put(cluster: Cluster, key: str) -> None:
@@ -59,7 +61,10 @@ def test_a_node_with_a_damaged_journal_rejoins_by_itself_as_a_new_member(cluster
 
 
 @pytest.mark.timeout(600)
-def test_a_running_node_is_rebuilt_when_its_scrub_finds_a_flipped_bit(cluster: Cluster) -> None:
+def test_a_running_node_is_rebuilt_when_its_scrub_finds_a_flipped_bit(
+    cluster: Cluster, receiver: Receiver
+) -> None:
+    set_target(cluster, receiver.url)
     rng = random.Random(1)
     values = [rng.random() for _ in range(5_000)]
     write = reading_pb2.WriteRequest(readings=[reading_pb2.Readings(sensor="s", metric="m", value=values)])
@@ -82,6 +87,9 @@ def test_a_running_node_is_rebuilt_when_its_scrub_finds_a_flipped_bit(cluster: C
     flip_bit_in_a_block(node)
     wait_for("the node to be a voter again", lambda: is_voter_again(node, old_id))
     assert "quarantined: store blocks" in node.log
+    quarantined, back = texts(receiver, 2)
+    assert quarantined.startswith(f"Node {node.name} is quarantined: store blocks")
+    assert back == f"Node {node.name} is back, with the data of its peers."
     cluster.wait_equal_state()
     found = readings_of(node.channel, "s", "m")
     assert found == list(zip(range(1, len(values) + 1), values, strict=True))
