@@ -169,6 +169,9 @@ def _find_header(rows: Sequence[Row]) -> int | None:
     for index, (place, row) in enumerate(filled):
         if found is not None and place > found + ROWS_BELOW_HEADER_MAX:
             break
+        if found is not None and row == rows[found][1]:
+            # A logger repeats its header at each start. The readings above the repetition count too.
+            continue
         below = shapes[index + 1 : index + ROWS_BELOW_HEADER_MAX + 2]
         is_reading = any(time_shape(shape) for shape in shapes[index])
         if not is_reading and any(_is_time_header(name, column, below) for column, name in enumerate(row)):

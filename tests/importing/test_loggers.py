@@ -80,6 +80,10 @@ def test_only_a_last_line_without_a_line_end_is_left_out_with_a_note(tmp_path: P
             read(tmp_path, content)
 
 
+def test_readings_above_a_repeated_header_are_read(tmp_path: Path) -> None:
+    assert len(read(tmp_path, f"time,t\n{ROW}time,t\n2026-01-06,1\n")["logger", "t"]) == 2
+
+
 def test_a_damaged_time_of_day_does_not_move_all_rows_to_midnight(tmp_path: Path) -> None:
     with pytest.raises(FileRefused, match="line 3"):
         read(tmp_path, "Date,Time,t\n2026-01-05,10:00,1\n2026-01-06,10:,2\n")
