@@ -61,7 +61,7 @@ class Block:
 
     def cell(self, row: int, column: int) -> str:
         """Return one cell."""
-        return self.columns[column].cells[self.columns[column].rows[row]]
+        return self.columns[column].cells[int(self.columns[column].rows[row])]
 
     def row(self, place: int) -> list[str]:
         """Return the cells of one row."""

@@ -10,10 +10,15 @@ from typing import Any
 import pytest
 
 from appliance.importing import blocks
+from appliance.importing.columns import plan_columns
+from appliance.importing.facts import ColumnFacts, Example, TableFacts
+from appliance.importing.layout import Layout
+from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused
+from appliance.importing.time_plan import TimePlan
 from appliance.importing.units_of_measure import split_unit
 from appliance.importing.zones import parse_zone
-from tests.importing.test_files import ONE, ROW, TEN, read, read_with_report
+from tests.importing.test_files import NOW, ONE, ROW, TEN, read, read_with_report
 
 
 @pytest.mark.parametrize(
@@ -231,8 +236,6 @@ def _rows(count: int, cell: Callable[[int], str]) -> str:
     "make",
     [
         pytest.param(lambda size: "a\n" * 3 * size + f"time,t\n{ROW}", id="short rows above"),
-        pytest.param(lambda size: f"time{_names(size)}\n{TEN}{',1' * size}\n", id="columns"),
-        pytest.param(lambda size: f"time{',t' * size}\n{TEN}{',1' * size}\n", id="equal names"),
         pytest.param(lambda size: f"time{_names(size)}\n{_rows(5 * size, str)}", id="short rows"),
         pytest.param(lambda size: f"time,t\n{ROW}{_rows(10 * size, 'x{}'.format)}", id="bad cells"),
         pytest.param(lambda size: f"time,a{' ' * 20 * size}b\n{ROW}", id="long name"),
@@ -248,3 +251,15 @@ def test_ten_times_the_file_takes_far_less_than_a_hundred_times_the_work(
         return process_time() - before
 
     assert cpu_s(5000) < 30 * cpu_s(500) + 0.2
+
+
+@pytest.mark.parametrize("name", ["c{}", "t", "host", "id"])
+def test_planning_ten_times_the_columns_takes_far_less_than_a_hundred_times_the_work(name: str) -> None:
+    def cpu_s(count: int) -> float:
+        names = ("time", "first", *map(name.format, range(count)))
+        facts = TableFacts([ColumnFacts({"0": Example("1", 2)})] * len(names), frozenset(), NOW)
+        before = process_time()
+        assert plan_columns(Layout(",", names, 1, 1, 0), facts, TimePlan((0,)), ImportOptions()).values
+        return process_time() - before
+
+    assert cpu_s(20_000) < 30 * cpu_s(2000) + 0.2
