@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -301,3 +302,16 @@ def test_the_figures_count_series_by_state_and_messages(home: Cluster) -> None:
     submit(home, mute_alarm("freezer"))
     home.run_for(10 * SECOND_MS)
     assert shown() == ({"muted": 1}, {"failed": 1, "sent": 1}, 0)
+
+
+def test_a_leader_whose_clock_is_behind_judges_readings_by_the_majoritys_time(home: Cluster) -> None:
+    core = home.leader.core
+    behind = SimpleNamespace(
+        monotonic_ns=home.clock.monotonic_ns, wall_ns=lambda: home.clock.wall_ns() - 3_600 * SECOND_NS
+    )
+    core.clock = core.writes._clock = core.housekeeping.clocks._clock = behind
+    home.run_for(25 * SECOND_MS)
+    submit(home, set_alarm(replace(FREEZER, for_ns=0)))
+    read(home, -5.0)
+    home.run_for(SECOND_MS)
+    assert home.receiver.lines() == [1]
