@@ -57,6 +57,7 @@ def test_preview_shows_what_would_be_stored_until_the_broker_ends(tmp_path: Path
         ),
         ("a/set", '{"level":8}', ["a command is not stored, unless its series exists: level = 8"]),
         ("a/b", '{"t":', ["not stored: it is not valid JSON"]),
+        ("a/b", r'{"m":"\ud800"}', [r"text is not stored: m = \ud800"]),
         ("a/b", "", ["not stored: it has no value"]),
         ("a/b", "[" + '"x",' * 204 + '"x"]', ["text is not stored: b.199 = x", "not stored: 5 more parts"]),
     ],

@@ -84,10 +84,8 @@ class Found:
     def leave_out(self, reason: str, path: str, value: object, remark: str, count: int = 1) -> None:
         self.counts[reason] += count
         if len(self.omissions) < EXAMPLES_MAX:
-            text = f"{value:.17g}" if isinstance(value, float) else str(value)
-            self.omissions.append(
-                Omission(reason, path[:EXAMPLE_CHARACTERS_MAX], text[:EXAMPLE_CHARACTERS_MAX], remark, count)
-            )
+            text = repr(value).removesuffix(".0") if isinstance(value, float) else str(value)
+            self.omissions.append(Omission(reason, _example(path), _example(text), remark, count))
 
 
 class _Leaf(NamedTuple):
@@ -316,6 +314,11 @@ def _decoded(payload: bytes) -> str:
     except UnicodeDecodeError:
         text = payload.decode("latin-1")
     return text.strip(" \t\r\n\0")
+
+
+def _example(text: str) -> str:
+    """Return the beginning of a text, without the lone surrogates that JSON allows and UTF-8 does not."""
+    return text[:EXAMPLE_CHARACTERS_MAX].encode(errors="backslashreplace").decode()
 
 
 def _with_domoticz_values(key: str, value: object) -> tuple[str, object]:
