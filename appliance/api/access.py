@@ -15,7 +15,7 @@ import grpc
 
 from appliance.api.calls import Context, Handler, Handlers, abort
 from appliance.errors import RaftberryError
-from appliance.node.access.access import EVERYONE, Access, Caller
+from appliance.node.access.access import EVERYONE, Access, Caller, token_of
 from raftberry.internal.v1 import command_pb2
 
 AUTHORIZATION_KEY: Final = "authorization"
@@ -67,6 +67,13 @@ def check_write(caller: Caller, operation: command_pb2.Operation) -> None:
     if caller.is_limited:
         for columns in operation.write.columns:
             caller.check_write(columns.sensor, columns.metric)
+
+
+def with_token(caller: Caller, operation: command_pb2.Operation) -> command_pb2.Operation:
+    """Name the caller's token in an operation that has a sequence, and return the operation."""
+    if caller.is_limited and operation.sequence:
+        operation.token = token_of(caller)
+    return operation
 
 
 class GatedHandlers(grpc.GenericRpcHandler):

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from appliance import limits
-from appliance.api.access import check_write
+from appliance.api.access import check_write, with_token
 from appliance.api.listed_requests import ListedRequests
 from appliance.api.message_parts import PART_BYTES
 from appliance.api.port import Node
@@ -31,6 +31,7 @@ Converted = Callable[[command_pb2.Operation | Exception], None]
 
 class _Waiting(NamedTuple):
     steps: Steps
+    caller: Caller
     size_bytes: int
     converted: Converted
 
@@ -50,7 +51,7 @@ class Conversions:
         if operation is None and len(raw) <= PART_BYTES:
             operation = write_operation(raw, self._node.wall_ns, self._node.state.keeps_spelling)
             check_write(caller, operation)
-        return operation
+        return None if operation is None else with_token(caller, operation)
 
     def convert_later(self, raw: bytes, caller: Caller, converted: Converted) -> None:
         """Convert a request after those that wait. Without any, it begins at once. Raises Overloaded."""
@@ -60,7 +61,7 @@ class Conversions:
             )
         check = caller.check_write if caller.is_limited else None
         steps = write_steps(raw, self._node.wall_ns, self._node.state.keeps_spelling, check)
-        self._waiting.append(_Waiting(steps, len(raw), converted))
+        self._waiting.append(_Waiting(steps, caller, len(raw), converted))
         self._waiting_bytes += len(raw)
         if len(self._waiting) == 1:
             self._work()
@@ -81,4 +82,4 @@ class Conversions:
         if self._waiting:
             asyncio.get_running_loop().call_soon(self._work)
         if outcome is not None:
-            first.converted(outcome)
+            first.converted(outcome if isinstance(outcome, Exception) else with_token(first.caller, outcome))

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Sequence
 from google.protobuf.message import Message
 
 from appliance.api import convert, validate
-from appliance.api.access import present_caller
+from appliance.api.access import present_caller, with_token
 from appliance.api.calls import Context, Handlers, deadline_ns, message_stream, server_stream, unary
 from appliance.api.columns import grouped
 from appliance.api.port import AppliedEffects, Node
@@ -52,7 +52,9 @@ class KeyValueService:
             ),
         )
         present_caller().check_key_write(operation.put.key)
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.write(
+            with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
+        )
         return key_value_pb2.PutResponse(
             index=outcome.index,
             term=outcome.term,
@@ -85,7 +87,9 @@ class KeyValueService:
             ),
         )
         present_caller().check_key_write(operation.delete.key)
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.write(
+            with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
+        )
         return key_value_pb2.DeleteResponse(
             index=outcome.index, term=outcome.term, duplicate=outcome.is_duplicate, deleted=outcome.deleted
         )

@@ -13,7 +13,7 @@ from functools import partial
 from google.protobuf.message import Message
 
 from appliance.api import convert, validate
-from appliance.api.access import present_caller
+from appliance.api.access import present_caller, with_token
 from appliance.api.calls import (
     Context,
     Handlers,
@@ -36,6 +36,7 @@ from appliance.api.watch_messages import WatchMessages
 from appliance.api.watching import FanOut, run_watch
 from appliance.errors import InvalidArgument
 from appliance.limits import UNIT_BYTES_MAX
+from appliance.node.access.access import token_of
 from appliance.node.reads.series_search import Search, series_filter
 from appliance.node.writes.outcome import Done
 from appliance.spelling import composed, is_same_unit, kept_name
@@ -185,7 +186,9 @@ class ReadingService:
             sequence=request.sequence,
             set_series=attributes,
         )
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.write(
+            with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
+        )
         return reading_pb2.SetSeriesResponse(
             index=outcome.index, term=outcome.term, duplicate=outcome.is_duplicate
         )
@@ -204,7 +207,9 @@ class ReadingService:
         operation = _delete_series(*last)
         operation.producer_id = producer_id
         operation.sequence = request.sequence
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.write(
+            with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
+        )
         return reading_pb2.DeleteSeriesResponse(
             index=outcome.index,
             term=outcome.term,
@@ -242,7 +247,7 @@ class ReadingService:
         await self._barrier(request.consistency, context)
         position = self._node.state.position
         return reading_pb2.GetProducerResponse(
-            highest_sequence=self._node.state.producer_highest(producer_id),
+            highest_sequence=self._node.state.producer_highest(producer_id, token_of(present_caller())),
             index=position.index,
             term=position.term,
         )

@@ -233,7 +233,7 @@ class FakeState:
     def keeps_spelling(self, sensor: str, metric: str) -> bool:
         return any((one.sensor, one.metric) == (sensor, metric) for one in self.series_list)
 
-    def producer_highest(self, producer_id: str) -> int:
+    def producer_highest(self, producer_id: str, token: str) -> int:
         return self.producers.get(producer_id, 0)
 
     def key(self, key: str) -> KeyRecord | None:

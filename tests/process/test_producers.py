@@ -1,0 +1,92 @@
+"""Each token has its own sequences of a producer, on every way in to a real node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
+from tests.process.nodes import READY_TIMEOUT_S, free_port
+from tests.process.secured import SecuredCluster, SecuredNode, token_of
+
+HIGHEST = (1 << 64) - 1
+
+
+class Boards:
+    """The tokens `balcony`, `freezer` and `new`. The last two may write the freezer."""
+
+    def __init__(self, node: SecuredNode) -> None:
+        self.node = node
+        self.channel = node.remote()
+        self.readings = reading_pb2_grpc.ReadingServiceStub(self.channel)
+        self.keys = key_value_pb2_grpc.KeyValueServiceStub(self.channel)
+        self.tokens = {
+            name: token_of(node, name, "--write", f"{own}*/*", *(("--key-write", own) if name == own else ()))
+            for name, own in (("balcony", "balcony"), ("freezer", "freezer"), ("new", "freezer"))
+        }
+
+    def options(self, name: str) -> dict[str, object]:
+        return {"metadata": [("authorization", f"Bearer {self.tokens[name]}")], "timeout": READY_TIMEOUT_S}
+
+
+@pytest.fixture(scope="module")
+def boards(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Boards]:
+    with SecuredCluster(tmp_path_factory.mktemp("producers"), size=1) as made:
+        made.nodes[0].settings["RAFTBERRY_DEVICES__ADDRESS"] = f"127.0.0.1:{free_port()}"
+        made.form()
+        found = Boards(made.nodes[0])
+        with found.channel:
+            yield found
+
+
+def readings_of(name: str, count: int = 1) -> list[reading_pb2.Readings]:
+    sensor = "freezer" if name == "new" else name
+    return [
+        reading_pb2.Readings(sensor=sensor, metric=f"m{number}", time_unix_nano=[1, 2], value=[1, 2])
+        for number in range(count)
+    ]
+
+
+def write(boards: Boards, name: str, count: int = 1, **numbered: object) -> bool:
+    request = reading_pb2.WriteRequest(readings=readings_of(name, count), **numbered)
+    return bool(boards.readings.Write(request, **boards.options(name)).duplicate)
+
+
+def write_many(boards: Boards, name: str, **numbered: object) -> bool:
+    return write(boards, name, 2_000, **numbered)
+
+
+def stream(boards: Boards, name: str, **numbered: object) -> bool:
+    request = reading_pb2.StreamWriteRequest(readings=readings_of(name), **numbered)
+    (response,) = boards.readings.StreamWrite(iter([request]), **boards.options(name))
+    assert response.index, response
+    return bool(response.duplicate)
+
+
+def set_series(boards: Boards, name: str, **numbered: object) -> bool:
+    request = reading_pb2.SetSeriesRequest(sensor=readings_of(name)[0].sensor, metric="m0", **numbered)
+    return bool(boards.readings.SetSeries(request, **boards.options(name)).duplicate)
+
+
+def put(boards: Boards, name: str, **numbered: object) -> bool:
+    return bool(
+        boards.keys.Put(key_value_pb2.PutRequest(key=name, **numbered), **boards.options(name)).duplicate
+    )
+
+
+def delete(boards: Boards, name: str, **numbered: object) -> bool:
+    request = key_value_pb2.DeleteRequest(key=name, **numbered)
+    return bool(boards.keys.Delete(request, **boards.options(name)).duplicate)
+
+
+@pytest.mark.parametrize("send", [write, write_many, stream, set_series, put, delete])
+def test_a_token_cannot_stop_the_calls_of_another(boards: Boards, send: Callable[..., bool]) -> None:
+    producer = send.__name__
+    assert not send(boards, "freezer", producer_id=producer, sequence=1)
+    assert not send(boards, "balcony", producer_id=producer, sequence=HIGHEST)
+    assert not send(boards, "freezer", producer_id=producer, sequence=2)
+    again = "freezer" if send in (put, delete) else "new"
+    assert send(boards, again, producer_id=producer, sequence=2)
+    asked = reading_pb2.GetProducerRequest(producer_id=producer)
+    assert boards.readings.GetProducer(asked, **boards.options("freezer")).highest_sequence == 2
