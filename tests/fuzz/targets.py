@@ -53,9 +53,11 @@ from appliance.state.chunks import load_chunk
 from appliance.state.columns import decode_columns, encode_columns
 from appliance.state.configuration import decode_configuration, encode_configuration
 from appliance.state.entry import command_of, encode_entry
-from appliance.state.layouts import decode_block
+from appliance.state.layouts import decode_block, decode_producer, encode_producer
 from appliance.state.names import matcher
 from appliance.state.operations import delete_key, encode_command, put_key, set_series, write_readings
+from appliance.state.present_readings import decode_group
+from appliance.state.producers import Producer
 from appliance.storage import layout
 from appliance.storage.batch import JournalState
 from appliance.storage.identity import Identity, decode_identity, encode_identity
@@ -169,6 +171,20 @@ def _block(data: bytes) -> None:
     block = decode_block(data[:24], data[24:])
     for chunk in block.chunks:
         load_chunk(chunk, integer=block.integer, where="block")
+
+
+def _present_readings(data: bytes) -> None:
+    decode_group(b"n", data)
+
+
+def _producer(data: bytes) -> None:
+    encode_producer(decode_producer(b"p*t", data))
+
+
+def _producer_with_token() -> bytes:
+    producer = Producer("p*t")
+    producer.mark(1, fingerprint=2, index=3, result=4, subject=5)
+    return encode_producer(producer)
 
 
 def _image(records: Sequence[Record]) -> None:
@@ -470,6 +486,8 @@ TARGETS: Final[dict[str, Target]] = {
         _configuration, [encode_configuration(Configuration(2, MEMBERS, (MemberId(9),), 2))], (Fatal,), 100
     ),
     "block": Target(_block, _blocks(), DAMAGED, 400),
+    "present_readings": Target(_present_readings, [b"\x01" + bytes(50)], DAMAGED, 100),
+    "producer": Target(_producer, [_producer_with_token()], DAMAGED, 100),
     "store_record": Target(
         _store_record, _store_records(), DAMAGED, 250, words=[b"\xff" * 8, b"\x7f" + b"\xff" * 7, bytes(8)]
     ),
