@@ -14,6 +14,8 @@ done
 "$program" query smoke temperature --aggregate mean --step 1h --timeout 60s >/dev/null
 "$program" export "$data/readings.csv" --timezone Europe/Rome --timeout 60s
 "$program" import "$data/readings.csv" --yes --timeout 60s
+python3 "$(dirname "$0")/sample_workbook.py" "$data/book.xlsx"
+"$program" import "$data/book.xlsx" --dry-run
 python3 "$(dirname "$0")/terminal.py" "$program" 127.0.0.1:7440 || { cat "$data/log"; exit 1; }
 kill -TERM $node
 wait $node || { cat "$data/log"; exit 1; }
