@@ -44,9 +44,9 @@ OUTSIDE = {
     "notices": {"h11"},
     "security": {"cryptography"},
     # numpy holds the series names: the garbage collector skips its arrays, so 100,000 names cause no long pass.
-    "web": {"starlette", "uvicorn", "prometheus_client", "numpy"},
+    "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy"},
     "intake": {"starlette", "paho", "numpy"},
-    "importing": {"numpy"},
+    "importing": {"numpy", "openpyxl"},
     "influxql": {"numpy", "re2", "starlette"},
     "host": {"systemd", "psutil", "zeroconf"},
     "config_sections": {"msgspec"},
