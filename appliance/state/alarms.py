@@ -331,12 +331,11 @@ class AlarmTable:
         """Return the watches with which a new rule begins."""
         watches: dict[WatchKey, Watch] = {}
         heard: dict[WatchKey, int] = {}
-        for series in self._series.match(rule.sensor, rule.metric):
-            if series.reading_count and rule.means_metric(series.metric):
-                watch = Watch(rule, series.sensor, series.metric, now)
-                watches[watch.key] = watch
-                if rule.is_silence and (present := self._present.of(series)) is not None:
-                    heard[watch.key] = max(heard.get(watch.key, present.time), present.time)
+        for names, watched in sorted(self._series_by_watch(rule).items()):
+            watch = Watch(rule, *names, now)
+            watches[watch.key] = watch
+            if rule.is_silence and (times := [one.time for one in map(self._present.of, watched) if one]):
+                heard[watch.key] = max(times)
         if rule.names_one_sensor and not watches:
             watch = Watch(rule, rule.sensor, "", now)
             watch.silent_before_ns = NEVER if self._present.is_enabled else 0
@@ -345,6 +344,20 @@ class AlarmTable:
             for key, time in heard.items():
                 watches[key].silent_before_ns = min(max(now.unix_ns - time, 0), NEVER - 1)
         return watches
+
+    def _series_by_watch(self, rule: Rule) -> dict[Names, list[Series]]:
+        """Return the series of each watch of a new rule. Raises Overloaded as soon as the watches are too many."""
+        found: dict[Names, list[Series]] = {}
+        for series in self._series.unsorted(rule.sensor, rule.metric):
+            sensor, metric = series.names
+            if series.reading_count and rule.means_metric(metric):
+                found.setdefault((sensor, "" if rule.is_silence else metric), []).append(series)
+                if len(found) > limits.ALARM_WATCHES_MAX:
+                    raise Overloaded(
+                        f"this alarm would watch more than {limits.ALARM_WATCHES_MAX} series, the limit: nothing "
+                        "was changed; use a narrower pattern"
+                    )
+        return found
 
     def _delete_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
         self._state_of(operation.delete_alarm.name)

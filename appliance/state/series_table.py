@@ -6,7 +6,7 @@ Invariant: series ids increase in the order of creation and are never reused. Lo
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 import numpy as np
@@ -138,14 +138,18 @@ class SeriesTable:
             Series(self.facts, self.rows[key]) for key in sorted(self._keys(sensor, metric), key=names_of)
         ]
 
-    def _keys(self, sensor: str, metric: str) -> list[SeriesKey]:
+    def unsorted(self, sensor: str, metric: str) -> Iterator[Series]:
+        """Yield the series that two patterns mean, in an order that differs between nodes."""
+        return (Series(self.facts, self.rows[key]) for key in self._keys(sensor, metric))
+
+    def _keys(self, sensor: str, metric: str) -> Iterable[SeriesKey]:
         """Return the keys of matching series. It examines every name only if there is a pattern."""
         if not is_pattern(sensor) and not is_pattern(metric):
             key = key_of(sensor, metric)
             return [key] if key in self.rows else []
         is_sensor = matcher(sensor)
         is_metric = matcher(metric)
-        return [key for key in self.rows if is_sensor((names := names_of(key))[0]) and is_metric(names[1])]
+        return (key for key in self.rows if is_sensor((names := names_of(key))[0]) and is_metric(names[1]))
 
     def begin_matching(
         self,
@@ -369,7 +373,7 @@ class SeriesTable:
         """Delete the matching series with all their readings. Return their number."""
         check_pattern("sensor", sensor)
         check_pattern("metric", metric)
-        keys = self._keys(sensor, metric)
+        keys = list(self._keys(sensor, metric))
         self._delete(keys)
         return len(keys)
 

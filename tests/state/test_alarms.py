@@ -274,7 +274,9 @@ def test_series_beyond_the_limit_are_named_and_watched_when_there_is_room(
         home.read(-18, sensor)
     state = home.state.alarms.rules["freezer"]
     assert state.left_out == ("c", "temperature")
-    assert "would watch 4 series" in refusal(home.apply(set_alarm(replace(FREEZER, name="two", sensor="*"))))
+    second = replace(FREEZER, name="two")
+    assert "would watch more than 2 series" in refusal(home.apply(set_alarm(replace(second, sensor="*"))))
+    assert "would watch 2 series" in refusal(home.apply(set_alarm(replace(second, sensor="[ab]"))))
     home.apply(delete_series("a", "*"))
     assert state.left_out is None
     home.read(-18, "d")
