@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from hashlib import sha256
 
 import pytest
 from hypothesis import given
@@ -113,3 +114,14 @@ def test_a_long_name_keeps_its_beginning_and_differs_by_its_digest() -> None:
 )  # fmt: skip
 def test_words_for_on_and_off_are_one_and_zero(text, value) -> None:
     assert switch_value(text) == value
+
+
+@given(st.text(st.sampled_from("aé*\n€"), min_size=40, max_size=250), TAG_TEXT)
+def test_a_long_measurement_gives_the_metric_of_the_whole_text(measurement: str, field: str) -> None:
+    whole = measurement if field == "value" else f"{measurement}.{field}"
+    assert series_name(measurement, {"host": "pi"}, field) == ("pi", metric_name(whole))
+
+
+def test_a_long_name_ends_with_the_digest_of_its_escaped_text() -> None:
+    digest = sha256(b"%2A" * 200 + b".x%3F").hexdigest()[:16]
+    assert series_name("*" * 200, {"host": "pi"}, "x?") == ("pi", f"{'%2A' * 54}%~{digest}")
