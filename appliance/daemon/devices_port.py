@@ -12,7 +12,7 @@ from typing import Final
 
 from appliance.intake.gathering import Gathering
 from appliance.intake.port import Access, Node
-from appliance.intake.routes import make_app, plain_endpoints
+from appliance.intake.routes import make_app, plain_endpoints, refusal
 from appliance.intake.write_only import WriteOnlyAccess
 from appliance.intake.writing import Common, Writing
 from appliance.web.gate import Gate
@@ -36,7 +36,7 @@ async def open_devices(
         return
     writing = Writing(node, WriteOnlyAccess(access), common, Gathering(asyncio.get_running_loop()))
     app = make_app(writing, common.tallies.requests)
-    gate = Gate(app, allows=lambda _: True, is_any_host_allowed=is_any_host_allowed)
+    gate = Gate(app, allows=lambda _: True, is_any_host_allowed=is_any_host_allowed, refuse=refusal)
     posts = PlainPosts(
         plain_endpoints(writing, common.tallies.requests), is_any_host_allowed=is_any_host_allowed
     )

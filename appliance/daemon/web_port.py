@@ -15,10 +15,10 @@ from appliance.config import Config
 from appliance.consensus import EventLog
 from appliance.host.resources import Resources, read_resources
 from appliance.influxql.queries import Queries
-from appliance.intake.answers import VERSION
+from appliance.intake.answers import HEADERS
 from appliance.intake.mqtt.subscriber import Subscriber
-from appliance.intake.routes import make_routes, plain_endpoints
-from appliance.intake.tokens import authorization_of
+from appliance.intake.routes import make_routes, plain_endpoints, refusal
+from appliance.intake.tokens import HttpAccess, authorization_of
 from appliance.intake.writing import Common, Writing
 from appliance.model import MemberId
 from appliance.node.access.access import Access
@@ -118,7 +118,7 @@ async def open_web(
         node.name, lambda: describe(node.status(), facts), EventLog(system_clock.wall_ns), system_clock
     )
     writing = Writing(node, access, facts.intake)
-    queries = Queries(node, access, authorization_of, {"X-Influxdb-Version": VERSION})
+    queries = Queries(node, HttpAccess(access, "read"), authorization_of, HEADERS)
     app = make_app(
         node,
         observing,
@@ -129,6 +129,7 @@ async def open_web(
             *make_routes(writing, facts.intake.tallies.requests, queries.respond),
             authority_route(facts.authority_pem),
         ],
+        refuse=refusal,
     )
     posts = PlainPosts(
         plain_endpoints(writing, facts.intake.tallies.requests),

@@ -13,21 +13,32 @@ from appliance import __version__
 VERSION: Final = f"1.8-raftberry-{__version__}"
 """The version that openHAB and the shell `influx` look for."""
 
+HEADERS: Final = {"X-Influxdb-Version": VERSION, "X-Influxdb-Build": "OSS"}
+"""The headers of every answer. Grafana's form recognises InfluxDB 1 by them."""
+
 ERROR_HEADER_BYTES_MAX: Final = 200
 RETRY_AFTER_S: Final = 5
 
-_CODES: Final = {400: "invalid", 413: "request too large"}
+_CODES: Final = {
+    400: "invalid",
+    403: "forbidden",
+    404: "not found",
+    405: "method not allowed",
+    413: "request too large",
+    414: "request too large",
+    500: "internal error",
+}
 _UNPRINTABLE: Final = re.compile(r"[^ -~]+")
 
 
 def answer(status: int, headers: Mapping[str, str] | None = None) -> Response:
     """Return an answer without a body."""
-    return Response(status_code=status, headers={"X-Influxdb-Version": VERSION, **(headers or {})})
+    return Response(status_code=status, headers={**HEADERS, **(headers or {})})
 
 
 def json_answer(status: int, error: str, headers: Mapping[str, str] | None = None) -> Response:
     """Return an error that another try does not change."""
-    content = {"error": error, "code": _CODES[status], "message": error}
+    content = {"error": error, "code": _CODES.get(status, "invalid"), "message": error}
     return JSONResponse(content, status, _error_headers(error) | dict(headers or {}))
 
 
@@ -42,4 +53,4 @@ def text_answer(status: int, error: str) -> Response:
 def _error_headers(error: str) -> dict[str, str]:
     """Return the headers with the error's text, in characters that a header may hold."""
     printable = _UNPRINTABLE.sub("?", error)[:ERROR_HEADER_BYTES_MAX].strip()
-    return {"X-Influxdb-Version": VERSION, "X-Influxdb-Error": printable}
+    return {**HEADERS, "X-Influxdb-Error": printable}

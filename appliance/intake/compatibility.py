@@ -12,12 +12,12 @@ from urllib.parse import parse_qsl
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from appliance.intake.answers import VERSION, answer, json_answer
+from appliance.intake.answers import HEADERS, VERSION, answer, json_answer
 
-_HEADERS: Final = {"X-Influxdb-Version": VERSION}
 _DATABASE: Final = "raftberry"
 _CREATE: Final = re.compile(r"\s*create\s+database\s", re.IGNORECASE)
 _SHOW: Final = re.compile(r"\s*show\s+databases\s*;?\s*", re.IGNORECASE)
+_USE_INFLUXQL: Final = "choose InfluxDB 1.x and the language InfluxQL, which is answered at /query"
 QUERY_BYTES_MAX: Final = 16 << 10
 
 
@@ -25,18 +25,18 @@ async def ping(request: Request) -> Response:
     """Answer that the server is reachable."""
     if request.query_params.get("verbose", "") in ("", "false", "0"):
         return answer(204)
-    return JSONResponse({"version": VERSION}, headers=_HEADERS)
+    return JSONResponse({"version": VERSION}, headers=HEADERS)
 
 
 async def health(_request: Request) -> Response:
     """Answer while the process lives."""
     content = {"name": "influxdb", "status": "pass", "message": "", "checks": [], "version": VERSION}
-    return JSONResponse(content, headers=_HEADERS)
+    return JSONResponse(content, headers=HEADERS)
 
 
 async def ready(_request: Request) -> Response:
     """Answer while the process lives."""
-    return JSONResponse({"status": "ready"}, headers=_HEADERS)
+    return JSONResponse({"status": "ready"}, headers=HEADERS)
 
 
 async def query(request: Request) -> Response:
@@ -53,7 +53,26 @@ async def query(request: Request) -> Response:
         result["series"] = [{"name": "databases", "columns": ["name"], "values": [[name] for name in names]}]
     elif not _CREATE.match(text):
         return json_answer(400, "this port understands CREATE DATABASE and SHOW DATABASES")
-    return JSONResponse({"results": [result]}, headers=_HEADERS)
+    return JSONResponse({"results": [result]}, headers=HEADERS)
+
+
+async def flux(_request: Request) -> Response:
+    """Refuse a query in Flux."""
+    return json_answer(400, f"Raftberry does not understand Flux: {_USE_INFLUXQL}")
+
+
+async def query_v3(_request: Request) -> Response:
+    """Refuse a query at the routes of InfluxDB 3."""
+    return json_answer(400, f"Raftberry answers neither SQL nor other queries of InfluxDB 3: {_USE_INFLUXQL}")
+
+
+async def unknown(_request: Request) -> Response:
+    """Refuse the other routes of InfluxDB 2 and 3."""
+    return json_answer(
+        404,
+        "of the API of InfluxDB 2 and 3, Raftberry has /api/v2/write and /api/v3/write_lp only; "
+        "any name of a bucket or database may be written to without creating it",
+    )
 
 
 async def _form(request: Request) -> dict[str, str]:

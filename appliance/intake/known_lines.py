@@ -19,8 +19,8 @@ from appliance.intake.operations import SHORT_LIST_MAX, by_number, one_by_number
 from appliance.intake.port import State
 from appliance.intake.series_cache import LineError, SeriesCache
 from appliance.node.access.access import Caller
+from appliance.node.budget import Budget
 from appliance.state.series_keys import key_of
-from appliance.time_slice import begin_slice
 from raftberry.internal.v1 import command_pb2
 
 LEARNED_PER_TURN: Final = 32
@@ -51,7 +51,7 @@ class KnownLines:
             return [single]
         seen: set[int] = set()
         field_count = 0
-        is_over = begin_slice()
+        budget = Budget()
         operations = []
         listed: list[int] = []
         times: list[int] = []
@@ -74,9 +74,7 @@ class KnownLines:
             listed += found
             values += values_of(texts)
             times += times_of(stamps, unit_ns) if stamps else [now_ns()] * len(found)
-            if is_over():
-                await asyncio.sleep(0)
-                is_over = begin_slice()
+            await budget.pause()
         if len(listed) > SHORT_LIST_MAX:
             await asyncio.sleep(0)
         return [*operations, _operation(listed, times, values)]
@@ -96,14 +94,17 @@ class KnownLines:
         """Look up the names that are not known yet, and return the numbers of all."""
         new = [name for name in names if name not in numbers]
         cache = SeriesCache()
-        for start in range(0, len(new), LEARNED_PER_TURN):
-            some = new[start : start + LEARNED_PER_TURN]
-            listed = state.listed([_key(name, cache, caller) for name in some])
-            if listed is None or self._size_bytes > KNOWN_BYTES_MAX:
-                raise Unusual
-            numbers.update(zip(some, listed.tolist(), strict=True))
-            self._size_bytes += sum(map(len, some)) + NAME_BYTES * len(some)
-            await asyncio.sleep(0)
+        try:
+            for start in range(0, len(new), LEARNED_PER_TURN):
+                some = new[start : start + LEARNED_PER_TURN]
+                listed = state.listed([_key(name, cache, caller) for name in some])
+                if listed is None or self._size_bytes > KNOWN_BYTES_MAX:
+                    raise Unusual
+                numbers.update(zip(some, listed.tolist(), strict=True))
+                self._size_bytes += sum(map(len, some)) + NAME_BYTES * len(some)
+                await asyncio.sleep(0)
+        finally:
+            cache.clear()
         return [numbers[name] for name in names]
 
 

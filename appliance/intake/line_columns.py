@@ -8,9 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import chain, repeat
 from math import isfinite
+from operator import mul
 from typing import Final, NamedTuple
 
-from appliance.intake.line_protocol import SLICE_BYTES, is_plain_number, number, time_of
+from appliance.intake.line_protocol import AUTO, SLICE_BYTES, is_plain_number, number, time_of, unit_by_size
+
+NAMES_BYTES_MAX: Final = 32 * SLICE_BYTES
+"""The size of the names of one slice. Each field repeats the measurement and tags of its line."""
 
 _NOT_LINE_MARKS: Final = bytes(set(range(256)) - set(b' \n\r\t\v\f"\\'))
 _NOT_FIELD_MARKS: Final = bytes(set(range(256)) - set(b",="))
@@ -61,6 +65,8 @@ def fields_of(lines: bytes) -> Fields:
         raise Unusual
     if len(pieces) > 2 * len(heads):
         counts = list(map(bytes.count, fields, repeat(b"=")))
+        if sum(map(mul, map(len, heads), counts)) > NAMES_BYTES_MAX:
+            raise Unusual
         heads = list(chain.from_iterable(map(repeat, heads, counts)))
         stamps = list(chain.from_iterable(map(repeat, stamps, counts)))
     return Fields(list(map(b" ".join, zip(heads, pieces[0::2], strict=True))), pieces[1::2], stamps)
@@ -74,8 +80,13 @@ def times_of(stamps: list[bytes], unit_ns: int) -> list[int]:
         if not b"".join(stamps).isdigit() or len(set(map(len, stamps))) > 1:
             raise Unusual
         # If the earliest and the latest are valid, all are.
-        time_of(min(stamps), unit_ns)
-        time_of(max(stamps), unit_ns)
+        earliest, latest = min(stamps), max(stamps)
+        time_of(earliest, unit_ns)
+        time_of(latest, unit_ns)
+        if unit_ns == AUTO:
+            unit_ns = unit_by_size(earliest)
+            if unit_ns != unit_by_size(latest):
+                raise Unusual
     except ValueError:
         raise Unusual from None
     return [time * unit_ns for time in map(int, stamps)]

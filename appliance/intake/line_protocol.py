@@ -3,7 +3,7 @@
     measurement[,tag=value]... field=value[,field=value]... [time]
 
 Invariant: a line is taken whole or set aside whole; text is counted and never becomes a number.
-Loop thread only. One step of `read` holds the loop for about a millisecond, whatever the body is.
+Loop thread only. One step of `read` holds the loop for some milliseconds at most, whatever the body is.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Final
 
 from appliance.intake.operations import Columns
 from appliance.intake.series_cache import HEAD_BYTES_MAX, Head, LineError, Series, SeriesCache
+from appliance.limits import SERIES_MAX
 
 SECOND_NS: Final = 1_000_000_000
 PRECISIONS: Final = {
@@ -29,6 +30,21 @@ PRECISIONS: Final = {
 }
 """Nanoseconds in one unit of a line's time."""
 
+AUTO: Final = 0
+"""In place of a unit: the size of each time decides its unit, as in InfluxDB 3."""
+
+PRECISIONS_V3: Final = PRECISIONS | {
+    "": AUTO,
+    "auto": AUTO,
+    "nanosecond": 1,
+    "microsecond": 1_000,
+    "millisecond": 1_000_000,
+    "second": SECOND_NS,
+}
+
+_AUTO_END_NS: Final = 5_000_000_000 * SECOND_NS
+"""The year 2128. AUTO takes the largest unit that gives an earlier time."""
+
 SLICE_BYTES: Final = 8 << 10
 """The bytes that are read in one turn of the loop. The turn then goes on to the end of the line."""
 
@@ -38,12 +54,12 @@ FIELDS_MAX: Final = 4_096
 VALUE_BYTES_MAX: Final = 1_024
 """The length of a number's text."""
 
-TEXT_SLICE_BYTES: Final = 128 << 10
-SLOW_LINES_PER_TURN: Final = 128
-"""The number of lines with text or escapes that are read in one turn of the loop."""
+SEARCH_BYTES: Final = 128 << 10
+"""The bytes that one turn searches for a quote or for the line ends of Windows."""
 
-ESCAPES_PER_TURN: Final = 2_048
-FIELDS_PER_TURN: Final = 512
+SERIES_BYTES: Final = 800
+READING_BYTES: Final = 80
+"""The memory that a series and a reading take in `columns`, at most."""
 
 _NUMBER_SIGN: Final = ord("#")
 YEAR_1970_NS: Final = 365 * 86_400 * SECOND_NS
@@ -75,7 +91,10 @@ Found = list[tuple[Series, float]]
 
 
 class LineReader:
-    """Reads one body. `columns`, `text_count` and `unreadable_count` are what it found."""
+    """Reads one body. `columns`, `text_count` and `unreadable_count` are what it found.
+
+    Between two steps the caller may take the columns away, so that a large body is never in memory as a whole.
+    """
 
     def __init__(
         self,
@@ -86,13 +105,16 @@ class LineReader:
         *,
         goes_on: bool = False,
     ) -> None:
-        """Take the body of a request, whose times have the unit unit_ns, one of PRECISIONS.
+        """Take the body of a request, whose times have the unit unit_ns, one of PRECISIONS or AUTO.
 
         `now_ns` gives the time for lines without one, and is called at most once. `goes_on` says that more lines
         follow the body; a last line with an unclosed quote is then left in `rest`.
         """
-        self._body = body.replace(b"\r\n", b"\n") if b"\r" in body else body
+        self._body = body
         self._cursor = 0
+        self._step_end = 0
+        """The index in the body after which the current step ends at the next opportunity."""
+
         self._unit_ns = unit_ns
         self._cache = cache
         self._now_ns = now_ns
@@ -102,18 +124,49 @@ class LineReader:
         self._stamp = b""
         self._time_ns = 0
         self.columns: Columns = {}
+        self._reading_count = 0
+        self._taken_counts: dict[int, int] = {}
+        """The number of readings that `take_columns` has returned of a series, by the hash of its names."""
+
+        self._other_taken_count = 0
+        """At least as many as it has returned of any series that `_taken_counts` has no space for."""
+
         self.text_count = 0
         self.first_text = b""
         self.unreadable_count = 0
         self.first_unreadable: tuple[bytes, str] | None = None
         """The line and what is wrong with it."""
 
+    @property
+    def size_bytes(self) -> int:
+        """The estimated memory of `columns`."""
+        return SERIES_BYTES * len(self.columns) + READING_BYTES * self._reading_count
+
+    def take_columns(self) -> Columns:
+        """Return the readings found since the last call. Later lines without a time still get later times."""
+        columns = self.columns
+        self.columns = {}
+        self._reading_count = 0
+        if self._arrived_ns is not None and self._cursor < len(self._body):
+            counts = self._taken_counts
+            other_count = self._other_taken_count
+            for key, (times, _) in zip(map(hash, columns), columns.values(), strict=True):
+                count = counts.get(key, other_count) + len(times)
+                if len(counts) < SERIES_MAX or key in counts:
+                    counts[key] = count
+                elif count > self._other_taken_count:
+                    self._other_taken_count = count
+        return columns
+
     def read(self) -> Steps:
         """Parse the body, one slice per step. Errors of `now_ns` are passed on."""
+        if b"\r" in self._body:
+            yield from self._replace_windows_line_ends()
         body = self._body
         while self._cursor < len(body):
             self._cache.bound()
             start = self._cursor
+            self._step_end = start + SLICE_BYTES
             end = len(body)
             if end - start > SLICE_BYTES:
                 end = body.rfind(b"\n", start, start + SLICE_BYTES) + 1
@@ -127,6 +180,25 @@ class LineReader:
                 self._cursor = end
             yield
 
+    def _replace_windows_line_ends(self) -> Steps:
+        pieces: list[bytes] = []
+        start = 0
+        while start < len(self._body):
+            if pieces:
+                yield
+            end = start + SEARCH_BYTES
+            end += self._body[end : end + 1] == b"\n"
+            pieces.append(self._body[start:end].replace(b"\r\n", b"\n"))
+            start = end
+        self._body = b"".join(pieces)
+
+    def _is_step_over(self, index: int) -> bool:
+        """Return whether the current step has read its slice. If so, begin the next one at the index."""
+        if index < self._step_end:
+            return False
+        self._step_end = index + SLICE_BYTES
+        return True
+
     def _read_plain(self, piece: bytes) -> None:
         """Read lines without text and escapes."""
         for line in piece.split(b"\n"):
@@ -139,15 +211,11 @@ class LineReader:
     def _read_some(self, end: int) -> Steps:
         """Read lines of any kind up to `end`. A quoted text that crosses `end` is read to its close."""
         body = self._body
-        slow_count = 0
         while (start := self._cursor) < end:
             line_end = body.find(b"\n", start)
             line = body[start : line_end if line_end >= 0 else len(body)]
             if b'"' in line or b"\\" in line:
                 yield from self._read_one()
-                slow_count += 1
-                if slow_count % SLOW_LINES_PER_TURN == 0:
-                    yield
             else:
                 self._read_plain(line)
                 self._cursor = start + len(line) + 1
@@ -229,10 +297,9 @@ class LineReader:
                     return text_count
                 raise LineError("something follows a text")
             self._cursor += 1
-            field_count = len(found) + text_count
-            if field_count >= FIELDS_MAX:
+            if len(found) + text_count >= FIELDS_MAX:
                 raise LineError(f"it has more than {FIELDS_MAX} fields")
-            if field_count % FIELDS_PER_TURN == 0:
+            if self._is_step_over(self._cursor):
                 yield
 
     def _scan_number(self) -> float:
@@ -244,20 +311,17 @@ class LineReader:
     def _scan_text(self) -> Steps:
         """Move the cursor past the closing quote of the current text. If there is none, the cursor stays."""
         position = self._cursor + 1
-        escape_count = 0
         while position < len(self._body):
-            found = _IN_TEXT.search(self._body, position, position + TEXT_SLICE_BYTES)
+            found = _IN_TEXT.search(self._body, position, position + SEARCH_BYTES)
             if found is None:
-                position += TEXT_SLICE_BYTES
-                yield
+                position += SEARCH_BYTES
             elif found[0] == b'"':
                 self._cursor = found.end()
                 return
             else:
                 position = found.end() + 1
-                escape_count += 1
-                if escape_count % ESCAPES_PER_TURN == 0:
-                    yield
+            if self._is_step_over(position):
+                yield
         if self._goes_on:
             raise _TextGoesOn
         raise LineError("a text is not closed")
@@ -281,26 +345,38 @@ class LineReader:
                 else:
                     column[0].append(time_ns)
                     column[1].append(value)
-            return
-        if self._arrived_ns is None:
-            self._arrived_ns = self._now_ns()
-        for series, value in found:
-            times, values = columns.setdefault(series, ([], []))
-            times.append(self._arrived_ns + len(times))
-            values.append(value)
+        else:
+            if self._arrived_ns is None:
+                self._arrived_ns = self._now_ns()
+            counts = self._taken_counts
+            for series, value in found:
+                times, values = columns.setdefault(series, ([], []))
+                taken_count = counts.get(hash(series), self._other_taken_count) if counts else 0
+                times.append(self._arrived_ns + taken_count + len(times))
+                values.append(value)
+        self._reading_count += len(found)
 
 
 def time_of(stamp: bytes, unit_ns: int) -> int:
     """Return a line's time in nanoseconds since 1970. Raises LineError."""
     digits = stamp[1:] if stamp.startswith(b"-") else stamp
-    if not digits.isdigit() or len(digits) > _TIME_DIGITS_MAX:
+    if len(digits) > _TIME_DIGITS_MAX or not digits.isdigit():
         raise LineError("its time is not a whole number of 64 bits")
-    time_ns = int(stamp) * unit_ns
+    time_ns = int(stamp) * (unit_ns or unit_by_size(stamp))
     if not -TIME_MAX <= time_ns <= TIME_MAX:
         raise LineError("its time is out of range: is precision right?")
     if 0 <= time_ns < YEAR_1970_NS:
         raise LineError("its time is in 1970: is precision right, is the device's clock set?")
     return time_ns
+
+
+def unit_by_size(stamp: bytes) -> int:
+    """Return the unit that AUTO gives a time of digits, in nanoseconds."""
+    size = abs(int(stamp))
+    for unit_ns in (SECOND_NS, 1_000_000, 1_000):
+        if size * unit_ns < _AUTO_END_NS:
+            return unit_ns
+    return 1
 
 
 def _end_of(found: re.Match[bytes] | None) -> int:

@@ -40,6 +40,9 @@ COST_PER_TURN: Final = 250
 
 READINGS_PER_COST: Final = 8
 
+NAMED_SERIES_MAX: Final = 1_000
+"""The number of series that an operation names. Every node applies it in one turn, and new series cost the most."""
+
 SERIES_OVERHEAD_BYTES: Final = 24
 """The bytes that one series takes in an operation, besides names, times and values."""
 
@@ -74,13 +77,18 @@ def items_of(columns: Columns) -> list[Item]:
     return items
 
 
-async def build(items: Sequence[Item], start: int, is_integer: Callable[[Series], bool]) -> Built:
+async def build(
+    items: Sequence[Item],
+    start: int,
+    is_integer: Callable[[Series], bool],
+    series_max: int = NAMED_SERIES_MAX,
+) -> Built:
     """Make one operation of as many items from `start` on as fit. At least one item is covered."""
     built = Built(command_pb2.Operation())
     size_bytes = 0
     reading_count = 0
     cost = 0
-    for place in range(start, min(len(items), start + limits.SERIES_PER_REQUEST_MAX)):
+    for place in range(start, min(len(items), start + min(series_max, limits.SERIES_PER_REQUEST_MAX))):
         series, (times, values) = items[place]
         size_bytes += (
             SERIES_OVERHEAD_BYTES + len(series[0].encode()) + len(series[1].encode()) + 16 * len(times)

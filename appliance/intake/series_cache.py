@@ -8,7 +8,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from appliance.series_names import series_name
+from appliance.limits import NAME_BYTES_MAX
+from appliance.series_names import FieldNames
 
 Series = tuple[str, str]
 """Sensor and metric."""
@@ -24,8 +25,8 @@ TAGS_MAX: Final = 256
 
 _COMMA: Final = re.compile(rb"(?<!\\),")
 _EQUALS: Final = re.compile(rb"(?<!\\)=")
-_ESCAPED_IN_MEASUREMENT: Final = re.compile(rb"\\([, ])")
-_ESCAPED: Final = re.compile(rb"\\([,= ])")
+_ESCAPED_IN_MEASUREMENT: Final = (b",", b" ")
+_ESCAPED: Final = (b",", b"=", b" ")
 
 
 class LineError(ValueError):
@@ -35,21 +36,22 @@ class LineError(ValueError):
 class Head(dict[bytes, Series]):
     """Measurement and tags of a line. Gives the series of each field key, as the line spells it."""
 
+    __slots__ = ("_cache", "_names")
+
     def __init__(self, cache: SeriesCache, measurement: str, tags: dict[str, str]) -> None:
         super().__init__()
         self._cache = cache
-        self._measurement = measurement
-        self._tags = tags
+        self._names = FieldNames(measurement, tags)
 
     def __missing__(self, key: bytes) -> Series:
+        if len(key) > HEAD_BYTES_MAX:
+            raise LineError(f"a field's name has more than {HEAD_BYTES_MAX} bytes")
         field = _text(_ESCAPED, key)
         if not field:
             raise LineError("a field has no name")
         if field == "time":
             raise LineError("a field cannot be called time")
-        if len(key) > HEAD_BYTES_MAX:
-            raise LineError(f"a field's name has more than {HEAD_BYTES_MAX} bytes")
-        series = self[key] = series_name(self._measurement, self._tags, field)
+        series = self[key] = self._names.of(field)
         self._cache.size_bytes += len(key) + ENTRY_BYTES
         return series
 
@@ -64,8 +66,12 @@ class SeriesCache:
     def bound(self) -> None:
         """Forget everything if the cache is too large. Call between two lines."""
         if self.size_bytes > CACHE_BYTES_MAX:
-            self.heads.clear()
-            self.size_bytes = 0
+            self.clear()
+
+    def clear(self) -> None:
+        """Forget everything. Heads refer to their cache, so a cache that is only dropped waits for the collector."""
+        self.heads.clear()
+        self.size_bytes = 0
 
     def head(self, raw: bytes) -> Head:
         """Return the cached measurement and tags, or read them. Raises LineError."""
@@ -90,21 +96,22 @@ def _read_head(raw: bytes) -> tuple[str, dict[str, str]]:
     for piece in pieces:
         key, value = _read_tag(piece)
         if key in tags:
-            raise LineError(f"the tag {key} is there twice")
+            raise LineError(f"the tag {key[:NAME_BYTES_MAX]} is there twice")
         tags[key] = value
     return measurement, tags
 
 
 def _read_tag(piece: bytes) -> tuple[str, str]:
-    parts = _EQUALS.split(piece)
+    parts = _EQUALS.split(piece, 2)
     if len(parts) != 2 or not parts[0] or not parts[1]:
         raise LineError("a tag is not KEY=VALUE")
     return _text(_ESCAPED, parts[0]), _text(_ESCAPED, parts[1])
 
 
-def _text(escaped: re.Pattern[bytes], raw: bytes) -> str:
+def _text(escaped: tuple[bytes, ...], raw: bytes) -> str:
     if b"\\" in raw:
-        raw = escaped.sub(rb"\1", raw)
+        for character in escaped:
+            raw = raw.replace(b"\\" + character, character)
     try:
         return raw.decode()
     except UnicodeDecodeError:

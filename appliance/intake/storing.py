@@ -24,18 +24,25 @@ from appliance.errors import (
     SequenceTooOld,
     SeriesLimitReached,
 )
-from appliance.intake.operations import Built, Columns, Item, build, build_by_number, items_of
+from appliance.intake.operations import (
+    NAMED_SERIES_MAX,
+    Built,
+    Columns,
+    Item,
+    build,
+    build_by_number,
+    items_of,
+)
 from appliance.intake.port import Node
 from appliance.intake.series_cache import Series
 from appliance.limits import SERIES_PER_REQUEST_MAX
 from appliance.node.access.access import Caller
+from appliance.node.budget import Budget
 from appliance.spelling import kept_name
 from raftberry.internal.v1 import command_pb2
 
 RETRY_S: Final = 0.05
 """The time between two tries while there is no leader."""
-
-SERIES_PER_TURN: Final = 1_000
 
 _FINAL: Final = (InvalidArgument, Quarantined, SequenceReused, SequenceTooOld)
 """Errors that another try would not change."""
@@ -62,26 +69,39 @@ class Sequence:
 
 
 async def store(
-    node: Node, columns: Columns, set_aside: SetAside, *, deadline_ns: int, sequence: Sequence | None = None
+    node: Node,
+    columns: Columns,
+    set_aside: SetAside,
+    *,
+    deadline_ns: int = 0,
+    timeout_ns: int = 0,
+    sequence: Sequence | None = None,
 ) -> None:
-    """Write all readings by the deadline (monotonic). Raises NotApplied or OutcomeUnknown if that fails.
+    """Write all readings. Raises NotApplied or OutcomeUnknown if that fails.
 
-    With a sequence everything must fit one operation, which has each series once. Otherwise it raises
-    InvalidArgument.
+    An operation is tried until the deadline (monotonic), and for at least `timeout_ns` after it was built. With a
+    sequence everything must fit one operation, which has each series once. Otherwise it raises InvalidArgument.
     """
     items = items_of(columns)
     _check_fits(columns, sequence)
+    series_max = NAMED_SERIES_MAX if sequence is None else SERIES_PER_REQUEST_MAX
 
     def is_integer(series: Series) -> bool:
         found = node.state.find_series(*series)
         return found is not None and found.integer is True
 
     start = 0
+    is_retry = False
     while start < len(items):
-        built = await build_by_number(items, start, node.state) or await build(items, start, is_integer)
+        built = await build_by_number(items, start, node.state) or await build(
+            items, start, is_integer, series_max
+        )
         if sequence is not None:
             built.operation.producer_id = sequence.producer
             built.operation.sequence = sequence.number
+        if not is_retry:
+            deadline_ns = max(deadline_ns, time.monotonic_ns() + timeout_ns)
+        is_retry = False
         try:
             if built.operation.write.columns or built.operation.HasField("write_listed"):
                 await node.write(built.operation, deadline_ns=deadline_ns)
@@ -89,6 +109,7 @@ async def store(
             _set_new_ones_aside(node, items, start, built, set_aside, error)
         except (NotApplied, OutcomeUnknown) as error:
             await _pause(error, deadline_ns)
+            is_retry = True
         else:
             start += built.item_count
             if built.refused_count:
@@ -96,70 +117,71 @@ async def store(
 
 
 async def try_once(
-    node: Node, operations: list[command_pb2.Operation], deadline_ns: int, sequence: Sequence | None
+    node: Node, operations: list[command_pb2.Operation], timeout_ns: int, sequence: Sequence | None
 ) -> bool:
-    """Write operations one after the other. Return False if `store` must take over, and raise if it is too late."""
+    """Write operations one after the other. Return False if `store` must take over.
+
+    Raises NotApplied or OutcomeUnknown if one of them has used up its `timeout_ns`.
+    """
     if sequence is not None:
         if len(operations) > 1:
             return False
         operations[0].producer_id = sequence.producer
         operations[0].sequence = sequence.number
-    try:
-        for operation in operations:
+    for operation in operations:
+        deadline_ns = time.monotonic_ns() + timeout_ns
+        try:
             await node.write(operation, deadline_ns=deadline_ns)
-    except (NotApplied, OutcomeUnknown):
-        if time.monotonic_ns() >= deadline_ns:
-            raise
-        return False
+        except (NotApplied, OutcomeUnknown):
+            if time.monotonic_ns() >= deadline_ns:
+                raise
+            return False
     return True
 
 
 async def compose_names(node: Node, columns: Columns) -> None:
     """Move the readings of new series to composed names, after readings that have these names already."""
     renamed: list[tuple[Series, Series]] = []
-    for place, series in enumerate(columns, start=1):
+    budget = Budget()
+    for series in columns:
         kept = kept_name(node.state.keeps_spelling, *series)
         if kept != series:
             renamed.append((series, kept))
-        if place % SERIES_PER_TURN == 0:
-            await asyncio.sleep(0)
+        await budget.pause()
     for series, kept in renamed:
         times, values = columns.pop(series)
         all_times, all_values = columns.setdefault(kept, ([], []))
         all_times += times
         all_values += values
+        await budget.pause()
 
 
 async def check_scope(caller: Caller, columns: Columns, set_aside: SetAside) -> None:
-    """Remove the series that the caller's token may not write. Raises PermissionDenied if none is left."""
+    """Remove the series that the caller's token may not write."""
     if not caller.is_limited:
         return
-    denied: list[Series] = []
-    first: PermissionDenied | None = None
-    for place, series in enumerate(columns, start=1):
+    budget = Budget()
+    for series in list(columns):
         try:
             caller.check_write(*series)
         except PermissionDenied as error:
-            first = first or error
-            denied.append(series)
-        if place % SERIES_PER_TURN == 0:
-            await asyncio.sleep(0)
-    if first is None:
-        return
-    if len(denied) == len(columns):
-        raise first
-    for series in denied:
-        set_aside.add(len(columns.pop(series)[0]), first.message)
+            set_aside.add(len(columns.pop(series)[0]), error.message)
+        await budget.pause()
 
 
 def _check_fits(columns: Columns, sequence: Sequence | None) -> None:
     if sequence is None:
         return
     if len(columns) > SERIES_PER_REQUEST_MAX or any(len(times) > 1 for times, _ in columns.values()):
-        raise InvalidArgument(
-            "Sequence",
-            f"a body with a Sequence names each series once, and at most {SERIES_PER_REQUEST_MAX}: nothing was written",
-        )
+        raise too_much_for_a_sequence()
+
+
+def too_much_for_a_sequence() -> InvalidArgument:
+    """Return the error for a body with a sequence that does not fit one operation."""
+    return InvalidArgument(
+        "Sequence",
+        f"a body with a Sequence names each series once, and at most {SERIES_PER_REQUEST_MAX}: nothing was written",
+    )
 
 
 def _set_new_ones_aside(

@@ -1,11 +1,14 @@
-"""Reading a request's token from each place where InfluxDB's clients put it. Pure functions."""
+"""Tokens on InfluxDB's routes: where its clients put them, and refusals that fit the route. Loop thread only."""
 
 from __future__ import annotations
 
 import base64
-import binascii
 from collections.abc import Mapping
-from typing import Protocol
+from typing import Literal, Protocol
+
+from appliance.errors import PermissionDenied, Unauthenticated
+from appliance.intake.port import Access
+from appliance.node.access.access import Caller, TokenCaller
 
 
 class RequestHead(Protocol):
@@ -15,6 +18,37 @@ class RequestHead(Protocol):
     def headers(self) -> Mapping[str, str]: ...
     @property
     def query_params(self) -> Mapping[str, str]: ...
+
+
+class HttpAccess:
+    """The node's check of tokens. Its refusals advise a token with the right that the route needs."""
+
+    def __init__(self, access: Access, right: Literal["read", "write"]) -> None:
+        self._access = access
+        self._right = right
+
+    def authorize(self, authorization: str | None) -> Caller:
+        """Return the token's owner. Raises what the node's own access raises."""
+        try:
+            return self._access.authorize(authorization)
+        except Unauthenticated as error:
+            # The node's messages say the reason first, and then give advice for commands.
+            reason = error.message.partition("; ")[0]
+            if authorization is None:
+                reason = "this cluster asks for a token: send it as the password, or as `Authorization: Token TOKEN`"
+            raise Unauthenticated(f"{reason}; {_how_to_get(self._right)}") from None
+
+
+def check_may_write(caller: Caller) -> None:
+    """Raise PermissionDenied if the caller may write no series at all. Programs test a token with an empty write."""
+    if isinstance(caller, TokenCaller) and not caller.record.write:
+        raise PermissionDenied(
+            f"token {caller.name} may not write: it has no --write; {_how_to_get('write')}"
+        )
+
+
+def _how_to_get(right: str) -> str:
+    return f"on a node, `sudo raftberry token create NAME --{right} '*'` makes one that may {right} all"
 
 
 def authorization_of(request: RequestHead) -> str | None:
@@ -37,6 +71,6 @@ def authorization_of(request: RequestHead) -> str | None:
 def _password(credentials: str) -> str:
     try:
         text = base64.b64decode(credentials, validate=True).decode()
-    except (binascii.Error, UnicodeDecodeError):
+    except ValueError:
         return ""
     return text.partition(":")[2].strip()

@@ -1,4 +1,4 @@
-"""`POST /write` and `POST /api/v2/write`: lines of InfluxDB's line protocol, answered when they are on disk.
+"""The write routes of InfluxDB 1, 2 and 3: lines of its line protocol, answered when they are on disk.
 
 Invariant: 204 means that every number and boolean of the body is on disk on a majority. A temporary failure is never
 answered with JSON or a 4xx, because Telegraf drops such a batch. Loop thread only.
@@ -6,9 +6,9 @@ answered with JSON or a 4xx, because Telegraf drops such a batch. Loop thread on
 
 from __future__ import annotations
 
-import asyncio
-import time
+from codecs import BOM_UTF8
 from collections import Counter
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Final
@@ -32,23 +32,35 @@ from appliance.intake.gathering import Gathering
 from appliance.intake.known_lines import KnownLines
 from appliance.intake.left_out import REFUSED, TEXT, UNREADABLE, LeftOut
 from appliance.intake.line_columns import Unusual
-from appliance.intake.line_protocol import PRECISIONS, LineReader
+from appliance.intake.line_protocol import LineReader, Steps
+from appliance.intake.parsing_queue import PART_BYTES, ParsingQueue
 from appliance.intake.port import Access, Node
 from appliance.intake.series_cache import SeriesCache
-from appliance.intake.storing import Sequence, SetAside, check_scope, compose_names, store, try_once
-from appliance.intake.tokens import RequestHead, authorization_of
+from appliance.intake.storing import (
+    SetAside,
+    check_scope,
+    compose_names,
+    store,
+    too_much_for_a_sequence,
+    try_once,
+)
+from appliance.intake.tokens import HttpAccess, RequestHead, authorization_of, check_may_write
+from appliance.intake.write_options import WriteOptions, options_of
 from appliance.node.access.access import Caller
-from appliance.series_names import sensor_name
+from appliance.node.budget import Budget
 
 STORE_NS: Final = 4_000_000_000
-"""The time from the body's end to the last try. An election takes less, and clients wait 5 s."""
+"""The time for which each operation of a write is tried. An election takes less, and clients wait 5 s."""
 
 SOURCE: Final = "http"
 LEFT_OUT_HEADER: Final = "X-Raftberry-Left-Out"
+AUTHORIZATION_FAILED: Final = "authorization failed"
+"""InfluxDB's words. Home Assistant looks for them to tell its user that the token is wrong."""
+
 LINE_SHOWN_BYTES: Final = 200
-SEQUENCE_DIGITS_MAX: Final = 20
-_SEQUENCE_MAX: Final = (1 << 64) - 1
 _STORED: Final = answer(204)
+
+ReadOptions = Callable[[RequestHead], WriteOptions]
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +79,7 @@ class Common:
 
     tallies: Tallies = field(default_factory=Tallies)
     bodies: Bodies = field(default_factory=Bodies)
+    queue: ParsingQueue = field(default_factory=ParsingQueue)
     cache: SeriesCache = field(default_factory=SeriesCache)
     known: KnownLines = field(default_factory=KnownLines)
 
@@ -92,16 +105,17 @@ class Writing:
         """Create the endpoints. With `gathering`, plain requests wait for each other."""
         self._gathering = gathering
         self._node = node
-        self._access = access
+        self._access = HttpAccess(access, "write")
         self._bodies = common.bodies
+        self._queue = common.queue
         self._cache = common.cache
         self._tallies = common.tallies
         self._known = common.known
 
-    async def respond(self, request: Request) -> Response:
+    async def respond(self, request: Request, read_options: ReadOptions = options_of) -> Response:
         """Answer a write."""
         try:
-            return await self._write(request, self._bodies.read(request))
+            return await self._write(request, read_options, self._bodies.read(request))
         except (NotApplied, OutcomeUnknown) as error:
             return self._refusal(error)
 
@@ -110,43 +124,84 @@ class Writing:
         if self._gathering is not None and (released := self._gathering.join()):
             await released
         try:
-            return await self._write(head, self._bodies.hold(body))
+            return await self._write(head, options_of, self._bodies.hold(body))
         except (NotApplied, OutcomeUnknown) as error:
             return self._refusal(error)
 
-    async def _write(self, request: RequestHead, reading: AbstractAsyncContextManager[bytes]) -> Response:
+    async def _write(
+        self, request: RequestHead, read_options: ReadOptions, reading: AbstractAsyncContextManager[bytes]
+    ) -> Response:
         caller = self._access.authorize(authorization_of(request))
-        unit_ns = PRECISIONS.get(request.query_params.get("precision", ""))
-        if unit_ns is None:
-            raise InvalidArgument("precision", f"it is one of {' '.join(filter(None, PRECISIONS))}")
-        sequence = _sequence_of(request)
-        async with reading as body:
-            deadline_ns = time.monotonic_ns() + STORE_NS
+        check_may_write(caller)
+        options = read_options(request)
+        async with reading as received:
+            body = received.removeprefix(BOM_UTF8)
             now_ns = _Arrival(self._node).time_ns
-            state = self._node.state
-            if state.takes_numbers:
-                try:
-                    operations = await self._known.operations(body, unit_ns, now_ns, caller, state)
-                except Unusual:
-                    operations = []
-                if operations and await try_once(self._node, operations, deadline_ns, sequence):
-                    return _STORED
-            reader = LineReader(body, unit_ns, self._cache, now_ns)
-            for _ in reader.read():
-                await asyncio.sleep(0)
-            set_aside = await self._store(reader, caller, deadline_ns, sequence)
-        return self._outcome(reader, set_aside)
+            if await self._write_known(body, options, now_ns, caller):
+                return _STORED
+            if not options.accepts_partial:
+                reader = LineReader(body, options.unit_ns, self._cache, now_ns)
+                steps = reader.read()
+                while await self._parse_part(reader, steps, len(body)):
+                    reader.take_columns()
+                if reader.unreadable_count:
+                    return json_answer(400, f"{self._count_unreadable(reader)}; nothing was written")
+            return await self._write_in_parts(body, options, now_ns, caller)
 
-    async def _store(
-        self, reader: LineReader, caller: Caller, deadline_ns: int, sequence: Sequence | None
-    ) -> SetAside:
+    async def _write_known(
+        self, body: bytes, options: WriteOptions, now_ns: Callable[[], int], caller: Caller
+    ) -> bool:
+        """Write a body by the numbers of its series. Return False if it must be read line by line."""
+        state = self._node.state
+        if not state.takes_numbers:
+            return False
+        try:
+            async with self._queue.turn(len(body)):
+                operations = await self._known.operations(body, options.unit_ns, now_ns, caller, state)
+        except Unusual:
+            return False
+        return await try_once(self._node, operations, STORE_NS, options.sequence)
+
+    async def _write_in_parts(
+        self, body: bytes, options: WriteOptions, now_ns: Callable[[], int], caller: Caller
+    ) -> Response:
+        """Parse and store one part of the body after the other."""
+        reader = LineReader(body, options.unit_ns, self._cache, now_ns)
+        steps = reader.read()
         set_aside = SetAside()
-        await compose_names(self._node, reader.columns)
-        await check_scope(caller, reader.columns, set_aside)
-        await store(self._node, reader.columns, set_aside, deadline_ns=deadline_ns, sequence=sequence)
-        return set_aside
+        has_allowed = False
+        goes_on = True
+        while goes_on:
+            goes_on = await self._parse_part(reader, steps, len(body))
+            if goes_on and options.sequence is not None:
+                raise too_much_for_a_sequence()
+            has_allowed |= await self._store_part(reader, options, caller, set_aside)
+        if set_aside.count and not has_allowed:
+            raise PermissionDenied(set_aside.reason)
+        return self._outcome(reader, set_aside, has_readings=has_allowed)
 
-    def _outcome(self, reader: LineReader, set_aside: SetAside) -> Response:
+    async def _parse_part(self, reader: LineReader, steps: Steps, body_bytes: int) -> bool:
+        """Parse until the reader holds a whole part. Return False if the body has ended before."""
+        async with self._queue.turn(body_bytes):
+            budget = Budget()
+            for _ in steps:
+                if reader.size_bytes > PART_BYTES:
+                    return True
+                await budget.pause()
+        return False
+
+    async def _store_part(
+        self, reader: LineReader, options: WriteOptions, caller: Caller, set_aside: SetAside
+    ) -> bool:
+        """Store the readings that the reader holds. Return whether the caller may write any of them."""
+        with self._queue.storing(reader.size_bytes):
+            columns = reader.take_columns()
+            await compose_names(self._node, columns)
+            await check_scope(caller, columns, set_aside)
+            await store(self._node, columns, set_aside, timeout_ns=STORE_NS, sequence=options.sequence)
+        return bool(columns)
+
+    def _outcome(self, reader: LineReader, set_aside: SetAside, *, has_readings: bool) -> Response:
         """Say what was not stored. Everything else is on disk."""
         left_out = self._tallies.left_out
         left_out.add(SOURCE, TEXT, reader.text_count, _shown(reader.first_text))
@@ -154,16 +209,20 @@ class Writing:
         headers = {LEFT_OUT_HEADER: str(reader.text_count)} if reader.text_count else {}
         reason = set_aside.reason
         if reader.first_unreadable is not None:
-            line = _shown(reader.first_unreadable[0])
-            complaint = reader.first_unreadable[1]
-            reason = f"unable to parse '{line}': {complaint}"
-            left_out.add(SOURCE, UNREADABLE, reader.unreadable_count, line)
-            if not reader.columns and not reader.text_count:
+            reason = self._count_unreadable(reader)
+            if not has_readings and not reader.text_count:
                 return json_answer(400, reason, headers)
         dropped_count = reader.unreadable_count + set_aside.count
         if dropped_count:
             return json_answer(400, f"partial write: {reason} dropped={dropped_count}", headers)
         return answer(204, headers=headers)
+
+    def _count_unreadable(self, reader: LineReader) -> str:
+        """Count the unreadable lines for the metrics, and return what is wrong with the first."""
+        assert reader.first_unreadable is not None
+        line, complaint = reader.first_unreadable
+        self._tallies.left_out.add(SOURCE, UNREADABLE, reader.unreadable_count, _shown(line))
+        return f"unable to parse '{_shown(line)}': {complaint}"
 
     def _refusal(self, error: RaftberryError) -> Response:
         match error:
@@ -172,9 +231,9 @@ class Writing:
             case Unreadable() | InvalidArgument() | SequenceReused() | SequenceTooOld():
                 return json_answer(400, error.message)
             case PermissionDenied():
-                return text_answer(403, error.message)
+                return text_answer(403, f"{AUTHORIZATION_FAILED}: {error.message}")
             case Unauthenticated() if self._node.is_serving():
-                return text_answer(401, error.message)
+                return text_answer(401, f"{AUTHORIZATION_FAILED}: {error.message}")
             case Unauthenticated():
                 # A node that was away, or stands by, may not know the present tokens.
                 return text_answer(503, f"this node is not serving now; {error.message}")
@@ -185,20 +244,3 @@ class Writing:
 def _shown(line: bytes) -> str:
     """Return the beginning of a line for a message."""
     return line[:LINE_SHOWN_BYTES].decode("utf-8", "replace")
-
-
-def _sequence_of(request: RequestHead) -> Sequence | None:
-    """Return name and number of a write by a board without a clock, so that a retry counts once.
-
-    Raises InvalidArgument.
-    """
-    producer = request.headers.get("producer", "")
-    number = request.headers.get("sequence", "")
-    if not producer and not number:
-        return None
-    if not producer or sensor_name(producer) != producer:
-        raise InvalidArgument("Producer", "it has 1 to 200 bytes, and none of * ? [")
-    is_number = number.isascii() and number.isdigit() and len(number) <= SEQUENCE_DIGITS_MAX
-    if not is_number or not 0 < int(number) <= _SEQUENCE_MAX:
-        raise InvalidArgument("Sequence", "it is a whole number from 1 on, another one for each write")
-    return Sequence(producer, int(number))

@@ -6,7 +6,9 @@ check the token themselves.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
 
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
@@ -16,10 +18,11 @@ from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp
 
 from appliance.errors import RaftberryError
+from appliance.node.budget import Budget
 from appliance.web.alarms import Alarms, post_mute
 from appliance.web.chart import get_chart
 from appliance.web.curves import Curves, get_curves
-from appliance.web.gate import Gate, error_response
+from appliance.web.gate import Gate, Refuse, error_response
 from appliance.web.health import healthz, readyz
 from appliance.web.home import get_home
 from appliance.web.metrics import exposition
@@ -33,6 +36,11 @@ from appliance.web.session import Sessions, delete_session, get_session, post_se
 from appliance.web.static_files import load_static, serve_static
 from appliance.web.status_stream import get_cluster, get_live
 
+SEARCHES_AT_ONCE: Final = 4
+"""The number of requests that go through the names of all series at once. Each needs a few bytes per series."""
+
+Endpoint = Callable[[Request], Awaitable[Response]]
+
 
 def make_app(
     node: Node,
@@ -42,29 +50,31 @@ def make_app(
     *,
     is_any_host_allowed: bool = False,
     others: Sequence[BaseRoute] = (),
+    refuse: Refuse | None = None,
 ) -> ASGIApp:
     """Return the application with all routes of the web port.
 
     `is_any_host_allowed` is for a port that is reached by public names, which needs --insecure. `others` are routes
-    of other packages. They check the token themselves.
+    of other packages. They check the token themselves, and `refuse` formats refusals for them.
     """
+    searches = asyncio.Semaphore(SEARCHES_AT_ONCE)
     app = Starlette(
         routes=[
             *others,
             Route("/healthz", healthz),
             Route("/readyz", readyz),
-            Route("/metrics", _metrics),
+            Route("/metrics", _read(_metrics, asyncio.Semaphore(1))),
             Route("/api/v1/session", get_session, methods=["GET"]),
             Route("/api/v1/session", post_session, methods=["POST"]),
             Route("/api/v1/session", delete_session, methods=["DELETE"]),
             Route("/api/v1/cluster", get_cluster),
             Route("/api/v1/live", get_live),
-            Route("/api/v1/home", get_home),
-            Route("/api/v1/curves", get_curves),
+            Route("/api/v1/home", _read(get_home, searches)),
+            Route("/api/v1/curves", _read(get_curves)),
             Route("/api/v1/alarms/mute", post_mute, methods=["POST"]),
-            Route("/api/v1/series", list_series),
-            Route("/api/v1/chart", get_chart),
-            Route("/api/v1/readings", get_readings),
+            Route("/api/v1/series", _read(list_series, searches)),
+            Route("/api/v1/chart", _read(get_chart)),
+            Route("/api/v1/readings", _read(get_readings)),
             Route("/", serve_static),
             Route("/{path:path}", serve_static),
         ],
@@ -81,19 +91,36 @@ def make_app(
     app.state.static = load_static()
     app.state.curves = Curves(node, app.state.charts)
     app.state.alarms = Alarms(node)
-    open_paths = {
-        "/api/v1/session",
-        "/api/v1/readings",
-        "/api/v1/alarms/mute",
-        *(route.path for route in others if isinstance(route, Route)),
-    }
+    open_paths = {"/api/v1/session", "/api/v1/readings", "/api/v1/alarms/mute"}
+    other_paths = [route.path_regex for route in others if isinstance(route, Route)]
 
     def allows(request: Request) -> bool:
-        path = request.url.path
-        is_open = path in open_paths or not path.startswith(("/api/", "/metrics"))
-        return is_open or sessions.allows(request)
+        path = request.scope["path"]
+        if path in open_paths or not path.startswith(("/api/", "/metrics")):
+            return True
+        return any(pattern.match(path) for pattern in other_paths) or sessions.allows(request)
 
-    return Gate(app, allows=allows, is_any_host_allowed=is_any_host_allowed or access.is_required)
+    return Gate(
+        app, allows=allows, is_any_host_allowed=is_any_host_allowed or access.is_required, refuse=refuse
+    )
+
+
+def _read(endpoint: Endpoint, queue: asyncio.Semaphore | None = None) -> Endpoint:
+    """Return an endpoint that ends its work when the client leaves. With a queue, requests wait in it."""
+
+    async def in_turn(request: Request) -> Response:
+        if queue is None:
+            return await endpoint(request)
+        async with queue:
+            # Requests that arrive together then queue up, even if the endpoint itself never waits.
+            await asyncio.sleep(0)
+            return await endpoint(request)
+
+    async def respond(request: Request) -> Response:
+        with Budget() as budget:
+            return await budget.run(in_turn(request), request.receive)
+
+    return respond
 
 
 async def _metrics(request: Request) -> Response:

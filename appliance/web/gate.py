@@ -23,7 +23,8 @@ from appliance.errors import (
     RaftberryError,
     Unauthenticated,
 )
-from appliance.web.session import TOKEN_NEEDED, is_own_host, is_same_origin
+from appliance.node.budget import OverBudget
+from appliance.web.session import TOKEN_NEEDED, is_own_host, origin_of
 
 log = logging.getLogger(__name__)
 
@@ -43,17 +44,32 @@ SECURITY_HEADERS: Final = {
 URL_BYTES_MAX: Final = 12 * 1024
 """The greatest length of a URL. Grafana sends long ones."""
 
+URL_TOO_LONG: Final = (
+    f"a URL has at most {URL_BYTES_MAX} bytes here: send a long query by POST (in Grafana: HTTP method)"
+)
+
+Refuse = Callable[[str, int, str], Response | None]
+"""A function from path, status and message to a refusal in the format of that path. None: plain text will do."""
+
 
 class Gate:
     """Wraps all routes. It refuses requests, adds headers, and turns errors into answers."""
 
-    def __init__(self, app: ASGIApp, *, allows: Callable[[Request], bool], is_any_host_allowed: bool) -> None:
+    def __init__(
+        self,
+        app: ASGIApp,
+        *,
+        allows: Callable[[Request], bool],
+        is_any_host_allowed: bool,
+        refuse: Refuse | None = None,
+    ) -> None:
         """Wrap `app`. `allows` returns whether a request has the token that its path needs.
 
         `is_any_host_allowed` is true if the port needs tokens, or is meant to be reached by public names.
         """
         self._app = app
         self._allows = allows
+        self._refuse = refuse
         self._is_any_host_allowed = is_any_host_allowed
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -83,23 +99,33 @@ class Gate:
                 await error_response(error)(scope, receive, send_guarded)
 
     def _refusal(self, request: Request) -> Response | None:
-        path = request.url.path
+        # Not `request.url.path`: Starlette builds that URL from the header Host, which the client chooses.
+        path = request.scope["path"]
+        if objection := self._objection(request, path):
+            status, message = objection
+            formatted = self._refuse(path, status, message) if self._refuse else None
+            return formatted or PlainTextResponse(f"{message}\n", status)
+        return None if self._allows(request) else error_response(Unauthenticated(TOKEN_NEEDED))
+
+    def _objection(self, request: Request, path: str) -> tuple[int, str] | None:
+        """Return status and message for a request that no route may see, whatever its token is."""
         if len(request.scope.get("raw_path", b"")) + len(request.scope["query_string"]) > URL_BYTES_MAX:
-            return PlainTextResponse(f"a URL has at most {URL_BYTES_MAX} bytes here\n", 414)
+            return 414, URL_TOO_LONG
         if path in ("/healthz", "/readyz"):
             return None
         host = request.headers.get("host", "")
         if not self._is_any_host_allowed and not is_own_host(host):
-            return PlainTextResponse(
+            return 421, (
                 "this node has no tokens, and answers only to an address, a bare name or a local domain; ask for it "
-                "by one of these\n",
-                421,
+                "by one of these"
             )
-        if request.method not in ("GET", "HEAD") and not is_same_origin(request):
-            return PlainTextResponse("requests of other sites are not taken\n", 403)
-        if self._allows(request):
+        # Browsers name the origin of a request that changes something.
+        if request.method in ("GET", "HEAD") or "origin" not in request.headers:
             return None
-        return error_response(Unauthenticated(TOKEN_NEEDED))
+        origin = origin_of(request.headers["origin"])
+        if origin is None:
+            return 400, "the header Origin is not SCHEME://HOST:PORT"
+        return None if origin == host else (403, "requests of other sites are not taken")
 
 
 def log_bug(path: str, error: Exception) -> None:
@@ -115,7 +141,7 @@ def error_response(error: Exception) -> Response:
     if isinstance(error, Unauthenticated):
         return JSONResponse({"error": error.message}, 401, {"www-authenticate": 'Bearer realm="raftberry"'})
     status = 503
-    if isinstance(error, InvalidArgument):
+    if isinstance(error, InvalidArgument | OverBudget):
         status = 400
     elif isinstance(error, PermissionDenied):
         status = 403

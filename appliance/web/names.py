@@ -18,6 +18,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.node.budget import Budget
 from appliance.state.roll_up_names import is_roll_up
 from appliance.web.port import Node
 from appliance.web.sliced import AT_ONCE, in_order, slices
@@ -60,14 +61,20 @@ class SortedNames:
         """Return which names contain each word of `wanted`. Case does not matter."""
         words = set(wanted.casefold().split())
         found = np.ones(self.count, np.bool_)
-        for word in words:
-            begin = 0
-            async for texts in slices(self._texts, SEARCHED_TEXTS):
-                part = found[begin : begin + len(texts) * AT_ONCE]
-                begin += len(part)
-                if part.any():
-                    text = "\n".join(texts).casefold()
-                    part &= [word in line for line in text.split("\n")] if word in text else False
+        budget = Budget()
+        begin = 0
+        async for texts in slices(self._texts, SEARCHED_TEXTS):
+            part = found[begin : begin + len(texts) * AT_ONCE]
+            begin += len(part)
+            text = "\n".join(texts).casefold()
+            lines: list[str] = []
+            for word in words:
+                if word not in text:
+                    part[:] = False
+                    break
+                lines = lines or text.split("\n")
+                part &= [word in line for line in lines]
+                await budget.pause()
         return found
 
 

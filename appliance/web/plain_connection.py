@@ -15,6 +15,7 @@ from typing import Final, cast
 from appliance.web.plain_posts import HEAD_BYTES_MAX, PlainPosts, PostHead
 
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
+_LINE_ENDS: Final = (b"\r", b"\n")
 _METHOD: Final = b"POST "
 
 
@@ -82,6 +83,11 @@ class PlainConnection(asyncio.Protocol):
             self.transport.pause_reading()
 
     def _read_request(self) -> None:
+        if self._head is None and self._received.startswith(_LINE_ENDS):
+            # Some boards send a line end after a body. HTTP asks servers to ignore it.
+            self._received = self._received.lstrip(b"\r\n")
+            if not self._received:
+                return
         if self._is_idle:
             self._is_idle = False
             self._since_s = self._loop.time()

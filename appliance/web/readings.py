@@ -63,7 +63,8 @@ async def get_readings(request: Request) -> Response:
     result = await node.query(spec)
     try:
         batches = aiter(result)
-        first = await anext(batches, ())
+        # With a tuple as its default, `anext` of Python 3.11 raises SystemError.
+        first = await anext(batches, None) or ()
     except BaseException:
         await result.aclose()
         raise

@@ -24,6 +24,7 @@ from uvicorn.server import ServerState
 from appliance.errors import ConfigurationError
 from appliance.host.accepting import Acceptor
 from appliance.host.listening import listening_sockets
+from appliance.web.full_connection import FullConnection
 from appliance.web.plain_connection import PlainConnection, PlainPort
 from appliance.web.plain_posts import PlainPosts
 
@@ -33,73 +34,15 @@ CONNECTIONS_MAX: Final = 512
 """The most connections, including those in their handshake. A browser opens six. A page keeps one open for its
 events, and so does a program that writes."""
 
-HEADERS_BYTES_MAX: Final = 16 * 1024
 REQUEST_S: Final = 10.0
 """The time limit of a TLS handshake, and of each request from its first byte to its last. For the first request it
-starts with the connection. A body gets one more second for every BODY_BYTES_PER_S."""
-
-BODY_BYTES_PER_S: Final = 4 * 1024
-"""The lowest speed of a client that is not disconnected, such as a sensor with a weak radio link."""
+starts with the connection. A long body gets more: see full_connection.py."""
 
 KEEP_ALIVE_S: Final = 20
 UNACKNOWLEDGED_MS: Final = 30_000
 """The value of TCP_USER_TIMEOUT. It ends the connection of a page whose machine lost power."""
 
 STOP_S: Final = 2.0
-
-
-class _Protocol(H11Protocol):
-    """A connection that h11 serves, beginning with its first request that is not a plain write.
-
-    It is being answered, or idle for at most KEEP_ALIVE_S, or sending a request within REQUEST_S.
-    """
-
-    def __init__(self, config: Config, state: ServerState, began_s: float) -> None:
-        """Continue with a request that began at the loop's time `began_s`."""
-        super().__init__(config, state, app_state={})
-        self._began_s = began_s
-        self._received_bytes = 0
-        self._deadline: asyncio.TimerHandle | None = self.loop.call_at(began_s + REQUEST_S, self._end_if_late)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._unwatch()
-        super().connection_lost(exc)
-
-    def data_received(self, data: bytes) -> None:
-        self._received_bytes += len(data)
-        super().data_received(data)
-        self._watch()
-
-    def on_response_complete(self) -> None:
-        super().on_response_complete()
-        self._watch()
-
-    def _watch(self) -> None:
-        """Start the time limit of a request that is arriving. Stop it once the request is complete."""
-        is_idle = self.timeout_keep_alive_task is not None
-        is_answered = self.cycle is not None and not self.cycle.response_complete and not self.cycle.more_body
-        if is_idle or is_answered or self.transport.is_closing():
-            self._unwatch()
-        elif self._deadline is None:
-            self._began_s, self._received_bytes = self.loop.time(), 0
-            self._deadline = self.loop.call_later(REQUEST_S, self._end_if_late)
-
-    def _unwatch(self) -> None:
-        if self._deadline is not None:
-            self._deadline.cancel()
-            self._deadline = None
-
-    def _end_if_late(self) -> None:
-        now_s = self.loop.time()
-        if self.flow.read_paused:
-            # The client is not late: this node is slow to read the body.
-            self._began_s, self._received_bytes = now_s, 0
-        end_s = self._began_s + REQUEST_S + self._received_bytes / BODY_BYTES_PER_S
-        if end_s <= now_s:
-            self._deadline = None
-            self.transport.abort()
-        else:
-            self._deadline = self.loop.call_at(end_s, self._end_if_late)
 
 
 class WebServer:
@@ -135,12 +78,11 @@ class WebServer:
             server_header=False,
             date_header=False,
             timeout_keep_alive=KEEP_ALIVE_S,
-            h11_max_incomplete_event_size=HEADERS_BYTES_MAX,
         )
         self._state = ServerState()
         self._plain = PlainPort(
             posts or PlainPosts({}, is_any_host_allowed=False),
-            partial(_Protocol, self._config, self._state),
+            partial(FullConnection, self._config, self._state, REQUEST_S),
             REQUEST_S,
             KEEP_ALIVE_S,
             self._state.tasks,
@@ -189,8 +131,8 @@ class WebServer:
             connection.transport.abort()
         log.info("%s port closed address=%s port=%d", self._name, self._address, self.port)
 
-    def _connections(self) -> list[PlainConnection | _Protocol]:
-        return [*self._plain.connections, *cast(set[_Protocol], self._state.connections)]
+    def _connections(self) -> list[PlainConnection | FullConnection]:
+        return [*self._plain.connections, *cast(set[FullConnection], self._state.connections)]
 
     def _accept(self, connection: socket.socket, _address: object) -> None:
         count = len(self._beginning) + len(self._plain.connections) + len(self._state.connections)

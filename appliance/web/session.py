@@ -10,9 +10,9 @@ once.
 from __future__ import annotations
 
 import asyncio
-import hmac
 import ipaddress
 import json
+import re
 import secrets
 import time
 from collections import OrderedDict
@@ -23,7 +23,7 @@ from urllib.parse import urlsplit
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from appliance.errors import PermissionDenied, Unauthenticated
+from appliance.errors import InvalidArgument, PermissionDenied, Unauthenticated
 from appliance.node.access.access import Caller
 from appliance.web.port import Access
 
@@ -37,6 +37,7 @@ WRONG_TOKEN_PAUSE_S: Final = 1.0
 
 TOKEN_NEEDED: Final = "a token is needed: log in, or send `Authorization: Bearer TOKEN`"
 
+_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _PRIVATE_SUFFIXES: Final = (".local", ".lan", ".home", ".internal", ".home.arpa", ".localhost")
 
 
@@ -138,13 +139,12 @@ def is_own_host(host: str) -> bool:
     return True
 
 
-def is_same_origin(request: Request) -> bool:
-    """Return whether a request comes from a page of this node.
-
-    Browsers name the origin of a request that changes something.
-    """
-    origin = request.headers.get("origin")
-    return origin is None or hmac.compare_digest(urlsplit(origin).netloc, request.headers.get("host", ""))
+def origin_of(header: str) -> str | None:
+    """Return host and port of a header Origin, or None if it is malformed."""
+    try:
+        return urlsplit(header).netloc if header.isascii() else None
+    except ValueError:
+        return None
 
 
 async def get_session(request: Request) -> Response:
@@ -174,7 +174,7 @@ async def post_session(request: Request) -> Response:
         max_age=SESSION_S,
         httponly=True,
         samesite="strict",
-        secure=request.url.scheme == "https",
+        secure=request.scope["scheme"] == "https",
     )
     return response
 
@@ -188,9 +188,13 @@ async def delete_session(request: Request) -> Response:
 
 
 def _token_of(body: bytes) -> str:
+    """Return the token of a login. Raise InvalidArgument."""
     try:
         found = json.loads(body)
-    except ValueError:
-        return ""
+    except (ValueError, RecursionError):
+        found = None
     token = found.get("token") if isinstance(found, dict) else None
-    return token.strip() if isinstance(token, str) else ""
+    # JSON allows half of a surrogate pair, but it cannot be encoded as text.
+    if not isinstance(token, str) or _SURROGATE.search(token):
+        raise InvalidArgument("body", 'is not {"token": "TOKEN"}')
+    return token.strip()

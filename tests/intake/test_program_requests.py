@@ -1,7 +1,7 @@
 """Requests of real programs: headers, URL and body as they leave the program.
 
 Home Assistant's were recorded from its two client packages, called as its integration calls them. Those of the shell
-`influx` were recorded too. Those of Proxmox, openHAB and the boards follow their source code.
+`influx` were recorded too. Those of Proxmox, openHAB, Telegraf and the boards follow their source code.
 """
 
 from __future__ import annotations
@@ -80,6 +80,21 @@ PROGRAMS: Final = {
         HOME_ASSISTANT_READINGS,
         texts=6,
         empty_write="",
+    ),
+    "Telegraf, API 3": Program(
+        "/api/v3/write_lp?db=home",
+        {"Authorization": f"Bearer {TOKEN}", "Content-Type": "text/plain; charset=utf-8"},
+        f"cpu,cpu=cpu0,host=pi usage_idle=90,count=4u {NOW_NS}\n",
+        {("pi/cpu=cpu0", "cpu.usage_idle"): [(NOW_NS, 90)], ("pi/cpu=cpu0", "cpu.count"): [(NOW_NS, 4)]},
+    ),
+    "influxdb3-python, API 3": Program(
+        "/api/v3/write_lp?org=default&db=home&precision=millisecond&no_sync=true&accept_partial=false",
+        TOKEN_HEADER | {"Content-Type": "text/plain; charset=utf-8", "Accept": "application/json"},
+        f"temperature,sensor=pond value=21.5 {NOW_NS // 10**6}",
+        {("pond", "temperature"): [(NOW_NS, 21.5)]},
+    ),
+    "PowerShell, with a byte-order mark": Program(
+        "/write", TOKEN_HEADER, "\ufeffcellar temperature=12.5\r\n", {("cellar", "temperature"): [(NOW_NS, 12.5)]}
     ),
     "Proxmox": Program(
         "/api/v2/write?org=proxmox&bucket=proxmox",

@@ -216,7 +216,7 @@ async def test_without_encryption_a_token_may_write_readings_and_nothing_else(
         answer = await server.write("a x=2", headers={"authorization": "Token large"})
         assert answer.status_code == 403
         assert answer.text.startswith(
-            "this port is not encrypted: revoke this token, make one with --write only"
+            "authorization failed: this port is not encrypted: revoke this token, make one with --write only"
         )
     assert server.node.readings("a", "x") == [(NOW_NS, 1)]
     warnings = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]

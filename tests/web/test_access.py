@@ -84,13 +84,37 @@ async def test_a_logout_ends_the_session_on_the_node_too() -> None:
         assert (await http.get("/api/v1/cluster")).status_code == 401
 
 
-@pytest.mark.parametrize("body", [b"", b"[]", b"{", b'{"token": 5}', b'{"token": "wrong"}', b"\xff"])
-async def test_a_wrong_token_is_refused(body: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_wrong_token_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session, "WRONG_TOKEN_PAUSE_S", 0.0)
     async with client(access=TokenAccess()) as http:
-        answer = await http.post("/api/v1/session", content=body)
+        answer = await http.post("/api/v1/session", json={"token": "wrong"})
     assert answer.status_code == 401
     assert "set-cookie" not in answer.headers
+
+
+@pytest.mark.parametrize(
+    "body",
+    [b"", b"[]", b"{", b'{"token": 5}', b"\xff", b"[" * 4_000, b'{"token": "\\ud800"}'],
+    ids=lambda b: b[:20],
+)
+async def test_a_malformed_login_is_refused(body: bytes) -> None:
+    async with client(access=TokenAccess()) as http:
+        answer = await http.post("/api/v1/session", content=body)
+    assert answer.status_code == 400
+    assert "set-cookie" not in answer.headers
+
+
+@pytest.mark.parametrize("origin", [b"http://[", b"http://k\xfcche"])
+async def test_a_malformed_origin_is_refused(origin: bytes) -> None:
+    async with client(access=TokenAccess()) as http:
+        answer = await http.post("/api/v1/session", json={"token": "secret-1"}, headers={b"origin": origin})
+    assert answer.status_code == 400
+
+
+@pytest.mark.parametrize("host", ["[", "pi/x?", "pi/healthz#"])
+async def test_the_header_host_does_not_change_which_token_a_path_needs(host: str) -> None:
+    async with client(access=TokenAccess()) as http:
+        assert (await http.get("/api/v1/cluster", headers={"host": host})).status_code == 401
 
 
 async def test_a_login_with_a_large_body_is_refused_before_it_is_read() -> None:

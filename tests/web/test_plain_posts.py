@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
@@ -11,7 +12,7 @@ import h11
 import pytest
 from starlette.responses import Response
 
-from appliance.intake.routes import make_app, plain_endpoints
+from appliance.intake.routes import make_app, plain_endpoints, refusal
 from appliance.web import server
 from appliance.web.gate import Gate
 from appliance.web.plain_posts import BODY_BYTES_MAX, Endpoint, PlainPosts, PostHead
@@ -33,7 +34,9 @@ async def port(endpoints: dict[str, Endpoint] | None = None) -> AsyncIterator[se
     intake = Server(is_token_required=True)
     intake.add_token("good", write=("a",))
     requests = intake.tallies.requests
-    gate = Gate(make_app(intake.writing, requests), allows=lambda _: True, is_any_host_allowed=False)
+    gate = Gate(
+        make_app(intake.writing, requests), allows=lambda _: True, is_any_host_allowed=False, refuse=refusal
+    )
     plain = plain_endpoints(intake.writing, requests) if endpoints is None else endpoints
     web = server.WebServer(gate, "127.0.0.1:0", posts=PlainPosts(plain, is_any_host_allowed=False))
     await web.start()
@@ -80,6 +83,7 @@ async def echo(_: PostHead, body: bytes) -> Response:
         (post(TOKEN, CLOSE, target="/write?precision=x"), 400),
         (post(TOKEN, CLOSE, "Content-Length: 1"), 400),
         (post(TOKEN, CLOSE, "Content-Encoding: gzip"), 400),
+        (post(TOKEN, CLOSE, "Origin: http://["), 400),
         (post(CLOSE), 401),
         (post(TOKEN, CLOSE, body="b x=1"), 403),
         (post(TOKEN, CLOSE, "Origin: http://other.example"), 403),
@@ -123,6 +127,18 @@ async def test_requests_in_pieces_and_in_a_row_are_answered_in_order(size: int) 
     async with port({"/write": echo}) as web:
         received = await answers(web, *(sent[start : start + size] for start in range(0, len(sent), size)))
     assert received.index(b"<one>") < received.index(b"<two>") < received.index(b'"ready"')
+
+
+@pytest.mark.parametrize("size", [1, 1_000])
+@pytest.mark.parametrize("line_end", [b"\r\n", b"\n", b"\r\n\r\n"])
+@pytest.mark.parametrize("endpoints", [None, {}], ids=["plain", "full"])
+async def test_a_line_end_after_a_body_is_ignored(
+    endpoints: dict[str, Endpoint] | None, line_end: bytes, size: int
+) -> None:
+    sent = line_end.join([post(TOKEN), post(), post(TOKEN), post(TOKEN, CLOSE)])
+    async with port(endpoints) as web:
+        received = await answers(web, *(sent[start : start + size] for start in range(0, len(sent), size)))
+    assert re.findall(rb"http/1.1 (\d+)", received) == [b"204", b"401", b"204", b"204"]
 
 
 @pytest.mark.parametrize(("more", "status"), [(-1, 200), (0, 200), (1, 204)])

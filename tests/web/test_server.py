@@ -18,7 +18,7 @@ from appliance.errors import ConfigurationError
 from appliance.host import accepting
 from appliance.model import ClusterId, MemberId
 from appliance.security.keyring import Keyring
-from appliance.web import server
+from appliance.web import full_connection, server
 from appliance.web.server import WebServer
 
 REQUEST = b"GET / HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n"
@@ -77,8 +77,8 @@ async def test_a_head_without_end_is_refused() -> None:
     await web.start()
     async with asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
-        writer.write(b"GET / HTTP/1.1\r\nx: " + b"y" * (server.HEADERS_BYTES_MAX + 1))
-        assert (await reader.read()).startswith(b"HTTP/1.1 400")
+        writer.write(b"GET / HTTP/1.1\r\nx: " + b"y" * (full_connection.HEADERS_BYTES_MAX + 1))
+        assert (await reader.read()).startswith(b"HTTP/1.1 431")
     await web.stop()
 
 
@@ -119,7 +119,7 @@ async def test_a_request_that_does_not_come_ends_its_connection(
 
 async def test_a_slow_but_steady_body_is_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "REQUEST_S", 0.05)
-    monkeypatch.setattr(server, "BODY_BYTES_PER_S", 1)
+    monkeypatch.setattr(full_connection, "BODY_BYTES_PER_S", 1)
     web = WebServer(take_all, "127.0.0.1:0")
     await web.start()
     async with asyncio.timeout(60):
