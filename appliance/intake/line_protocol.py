@@ -14,7 +14,7 @@ from typing import Final
 
 from appliance.intake.operations import Columns
 from appliance.intake.series_cache import HEAD_BYTES_MAX, Head, LineError, Series, SeriesCache
-from appliance.limits import SERIES_MAX
+from appliance.intake.taken_series import TakenSeries
 
 SECOND_NS: Final = 1_000_000_000
 PRECISIONS: Final = {
@@ -125,12 +125,7 @@ class LineReader:
         self._time_ns = 0
         self.columns: Columns = {}
         self._reading_count = 0
-        self._taken_counts: dict[int, int] = {}
-        """The number of readings that `take_columns` has returned of a series, by the hash of its names."""
-
-        self._other_taken_count = 0
-        """At least as many as it has returned of any series that `_taken_counts` has no space for."""
-
+        self._taken: TakenSeries | None = None
         self.text_count = 0
         self.first_text = b""
         self.unreadable_count = 0
@@ -143,19 +138,13 @@ class LineReader:
         return SERIES_BYTES * len(self.columns) + READING_BYTES * self._reading_count
 
     def take_columns(self) -> Columns:
-        """Return the readings found since the last call. Later lines without a time still get later times."""
+        """Return the readings found since the last call. Lines without a time follow those of earlier calls."""
         columns = self.columns
         self.columns = {}
         self._reading_count = 0
-        if self._arrived_ns is not None and self._cursor < len(self._body):
-            counts = self._taken_counts
-            other_count = self._other_taken_count
-            for key, (times, _) in zip(map(hash, columns), columns.values(), strict=True):
-                count = counts.get(key, other_count) + len(times)
-                if len(counts) < SERIES_MAX or key in counts:
-                    counts[key] = count
-                elif count > self._other_taken_count:
-                    self._other_taken_count = count
+        if self._arrived_ns is not None and (self._taken or self._cursor < len(self._body)):
+            self._taken = self._taken or TakenSeries(self._arrived_ns)
+            self._taken.add(columns)
         return columns
 
     def read(self) -> Steps:
@@ -348,11 +337,9 @@ class LineReader:
         else:
             if self._arrived_ns is None:
                 self._arrived_ns = self._now_ns()
-            counts = self._taken_counts
             for series, value in found:
                 times, values = columns.setdefault(series, ([], []))
-                taken_count = counts.get(hash(series), self._other_taken_count) if counts else 0
-                times.append(self._arrived_ns + taken_count + len(times))
+                times.append(self._arrived_ns + len(times))
                 values.append(value)
         self._reading_count += len(found)
 

@@ -26,7 +26,6 @@ from appliance.errors import (
 )
 from appliance.intake.operations import (
     NAMED_SERIES_MAX,
-    Built,
     Columns,
     Item,
     build,
@@ -54,6 +53,8 @@ class SetAside:
 
     count: int = 0
     reason: str = ""
+    series_limit: str = ""
+    """The refusal of new series, once there was one. Later new series of the request are not submitted at all."""
 
     def add(self, count: int, reason: str) -> None:
         self.count += count
@@ -82,8 +83,10 @@ async def store(
     An operation is tried until the deadline (monotonic), and for at least `timeout_ns` after it was built. With a
     sequence everything must fit one operation, which has each series once. Otherwise it raises InvalidArgument.
     """
-    items = items_of(columns)
     _check_fits(columns, sequence)
+    items = items_of(columns)
+    if set_aside.series_limit:
+        items = await _without_new_series(node, items, set_aside)
     series_max = NAMED_SERIES_MAX if sequence is None else SERIES_PER_REQUEST_MAX
 
     def is_integer(series: Series) -> bool:
@@ -106,7 +109,8 @@ async def store(
             if built.operation.write.columns or built.operation.HasField("write_listed"):
                 await node.write(built.operation, deadline_ns=deadline_ns)
         except SeriesLimitReached as error:
-            _set_new_ones_aside(node, items, start, built, set_aside, error)
+            set_aside.series_limit = error.message
+            items[start:] = await _without_new_series(node, items[start:], set_aside)
         except (NotApplied, OutcomeUnknown) as error:
             await _pause(error, deadline_ns)
             is_retry = True
@@ -184,15 +188,18 @@ def too_much_for_a_sequence() -> InvalidArgument:
     )
 
 
-def _set_new_ones_aside(
-    node: Node, items: list[Item], start: int, built: Built, set_aside: SetAside, error: SeriesLimitReached
-) -> None:
-    """Remove series that do not exist yet, since the limit is reached. The others are still written."""
-    end = start + built.item_count
-    known = [item for item in items[start:end] if node.state.find_series(*item[0]) is not None]
-    reading_count = sum(len(times) for _, (times, _) in items[start:end])
-    set_aside.add(reading_count - sum(len(times) for _, (times, _) in known), error.message)
-    items[start:end] = known
+async def _without_new_series(node: Node, items: list[Item], set_aside: SetAside) -> list[Item]:
+    """Set aside the series that do not exist yet, since the limit is reached. Return the others."""
+    known = []
+    budget = Budget()
+    for item in items:
+        series, (times, _) = item
+        if node.state.find_series(*series) is None:
+            set_aside.add(len(times), set_aside.series_limit)
+        else:
+            known.append(item)
+        await budget.pause()
+    return known
 
 
 async def _pause(error: RaftberryError, deadline_ns: int) -> None:

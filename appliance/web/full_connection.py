@@ -82,8 +82,12 @@ class _Flow(FlowControl):
 
     has_backlog = False
 
+    def pause_reading(self) -> None:
+        if not self._transport.is_closing():
+            super().pause_reading()
+
     def resume_reading(self) -> None:
-        if not self.has_backlog:
+        if not self.has_backlog and not self._transport.is_closing():
             super().resume_reading()
 
 
@@ -158,8 +162,7 @@ class FullConnection(H11Protocol):
 
     def _handle_backlog(self) -> None:
         self.flow.has_backlog = False
-        if not self.transport.is_closing():
-            self.flow.resume_reading()
+        self.flow.resume_reading()
         self.handle_events()
         self._watch()
 

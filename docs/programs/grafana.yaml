@@ -7,7 +7,7 @@ datasources:
     url: https://raftberry-cluster.local:7442
     jsonData:
       dbName: raftberry
-      httpMode: GET
+      httpMode: POST
       httpHeaderName1: Authorization
       tlsAuthWithCACert: true
     secureJsonData:

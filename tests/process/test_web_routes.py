@@ -66,7 +66,7 @@ REQUESTS: dict[str, list[tuple[str, str, int]]] = {
 }
 """Method, URL and status of requests without a body, by their route."""
 
-ODD_VALUES = ["", "-1", "nan", "1e999", "%00", "%ff", "[", "../x", "9" * 5_000]
+ODD_VALUES = ["", "-1", "nan", "1e999", "%00", "%ff", "[", "../x", "0" * 5_000 + "1", "9" * 5_000]
 ODD_HEADERS = list(
     itertools.product(
         [b"host", b"origin", b"cookie", b"accept", b"authorization", b"content-type", b"producer"],

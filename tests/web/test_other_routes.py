@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import httpx
 import pytest
 from starlette.requests import Request
@@ -11,6 +13,8 @@ from starlette.routing import Route
 from appliance.web.app import make_app
 from appliance.web.port import Access, OpenAccess
 from tests.web.fakes import FakeFacts, FakeNode, TokenAccess, make_observing
+from tests.web.test_full_connection import serving
+from tests.web.test_plain_posts import send
 
 
 async def take(_request: Request) -> Response:
@@ -37,3 +41,27 @@ async def test_pages_of_other_sites_cannot_use_other_routes(path: str) -> None:
         assert (await http.post(path, headers={"origin": "https://evil.example"})).status_code == 403
         assert (await http.post(path, headers={"host": "evil.example"})).status_code == 421
         assert (await http.post(path)).status_code == 200
+
+
+@pytest.mark.parametrize(
+    "url", ["/api/v1/readings", "/api/v1/chart?sensor=a&metric=x&start=1700000000000&end=1700000100000"]
+)
+async def test_a_read_ends_when_its_client_leaves(url: str) -> None:
+    has_begun = asyncio.Event()
+    has_ended = asyncio.Event()
+
+    async def endless(_: object) -> None:
+        has_begun.set()
+        try:
+            await asyncio.Future()
+        finally:
+            has_ended.set()
+
+    node = FakeNode()
+    node.query = endless  # type: ignore[assignment, method-assign]
+    facts = FakeFacts()
+    async with serving(make_app(node, make_observing(node, facts), facts, OpenAccess())) as web:
+        _, writer = await send(web, f"GET {url} HTTP/1.1\r\nhost: pi\r\n\r\n".encode())
+        await has_begun.wait()
+        writer.close()
+        await has_ended.wait()
