@@ -37,6 +37,7 @@ PAYLOADS: dict[str, Callable[[int], str]] = {
     "a time with spaces": lambda size: json.dumps({"time": "2026-01-05" + " " * size + "x"}),
     "a long key and a long list": lambda size: json.dumps({"k" * (size // 2): [1] * (size // 6)}),
     "a long key and much text": lambda size: json.dumps({"k" * (size // 20): ["x"] * (size // 6)}),
+    "a key that needs escapes": lambda size: json.dumps({"*" * (size // 20): [1] * VALUES_MAX}),
     "deep objects": lambda size: '{"a":' * (size // 6) + "1" + "}" * (size // 6),
     "deep lists": lambda size: "[" * (size // 2) + "]" * (size // 2),
     "many deep lists": lambda size: "[" + ("[" * 300 + "]" * 300 + ",") * (size // 601) + "1]",
@@ -54,6 +55,9 @@ PAYLOADS: dict[str, Callable[[int], str]] = {
     "broken lines": lambda size: "a b=1\n" + "a\n" * (size // 2),
     "lines of text": lambda size: 'a b=""\n' * (size // 7),
     "many fields": lambda size: "a " + fields(size // 9),
+    "a long tag and many fields": lambda size: "a,t=" + "*" * (size // 16) + " " + fields(size // 130),
+    "a tag that needs escapes": lambda size: "a,t=" + "*" * size + " f=1",
+    "a field that needs escapes": lambda size: "a b=1\na " + "*" * size + "=1",
 }
 TOPICS: dict[str, Callable[[int], str]] = {
     "many levels": lambda size: "/" * (size // 16),
