@@ -53,6 +53,8 @@ class Case:
     """The outcomes that are right for the largest size, with spaces between them."""
 
     makes_series: bool = False
+    is_command: bool = False
+    """Whether the work is done by a command in the test's own process, and not by the node."""
 
 
 def unique() -> int:

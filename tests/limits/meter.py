@@ -17,7 +17,7 @@ from tests.process.nodes import READY_TIMEOUT_S, Node, Program
 
 TIMED: Final = Program(command=(sys.executable, "-m", "tests.limits.timed_node"), may_fork=False)
 
-REFERENCE_MS: Final = 20
+REFERENCE_MS: Final = 50
 """The time of `_reference_work` on the machine for which the bounds are given."""
 
 
@@ -37,7 +37,7 @@ def time_turns(node: Node) -> None:
 
 def measure(case: Case, target: Target, size: int) -> Cost:
     node = target.node
-    process = psutil.Process(node.pid)
+    process = psutil.Process(None if case.is_command else node.pid)
     Path(f"/proc/{node.pid}/clear_refs").write_text("5")
     begun, cpu_s = time.monotonic(), sum(process.cpu_times()[:2])
     outcome = case.send(target, size)

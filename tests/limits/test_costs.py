@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 
 from tests.intake.mosquitto import Mosquitto
-from tests.limits import grpc_requests, line_bodies, mqtt_messages, reads
+from tests.limits import grpc_requests, import_files, line_bodies, mqtt_messages, reads
 from tests.limits.case import Case, Target
 from tests.limits.meter import measure, slowness, time_turns
 from tests.process.nodes import Cluster
@@ -39,6 +39,7 @@ WAYS: Final[dict[str, Sequence[Case]]] = {
     "MQTT": mqtt_messages.CASES,
     "gRPC": grpc_requests.CASES,
     "reads": reads.CASES,
+    "import": import_files.CASES,
 }
 
 
