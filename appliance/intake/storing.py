@@ -67,6 +67,13 @@ class Sequence:
 
     producer: str
     number: int
+    token: str
+    """The name of the device's token, which has its own sequences. Empty if it needs none."""
+
+    def put_into(self, operation: command_pb2.Operation) -> None:
+        operation.producer_id = self.producer
+        operation.sequence = self.number
+        operation.token = self.token
 
 
 async def store(
@@ -100,8 +107,7 @@ async def store(
             items, start, is_integer, series_max
         )
         if sequence is not None:
-            built.operation.producer_id = sequence.producer
-            built.operation.sequence = sequence.number
+            sequence.put_into(built.operation)
         if not is_retry:
             deadline_ns = max(deadline_ns, time.monotonic_ns() + timeout_ns)
         is_retry = False
@@ -130,8 +136,7 @@ async def try_once(
     if sequence is not None:
         if len(operations) > 1:
             return False
-        operations[0].producer_id = sequence.producer
-        operations[0].sequence = sequence.number
+        sequence.put_into(operations[0])
     for operation in operations:
         deadline_ns = time.monotonic_ns() + timeout_ns
         try:

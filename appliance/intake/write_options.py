@@ -8,6 +8,7 @@ from appliance.errors import InvalidArgument
 from appliance.intake.line_protocol import PRECISIONS, PRECISIONS_V3
 from appliance.intake.storing import Sequence
 from appliance.intake.tokens import RequestHead
+from appliance.node.access.access import Caller, token_of
 from appliance.series_names import sensor_name
 
 SEQUENCE_DIGITS_MAX: Final = 20
@@ -23,12 +24,12 @@ class WriteOptions(NamedTuple):
     """Whether the readable lines are stored if others are not readable."""
 
 
-def options_of(request: RequestHead) -> WriteOptions:
+def options_of(request: RequestHead, caller: Caller) -> WriteOptions:
     """Return the options of a write to InfluxDB 1 or 2. Raises InvalidArgument."""
-    return WriteOptions(_unit_of(request, PRECISIONS), _sequence_of(request))
+    return WriteOptions(_unit_of(request, PRECISIONS), _sequence_of(request, caller))
 
 
-def options_of_v3(request: RequestHead) -> WriteOptions:
+def options_of_v3(request: RequestHead, caller: Caller) -> WriteOptions:
     """Return the options of a write to InfluxDB 3. Raises InvalidArgument.
 
     `no_sync` is ignored: every write waits for the disks.
@@ -36,7 +37,7 @@ def options_of_v3(request: RequestHead) -> WriteOptions:
     partial = request.query_params.get("accept_partial", "true").lower()
     if partial not in ("true", "false"):
         raise InvalidArgument("accept_partial", "it is true or false")
-    return WriteOptions(_unit_of(request, PRECISIONS_V3), _sequence_of(request), partial == "true")
+    return WriteOptions(_unit_of(request, PRECISIONS_V3), _sequence_of(request, caller), partial == "true")
 
 
 def _unit_of(request: RequestHead, precisions: dict[str, int]) -> int:
@@ -46,7 +47,7 @@ def _unit_of(request: RequestHead, precisions: dict[str, int]) -> int:
     return unit_ns
 
 
-def _sequence_of(request: RequestHead) -> Sequence | None:
+def _sequence_of(request: RequestHead, caller: Caller) -> Sequence | None:
     """Return name and number of a write by a board without a clock, so that a retry counts once.
 
     Raises InvalidArgument.
@@ -60,4 +61,4 @@ def _sequence_of(request: RequestHead) -> Sequence | None:
     is_number = number.isascii() and number.isdigit() and len(number) <= SEQUENCE_DIGITS_MAX
     if not is_number or not 0 < int(number) <= _SEQUENCE_MAX:
         raise InvalidArgument("Sequence", "it is a whole number from 1 on, another one for each write")
-    return Sequence(producer, int(number))
+    return Sequence(producer, int(number), token_of(caller))

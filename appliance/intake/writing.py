@@ -60,7 +60,7 @@ AUTHORIZATION_FAILED: Final = "authorization failed"
 LINE_SHOWN_BYTES: Final = 200
 _STORED: Final = answer(204)
 
-ReadOptions = Callable[[RequestHead], WriteOptions]
+ReadOptions = Callable[[RequestHead, Caller], WriteOptions]
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +133,7 @@ class Writing:
     ) -> Response:
         caller = self._access.authorize(authorization_of(request))
         check_may_write(caller)
-        options = read_options(request)
+        options = read_options(request, caller)
         async with reading as received:
             body = received.removeprefix(BOM_UTF8)
             now_ns = _Arrival(self._node).time_ns

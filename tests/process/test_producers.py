@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+import httpx
 import pytest
 
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
+from tests.process.client import readings_of as readings_in
 from tests.process.nodes import READY_TIMEOUT_S, free_port
 from tests.process.secured import SecuredCluster, SecuredNode, token_of
 
@@ -90,3 +92,26 @@ def test_a_token_cannot_stop_the_calls_of_another(boards: Boards, send: Callable
     assert send(boards, again, producer_id=producer, sequence=2)
     asked = reading_pb2.GetProducerRequest(producer_id=producer)
     assert boards.readings.GetProducer(asked, **boards.options("freezer")).highest_sequence == 2
+
+
+def test_a_token_cannot_stop_the_posts_of_another(boards: Boards) -> None:
+    """The first post of a line is parsed in full, and later ones are recognised."""
+    # The port for boards takes only tokens that may do nothing but write readings.
+    tokens = {
+        name: token_of(boards.node, f"{name}-board", "--write", name) for name in ("freezer", "balcony")
+    }
+    tokens["new"] = boards.tokens["new"]
+
+    def post(name: str, sequence: int) -> int:
+        line = f"t,sensor={'freezer' if name == 'new' else name} value=1"
+        headers = {
+            "Authorization": f"Bearer {tokens[name]}",
+            "Producer": "post",
+            "Sequence": str(sequence),
+        }
+        url = f"http://{boards.node.settings['RAFTBERRY_DEVICES__ADDRESS']}/write"
+        return httpx.post(url, content=line, headers=headers, timeout=READY_TIMEOUT_S).status_code
+
+    sent = [("freezer", 1), ("balcony", HIGHEST - 1), ("balcony", HIGHEST), ("freezer", 2), ("freezer", 3)]
+    assert [post(*one) for one in (*sent, ("new", 3))] == [204] * 6
+    assert len(readings_in(boards.node.channel, "freezer", "t")) == 3
