@@ -29,6 +29,7 @@ import httpx
 from tests.process.client import readings_of
 from tests.process.nodes import ROOT, free_port, wait_for
 from tests.process.secured import SecuredCluster, SecuredNode, token_of
+from tests.system.home_assistant_form import Owner, values_of
 from tests.system.shared_address import Expected, SharedAddress
 
 NAME: Final = "raftberry-cluster.local"
@@ -41,6 +42,14 @@ template:
   sensor: {name: Kitchen temperature, unit_of_measurement: °C, state: "{{ 20 + now().second / 4 }}"}
 sensor:
 - platform: influxdb
+  host: raftberry-cluster.local
+  port: 7442
+  ssl: true
+  ssl_ca_cert: /config/raftberry-ca.pem
+  username: home-assistant
+  password: rbt1_…
+  database: raftberry
+  scan_interval: 5
   queries:
   - name: Read back
     unit_of_measurement: K
@@ -205,12 +214,22 @@ def glances(trial: Trial) -> None:
 
 
 def home_assistant(trial: Trial) -> None:
-    """Let it write a sensor that changes every second, and read that back with its own InfluxDB sensor."""
-    settings = trial.program("home-assistant.yaml")
-    connection = settings.partition("influxdb:\n")[2].replace("  max_retries: 10\n", "")
-    connection = connection.replace(trial.token, trial.reading_token)
-    (trial.folder / "configuration.yaml").write_text(settings + HOME_ASSISTANT_SENSORS + connection, "utf-8")
-    with trial.running(trial.build / "hass/bin/hass", "-c", trial.folder, "--skip-pip"):
+    """Fill in its form, let it write a sensor that changes every second, and read that back with its own sensor."""
+    sensors = trial.adapted(HOME_ASSISTANT_SENSORS).replace(trial.token, trial.reading_token)
+    (trial.folder / "configuration.yaml").write_text(trial.program("home-assistant.yaml") + sensors, "utf-8")
+    values = values_of(trial.adapted((ROOT / "docs" / "connect.md").read_text("utf-8")))
+    port = free_port()
+    trial.environment["SETUP_PORT"] = str(port)
+    with (
+        trial.running(trial.build / "hass/bin/hass", "-c", trial.folder, "--skip-pip"),
+        httpx.Client(base_url=f"http://127.0.0.1:{port}", timeout=120) as http,
+    ):
+        owner = Owner(http)
+        for wrong in (trial.reading_token, "rbt1_unknown"):
+            answer = owner.submit(values | {"password": wrong}, trial.folder)
+            assert answer.get("errors") == {"base": "invalid_auth"}, answer
+        answer = owner.submit(values, trial.folder)
+        assert answer["type"] == "create_entry", answer
         wait_for("its query", lambda: ("sensor.read_back", "K") in trial.address.expected(), timeout_s=300)
         trial.write_while_killing()
     expected = trial.address.expected()
@@ -229,6 +248,15 @@ def python(name: str, trial: Trial) -> None:
     (trial.folder / "sensor.py").write_text(trial.program(name))
     with trial.running(trial.build / "python/bin/python", "sensor.py"):
         trial.write_while_killing()
+
+
+def python_v3(trial: Trial) -> None:
+    """Run the page's program for influxdb3-python with the route of InfluxDB 3, which is not its default."""
+    program = trial.program("influxdb3.py").replace("token=token,", "token=token, write_use_v2_api=False,")
+    (trial.folder / "sensor.py").write_text(program)
+    with trial.running(trial.build / "python/bin/python", "sensor.py"):
+        trial.write_while_killing()
+    assert {url.path for url, _ in trial.address.accepted} == {"/api/v3/write_lp"}
 
 
 def curl(trial: Trial) -> None:
@@ -252,6 +280,7 @@ PROGRAMS: Final[dict[str, Callable[[Trial], None]]] = {
     "influxdb": partial(python, "influxdb1.py"), "influxdb-client": partial(python, "influxdb.py"),
     "influxdb3-python": partial(python, "influxdb3.py"), "npm-influx": partial(javascript, "influx.js"),
     "npm-influxdb-client": partial(javascript, "influxdb-client.js"),
+    "influxdb3-python-v3": python_v3,
     "home-assistant": home_assistant, "glances": glances, "node-red": node_red,
 }  # fmt: skip
 

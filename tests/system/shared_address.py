@@ -21,7 +21,7 @@ from appliance.series_names import series_name
 from tests.process.nodes import free_port
 from tests.process.secured import SecuredCluster, SecuredNode
 
-UNITS_NS: Final = {"": 1, "ns": 1, "n": 1, "us": 1000, "u": 1000, "ms": 10**6, "s": 10**9}
+UNITS_NS: Final = {"": 1, "ns": 1, "n": 1, "us": 1000, "u": 1000, "ms": 10**6, "s": 10**9, "nanosecond": 1}
 LINE: Final = re.compile(
     r'((?:\\.|[^\\ ])+) ((?:"(?:\\.|[^"\\])*"|\\.|[^" \n])+)(?: (\d+))?(?:\n|$)', re.DOTALL
 )
@@ -91,7 +91,7 @@ class SharedAddress:
             if node is self.node:
                 self.nodes.append(self.nodes.pop(0))
             return None
-        if answer.status_code == 204 and url.path.endswith("/write"):
+        if answer.status_code == 204 and url.path.endswith(("/write", "/write_lp")):
             plain = gzip.decompress(body) if headers.get("content-encoding") == "gzip" else body
             self.accepted.append((url, plain.decode()))
         return answer
