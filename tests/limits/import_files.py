@@ -38,7 +38,7 @@ CASES: Final = [
         50_000,
         "read refused",
     ),
-    file("empty lines", lambda count: header(1) + "\n" * count + rows(3, "1"), 1_000_000),
+    file("empty lines", lambda count: header(1) + rows(3, "1") + "\n" * count + rows(4, "1"), 1_000_000),
     file("a long time", lambda count: header(1) + "1" * count + ",1\n", 100_000, "refused"),
     file(
         "digits that end in a letter",

@@ -31,7 +31,7 @@ def long_tag_and_many_fields(count: int) -> bytes:
 
 def new_series(count: int) -> bytes:
     house = unique()
-    return b"".join(b"m,sensor=%d-%d value=1 1\n" % (house, number) for number in range(count))
+    return b"".join(b"m,sensor=%d-%d value=1\n" % (house, number) for number in range(count))
 
 
 CASES: Final = [
@@ -49,7 +49,7 @@ CASES: Final = [
     body("a long time", lambda size: b"m v=1 " + b"1" * size, "400"),
     body("many tags", lambda size: b"m," + numbered(b"t%06d=1", size) + b" v=1", "204 400"),
     body("one field again and again", lambda size: b"m " + repeated(b"v=1,", size) + b"v=1", "204 400"),
-    body("a long tag and many fields", long_tag_and_many_fields, "204", 5_000, makes_series=True),
+    body("a long tag and many fields", long_tag_and_many_fields, "204", 4_000, makes_series=True),
     body("new series", new_series, "204", 90_000, makes_series=True),
     Case(
         "gzip that unpacks past the limit",

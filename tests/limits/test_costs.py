@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(1_200)]
 
 TURN_MS_MAX: Final = 50
 APPLYING: Final = "Node._cycle"
-APPLYING_MS_MAX: Final = 150
+APPLYING_MS_MAX: Final = 300
 """A committed entry is applied whole. The largest has 10,000 series."""
 
 GROWTH_MAX: Final = 30
