@@ -26,6 +26,7 @@ persistence true
 persistence_location {folder}/
 queue_qos0_messages true
 max_queued_messages 100000
+max_inflight_messages 0
 user root
 """
 

@@ -21,7 +21,7 @@ LINK = ("node", "broker")
 
 @pytest.fixture
 def broker(tmp_path: Path) -> Iterator[Mosquitto]:
-    mosquitto = Mosquitto(tmp_path, "max_inflight_messages 0\n")
+    mosquitto = Mosquitto(tmp_path)
     mosquitto.start()
     yield mosquitto
     mosquitto.stop()

@@ -182,11 +182,25 @@ async def test_finish_stores_what_was_received_and_leaves_the_rest_to_the_next_l
     await leader.subscriber.finish()
     await leader.stop()
     await sending
-    await asyncio.to_thread(broker.publish, "home/hall/end", "1")
-    successor = Leader(broker, second)
-    await until(lambda: has(second, "home/hall", "end"))
+    successor = Leader(broker, second, keepalive_s=60)
+    await until(lambda: 1_499 in values_of(first) + values_of(second))
     await successor.stop()
     assert values_of(first) + values_of(second) == list(range(1_500))
+
+
+@pytest.mark.slow
+async def test_a_message_with_qos_1_arrives_behind_a_queue_with_qos_0(broker: Mosquitto) -> None:
+    """This needs the manual's `max_inflight_messages 0` with Mosquitto 2.0.11."""
+    node = FakeNode()
+    leader = Leader(broker, node)
+    await leader.connected()
+    await leader.subscriber.finish()
+    await leader.stop()
+    await asyncio.to_thread(broker.publish_all, [("home/hall/count", "1")] * 100, qos=0)
+    await asyncio.to_thread(broker.publish, "home/hall/end", "1")
+    successor = Leader(broker, node, keepalive_s=60)
+    await until(lambda: has(node, "home/hall", "end"))
+    await successor.stop()
 
 
 @pytest.mark.slow
