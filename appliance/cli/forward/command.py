@@ -10,12 +10,14 @@ from urllib.parse import quote
 
 import click
 
+from appliance import errors
 from appliance.cli.common import connect, connection_options, note
 from appliance.cli.forward.delivery import Delivery
 from appliance.cli.forward.forwarding import Forwarding, Selection
 from appliance.cli.forward.leader_check import LeaderDuty, OffDuty
 from appliance.cli.forward.lines import Dialect, LineFormat
 from appliance.cli.forward.log_tail import LogTail
+from appliance.cli.forward.node_outages import is_outage, wait_for_cluster
 from appliance.cli.forward.position import PositionStore, claim_name
 from appliance.cli.forward.receiver import Connection, Receiver, parse_receiver
 from appliance.cli.time_options import TimeType
@@ -88,25 +90,30 @@ def forward(
         while True:
             if while_leading:
                 duty.wait()
-            position_name = claim_name(connection, name, destination, say=note)
-            forwarding = Forwarding(
-                connection,
-                partial(_open_tail, endpoints, timeout),
-                PositionStore(connection, position_name),
-                Delivery(Connection(receiver), str(receiver), say=note),
-                LineFormat(tags, partial(_find_dialect, receiver)),
-                selection,
-                start_ns=start_ns,
-                say=note,
-                check_duty=duty.check if while_leading else _never,
-            )
-            note(f"forwarding to {receiver} as {position_name}")
             try:
+                position_name = claim_name(connection, name, destination, say=note)
+                forwarding = Forwarding(
+                    connection,
+                    partial(_open_tail, endpoints, timeout),
+                    PositionStore(connection, position_name),
+                    Delivery(Connection(receiver), str(receiver), say=note),
+                    LineFormat(tags, partial(_find_dialect, receiver)),
+                    selection,
+                    start_ns=start_ns,
+                    say=note,
+                    check_duty=duty.check if while_leading else _never,
+                )
+                note(f"forwarding to {receiver} as {position_name}")
                 forwarding.run(until_now=once)
             except OffDuty:
                 start_ns = None
-                continue
-            return
+            except errors.RaftberryError as error:
+                # A node may fail just after it became the leader, before the forwarding has begun.
+                if once or not while_leading or not is_outage(error):
+                    raise
+                wait_for_cluster(connection, error, say=note, check_duty=_never)
+            else:
+                return
 
 
 def _open_tail(endpoints: tuple[str, ...], timeout: Duration, request: reading_pb2.WatchRequest) -> LogTail:

@@ -10,6 +10,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -20,6 +21,7 @@ from appliance.cli.forward.delivery import Delivery
 from appliance.cli.forward.leader_check import OffDuty
 from appliance.cli.forward.lines import LineFormat
 from appliance.cli.forward.log_tail import LogTail
+from appliance.cli.forward.node_outages import is_outage, wait_for_cluster
 from appliance.cli.forward.position import HOUR_NS, Position, PositionStore, SentTimes
 from appliance.cli.forward.progress import Progress, SeriesName
 from appliance.client.connection import Connection
@@ -128,24 +130,41 @@ class Forwarding:
             )
 
     def _send_all(self, end: int | None) -> None:
-        position = self._progress.settled
+        """Send up to the index `end`. Without one, send for ever, and wait during outages of the cluster."""
+        find_start: Callable[[], Position] | None = None
         while True:
             try:
+                position = find_start() if find_start else self._progress.settled
                 if position.sensor is not None:
                     position = self._send_past(position, position.sensor)
                 self._follow(position, end)
             except ReceiverRestarted:
                 self._say("the receiver may have restarted: sending again what it may have lost")
-                self._forget_lines()
-                position = self._progress.rewind()
-                self._are_times_due |= position.sensor is not None
-                self._save(position, self._progress.settled_times)
+                find_start = self._rewind
             except (errors.HistoryGone, errors.IndexNotReached):
                 self._say("the log does not reach back to the last reading sent: going on by time")
-                status = self._status()
-                position = Position(status.cluster_id, status.applied_index, "")
+                find_start = self._start_by_time
+            except errors.RaftberryError as error:
+                if end is not None or not is_outage(error):
+                    raise
+                wait_for_cluster(self._connection, error, say=self._say, check_duty=self._check_duty)
+                find_start = self._rewind
             else:
                 return
+
+    def _rewind(self) -> Position:
+        """Forget all that has not settled, and store and return the position from which to send again."""
+        with suppress(ReceiverRestarted):
+            self._finish_request()
+        self._forget_lines()
+        position = self._progress.rewind()
+        self._are_times_due |= position.sensor is not None
+        self._save(position, self._progress.settled_times)
+        return position
+
+    def _start_by_time(self) -> Position:
+        status = self._status()
+        return Position(status.cluster_id, status.applied_index, "")
 
     def _status(self) -> cluster_pb2.GetStatusResponse:
         return self._connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
@@ -273,6 +292,10 @@ class Forwarding:
         self._forget_lines()
 
     def _wait_for_receiver(self) -> None:
+        self._finish_request()
+        self._progress.confirm(self._delivery.alive_s)
+
+    def _finish_request(self) -> None:
         if self._under_way is not None:
             done, last_times = self._under_way
             self._under_way = None
@@ -281,7 +304,6 @@ class Forwarding:
         if self._delivery.break_count != self._break_count:
             self._break_count = self._delivery.break_count
             raise ReceiverRestarted
-        self._progress.confirm(self._delivery.alive_s)
 
     def _save_settled(self, *, is_urgent: bool = False) -> None:
         """Store the settled position, but only when needed, so that an idle cluster writes nothing."""

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from appliance import errors
+from appliance.cli.forward.node_outages import CONNECTED_AGAIN
 from appliance.client.connection import Connection
 from appliance.client.watcher import watch_readings
 from raftberry.v1 import reading_pb2
@@ -37,6 +38,7 @@ class LogTail:
         self._say = say
         self._entries: queue.Queue[Entry | Exception] = queue.Queue(ENTRIES_MAX)
         self._failure: Exception | None = None
+        self._is_cut_off = False
         self._is_closed = threading.Event()
         self._thread = threading.Thread(target=self._run, name="log-tail", daemon=True)
         self._thread.start()
@@ -71,6 +73,9 @@ class LogTail:
             for messages in watch_readings(
                 self._connection, self._request, on_trouble=self._tell, tells_progress=True
             ):
+                if self._is_cut_off and not self._is_closed.is_set():
+                    self._is_cut_off = False
+                    self._say(CONNECTED_AGAIN)
                 readings = [one for message in messages for one in message.readings]
                 self._put(Entry(self._request.after_index, readings))
         except _Closed:
@@ -84,7 +89,9 @@ class LogTail:
     def _tell(self, text: str) -> None:
         if self._is_closed.is_set():
             raise _Closed
-        self._say(text)
+        if not self._is_cut_off:
+            self._is_cut_off = True
+            self._say(text)
 
     def _put(self, found: Entry | Exception) -> None:
         while not self._is_closed.is_set():

@@ -94,6 +94,9 @@ class PositionStore:
         self._name = name
         self._key = f"{PREFIX}{name}"
         self._revision = 0
+        self._unanswered: set[Position] = set()
+        """The positions that were sent since the last answer. One of them may be stored."""
+
         self._times: dict[str, bytes] = {}
 
     def load(self) -> tuple[Position | None, SentTimes]:
@@ -114,15 +117,23 @@ class PositionStore:
     def save(self, position: Position) -> None:
         """Store the position. Raise ConditionFailed if another process forwards under this name."""
         content = msgspec.json.encode(position)
-        request = key_value_pb2.PutRequest(key=self._key, value=content, if_mod_revision=self._revision)
-        try:
-            self._revision = self._connection.call(PUT, request).mod_revision
-        except errors.ConditionFailed as error:
-            # The answer to an attempt may have been lost.
-            if self._stored() != position:
-                raise errors.ConditionFailed(
-                    f"another `raftberry forward` sends as {self._name!r}: end one of them, or give one --name"
-                ) from error
+        self._unanswered.add(position)
+        while True:
+            request = key_value_pb2.PutRequest(key=self._key, value=content, if_mod_revision=self._revision)
+            try:
+                self._revision = self._connection.call(PUT, request).mod_revision
+                break
+            except errors.ConditionFailed as error:
+                # The answer to an attempt may have been lost, also to one before an outage.
+                stored = self._stored()
+                if stored == position:
+                    break
+                if stored is None or stored not in self._unanswered:
+                    raise errors.ConditionFailed(
+                        f"another `raftberry forward` sends as {self._name!r}: end one of them, or give one --name"
+                    ) from error
+                self._unanswered.remove(stored)
+        self._unanswered.clear()
 
     def save_times(self, sent: SentTimes) -> None:
         """Store the last times of all series, each key only if it changed."""
@@ -131,6 +142,8 @@ class PositionStore:
             self._connection.call(DELETE, key_value_pb2.DeleteRequest(key=key))
         for key, content in parts.items():
             if self._times.get(key) != content:
+                # The key's value is unknown if the call fails.
+                self._times[key] = b""
                 self._connection.call(PUT, key_value_pb2.PutRequest(key=key, value=content))
         self._times = parts
 

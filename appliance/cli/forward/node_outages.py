@@ -1,0 +1,42 @@
+"""Waits while the cluster cannot answer."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Final
+
+from appliance import errors
+from appliance.client.connection import Connection, may_try_elsewhere
+from appliance.client.methods import GET_STATUS
+from raftberry.v1 import cluster_pb2
+
+PAUSE_S: Final = 1.0
+CONNECTED_AGAIN: Final = "connected again to the cluster"
+
+
+def is_outage(error: errors.RaftberryError) -> bool:
+    """Return whether a call that failed with this error may succeed later."""
+    return may_try_elsewhere(error, is_repeatable=True)
+
+
+def wait_for_cluster(
+    connection: Connection,
+    error: errors.RaftberryError,
+    *,
+    say: Callable[[str], None],
+    check_duty: Callable[[], None],
+) -> None:
+    """Report an outage, and return when a node with a majority answers. check_duty: raises to end the wait."""
+    say(f"{error}; waiting for the cluster")
+    while True:
+        time.sleep(PAUSE_S)
+        check_duty()
+        try:
+            if connection.call(GET_STATUS, cluster_pb2.GetStatusRequest()).has_quorum:
+                say(CONNECTED_AGAIN)
+                return
+            connection.prefer_after(connection.in_order()[0])
+        except errors.RaftberryError as failure:
+            if not is_outage(failure):
+                raise
