@@ -147,16 +147,18 @@ def rows(answers: Sequence[Answer]) -> list[Row]:
 
 
 def alarms(answers: Sequence[Answer]) -> list[str]:
-    """Return the nodes' warnings for the user, each with the node's name."""
+    """Return each warning once, with the names of the nodes that report it."""
     statuses = [status for _, status in statuses_of(answers)]
-    found = [f"{status.name}: {alarm}" for status in statuses for alarm in status.alarms]
+    reporters: dict[str, list[str]] = {}
+    for status in statuses:
+        for alarm in status.alarms:
+            reporters.setdefault(alarm, []).append(status.name)
     names = {status.name for status in statuses}
-    return found + [
-        f"{status.name}: {peer.name} is connected but does not answer"
-        for status in statuses
-        for peer in status.peers
-        if peer.connected and peer.name in status.silent_peers and peer.name not in names
-    ]
+    for status in statuses:
+        for peer in status.peers:
+            if peer.connected and peer.name in status.silent_peers and peer.name not in names:
+                reporters.setdefault(f"{peer.name} is connected but does not answer", []).append(status.name)
+    return [f"{', '.join(sorted(nodes))}: {text}" for text, nodes in reporters.items()]
 
 
 def role_name(role: cluster_pb2.Role) -> str:

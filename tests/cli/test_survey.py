@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -62,3 +63,12 @@ def test_a_node_whose_named_endpoint_fails_has_one_row_and_is_unreachable() -> N
 
 def test_a_node_of_an_older_version_still_lists_its_peers() -> None:
     assert roles(follower_b(asks_peers=False))[1] == ("a", "voter", "not asked (peer a:7441)")
+
+
+def test_a_problem_that_several_nodes_report_is_said_once() -> None:
+    statuses = [
+        cluster_pb2.GetStatusResponse(name=name, alarms=["future", *own])
+        for name, own in (("a", []), ("b", ["hot"]), ("c", []))
+    ]
+    answers = [replace(follower_b(), endpoint=status.name, status=status) for status in statuses]
+    assert alarms(answers) == ["a, b, c: future", "b: hot"]

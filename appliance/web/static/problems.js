@@ -11,15 +11,18 @@ export function bestStatus(live) {
   return leading[0] ?? live.nodes.get(live.own)?.status;
 }
 
+// Each problem once, with the names of the nodes that report it.
 export function problemsOf(live, names) {
   const found = [];
+  const alarmsOf = (name) => (live.isSilent(name) ? [] : (live.nodes.get(name)?.status?.alarms ?? []));
+  const reporters = (alarm) => names.filter((name) => alarmsOf(name).includes(alarm)).join(", ");
   for (const name of names) {
     const record = live.nodes.get(name);
     if (live.isSilent(name))
       found.push(
         `${name} is not heard by ${live.own}${bestStatus(live)?.has_quorum ? "; the others are a majority, and writes go on" : ""}`,
       );
-    else for (const alarm of record.status?.alarms ?? []) found.push(`${name}: ${alarm}`);
+    else for (const alarm of alarmsOf(name)) found.push(`${reporters(alarm)}: ${alarm}`);
     if (!live.isSilent(name) && record.status?.resources?.clock_synchronized === false && !isOneMachine(live)) {
       found.push(`${name}: clock not synchronised`);
     }
