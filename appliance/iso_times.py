@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, tzinfo
+from datetime import UTC, date, datetime, tzinfo
 from enum import Enum
 from typing import Final
 
@@ -27,6 +27,7 @@ YEAR_MS: Final = 365 * 86_400_000
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _NUMBER: Final = re.compile(r"(-?)(\d+)(?:\.(\d{1,9}))?", re.ASCII)
+_DATE_DIGITS: Final = re.compile(r"((?:19|20|21)\d\d)(\d\d)?(\d\d)?", re.ASCII)
 _ISO: Final = re.compile(
     r"(\d{4}-\d{2}-\d{2})(?:[T ](\d{2}:\d{2}(?::\d{2})?)(?:\.(\d{1,9}))?)?\s*(Z|[+-]\d{2}:?\d{2})?", re.ASCII
 )
@@ -86,6 +87,15 @@ def _from_milliseconds(digits: re.Match[str]) -> int:
 def _scaled(digits: re.Match[str], unit_ns: int) -> int:
     size = int(digits[2]) * unit_ns + int((digits[3] or "0").ljust(9, "0")) * unit_ns // NANO
     return -size if digits[1] else size
+
+
+def date_in_digits(text: str) -> date | None:
+    """Return the first day of the year, month or day that a number such as 2026, 202601 or 20260131 looks like."""
+    match = _DATE_DIGITS.fullmatch(text.strip())
+    try:
+        return date(*map(int, match.groups("1"))) if match else None
+    except ValueError:
+        return None
 
 
 def lacks_zone(text: str) -> bool:

@@ -10,7 +10,8 @@ from zoneinfo import ZoneInfo
 import click
 
 from appliance.calendar_windows import Step, find_zone, parse_step
-from appliance.iso_times import BareNumber, lacks_zone, read_time
+from appliance.cli.times import format_time
+from appliance.iso_times import BareNumber, date_in_digits, lacks_zone, read_time
 from appliance.units import parse_duration
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -36,6 +37,12 @@ class TimeType(click.ParamType[int]):
             self.fail(str(error), param, ctx)
         if zone is None and lacks_zone(text):
             click.echo(f"raftberry: {text!r} names no time zone: it is taken as UTC", err=True)
+        if day := date_in_digits(text):
+            click.echo(
+                f"raftberry: {text!r} is taken as seconds since 1970, which is {format_time(found)}; "
+                f"for the date, write {day}",
+                err=True,
+            )
         return found
 
 
