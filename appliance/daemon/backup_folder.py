@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
 from appliance.errors import CorruptData
-from appliance.host.whole_file import whole_file
+from appliance.host.whole_file import partial_files, whole_file
 from appliance.node.recovery.backup_file import BackupReader
 
 SUFFIX: Final = ".backup"
@@ -58,14 +58,30 @@ class BackupFolder:
         """Return this node's backups."""
         found = Listing({}, [])
         for file in sorted(self._folder.glob(f"{escape(self._prefix)}*{SUFFIX}")):
-            with suppress(ValueError):
-                moment = time.strptime(file.name[len(self._prefix) : -len(SUFFIX)], _MOMENT)
-                begun_ns = timegm(moment) * 1_000_000_000
-                if begun_ns > now_unix_nano + AHEAD_NS_MAX:
-                    found.future.append(file)
-                else:
-                    found.past[begun_ns] = file
+            begun_ns = self._begun_ns(file.name)
+            if begun_ns is None:
+                continue
+            if begun_ns > now_unix_nano + AHEAD_NS_MAX:
+                found.future.append(file)
+            else:
+                found.past[begun_ns] = file
         return found
+
+    def delete_unfinished(self) -> None:
+        """Delete what a power cut or a crash left of this node's backups. No backup may be under way."""
+        for name, file in partial_files(self._folder):
+            if self._begun_ns(name) is not None:
+                with suppress(PermissionError):
+                    file.unlink(missing_ok=True)
+
+    def _begun_ns(self, name: str) -> int | None:
+        """Return the time in the name of a backup of this node, or None for any other name."""
+        if not name.startswith(self._prefix) or not name.endswith(SUFFIX):
+            return None
+        try:
+            return timegm(time.strptime(name[len(self._prefix) : -len(SUFFIX)], _MOMENT)) * 1_000_000_000
+        except ValueError:
+            return None
 
     def begin(self, now_unix_nano: int) -> tuple[Path, AbstractContextManager[IO[Any]]]:
         """Return the path of a new backup and a context manager that opens it for writing."""

@@ -110,6 +110,7 @@ class Backups:
 
     async def _take(self, now_ns: int) -> None:
         """Write a backup, read it back, and delete the oldest ones."""
+        await self._in_thread(self._folder.delete_unfinished)
         scan = await self._begin()
         try:
             file, writing = self._folder.begin(now_ns)

@@ -1,20 +1,25 @@
 """Writes files for users, such as exports and backups.
 
 Invariant: a regular file appears complete or not at all, with the mode that the umask gives. A pipe or a device is
-written to directly, and a symbolic link stays a link.
+written to directly, and a symbolic link stays a link. A temporary file that a power cut left is deleted when the same
+file is written again.
 """
 
 from __future__ import annotations
 
+import fcntl
 import os
+import re
 import secrets
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, Final
 
 from appliance.errors import RaftberryError
 from appliance.storage.files import sync_directory
+
+_PARTIAL: Final = re.compile(r"\.(.+)\.[0-9a-f]{8}\.partial", re.DOTALL)
 
 
 @contextmanager
@@ -25,9 +30,13 @@ def whole_file(file: Path, *, encoding: str | None = None) -> Iterator[IO[Any]]:
             yield out
         return
     target = Path(os.path.realpath(file))
+    _delete_abandoned(target)
     partial = target.with_name(f".{target.name}.{secrets.token_hex(4)}.partial")
     with _named(file, partial), partial.open("x" if encoding else "xb", encoding=encoding) as out:
         try:
+            # The lock tells other processes that the file is in use. Some network shares have no locks.
+            with suppress(OSError):
+                fcntl.flock(out.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
             yield out
             out.flush()
             os.fsync(out.fileno())
@@ -36,6 +45,22 @@ def whole_file(file: Path, *, encoding: str | None = None) -> Iterator[IO[Any]]:
             partial.unlink(missing_ok=True)
             raise
     sync_directory(target.parent)
+
+
+def partial_files(folder: Path) -> Iterator[tuple[str, Path]]:
+    """Yield the temporary files in a folder, each after the name that it was to get."""
+    for file in folder.glob(".*.partial"):
+        if match := _PARTIAL.fullmatch(file.name):
+            yield match[1], file
+
+
+def _delete_abandoned(target: Path) -> None:
+    """Delete the temporary files of a target that no process has locked, as far as this user may."""
+    for name, file in partial_files(target.parent):
+        if name == target.name and file.is_file():
+            with suppress(OSError), file.open("rb") as opened:
+                fcntl.flock(opened.fileno(), fcntl.LOCK_SH | fcntl.LOCK_NB)
+                file.unlink()
 
 
 @contextmanager

@@ -186,3 +186,11 @@ async def test_a_lasting_problem_and_its_end_are_each_reported_once(home: Home) 
     await home.later(600 * 10**9)
     await home.later(600 * 10**9)
     assert home.node.said == [(name, "There is a fresh backup again.") for name in ("phone", "tablet")]
+
+
+async def test_what_a_power_cut_left_of_this_nodes_backups_is_deleted(home: Home) -> None:
+    others = [".holiday.jpg.0123abcd.partial", ".raftberry-pi-1-b-20270101T000000Z.backup.0123abcd.partial"]
+    for name in (*others, ".raftberry-pi-1-20270101T000000Z.backup.0123abcd.partial"):
+        (home.disk / name).write_bytes(b"half")
+    assert await home.later() == ""
+    assert home.names == [*others, "raftberry-pi-1-20270115T080000Z.backup"]
