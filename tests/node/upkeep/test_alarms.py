@@ -24,6 +24,7 @@ SECOND_MS = 1_000
 MINUTE_MS = 60 * SECOND_MS
 SECOND_NS = 10**9
 PHONE = Target("phone", "json", "http://phone.example/hook")
+ALARMS_ONLY = Target("phone", "json", "http://phone.example/hook", wants_node_problems=False)
 FREEZER = Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0, 60 * SECOND_NS)
 SILENT = Rule("greenhouse", "greenhouse", "*", Condition.SILENT, for_ns=60 * SECOND_NS)
 
@@ -102,6 +103,7 @@ def test_a_new_leader_continues_the_timer_of_an_alarm(home: Cluster) -> None:
 
 @pytest.mark.slow
 def test_an_outage_of_the_cluster_raises_no_silence_alarm(home: Cluster) -> None:
+    submit(home, set_alarm_target(ALARMS_ONLY))
     submit(home, set_alarm(SILENT))
     read(home, 1.0, "greenhouse")
     for machine in home.machines.values():
@@ -118,6 +120,7 @@ def test_an_outage_of_the_cluster_raises_no_silence_alarm(home: Cluster) -> None
 
 @pytest.mark.slow
 def test_a_leader_that_lost_its_majority_proposes_no_silence_alarm(home: Cluster) -> None:
+    submit(home, set_alarm_target(ALARMS_ONLY))
     submit(home, set_alarm(SILENT))
     read(home, 1.0, "greenhouse")
     home.run_for(59 * SECOND_MS)
