@@ -18,7 +18,7 @@ import grpc
 from google.protobuf.message import DecodeError, Message
 
 from appliance.api import failures
-from appliance.errors import ClientStalled, InvalidArgument
+from appliance.errors import ClientStalled, InvalidArgument, NotApplied
 from appliance.limits import KIB, MESSAGE_BYTES_MAX, STREAM_STALL_S_MAX
 from appliance.rpc import Call, CallOver, Immediate, ImmediateStream
 
@@ -71,6 +71,8 @@ def _status(error: BaseException) -> tuple[grpc.StatusCode, str, tuple[tuple[str
     if failures.is_internal(error):
         log.error("call failed error=%r", error, exc_info=error)
     status = failures.status_of(error)
+    if isinstance(error, NotApplied):
+        failures.drop_frames(error)
     return failures.code_of(error), status.message, ((failures.DETAILS_KEY, status.SerializeToString()),)
 
 

@@ -89,6 +89,14 @@ def _shortened(text: str) -> str:
     return f"{raw[:half].decode('utf-8', 'ignore')} … {raw[-half:].decode('utf-8', 'ignore')}"
 
 
+def drop_frames(error: BaseException) -> None:
+    """Free the frames of an error that has been dealt with.
+
+    They hold the request's megabytes and often the error itself. Such a cycle would wait for the garbage collector.
+    """
+    error.__traceback__ = error.__context__ = error.__cause__ = None
+
+
 def code_of(error: BaseException) -> StatusCode:
     return _verdict(error).code
 

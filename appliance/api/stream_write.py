@@ -109,6 +109,7 @@ class StreamWriter:
             request = _InFlight(converted.sequence, len(raw))
             self._node.submit(converted, partial(self._told, request), deadline_ns=None)
         except NotApplied as error:
+            failures.drop_frames(error)
             return _InFlight(sequence_of(raw), len(raw), error)
         return request
 

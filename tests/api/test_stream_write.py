@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import sys
 from collections.abc import Callable
 
 import pytest
@@ -135,3 +137,19 @@ async def test_a_small_request_does_not_overtake_a_large_one(node: FakeNode, mon
     client.raw = Client().raw
     await settle(client)
     assert [operation.write.columns[0].count for operation in node.operations[:2]] == [100_000, 1]
+
+
+async def test_a_refused_request_is_freed_without_the_garbage_collector(node: FakeNode) -> None:
+    client = Client()
+    client.raw = reading_pb2.StreamWriteRequest(producer_id="p" * 100_000).SerializeToString()
+    held_before = sys.getrefcount(client.raw)
+    gc.disable()
+    try:
+        client.start(node)
+        while len(client.responses) < 50:
+            await asyncio.sleep(0)
+        client.on_abandon()
+        await settle(client)
+        assert sys.getrefcount(client.raw) - held_before < 5
+    finally:
+        gc.enable()
