@@ -32,6 +32,10 @@ Item = TypeVar("Item")
 UNPOOLED_BYTES: Final = 256 * KIB
 """The memory that each request may use outside the pool, so that large requests never keep small ones out."""
 
+THREAD_SLICE_NS: Final = 5_000_000
+LOOP_WAIT_S: Final = 1.0
+"""The longest wait of a thread for the loop, which may have ended."""
+
 
 class OverBudget(NotApplied):
     """The request needs more than one request may have. It would fail again."""
@@ -87,6 +91,8 @@ class Budget:
         self._pooled_bytes = 0
         self._is_ended = False
         self._is_slice_over = begin_slice()
+        self._loop_of_thread: asyncio.AbstractEventLoop | None = None
+        """Set while the request works in another thread."""
 
     def __enter__(self) -> Self:
         return self
@@ -118,7 +124,16 @@ class Budget:
         return Reservation(self)
 
     def check(self) -> None:
-        """Raise RequestEnded if the client has left, and OverBudget if the time is up."""
+        """Raise RequestEnded if the client has left, and OverBudget if the time is up.
+
+        In another thread, it also waits for the loop's next turn after each slice. Threads share Python's lock evenly,
+        so beside four busy ones, applying an entry would take five times as long.
+        """
+        if self._loop_of_thread is not None and self._is_slice_over():
+            has_turned = threading.Event()
+            self._loop_of_thread.call_soon_threadsafe(has_turned.set)
+            has_turned.wait(LOOP_WAIT_S)
+            self._is_slice_over = begin_slice(THREAD_SLICE_NS)
         if self._is_ended:
             raise RequestEnded("the client has left")
         if self._deadline is not None and time.monotonic() > self._deadline:
@@ -142,7 +157,9 @@ class Budget:
 
         So a request that seems over uses no CPU and no memory any more.
         """
-        running = asyncio.get_running_loop().run_in_executor(None, work)
+        self._loop_of_thread = asyncio.get_running_loop()
+        self._is_slice_over = begin_slice(THREAD_SLICE_NS)
+        running = self._loop_of_thread.run_in_executor(None, work)
         try:
             return await asyncio.shield(running)
         except asyncio.CancelledError:
@@ -152,6 +169,7 @@ class Budget:
         finally:
             # An exception refers to this frame. Without this line, the cycle would keep the memory of `work`.
             del running
+            self._loop_of_thread = None
 
     async def run(
         self, work: Coroutine[Any, Any, Result], receive: Callable[[], Awaitable[Mapping[str, Any]]]

@@ -96,3 +96,17 @@ async def test_a_read_returns_its_result_and_its_own_errors() -> None:
     assert await budget.run(budget.in_thread(lambda: 7), never) == 7
     with pytest.raises(TimeoutError):
         await budget.run(late(), never)
+
+
+async def test_a_thread_waits_for_the_loop_after_each_slice(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("appliance.node.budget.THREAD_SLICE_NS", 0)
+    monkeypatch.setattr("appliance.node.budget.LOOP_WAIT_S", 600)
+    budget, loop, turns = Budget(), asyncio.get_running_loop(), []
+
+    def compute() -> None:
+        for step in range(100):
+            loop.call_soon_threadsafe(turns.append, step)
+            budget.check()
+            assert turns[-1:] == [step]
+
+    await budget.in_thread(compute)
