@@ -470,7 +470,7 @@ def test_silences_of_a_list_are_renewed_together_and_still_stored_captured_and_e
         return {(watch.since_ns, watch.is_bad) for watch in home.state.alarms.watches.values()}
 
     write_all(2)
-    with patch.object(home.state.alarms, "_tell", side_effect=AssertionError):
+    with patch.object(home.state.alarms._watches, "tell", side_effect=AssertionError):
         write_all(1)
     heard_ns = home.state.elapsed_ns
     alarms = home.state.alarms
