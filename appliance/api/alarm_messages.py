@@ -74,15 +74,17 @@ def state_messages(alarms: AlarmTable, elapsed_ns: int, may_read: MayRead) -> li
     for (name, sensor, metric), watch in alarms.watches.items():
         if may_read is None or may_read(sensor, metric):
             watches[name].append(watch)
+    # A warning tells that series exist, so only a reader of all series gets it.
+    warnings = alarms.pattern_warnings() if may_read is None else {}
     return [
-        _state_message(alarms.rules[name], alarms, found, elapsed_ns)
+        _state_message(alarms.rules[name], alarms, found, elapsed_ns, warnings.get(name, ""))
         for name, found in watches.items()
         if found or may_read is None
     ]
 
 
 def _state_message(
-    one: AlarmState, alarms: AlarmTable, watches: list[Watch], elapsed_ns: int
+    one: AlarmState, alarms: AlarmTable, watches: list[Watch], elapsed_ns: int, warning: str
 ) -> alarm_pb2.AlarmState:
     ringing = sorted((watch for watch in watches if watch.is_ringing), key=lambda watch: watch.key)
     return alarm_pb2.AlarmState(
@@ -91,6 +93,7 @@ def _state_message(
         running_count=sum(watch.is_bad and not watch.is_ringing for watch in watches),
         ringing=[ringing_message(watch, alarms, elapsed_ns) for watch in ringing],
         muted_nano=max(0, one.muted_until_ns - elapsed_ns),
+        warning=warning,
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import Final
 
@@ -15,6 +16,7 @@ from appliance.cli.times import Instant
 from appliance.client.connection import Connection
 from appliance.client.methods import DELETE_ALARM, LIST_ALARMS, MUTE_ALARM, SET_ALARM
 from appliance.errors import PermissionDenied
+from appliance.state.names import other_splits
 from appliance.units import Duration, format_duration
 from raftberry.v1 import alarm_pb2
 
@@ -80,7 +82,8 @@ def set_alarm(
 ) -> None:
     """Set an alarm, or replace the one of that name. Globs are those of `raftberry policy set`.
 
-    If the pattern matches no series but names sensors, the alarm watches all their metrics.
+    The last slash ends the sensor. If that matches no series, the command tries a metric with a slash, and then
+    the whole text as a sensor. For a sensor with a slash that has not written yet, name the metric or end with /*.
 
     \b
     Examples:
@@ -134,6 +137,10 @@ def list_alarms(history: bool, endpoints: tuple[str, ...], timeout: Duration, ou
         emit(map(_event_row, response.history), HISTORY_COLUMNS, output)
     else:
         emit((row for one in response.alarms for row in _rows(one, output)), COLUMNS, output)
+        sys.stdout.flush()
+        for one in response.alarms:
+            if one.warning:
+                note(f"warning: {one.warning}")
 
 
 @alarm.command()
@@ -187,12 +194,13 @@ def _globs_of(connection: Connection, series: str) -> tuple[str, str, str]:
     try:
         if matching(connection, sensor, metric):
             return sensor, metric, ""
-        if series == f"{sensor}/{metric}" and matching(connection, series, "*"):
-            return (
-                series,
-                "*",
-                f"no series matches '{series}', but sensors do: the alarm watches '{series}/*'",
-            )
+        if series == f"{sensor}/{metric}":
+            for other in other_splits(sensor, metric):
+                if matching(connection, *other):
+                    return *other, f"the alarm watches sensor {other[0]!r}, metric {other[1]!r}"
+            if matching(connection, series, "*"):
+                remark = f"no series matches '{series}', but sensors do: the alarm watches '{series}/*'"
+                return series, "*", remark
         return sensor, metric, f"it watches no series now: {describe_mismatch(connection, sensor, metric)}"
     except PermissionDenied as error:
         return sensor, metric, f"which series it watches is not known: {error}"

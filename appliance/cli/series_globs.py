@@ -9,6 +9,7 @@ from __future__ import annotations
 from appliance.client.connection import Connection
 from appliance.client.methods import LIST_SERIES
 from appliance.limits import NAME_BYTES_MAX
+from appliance.state.names import other_splits
 from appliance.state.roll_up_names import is_roll_up
 from raftberry.v1 import reading_pb2
 
@@ -37,8 +38,10 @@ def matching(connection: Connection, sensor: str, metric: str) -> list[str]:
 
 def describe_mismatch(connection: Connection, sensor: str, metric: str) -> str:
     """Return a text that names two globs that match nothing, and a pattern that does match, if there is one."""
-    text = f"sensor {sensor!r}, metric {metric!r}"
-    for other in ((f"{sensor}/{metric}", "*"), (f"{sensor}/*", metric)):
+    text = f"it was read as sensor {sensor!r}, metric {metric!r}"
+    # A ? stands for the slash in a metric, because a pattern is split at its last slash.
+    slashed = [(first, second.replace("/", "?")) for first, second in other_splits(sensor, metric)]
+    for other in ((f"{sensor}/{metric}", "*"), (f"{sensor}/*", metric), *slashed):
         if found := matching(connection, *other):
             return f"{text}. '{'/'.join(other)}' matches {len(found)} series, such as {found[0]}"
-    return text
+    return f"{text}. The last slash ends the sensor: for sensors named '{sensor}/{metric}', write '{sensor}/{metric}/*'"

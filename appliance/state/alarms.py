@@ -19,6 +19,7 @@ from appliance.errors import (
     Overloaded,
 )
 from appliance.state.alarm_events import AlarmEvents
+from appliance.state.alarm_patterns import PatternCheck
 from appliance.state.alarm_readings import AlarmReadings
 from appliance.state.alarm_records import (
     decode_record,
@@ -82,6 +83,7 @@ class AlarmTable:
         self.moments = self._watches.moments
         self.schedule = self._watches.schedule
         self.ahead = self._readings.ahead
+        self._patterns = PatternCheck(series, self.rules)
         self.node_problems: set[ProblemKey] = set()
         self._dirty_problems: set[ProblemKey] = set()
         self._appliers: dict[str, Callable[[command_pb2.Operation, Now], None]] = {
@@ -117,6 +119,14 @@ class AlarmTable:
         """Return the names of the alarms that ring and whose beginning was reported in a message."""
         names = {watch.rule.name for watch in self.watches.values() if watch.is_told}
         return names | {NODES_ALARM} if self.node_problems else names
+
+    def check_patterns(self) -> None:
+        """Do one turn's share of the search behind `pattern_warnings`."""
+        self._patterns.advance(self._readings.version)
+
+    def pattern_warnings(self) -> dict[str, str]:
+        """Return a warning by the name of each alarm that matches series only if its pattern is read another way."""
+        return self._patterns.warnings()
 
     # Readings
 

@@ -20,6 +20,9 @@ _WILDCARDS: Final = frozenset("*?[")
 RANGES_WIDTH_MAX: Final = 70_000
 """The characters in all ranges of a client's pattern. Python compiles a range character by character, in 2 ms."""
 
+METRIC_SLASHES_MAX: Final = 3
+"""The most slashes that a metric is guessed to have. Each guess costs a search."""
+
 _RANGE: Final = re.compile(r"(?=(.)-(.))", re.DOTALL)
 
 
@@ -38,6 +41,13 @@ def matcher(pattern: str) -> Callable[[str], object]:
 def literal_prefix(pattern: str) -> str:
     """Return the literal prefix that all matching names share."""
     return next((pattern[:place] for place, one in enumerate(pattern) if one in _WILDCARDS), pattern)
+
+
+def other_splits(sensor: str, metric: str) -> list[tuple[str, str]]:
+    """Return the other pairs of globs that are written as the same SENSOR/METRIC, the shortest metric first."""
+    parts = f"{sensor}/{metric}".rsplit("/", METRIC_SLASHES_MAX + 1)
+    splits = [("/".join(parts[:place]), "/".join(parts[place:])) for place in range(len(parts) - 1, 0, -1)]
+    return [split for split in splits if all(split) and split != (sensor, metric)]
 
 
 def check_name(field: str, name: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator
 
 import pytest
@@ -43,7 +44,7 @@ def run(node: SecuredNode, *words: str) -> tuple[dict[str, object], str]:
         ("shed/temperature", "shed/temperature", ""),
         ("barn/temperature", "barn/temperature", "'barn/*/temperature' matches 1 series"),
         ("barn", "barn/*", "'barn/*/*' matches 1 series"),
-        ("attic/north", "attic/north", "no series now: sensor 'attic', metric 'north'\n"),
+        ("attic/north", "attic/north", "read as sensor 'attic', metric 'north'"),
     ],
 )
 def test_an_alarm_watches_the_sensors_of_a_pattern_that_matches_no_series(
@@ -82,3 +83,24 @@ def test_a_table_says_pending_and_recovering_and_programs_read_the_words_they_kn
     assert (rows["slow"], rows["quick"]) == ("running False", "ringing True")
     assert " pending" in table["slow"]
     assert " recovering " in table["quick"]
+
+
+def test_a_metric_with_a_slash_is_found(node: SecuredNode) -> None:
+    assert node.command("write", "sensor.wind", "km/h", "10").returncode == 0
+    row, notes = run(node, "alarm", "set", "wind", "sensor.wind/km/h", "--above", "50")
+    assert row["watched"] == 1
+    assert "sensor 'sensor.wind', metric 'km/h'" in notes
+    _, notes = run(node, "policy", "set", "sensor.wind/km/h", "--keep", "1d")
+    assert "'sensor.wind/km?h' matches 1 series" in notes
+
+
+def test_an_alarm_set_before_its_sensor_warns_with_the_command_that_mends_it(node: SecuredNode) -> None:
+    _, notes = run(node, "alarm", "set", "early", "z2m/Bed room", "--above", "30")
+    assert "read as sensor 'z2m', metric 'Bed room'" in notes
+    assert "'z2m/Bed room/*'" in notes
+    write(node, 35, "z2m/Bed room")
+    mend = "raftberry alarm set early 'z2m/Bed room/*' --above 30"
+    wait_for("the warning", lambda: mend in node.command("status").stderr)
+    assert mend in node.command("alarm", "list").stderr
+    assert run(node, *shlex.split(mend)[1:])[0]["watched"] == 1
+    assert "early" not in node.command("status").stderr + node.command("alarm", "list").stderr

@@ -31,6 +31,7 @@ class AlarmKeeper:
     def cycle(self) -> None:
         """Propose the alarms that are due, or an empty entry, which brings the elapsed time into the log."""
         node = self._node
+        node.state.alarms.check_patterns()
         if not self._has_majority():
             return
         alarms = node.state.alarms
@@ -53,17 +54,21 @@ class AlarmKeeper:
             node.writes.propose_own([])
 
     def problems(self) -> list[str]:
-        """Return a line for each alarm that leaves out series at the limit, or ignores readings of the future."""
-        return [
-            f"alarm {name} ignores the readings of {'/'.join(series)}: they are dated more than "
-            f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes"
-            for name, series in sorted(self._node.state.alarms.ahead.items())
-        ] + [
-            f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: there are "
-            f"{limits.ALARM_WATCHES_MAX} watched series, the limit; set it with a narrower pattern"
-            for name, state in sorted(self._node.state.alarms.rules.items())
-            if state.left_out is not None
-        ]
+        """Return a line for each alarm that misses series or readings."""
+        return (
+            list(self._node.state.alarms.pattern_warnings().values())
+            + [
+                f"alarm {name} ignores the readings of {'/'.join(series)}: they are dated more than "
+                f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes"
+                for name, series in sorted(self._node.state.alarms.ahead.items())
+            ]
+            + [
+                f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: there are "
+                f"{limits.ALARM_WATCHES_MAX} watched series, the limit; set it with a narrower pattern"
+                for name, state in sorted(self._node.state.alarms.rules.items())
+                if state.left_out is not None
+            ]
+        )
 
     def _has_majority(self) -> bool:
         """Return whether a majority was confirmed within an election timeout, and note when an outage ended.
