@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final, TypeVar
 
 import click
@@ -22,7 +23,8 @@ class FileZoneType(click.ParamType[Zone]):
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Zone:
         """Return the zone of a text."""
         try:
-            return value if isinstance(value, Zone) else parse_zone(str(value))
+            # Only the default is UTC_ZONE itself, so `--timezone UTC` overrides a zone that a file states.
+            return value if isinstance(value, Zone) else replace(parse_zone(str(value)))
         except ValueError as error:
             self.fail(str(error), param, ctx)
 

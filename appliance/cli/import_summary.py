@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import zip_longest
 
 from appliance.cli.import_influxdb import DatabaseReport
 from appliance.cli.import_lines import LinesReport
@@ -109,7 +110,8 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
     if not columns.values:
         yield "  a table is left out because its fields hold text"
     elif columns.left_out:
-        yield f"  not read: {listed(names(columns.left_out))}"
+        pairs = zip_longest(names(columns.left_out), columns.reasons)
+        yield f"  not read: {listed(f'{name} ({reason})' if reason else name for name, reason in pairs)}"
     if columns.gap_number is not None:
         yield f"  {columns.gap_number:g} is a missing reading"
 

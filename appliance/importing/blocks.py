@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from itertools import zip_longest
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import pairwise, zip_longest
 from typing import Final
 
 import numpy as np
@@ -18,7 +19,7 @@ import numpy as np
 from appliance.importing.cells import Distinct, distinct_cells, repeated_cell
 from appliance.importing.cutting import cut_columns
 from appliance.importing.opening import LINE_CHARACTERS_MAX, OpenText
-from appliance.importing.refusal import FileRefused, Unreadable
+from appliance.importing.refusal import FileRefused, Unreadable, another_table
 
 BLOCK_CHARACTERS: Final = 1 << 20
 COLUMN_CHARACTERS: Final = 1 << 18
@@ -37,6 +38,8 @@ for each one that the file has."""
 QUOTED_CHARACTERS_MAX: Final = 1 << 20
 """The greatest length of a cell in quotes. In a longer one the closing quote is missing."""
 
+_CLOCK_OR_EPOCH: Final = re.compile(r"\d:\d\d|\d{10}")
+
 Row = tuple[int, list[str]]
 """The number of the line in which a row ends, and its cells."""
 
@@ -49,6 +52,12 @@ class Block:
     lines: Sequence[int]
     """The line of the file in which each row ends, counted from 1."""
 
+    short_rows: Mapping[int, int] = field(default_factory=dict)
+    """The number of cells in each row that has too few, by its line."""
+
+    unfinished_line: int = 0
+    """The last line of the file, if it is in this block and has no line end."""
+
     @property
     def row_count(self) -> int:
         """Return how many rows there are."""
@@ -57,7 +66,11 @@ class Block:
     def at(self, places: Sequence[int]) -> Block:
         """Return a block of the rows at these places."""
         rows = np.array(places, np.intp)
-        return Block([one.at(rows) for one in self.columns], [self.lines[place] for place in places])
+        return replace(
+            self,
+            columns=[one.at(rows) for one in self.columns],
+            lines=[self.lines[place] for place in places],
+        )
 
     def cell(self, row: int, column: int) -> str:
         """Return one cell."""
@@ -77,7 +90,8 @@ def read_blocks(text: OpenText, *, separator: str, width: int, skipped_lines: in
         text.read_line()
     line = text.line_count
     while content := text.read(block_characters(width)):
-        yield block_of_text(text, content, line, separator, width)
+        block = block_of_text(text, content, line, separator, width)
+        yield block if content.endswith("\n") else replace(block, unfinished_line=text.line_count)
         line = text.line_count
 
 
@@ -91,7 +105,7 @@ def block_of_text(text: OpenText, content: str, line: int, separator: str, width
     """Return the rows of `content`, which was read last from `text`. `line` is the number of lines before it."""
     if columns := cut_columns(content, separator, width):
         return Block(columns, range(line + 1, text.line_count + 1))
-    return block_of_rows(whole_rows(text, content, separator, line), width)
+    return block_of_rows(whole_rows(text, content, separator, line), width, separator)
 
 
 def read_rows(content: str, separator: str) -> Iterator[Row]:
@@ -118,18 +132,19 @@ def whole_rows(text: OpenText, content: str, separator: str, line: int) -> Itera
         yield ended, row
 
 
-def block_of_rows(rows: Iterable[Row], width: int) -> Block:
+def block_of_rows(rows: Iterable[Row], width: int, separator: str = ",") -> Block:
     """Return rows as a block, without empty lines. Missing cells at the end of a row are empty."""
     lines: list[int] = []
     kept: list[list[str]] = []
     for line, row in rows:
         if row:
-            kept.append(row if len(row) <= width else _shortened(row, width, line))
+            kept.append(row if len(row) <= width else _shortened(row, width, line, separator))
             lines.append(line)
     _check_missing_cells(kept, lines)
     columns = [distinct_cells(column) for column in zip_longest(*kept, fillvalue="")]
     empty = repeated_cell("", len(kept))
-    return Block(columns + [empty] * (width - len(columns)), lines)
+    short = {line: len(row) for line, row in zip(lines, kept, strict=True) if len(row) < width}
+    return Block(columns + [empty] * (width - len(columns)), lines, short)
 
 
 def _parse(lines: Iterable[str], separator: str, line: int) -> Iterator[Row]:
@@ -159,11 +174,26 @@ def _check_missing_cells(rows: Sequence[list[str]], lines: Sequence[int]) -> Non
         )
 
 
-def _shortened(row: list[str], width: int, line: int) -> list[str]:
+def _shortened(row: list[str], width: int, line: int, separator: str) -> list[str]:
     """Return the row with as many cells as the table has. Only a comment may have more."""
     if any(cell.strip() for cell in row[width:]) and not row[0].startswith("#"):
+        if all(cell.strip()[:1].isalpha() for cell in row):
+            raise another_table(line)
         raise Unreadable(
-            f"line {line}: {len(row)} columns, the header has {width}; a decimal comma? Save the numbers in quotes, or "
-            "with ';' between the columns"
+            f"line {line}: {len(row)} columns, the header has {width}; {_why_long(row, separator)}"
         )
     return row[:width]
+
+
+def _why_long(row: list[str], separator: str) -> str:
+    """Return the likely cause of a row with too many cells, and the remedy."""
+    if sum(bool(_CLOCK_OR_EPOCH.search(cell)) for cell in row) > 1:
+        return "two rows in one line? Put a line end between them, or delete the line"
+    if separator == "," and any(
+        left[-1:].isdigit() and right[:1].isdigit() for left, right in pairwise(row[1:])
+    ):
+        return (
+            "a decimal comma? Save the numbers in quotes, or with ';' between the columns. Else name each column in "
+            "the header"
+        )
+    return "name each column in the header, or delete the line"

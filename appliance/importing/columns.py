@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
@@ -16,6 +16,7 @@ from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused, Unreadable, column_label, listed, quoted
 from appliance.importing.time_plan import TimePlan, may_be_epoch
 from appliance.importing.units_of_measure import split_unit, without_square_brackets
+from appliance.importing.written_times import time_shape
 from appliance.series_names import switch_value
 from appliance.spreadsheet_text import from_spreadsheet
 
@@ -48,7 +49,7 @@ KEY_NAMES: Final = SENSOR_NAMES | METRIC_NAMES | UNIT_NAMES | {AGGREGATION}
 EXPORTED_COLUMNS: Final = ("time", "sensor", "metric", "value")
 """The columns of an export of many series, of `raftberry query`, and of a download from the web port."""
 
-DWD_COLUMNS: Final = frozenset(("stations_id", "mess_datum"))
+DWD_TIMES: Final = frozenset(("mess_datum", "mess_datum_beginn", "mess_datum_ende", "mess_datum_woz"))
 DWD_GAP: Final = -999.0
 """The number with which the German weather service marks a missing reading."""
 
@@ -100,6 +101,9 @@ class ColumnPlan:
     gap_number: float | None = None
     """The number that stands for a missing reading."""
 
+    reasons: tuple[str, ...] = field(default=(), compare=False)
+    """Why each column in `left_out` is not read. Empty if an option says so."""
+
 
 def plan_columns(layout: Layout, table: TableFacts, times: TimePlan, options: ImportOptions) -> ColumnPlan:
     """Return the role of each column. Raise FileRefused if none holds numbers, or if they can be read in two ways.
@@ -129,15 +133,22 @@ def plan_columns(layout: Layout, table: TableFacts, times: TimePlan, options: Im
             f"the columns {columns} hold numbers, and --metric names one: leave it out, or the others with --leave-out"
         )
     used = {*times.columns, *keys, *(one.place for one in values)}
+    left_out = tuple(place for place in range(len(names)) if place not in used)
     key_names = names if naming in (Naming.INFLUX_1, Naming.INFLUX_2) else folded
+    # InfluxDB's own columns need no reason.
+    reasons = tuple(
+        "" if place in ignored or layout.form is Form.INFLUX else _why_not_read(folded[place], table, place)
+        for place in left_out
+    )
     return ColumnPlan(
         naming,
         tuple(sorted(keys)),
         tuple(key_names[place] for place in sorted(keys)),
         values,
-        tuple(place for place in range(len(names)) if place not in used),
+        left_out,
         _decimal([table.columns[one.place] for one in values], options),
-        DWD_GAP if DWD_COLUMNS.issubset(folded) else None,
+        DWD_GAP if DWD_TIMES.intersection(folded) else None,
+        reasons,
     )
 
 
@@ -171,6 +182,19 @@ def plan_wide_columns(
     )
     decimal = _decimal([table.columns[place] for place in places], options)
     return ColumnPlan(Naming.WIDE, (), (), values, left_out, decimal)
+
+
+def _why_not_read(name: str, table: TableFacts, place: int) -> str:
+    """Return why a column gives no readings."""
+    facts = table.columns[place]
+    if texts := facts.shapes_of_kind(Kind.TEXT):
+        is_times = all(map(time_shape, texts))
+        return "times" if is_times else f"text such as {quoted(next(iter(texts.values())).cell)}"
+    if not facts.shapes_of_kind(Kind.NUMBER):
+        return "empty"
+    if name in ROW_NUMBERS:
+        return "row numbers" if name else "no name"
+    return "times" if may_be_epoch(facts, now_unix_nano=table.now_unix_nano) else ""
 
 
 def _named_columns(folded: Sequence[str], names: Sequence[str]) -> set[int]:

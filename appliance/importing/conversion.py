@@ -17,6 +17,7 @@ from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import column_label
 from appliance.importing.row_sources import Origins, RowSources
 from appliance.importing.row_times import RowTimes
+from appliance.importing.short_rows import ShortRows
 from appliance.importing.survey import TablePlan
 
 _BOOLEANS: Final = {"true": "1", "True": "1", "TRUE": "1", "false": "0", "False": "0", "FALSE": "0"}
@@ -50,6 +51,7 @@ class Converter:
             is_plain=plan.layout.form is Form.PLAIN,
         )
         self._mixing = MixingGuard(plan, options)
+        self._short_rows = ShortRows(plan)
         names = " + ".join(plan.layout.names[place] for place in plan.times.columns)
         self._times = RowTimes(plan.times, column_label(names or "of times"), self.bad)
 
@@ -57,6 +59,7 @@ class Converter:
         """Convert the rows of the next block."""
         if not self.plan.columns.values:
             return
+        self._short_rows.check(block)
         sources = self._sources.number(block)
         times, is_good = self._times.read(block, sources)
         is_good &= self._sources.has_names(sources)
@@ -93,6 +96,6 @@ class Converter:
                 self._sources.series(sources[good], number), times[good], values.at(cells.rows[good])
             )
 
-    def finish(self) -> str:
-        """Check what only all rows together show. Return a note for the user, or an empty text."""
-        return self._sources.check_spans()
+    def finish(self) -> tuple[str, ...]:
+        """Check what only all rows together show. Return notes for the user, which may be empty."""
+        return self._sources.check_spans(), self._short_rows.note()

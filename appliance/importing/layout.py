@@ -8,17 +8,20 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Final
 
+from appliance.importing.above_header import first_reading, is_fragment, note_left_out
 from appliance.importing.blocks import Row, read_rows
 from appliance.importing.cells import shapes_of
-from appliance.importing.number_times import BY_SIZE, NUMBER_SHAPE, read_number_times
+from appliance.importing.header_rows import holds_units, joined_names
+from appliance.importing.number_times import NUMBER_SHAPE, is_epoch
 from appliance.importing.numbers import Kind, value_shape
 from appliance.importing.options import ImportOptions
 from appliance.importing.refusal import FileRefused, NoTable, quoted
-from appliance.importing.written_times import is_clock, is_date, time_shape
+from appliance.importing.stated_zone import StatedZone, find_stated_zone
+from appliance.importing.written_times import is_clock, is_date, time_shape, words_hint
 
 COLUMNS_MAX: Final = 100_100
 """The most series that a cluster can hold, and some columns for times and names."""
@@ -32,7 +35,7 @@ ROWS_BELOW_HEADER_MAX: Final = 3
 _TIME_WORDS_TEXT: Final = """
     time timestamp date datetime when created updated changed recorded measured epoch unixtime ts utc datum
     zeit uhrzeit zeitstempel zeitpunkt datumzeit fecha hora heure horodatage tijd tijdstip tidspunkt aika
-    czas
+    czas horodate yyyymmdd
 """
 TIME_WORDS: Final = frozenset(_TIME_WORDS_TEXT.split())
 """Words in column names that mark a column of times."""
@@ -86,6 +89,13 @@ class Layout:
     annotations: tuple[tuple[str, ...], ...] = ()
     """The rows above the header in which InfluxDB declares its columns."""
 
+    stated_zone: StatedZone | None = None
+    repeated_names: tuple[str, ...] = ()
+    """The row that names the times in a header of two rows. A logger may repeat it."""
+
+    note: str = ""
+    """What the user should know about the rows above the header."""
+
     def __post_init__(self) -> None:
         if len(self.names) > COLUMNS_MAX:
             raise FileRefused(f"it has {len(self.names)} columns, more than a cluster has series")
@@ -109,20 +119,21 @@ def split_beginning(beginning: str, separator: str = "") -> tuple[str, list[Row]
     return separator, list(read_rows(beginning, separator))
 
 
-def find_layout(rows: Sequence[Row], separator: str) -> Layout:
-    """Return the layout of the table that begins with these rows."""
+def find_layout(rows: Sequence[Row], separator: str, time_column: str = "") -> Layout:
+    """Return the layout of the table that begins with these rows. `time_column` is the value of --time."""
     if _is_wide_export(rows):
         (_, sensors), (line, metrics) = [row for row in rows if any(row[1])][:2]
         return Layout(separator, tuple(metrics), line, line, 0, tuple(sensors))
-    header = _find_header(rows)
-    if header is None:
-        return _without_header(rows, separator)
-    line, row = rows[header]
-    names = tuple(_name(cell, place) for place, cell in enumerate(row))
-    while len(names) > 1 and not names[-1]:
-        names = names[:-1]
-    above = sum(any(cell.strip() for cell in other) for _, other in rows[:header])
-    return Layout(separator, names, line, line, above)
+    filled = [(line, cells) for line, row in rows if any(cells := [cell.strip() for cell in row])]
+    header = _find_header(filled, time_column)
+    layout = _without_header(filled, separator) if header is None else _with_header(filled, header, separator)
+    skipped = [row for row in filled if row[0] <= layout.skipped_lines and row[0] != layout.header_line]
+    above = [row for row in skipped if not layout.header_line or row[0] < layout.header_line]
+    return replace(
+        layout,
+        stated_zone=find_stated_zone(above, skipped[len(above) :]),
+        note=layout.note or note_left_out(above, filled[len(above) :], separator),
+    )
 
 
 def names_time(name: str) -> bool:
@@ -161,28 +172,54 @@ def _likely_separator(beginning: str) -> str:
     return best
 
 
-def _find_header(rows: Sequence[Row]) -> int | None:
-    """Return the index of the last row above the first reading that names a time. None if there is none."""
-    filled = [(place, row) for place, (_, row) in enumerate(rows) if any(cell.strip() for cell in row)]
-    shapes = [shapes_of([cell.strip() for cell in row]) for _, row in filled]
+def _with_header(rows: Sequence[Row], header: int, separator: str) -> Layout:
+    """Return the layout of filled rows whose header is at this index."""
+    line, row = rows[header]
+    names = _trimmed([_name(cell, place) for place, cell in enumerate(row)])
+    if (first := first_reading(rows, header)) is not None:
+        note = f"the rows above the header in line {line} are read as its columns"
+        return Layout(separator, names, line, rows[first][0] - 1, first, note=note)
+    next_line, below = rows[header + 1]
+    if holds_units(below, row):
+        return Layout(separator, names, line, next_line, header + 1)
+    if header and (joined := joined_names(rows[header - 1][1], names, names_time)):
+        return Layout(separator, _trimmed(joined), line, line, header - 1, repeated_names=names)
+    if joined := joined_names(names, below, names_time):
+        return Layout(separator, _trimmed(joined), line, next_line, header, repeated_names=names)
+    return Layout(separator, names, line, line, header)
+
+
+def _trimmed(names: Sequence[str]) -> tuple[str, ...]:
+    """Return the names up to the last one that is not empty."""
+    return tuple(names[: max((place for place, name in enumerate(names) if name), default=0) + 1])
+
+
+def _find_header(rows: Sequence[Row], time_column: str) -> int | None:
+    """Return the index of the first filled row that names a time, or of another one close below. None without one."""
+    shapes = [shapes_of(row) for _, row in rows]
+    chosen = {part.strip().casefold() for part in (time_column, *time_column.split("+"))} - {""}
     found = None
-    for index, (place, row) in enumerate(filled):
-        if found is not None and place > found + ROWS_BELOW_HEADER_MAX:
+    for index, (line, row) in enumerate(rows):
+        if found is not None and line > rows[found][0] + ROWS_BELOW_HEADER_MAX:
             break
+        if found is not None and index == found + 1 and holds_units(row, rows[found][1]):
+            continue
         if found is not None and row == rows[found][1]:
             # A logger repeats its header at each start. The readings above the repetition count too.
             continue
         below = shapes[index + 1 : index + ROWS_BELOW_HEADER_MAX + 2]
         is_reading = any(time_shape(shape) for shape in shapes[index])
-        if not is_reading and any(_is_time_header(name, column, below) for column, name in enumerate(row)):
-            found = place
+        if not is_reading and any(
+            _is_time_header(name, column, below, chosen) for column, name in enumerate(row)
+        ):
+            found = index
     return found
 
 
-def _is_time_header(name: str, column: int, below: Sequence[Sequence[str]]) -> bool:
+def _is_time_header(name: str, column: int, below: Sequence[Sequence[str]], chosen: set[str]) -> bool:
     """Return whether a header cell names a time and there are times below it."""
     words = _words_of(name)
-    is_named = bool(words & TIME_WORDS)
+    is_named = bool(words & TIME_WORDS) or name.casefold() in chosen
     if not is_named and not words & LOOSE_TIME_WORDS:
         return False
     return any(column < len(cells) and _can_be_time(cells[column], is_named) for cells in below)
@@ -194,25 +231,26 @@ def _can_be_time(shape: str, is_named: bool) -> bool:
     return is_named and NUMBER_SHAPE.fullmatch(shape) is not None
 
 
-def _without_header(rows: Sequence[Row], separator: str) -> Layout:
+def _without_header(filled: Sequence[Row], separator: str) -> Layout:
     """Return the layout of a file that has no header, or one that names no time."""
-    filled = [(line, cells) for line, row in rows if any(cells := [cell.strip() for cell in row])]
     for index, (_, cells) in enumerate(filled):
-        if any(map(time_shape, shapes_of(cells))):
-            return _from_first_reading(filled, index, separator, None)
+        times = [time_shape(shape) for shape in shapes_of(cells)]
+        # A date in words is a title unless the row also has a number.
+        if any(one and (not one.month or _has_number(cells)) for one in times):
+            first = index
+            while times[0] and first and is_epoch(filled[first - 1][1][0]):
+                first -= 1
+            return _from_first_reading(filled, first, separator, None)
     for index, (_, cells) in enumerate(filled):
-        if len(cells) > 1 and _is_epoch(cells[0]):
+        if len(cells) > 1 and is_epoch(cells[0]):
             return _from_first_reading(filled, index, separator, 0)
         if index > ROWS_BELOW_HEADER_MAX and NUMBER_SHAPE.fullmatch(shapes_of(cells)[0]):
             break
     raise _no_table(filled, separator)
 
 
-def _is_epoch(cell: str) -> bool:
-    """Return whether a cell is a time since 1970, in any unit."""
-    if not NUMBER_SHAPE.fullmatch(shapes_of([cell])[0]):
-        return False
-    return bool(read_number_times([cell], BY_SIZE).is_good[0])
+def _has_number(cells: list[str]) -> bool:
+    return any(value_shape(shape).kind is Kind.NUMBER for shape in shapes_of(cells))
 
 
 def _from_first_reading(rows: Sequence[Row], index: int, separator: str, time_place: int | None) -> Layout:
@@ -236,7 +274,7 @@ def _names_columns(header: Sequence[str], reading: Sequence[str]) -> bool:
         if value_shape(shape).kind is Kind.NUMBER
     ]
     is_named = all(place < len(header) and header[place] for place in numbers if place)
-    return len(header) > 1 and any(header[1:]) and is_named
+    return len(header) > 1 and any(header[1:]) and is_named and not is_fragment(header)
 
 
 def _no_table(above: Sequence[Row], separator: str) -> NoTable:
@@ -250,4 +288,5 @@ def _no_table(above: Sequence[Row], separator: str) -> NoTable:
     return NoTable(
         f"line {line}: {quoted(separator.join(row))} has no time that can be read. Times are like "
         "2026-01-31 12:00:00 or 31.01.2026 12:00, or seconds since 1970 in the first column or below the name timestamp"
+        f"{words_hint(separator.join(row))}"
     )

@@ -11,6 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.importing.cells import shapes_of
 from appliance.importing.refusal import FileRefused, Unreadable, quoted
 from appliance.importing.written_times import SECONDS_MAX, Times, civil_days
 from appliance.importing.zones import NANO
@@ -126,6 +127,13 @@ def read_number_times(cells: list[str], unit: str) -> Times:
         exact = [int(Decimal(cell) * scale) for cell in cells]
     is_good = np.array([-(2**63) <= one < 2**63 for one in exact], np.bool_)
     return Times(np.array([one if -(2**63) <= one < 2**63 else 0 for one in exact], np.int64), is_good)
+
+
+def is_epoch(cell: str) -> bool:
+    """Return whether a cell is a time since 1970, in any unit."""
+    if len(cell) < 9 or not NUMBER_SHAPE.fullmatch(shapes_of([cell])[0]):
+        return False
+    return bool(read_number_times([cell], BY_SIZE).is_good[0])
 
 
 def _read_by_size(cells: list[str], rule: str) -> Times:

@@ -66,6 +66,13 @@ BYTE_ORDER_MARK: Final = "\ufeff"
 _LEADING_MARKS: Final = re.compile('^(?:\ufeff|ï»¿)+|(?<=^")(?:\ufeff|ï»¿)', re.MULTILINE)
 """Byte-order marks at the start of a line, also as Windows-1252 shows them. Joined files have one for each part."""
 
+_ZERO_RUN: Final = re.compile("\0+")
+ZERO_RUN_MIN: Final = 4
+"""Fewer zero bytes in a row are no sign of a power cut."""
+
+_CUT_BY_ZEROS: Final = re.compile(r'^(.*[^\n\0])\0+(?=[\w"])', re.MULTILINE)
+"""The beginning of a line in which a logger was cut off. Behind the zero bytes it went on with a new row."""
+
 _CUT_CHARACTER: Final = "raftberry-cut-character"
 """The name of the handler for errors of decoding."""
 
@@ -97,6 +104,10 @@ class OpenText:
     """Whether to leave out a last line that has no line end."""
     unfinished: str = ""
     """The last line of the file, if it was read and has no line end."""
+    drops_cut: bool = False
+    """Whether to leave out the beginning of a line that zero bytes part from the next row."""
+    cut_count: int = 0
+    first_cut: str = ""
 
     def read(self, characters: int) -> str:
         """Read whole lines, at least this many characters if the file has them. Return "" at the end of the file.
@@ -114,6 +125,8 @@ class OpenText:
                 self._check_last_line(text)
         except (EOFError, gzip.BadGzipFile, zlib.error) as error:
             raise FileRefused(f"the packed file is damaged or cut off: {error}") from error
+        if "\0" in text:
+            text = _CUT_BY_ZEROS.sub(self._count_cut, text).replace("\0", "")
         if BYTE_ORDER_MARK in text or "ï»¿" in text:
             text = _LEADING_MARKS.sub("", text)
         if text and not text.endswith("\n"):
@@ -127,11 +140,19 @@ class OpenText:
         """Return the next line. Empty at the end."""
         return self.read(1)
 
+    def _count_cut(self, match: re.Match[str]) -> str:
+        self.cut_count += 1
+        self.first_cut = self.first_cut or match[1].replace("\0", "")
+        return ""
+
     def _without_zeros(self, text: str) -> str:
+        """Remove zero bytes. With `drops_cut`, one stays of each long run."""
         if "\0" not in text:
             return text
         self.zero_count += text.count("\0")
-        return text.replace("\0", "")
+        if not self.drops_cut:
+            return text.replace("\0", "")
+        return _ZERO_RUN.sub(lambda run: "\0" if len(run[0]) >= ZERO_RUN_MIN else "", text)
 
     def _check_last_line(self, text: str) -> None:
         if len(text) - text.rfind("\n", 0, -1) - 1 > LINE_CHARACTERS_MAX:
@@ -152,14 +173,16 @@ def open_bytes(path: Path) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
 
 
 @contextmanager
-def open_text(path: Path, encoding: str = "", *, drops_unfinished: bool = False) -> Iterator[OpenText]:
+def open_text(
+    path: Path, encoding: str = "", *, drops_unfinished: bool = False, drops_cut: bool = False
+) -> Iterator[OpenText]:
     """Open a file as text. If no encoding is given, use that of the byte-order mark, else UTF-8."""
     with path.open("rb") as raw:
         before = _state(raw)
         content = _unpacked(raw)
         chosen = encoding or _marked_encoding(content)
         with io.TextIOWrapper(content, encoding=chosen, errors=_CUT_CHARACTER) as lines:
-            yield OpenText(lines, chosen, raw, drops_unfinished=drops_unfinished)
+            yield OpenText(lines, chosen, raw, drops_unfinished=drops_unfinished, drops_cut=drops_cut)
             _check_unchanged(raw, before)
 
 

@@ -22,6 +22,11 @@ class NoTable(FileRefused):
     """The text has no row with a time."""
 
 
+def another_table(line: int) -> FileRefused:
+    """Return the refusal of a header whose columns are not those of the rows above it."""
+    return FileRefused(f"line {line}: another table begins here, with other columns: make a file of each")
+
+
 def column_label(name: str) -> str:
     """Return how a message names a column. Without a header, its name is `column 3` already."""
     return name if name.startswith("column ") else f"column {name}"

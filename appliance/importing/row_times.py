@@ -15,6 +15,13 @@ from appliance.importing.written_times import Times, read_times, time_shape
 from appliance.importing.zones import WallClock
 
 
+def _joined(date: str, clock: str) -> str:
+    """Return a date and a time of day as one cell. The date may be 20260131, and the time of day a whole hour."""
+    if len(date) == 8 and date.isdecimal():
+        date = f"{date[:4]}-{date[4:6]}-{date[6:]}"
+    return f"{date} {clock}:00" if len(clock) <= 2 and clock.isdecimal() else f"{date} {clock}"
+
+
 class RowTimes:
     """Reads the times of one block after another, as a plan says."""
 
@@ -31,7 +38,7 @@ class RowTimes:
         cells = block.columns[places[0]]
         if len(places) == 2:
             pairs = zip(cells.by_row(), block.columns[places[1]].by_row(), strict=True)
-            cells = distinct_cells([f"{date.strip()} {clock.strip()}" for date, clock in pairs])
+            cells = distinct_cells([_joined(date.strip(), clock.strip()) for date, clock in pairs])
         nano = np.zeros(len(cells.cells), np.int64)
         is_good = np.zeros(len(cells.cells), np.bool_)
         is_wall = np.zeros(len(cells.cells), np.bool_)

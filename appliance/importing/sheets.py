@@ -5,6 +5,7 @@ Invariant: a workbook that unpacks to something huge is refused before it is unp
 
 from __future__ import annotations
 
+import re
 import warnings
 import zipfile
 from collections.abc import Iterator
@@ -39,6 +40,13 @@ EMPTY_CELLS_PER_CELL: Final = 200
 
 _NEVER_READ: Final = ("xl/media/", "xl/embeddings/", "xl/pivotCache/", "xl/calcChain.xml")
 
+NEVER_COMPUTED: Final = "formula without result: save it in Excel"
+"""The text that stands for a formula which no spreadsheet has computed."""
+
+_COMPUTES_ON_LOAD: Final = re.compile(rb'fullCalcOnLoad="(?:1|true)"')
+_FORMULA: Final = re.compile(rb"<f[ >]")
+_RESULT: Final = re.compile(rb"(?:</f>|<f [^<>]{0,200}/>)<v>(?:[^0<]|0[^<])")
+
 
 class Sheets:
     """An open workbook. The caller closes it."""
@@ -49,7 +57,8 @@ class Sheets:
             file = stack.enter_context(path.open("rb"))
             with zipfile.ZipFile(file) as archive:
                 _check_sizes(archive.infolist(), path.stat().st_size)
-            book = openpyxl.load_workbook(file, read_only=True, data_only=True, keep_links=False)
+                has_results = not _lacks_results(archive)
+            book = openpyxl.load_workbook(file, read_only=True, data_only=has_results, keep_links=False)
             self._sheets: dict[str, Any] = {sheet.title: sheet for sheet in book.worksheets}
             self.names = list(self._sheets)
             self.hidden = [name for name, sheet in self._sheets.items() if sheet.sheet_state != "visible"]
@@ -101,9 +110,28 @@ def _check_sizes(parts: list[zipfile.ZipInfo], packed_bytes: int) -> None:
         raise FileRefused(f"the workbook unpacks to {total // MIB} MiB, which is too much: save it as CSV")
 
 
+def _lacks_results(archive: zipfile.ZipFile) -> bool:
+    """Return whether a workbook has formulas and no results. Libraries that write formulas save 0, or nothing."""
+    if not _COMPUTES_ON_LOAD.search(archive.read("xl/workbook.xml")):
+        return False
+    has_formulas = False
+    for name in archive.namelist():
+        if name.startswith("xl/worksheets/"):
+            with archive.open(name) as part:
+                text = b""
+                while more := part.read(MIB):
+                    text = text[-256:] + more
+                    if _RESULT.search(text):
+                        return False
+                    has_formulas = has_formulas or bool(_FORMULA.search(text))
+    return has_formulas
+
+
 def _text(cell: Any, decimal: str) -> str:
     """Return a cell as the reader of tables understands it without a doubt."""
     value = cell.value
+    if cell.data_type == "f":
+        return NEVER_COMPUTED
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int | float):

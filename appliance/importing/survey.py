@@ -11,7 +11,7 @@ from appliance.importing.facts import ColumnFacts, TableFacts
 from appliance.importing.layout import Form, Layout, names_time
 from appliance.importing.options import ImportOptions
 from appliance.importing.plain_form import with_usual_digits
-from appliance.importing.refusal import FileRefused
+from appliance.importing.refusal import another_table
 from appliance.importing.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
 from appliance.importing.written_times import time_shape
 
@@ -35,6 +35,7 @@ class Survey:
         """The number of rows without readings: titles, comments, units, totals."""
 
         self._layout = layout
+        self._names = frozenset(layout.repeated_names or layout.names)
         self._options = options
         self._now_unix_nano = now_unix_nano
         self._facts = self._no_facts(frozenset())
@@ -57,14 +58,13 @@ class Survey:
             block.columns[place] = with_usual_digits(block.columns[place])
         column = block.columns[self._time_columns[0]]
         cells = column.cells
-        name = self._layout.names[self._time_columns[0]]
         # Fast path: all cells begin with a digit, so each counts as a time.
         if cells and min(cells) >= "0" and max(cells)[0] <= "9":
             return block
         others = {
             cell
             for cell in cells
-            if not cell[:1].isdigit() and (is_no_reading(cell.strip()) or cell.strip() == name)
+            if not cell[:1].isdigit() and (is_no_reading(cell.strip()) or cell.strip() in self._names)
         }
         if not others:
             return block
@@ -97,13 +97,12 @@ class Survey:
 
     def _leave_out(self, block: Block, place: int) -> None:
         """Count a row without a reading. Raise FileRefused if it is the header of another table."""
-        names = self._layout.names
-        time_column = self._time_columns[0]
-        is_header = names[time_column] and block.cell(place, time_column).strip() == names[time_column]
-        if is_header and tuple(cell.strip() for cell in block.row(place)[1:]) != names[1:]:
-            raise FileRefused(
-                f"line {block.lines[place]}: another table begins here, with other columns: make a file of each"
-            )
+        names = self._layout.repeated_names or self._layout.names
+        cell = block.cell(place, self._time_columns[0]).strip()
+        if cell and cell in self._names and (cell == names[self._time_columns[0]] or not is_no_reading(cell)):
+            row = tuple(one.strip() for one in block.row(place))
+            if row[1 : len(names)] != names[1:]:
+                raise another_table(block.lines[place])
         self.rows_left_out += 1
 
     def _no_facts(self, time_places: frozenset[int]) -> TableFacts:

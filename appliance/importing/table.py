@@ -6,6 +6,7 @@ is read a second time by that one. So no decision depends on the position of a c
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
@@ -27,8 +28,11 @@ from appliance.importing.survey import Survey, TablePlan
 
 HEAD_CHARACTERS: Final = 1 << 16
 HEAD_LINES_MIN: Final = 5
-"""The beginning has at least this many lines, because a header with thousands of series is longer than
+"""The beginning has at least this many filled lines, because a header with thousands of series is longer than
 HEAD_CHARACTERS."""
+
+HEAD_EMPTY_LINES_MAX: Final = 1 << 21
+_FILLED_LINE: Final = re.compile(r"[^\s,;].*")
 
 Progress = Callable[[int], None]
 """A callback that gets the number of bytes read so far. It starts again at 0 if the file is read a second time."""
@@ -97,14 +101,18 @@ def check_is_table(path: Path, options: ImportOptions, grid: Grid) -> None:
 
 def _first_layout(text: OpenText, options: ImportOptions, grid: Grid | None) -> Layout:
     """Return the layout of the first table."""
-    head = [text.read(HEAD_CHARACTERS)]
-    while text.line_count < HEAD_LINES_MIN and (line := text.read_line()):
-        head.append(line)
+    head: list[str] = []
+    filled_count = 0
+    while filled_count < HEAD_LINES_MIN and (more := text.read(HEAD_CHARACTERS)):
+        if text.line_count - more.count("\n") > HEAD_EMPTY_LINES_MAX:
+            raise FileRefused(f"it begins with more than {HEAD_EMPTY_LINES_MAX} empty lines: delete them")
+        head.append(more if _FILLED_LINE.search(more) or not head else "\n" * more.count("\n"))
+        filled_count += len(_FILLED_LINE.findall(more))
     beginning = "".join(head)
     layout = plain_layout(beginning, options)
     if layout is None:
         separator, rows = split_beginning(beginning, grid.separator if grid else "")
-        layout = influx_layout(rows, separator) or find_layout(rows, separator)
+        layout = influx_layout(rows, separator) or find_layout(rows, separator, options.time_column)
     if grid and not layout.sensors:
         return replace(layout, names=layout.names + ("",) * (grid.width - len(layout.names)))
     return layout
@@ -180,6 +188,7 @@ class _TableReader:
         self._drops_unfinished = drops_unfinished
         self._surveys: dict[Layout, Survey] = {}
         self._zero_count = 0
+        self._cut_note = ""
 
     def read(self) -> TableReport:
         """Read the file."""
@@ -197,7 +206,8 @@ class _TableReader:
             for layout, block in self._blocks(first):
                 conversion.add(layout, block, self._surveys[layout])
         converters = conversion.converters.values()
-        notes = [*(plan.note for plan in plans.values()), *(one.finish() for one in converters)]
+        notes = [first.note, self._cut_note, *(plan.note for plan in plans.values())]
+        notes += [note for one in converters for note in one.finish()]
         return TableReport(
             tuple(plans.values()),
             self._encoding,
@@ -209,7 +219,9 @@ class _TableReader:
         )
 
     def _open(self) -> AbstractContextManager[OpenText]:
-        return open_text(self._source.path, self._encoding, drops_unfinished=self._drops_unfinished)
+        return open_text(
+            self._source.path, self._encoding, drops_unfinished=self._drops_unfinished, drops_cut=True
+        )
 
     def _read_by_guess(
         self, first: Layout, conversion: _Conversion
@@ -251,6 +263,11 @@ class _TableReader:
             finally:
                 self.unfinished = text.unfinished
             self._zero_count = text.zero_count
+            if text.cut_count:
+                example = quoted(text.first_cut)
+                self._cut_note = (
+                    f"{text.cut_count} lines that zero bytes cut off are left out, such as {example}"
+                )
 
     def _only_readings(self, layout: Layout, block: Block, text: OpenText) -> Block | None:
         """Return the rows of a block that hold readings. None if there are none."""
@@ -260,6 +277,9 @@ class _TableReader:
             self._surveys[layout] = Survey(layout, self._source.options, self._source.now_unix_nano)
         is_unfinished = bool(text.unfinished) and not text.drops_unfinished
         kept = self._surveys[layout].only_readings(block, is_unfinished=is_unfinished)
+        if self._source.grid:
+            # A sheet does not store the empty cells at the end of a row.
+            kept = replace(kept, short_rows={})
         return kept if kept.row_count else None
 
 

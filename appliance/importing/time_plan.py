@@ -22,8 +22,9 @@ from appliance.importing.number_times import (
 from appliance.importing.options import ImportOptions
 from appliance.importing.plain_form import plain_time_unit
 from appliance.importing.refusal import FileRefused, Unreadable, column_label, listed, quoted
+from appliance.importing.stated_zone import PLACE, StatedZone
 from appliance.importing.twin_times import find_twin
-from appliance.importing.written_times import DAY_FIRST, is_clock, is_date, time_shape
+from appliance.importing.written_times import DAY_FIRST, is_clock, is_date, time_shape, words_hint
 from appliance.importing.zones import UTC_ZONE, Zone, parse_zone
 
 _NO_READINGS_TEXT: Final = """
@@ -35,10 +36,6 @@ NO_READINGS: Final = frozenset(_NO_READINGS_TEXT.split())
 
 _ZONE_IN_NAME: Final = re.compile(
     r"(?:^|[^a-z])((?:UTC|GMT)(?:\s?[-+]\d{1,2}(?::?\d{2})?)?)(?![a-z])", re.IGNORECASE
-)
-
-_PLACE_IN_NAME: Final = re.compile(
-    r"\b(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific)(?:/[A-Za-z_-]+){1,2}"
 )
 
 _EXACT_NAMES: Final = ("_time", "timestamp", "time")
@@ -63,7 +60,7 @@ class TimePlan:
     """The zone of times that name none."""
 
     zone_source: str = ""
-    """The source of the zone: a column name or `--timezone`. Empty if each time names its zone or counts from
+    """The source of the zone: a column, a line or `--timezone`. Empty if each time names its zone or counts from
     1970."""
 
 
@@ -83,12 +80,12 @@ def find_time_columns(
         return _chosen(names, "timestamp")
     if layout.time_place is not None:
         return (layout.time_place,)
-    candidates = _candidates(names, table.columns)
+    candidates = _candidates(names, table.columns, table.now_unix_nano)
     if len(candidates) == 2:
         twins = {find_twin(one, names, table, block) for one in candidates}
         if len(twins) == 1:
             return twins.pop()
-    return find_twin(_preferred(names, candidates), names, table, block)
+    return _with_hour(find_twin(_preferred(names, candidates), names, table, block), names, table.columns)
 
 
 def plan_times(
@@ -111,7 +108,9 @@ def plan_times(
         unit = choose(facts.numbers, now_unix_nano=table.now_unix_nano)
     else:
         unit = _unit_among_others(facts, table.now_unix_nano, is_plain=is_plain)
-    zone, source = _zone_of([layout.names[place] for place in places], facts, unit, options)
+    zone, source = _zone_of(
+        [layout.names[place] for place in places], layout.stated_zone, facts, unit, options
+    )
     return TimePlan(places, unit, order, layout.form is Form.PLAIN, zone, source)
 
 
@@ -133,6 +132,17 @@ def _unit_among_others(facts: ColumnFacts, now_unix_nano: int, *, is_plain: bool
     return fitting[0] if len(fitting) == 1 else BY_SIZE
 
 
+def _with_hour(
+    places: tuple[int, ...], names: Sequence[str], columns: Sequence[ColumnFacts]
+) -> tuple[int, ...]:
+    """Add the column `HH` behind a column of dates, as the Dutch weather service writes it."""
+    place = places[0]
+    has_dates = all(is_date(shape) or shape == "0" * 8 for shape in time_cells(columns[place]))
+    if len(places) == 1 and has_dates and tuple(names[place + 1 : place + 2]) == ("HH",):
+        return place, place + 1
+    return places
+
+
 def _is_written(shape: str) -> bool:
     return time_shape(shape) is not None or is_clock(shape)
 
@@ -148,7 +158,9 @@ def _chosen(names: Sequence[str], name: str) -> tuple[int, ...]:
     raise FileRefused(f"there is no column {quoted(name)} for --time; the columns are {listed(names)}")
 
 
-def _candidates(names: Sequence[str], columns: Sequence[ColumnFacts]) -> list[tuple[int, ...]]:
+def _candidates(
+    names: Sequence[str], columns: Sequence[ColumnFacts], now_unix_nano: int
+) -> list[tuple[int, ...]]:
     """Return the columns that hold times, and adjacent columns of the date and the time of day."""
     joined = _date_and_clock(names, columns)
     used = {place for pair in joined for place in pair}
@@ -158,6 +170,10 @@ def _candidates(names: Sequence[str], columns: Sequence[ColumnFacts]) -> list[tu
         if place not in used and not facts.is_text and any(time_shape(shape) for shape in time_cells(facts))
     ]
     candidates: list[tuple[int, ...]] = [*joined, *whole]
+    # A date in words is a note, if another column holds times.
+    in_digits = [one for one in candidates if not _names_months(columns[one[0]])]
+    if in_digits or any(may_be_epoch(facts, now_unix_nano=now_unix_nano) for facts in columns):
+        candidates = in_digits
     good = [one for one in candidates if all(_is_good(columns[place]) for place in one)]
     if not candidates:
         good = [
@@ -167,6 +183,10 @@ def _candidates(names: Sequence[str], columns: Sequence[ColumnFacts]) -> list[tu
         ]
         candidates = [(place,) for place, facts in enumerate(columns) if facts.numbers.lowest]
     return good or candidates
+
+
+def _names_months(facts: ColumnFacts) -> bool:
+    return all(found.month for shape in facts.shapes if (found := time_shape(shape)))
 
 
 def _is_good(facts: ColumnFacts) -> bool:
@@ -216,11 +236,13 @@ def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple
 def _refuse_cell(example: Example, name: str) -> None:
     raise Unreadable(
         f"line {example.line}, {column_label(name or 'of times')}: {quoted(example.cell)} is not a time like "
-        "2026-01-31 12:00:00; --skip-bad leaves such rows out"
+        f"2026-01-31 12:00:00; --skip-bad leaves such rows out{words_hint(example.cell)}"
     )
 
 
-def _zone_of(names: Sequence[str], facts: ColumnFacts, unit: str, options: ImportOptions) -> tuple[Zone, str]:
+def _zone_of(
+    names: Sequence[str], stated: StatedZone | None, facts: ColumnFacts, unit: str, options: ImportOptions
+) -> tuple[Zone, str]:
     """Return the zone of times that name none, and the source of this zone."""
     has_local_times = unit in WALL_UNITS or any(
         not found.has_zone for shape in time_cells(facts) if (found := time_shape(shape))
@@ -232,6 +254,13 @@ def _zone_of(names: Sequence[str], facts: ColumnFacts, unit: str, options: Impor
         with suppress(ValueError):
             if match := _ZONE_IN_NAME.search(name):
                 return parse_zone(match[1].replace(" ", "")), f"column {name}"
-            if (match := _PLACE_IN_NAME.search(name)) and options.zone is UTC_ZONE:
+            if (match := PLACE.search(name)) and options.zone is UTC_ZONE:
                 return parse_zone(match[0]), f"column {name}"
+    if stated and options.zone is UTC_ZONE:
+        if stated.zone is None:
+            raise FileRefused(
+                f"line {stated.line} states the time zone {quoted(stated.text)}, which leaves a doubt: name it with "
+                "--timezone, such as Europe/Rome, +01:00 or UTC"
+            )
+        return stated.zone, f"line {stated.line}"
     return options.zone, "--timezone"

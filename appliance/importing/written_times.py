@@ -35,12 +35,30 @@ _CLOCK: Final = (
 _ZONE: Final = r"\s*(?P<zone>[Zz]|(?:UTC|GMT)?(?P<sign>[-+])(?P<h>00)(?::?(?P<n>00))?|UTC|GMT)"
 _COMPACT: Final = r"(?P<Y>0000)(?P<m>00)(?P<d>00)[Tt](?P<H>00)(?P<M>00)(?:(?P<S>00)(?:[.,](?P<f>0{1,9}))?)?"
 
+_DWD: Final = re.compile(r"(?P<Y>0000)(?P<m>00)(?P<d>00)(?P<H>00):(?P<M>00)")
+
+_MONTHS_TEXT: Final = "january february march april may june july august september october november december"
+_MONTHS: Final = {
+    spelling: number
+    for number, name in enumerate(_MONTHS_TEXT.split(), start=1)
+    for spelling in (name, name[:3], name[:4] if name == "september" else name)
+}
+_MONTH: Final = rf"(?P<month>(?ai:{'|'.join(_MONTHS)}))\.?"
+_WEEKDAY: Final = r"(?:(?ai:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?ai:day)?,? {1,2})?"
+_IN_WORDS: Final = tuple(
+    re.compile(rf"{_WEEKDAY}{date}(?:,?\s{{1,2}}{_CLOCK}(?:{_ZONE})?)?")
+    for date in (
+        rf"(?P<d>00?)\.?[- /]{_MONTH}[- /](?P<Y>0000|00)",
+        rf"{_MONTH} {{1,2}}(?P<d>00?),? (?P<Y>0000)",
+    )
+)
+_WORD_AND_CLOCK: Final = re.compile(r"[^\W\d_]{3}\.? [ \d]{1,8}:\d\d")
+
 _TIME: Final = re.compile(rf"{_DATE}(?:(?:[Tt]|,?\s{{1,2}}){_CLOCK}(?:{_ZONE})?)?")
 _BASIC: Final = re.compile(rf"{_COMPACT}(?:{_ZONE})?")
 _DATE_IN_ZONE: Final = re.compile(
     r"(?P<Y>0000)-(?P<m>00)-(?P<d>00)\s*(?P<zone>Z|(?P<sign>[-+])(?P<h>00):?(?P<n>00))"
 )
-_DATE_ALONE: Final = re.compile(_DATE)
 _CLOCK_ALONE: Final = re.compile(rf"{_CLOCK}(?:{_ZONE})?")
 
 
@@ -51,6 +69,8 @@ class TimeShape:
     parts: dict[str, slice]
     has_zone: bool
     is_zone_utc: bool
+    month: int = 0
+    """The month, if the cells have its name."""
 
     @property
     def needs_order(self) -> bool:
@@ -71,18 +91,31 @@ class TimeShape:
 @lru_cache(maxsize=4096)
 def time_shape(shape: str) -> TimeShape | None:
     """Return how to read cells of this shape as times. None if they are not times."""
-    match = _TIME.fullmatch(shape) or _BASIC.fullmatch(shape) or _DATE_IN_ZONE.fullmatch(shape)
+    forms = (_TIME, _BASIC, _DATE_IN_ZONE, _DWD, *_IN_WORDS)
+    match = next(filter(None, (form.fullmatch(shape) for form in forms)), None)
     if match is None:
         return None
     parts = {name: slice(*match.span(name)) for name, found in match.groupdict().items() if found}
     if match.groupdict().get("t") == ".":
         parts["dots"] = parts["t"]
-    return TimeShape(parts, "zone" in parts, "sign" not in parts)
+    month = _MONTHS[match["month"].lower()] if "month" in parts else 0
+    return TimeShape(parts, "zone" in parts, "sign" not in parts, month)
+
+
+def words_hint(text: str) -> str:
+    """Return the end of a refusal, if the text seems to have a date in words. Else return an empty text."""
+    if not _WORD_AND_CLOCK.search(text):
+        return ""
+    return (
+        "; a month's name is read only in English and before the year and the time of day, as in 31 Jan 2026 12:00; "
+        "`date -Iseconds` writes a time that is read, and `date -Iseconds -f FILE` converts a list of its others"
+    )
 
 
 def is_date(shape: str) -> bool:
     """Return whether the cells are dates without a time of day."""
-    return _DATE_ALONE.fullmatch(shape) is not None
+    found = time_shape(shape)
+    return found is not None and "H" not in found.parts and not found.has_zone
 
 
 def is_clock(shape: str) -> bool:
@@ -99,6 +132,7 @@ class Digits:
         self._characters = codes.reshape(len(cells), width)
         self._parts = shape.parts
         self._count = len(cells)
+        self.named_month = shape.month
 
     def number(self, part: str, default: int = 0) -> NDArray[np.int64]:
         """Return the number that each cell has in this part. If the shape lacks the part, it is `default`."""
@@ -162,13 +196,19 @@ def date_parts(cells: list[str], shape: TimeShape) -> list[NDArray[np.int64]]:
 def _days(digits: Digits, order: str) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
     """Return days since the epoch, and which dates exist."""
     if not digits.has("a"):
-        return civil_days(*(digits.number(part) for part in "Ymd"))
+        year = digits.number("Y")
+        year = _with_century(year) if digits.digit_count("Y") == 2 else year
+        return civil_days(year, digits.number("m", digits.named_month), digits.number("d"))
     part_of = dict(zip(order, "aby", strict=True))
     year, month, day = (digits.number(part_of[letter]) for letter in "ymd")
     if digits.digit_count(part_of["y"]) <= 2:
-        year = np.where(year < 69, year + 2000, year + 1900)
+        year = _with_century(year)
     days, exists = civil_days(year, month, day)
     return days, exists & (digits.digit_count(part_of["y"]) > 1 and digits.digit_count(part_of["d"]) <= 2)
+
+
+def _with_century(year: NDArray[np.int64]) -> NDArray[np.int64]:
+    return np.where(year < 69, year + 2000, year + 1900)
 
 
 def civil_days(

@@ -61,6 +61,18 @@ def test_a_sheet_is_read_as_a_table(
     assert nodes[0].memory.series == {("house", "t"): {TEN_NS: 21.5}}, result.err
 
 
+@pytest.mark.parametrize(("saved", "value"), [(b"<v />", None), (b"<v>0</v>", None), (b"<v>43</v>", 43)])
+def test_a_formula_that_was_never_computed_gives_no_reading(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], saved: bytes, value: int | None
+) -> None:
+    path = save(tmp_path, a=[["Time", "t", "b", "c"], [TEN, 21.5, 4711]])
+    change(path, SHEET, b"<v>4711</v>", b"<f>B2*2</f>" + saved)
+    result = raftberry("import", str(path))
+    assert nodes[0].memory.series.get(("house", "b"), {}).get(TEN_NS) == value
+    assert (sheets.NEVER_COMPUTED in result.out + result.err) == (value is None)
+    assert "c (empty)" in result.out + result.err
+
+
 def test_a_percentage_is_the_number_that_is_shown(
     raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
 ) -> None:

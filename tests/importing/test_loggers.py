@@ -263,3 +263,30 @@ def test_planning_ten_times_the_columns_takes_far_less_than_a_hundred_times_the_
         return process_time() - before
 
     assert cpu_s(20_000) < 30 * cpu_s(2000) + 0.2
+
+
+def test_the_gaps_of_the_german_weather_service_are_known_in_tables_of_periods(tmp_path: Path) -> None:
+    content = "MESS_DATUM_BEGINN;MESS_DATUM_ENDE;N;t\n202601051000;202601051059;-999.0;21.5\n"
+    assert read(tmp_path, content, time_column="MESS_DATUM_BEGINN") == {("logger", "t"): ONE}
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "MESS_DATUM;t\n2026010510:00;21.5\n",
+        "# KNMI\n# STN,YYYYMMDD,   HH,    t\n  260,20260105,   10, 21.5\n",
+        "time,t\n5 Jan 2026 10:00:00,21.5\n",
+        "time,t\n05-JAN-26 10:00,21.5\n",
+        'time,t\n"Mon, 05 Jan 2026 11:00:00 +0100",21.5\n',
+        'Date,Time,t\n"January 5, 2026",10:00 AM,21.5\n',
+        "timestamp,built,t\n1767607200,1 Mar 2020,21.5\n",
+    ],
+)
+def test_hours_as_numbers_and_english_months_are_read(tmp_path: Path, content: str) -> None:
+    assert read(tmp_path, content)["logger", "t"] == ONE
+
+
+@pytest.mark.parametrize("header", ["", "time,t\n", f"time,t\n{ROW}"])
+def test_the_output_of_date_is_refused_with_a_remedy(tmp_path: Path, header: str) -> None:
+    with pytest.raises(FileRefused, match="date -Iseconds"):
+        read(tmp_path, f"{header}Mon Jul  1 12:00:00 CEST 2024,45.1\n")
