@@ -145,7 +145,7 @@ def by_number(listed: list[int], times: list[int], values: list[float]) -> comma
     series, integer_places = encode(struct.pack(f"{len(listed)}q", *listed))
     bits = array("q", struct.pack(f"{len(values)}d", *values))
     for place in integer_places:
-        if not _is_whole(values[place]):
+        if not is_whole(values[place]):
             return None
         bits[place] = int(values[place])
     write = listed_write(series, np.array(times, np.int64), np.frombuffer(bits, np.int64))
@@ -155,7 +155,7 @@ def by_number(listed: list[int], times: list[int], values: list[float]) -> comma
 def one_by_number(listed: int, time_ns: int, value: float) -> command_pb2.Operation | None:
     """Return the write of a single reading, or None if the series cannot hold the value."""
     is_integer = listed & 1
-    if is_integer and not _is_whole(value):
+    if is_integer and not is_whole(value):
         return None
     operation = command_pb2.Operation()
     one = operation.write_one
@@ -174,9 +174,14 @@ def _encode_list(packed: bytes) -> tuple[bytes, Sequence[int]]:
 _encode_short_list: Final = lru_cache(maxsize=1_024)(_encode_list)
 
 
-def _is_whole(value: float) -> bool:
+def is_whole(value: float) -> bool:
     """Return whether a series of whole numbers can hold the value."""
     return int(value) == value and -(1 << 63) <= value < 1 << 63
+
+
+def only_whole_numbers(series: Series) -> str:
+    """Return the refusal of a value that is not `is_whole`."""
+    return f"{series[0]}/{series[1]} holds whole numbers of 64 bits"
 
 
 def _add_floats(built: Built, series: Series, times: list[int], values: list[float]) -> None:
@@ -198,12 +203,12 @@ def _add_integers(built: Built, series: Series, times: list[int], values: list[f
     kept_times = array("q")
     kept_values = array("q")
     for time_ns, value in zip(times, values, strict=True):
-        if _is_whole(value):
+        if is_whole(value):
             kept_times.append(time_ns)
             kept_values.append(int(value))
     if refused_count := len(times) - len(kept_times):
         built.refused_count += refused_count
-        built.refusal = built.refusal or f"{series[0]}/{series[1]} holds whole numbers of 64 bits"
+        built.refusal = built.refusal or only_whole_numbers(series)
     if kept_times:
         _add(built, series, len(kept_times), kept_times.tobytes(), kept_values.tobytes(), integer=True)
 

@@ -30,7 +30,9 @@ from appliance.intake.operations import (
     Item,
     build,
     build_by_number,
+    is_whole,
     items_of,
+    only_whole_numbers,
 )
 from appliance.intake.port import Node
 from appliance.intake.series_cache import Series
@@ -175,6 +177,16 @@ async def check_scope(caller: Caller, columns: Columns, set_aside: SetAside) -> 
             caller.check_write(*series)
         except PermissionDenied as error:
             set_aside.add(len(columns.pop(series)[0]), error.message)
+        await budget.pause()
+
+
+async def check_values(node: Node, columns: Columns, set_aside: SetAside) -> None:
+    """Count the values that `store` would refuse, because their series holds whole numbers."""
+    budget = Budget()
+    for series, (_, values) in items_of(columns):
+        found = node.state.find_series(*series)
+        if found is not None and found.integer and (count := sum(not is_whole(value) for value in values)):
+            set_aside.add(count, only_whole_numbers(series))
         await budget.pause()
 
 

@@ -21,7 +21,7 @@ class WriteOptions(NamedTuple):
     unit_ns: int
     sequence: Sequence | None
     accepts_partial: bool = True
-    """Whether the readable lines are stored if others are not readable."""
+    """Whether the other lines are stored if one is unreadable or refused."""
 
 
 def options_of(request: RequestHead, caller: Caller) -> WriteOptions:

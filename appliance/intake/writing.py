@@ -39,6 +39,7 @@ from appliance.intake.series_cache import SeriesCache
 from appliance.intake.storing import (
     SetAside,
     check_scope,
+    check_values,
     compose_names,
     store,
     too_much_for_a_sequence,
@@ -139,14 +140,36 @@ class Writing:
             now_ns = _Arrival(self._node).time_ns
             if await self._write_known(body, options, now_ns, caller):
                 return _STORED
-            if not options.accepts_partial:
-                reader = LineReader(body, options.unit_ns, self._cache, now_ns)
-                steps = reader.read()
-                while await self._parse_part(reader, steps, len(body)):
-                    reader.take_columns()
-                if reader.unreadable_count:
-                    return json_answer(400, f"{self._count_unreadable(reader)}; nothing was written")
+            if not options.accepts_partial and (fault := await self._fault_of(body, options, now_ns, caller)):
+                return json_answer(400, f"{fault}; nothing was written")
             return await self._write_in_parts(body, options, now_ns, caller)
+
+    async def _fault_of(
+        self, body: bytes, options: WriteOptions, now_ns: Callable[[], int], caller: Caller
+    ) -> str:
+        """Return why a part of the body would not be stored, or an empty text. Writes nothing.
+
+        Raises PermissionDenied if the caller may write no reading of it.
+        """
+        reader = LineReader(body, options.unit_ns, self._cache, now_ns)
+        steps = reader.read()
+        set_aside = SetAside()
+        has_allowed = False
+        goes_on = True
+        while goes_on:
+            goes_on = await self._parse_part(reader, steps, len(body))
+            with self._queue.storing(reader.size_bytes):
+                columns = reader.take_columns()
+                await compose_names(self._node, columns)
+                await check_scope(caller, columns, set_aside)
+                await check_values(self._node, columns, set_aside)
+            has_allowed |= bool(columns)
+        if reader.unreadable_count:
+            return self._count_unreadable(reader)
+        if set_aside.count and not has_allowed:
+            raise PermissionDenied(set_aside.reason)
+        self._tallies.left_out.add(SOURCE, REFUSED, set_aside.count, set_aside.reason)
+        return set_aside.reason
 
     async def _write_known(
         self, body: bytes, options: WriteOptions, now_ns: Callable[[], int], caller: Caller

@@ -56,6 +56,15 @@ async def test_accept_partial_decides_about_the_readable_lines(option: str, stor
     assert server.node.state.reading_count == stored_count
 
 
+@pytest.mark.parametrize(("body", "status"), [("a x=1\nb x=1", 400), ("b x=1", 403), ("a x=1\na y=1", 204)])
+async def test_without_partial_writes_a_forbidden_line_stores_nothing(body: str, status: int) -> None:
+    server = Server(is_token_required=True)
+    server.add_token("writer", write=("a",))
+    answer = await server.write(body, f"{V3}&accept_partial=false", headers={"authorization": "Token writer"})
+    assert answer.status_code == status
+    assert server.node.state.reading_count == (2 if status == 204 else 0)
+
+
 async def test_a_byte_order_mark_is_no_part_of_a_name_that_exists() -> None:
     server = Server()
     for number in range(3):

@@ -76,6 +76,9 @@ async def test_an_integer_series_takes_whole_numbers_and_refuses_fractions() -> 
         sensor="a", metric="x", count=1, integer=True, times=b"\1" * 8, values=bytes(8)
     )
     server.node.apply(command_pb2.Operation(write=command_pb2.WriteReadings(columns=[whole])))
+    answer = await server.write("a x=7,y=0.5\na x=1.5", "/api/v3/write_lp?accept_partial=false")
+    assert answer.json()["error"] == "a/x holds whole numbers of 64 bits; nothing was written"
+    assert server.node.state.reading_count == 1
     answer = await server.write(f"a x=7,y=0.5 {THEN}\na x=9007199254740993i {THEN + 1}\na x=1.5 {THEN + 2}")
     assert answer.status_code == 400
     assert "a/x holds whole numbers" in answer.json()["error"]
