@@ -14,6 +14,7 @@ import click
 
 from appliance.cli.common import note, output_option
 from appliance.cli.output import Row, emit_forever
+from appliance.cli.times import Instant
 from appliance.config import load
 from appliance.errors import ConfigurationError, NotApplied
 from appliance.intake.mqtt.broker import Broker, parse_broker
@@ -22,7 +23,7 @@ from appliance.intake.mqtt.inbox import Arrival
 from appliance.intake.mqtt.messages import MessageRefused, read_message
 from appliance.intake.mqtt.topics import Filters
 
-COLUMNS: Final = ("topic", "sensor", "metric", "value", "remark")
+COLUMNS: Final = ("topic", "sensor", "metric", "value", "remark", "time", "time_from")
 RETAINED: Final = "an old value that the broker keeps: not stored"
 
 
@@ -91,8 +92,15 @@ def rows_of(arrival: Arrival, now_ns: int, filters: Filters) -> Iterator[Row]:
         yield empty | {"remark": f"not stored: {error}"}
         return
     remark = RETAINED if arrival.is_retained else ""
-    for (sensor, metric), value, _ in found.values:
-        yield {"topic": arrival.topic, "sensor": sensor, "metric": metric, "value": value, "remark": remark}
+    for (sensor, metric), value, own_ns in found.values:
+        yield empty | {
+            "sensor": sensor,
+            "metric": metric,
+            "value": value,
+            "remark": remark,
+            "time": Instant(now_ns if own_ns is None else own_ns),
+            "time_from": "arrival" if own_ns is None else "message",
+        }
     for omission in found.omissions:
         part = f"{omission.path} = {omission.text}" if omission.path else omission.text
         more = f", and {omission.part_count - 1} more" if omission.part_count > 1 else ""

@@ -119,6 +119,7 @@ async def reading_mqtt(subscriber: Subscriber | None, core: NodeCore, node: Node
         return
     recorder = subscriber.recorder
     node.other_problems += (subscriber.describe, recorder.set_aside.describe, recorder.silent.describe)
+    node.other_problems += (recorder.stale.describe, recorder.mixed.describe)
     task = asyncio.create_task(subscriber.run(), name="mqtt")
     try:
         yield

@@ -67,6 +67,29 @@ def test_preview_shows_all_that_is_not_stored(topic: str, payload: str, remarks:
     assert [row["remark"] for row in rows][-len(remarks) :] == remarks
 
 
+@pytest.mark.parametrize(
+    ("time", "source", "remark"),
+    [
+        ('"ts":1767607190', "message", ""),
+        (
+            '"ts":1867607190',
+            "arrival",
+            "the time is not used, it is over five minutes ahead: ts = 1867607190",
+        ),
+        ('"tst":12', "arrival", "the time is not used, it is before 2025: tst = 12"),
+        ('"time":"2030-01-01T00:00:00Z"', "arrival", "the time is not used, it is over five minutes ahead"),
+        ('"Time":"2026-01-05T10:00:00"', "arrival", "the time is not used, it has no zone"),
+        ('"last_seen":"today"', "arrival", "the time is not used, it is unreadable"),
+    ],
+)
+def test_preview_shows_the_time_and_where_it_comes_from(time: str, source: str, remark: str) -> None:
+    now_ns = 1_767_607_200 * 10**9
+    value, *others = rows_of(Arrival(1, 0, "a", f'{{"v":1,{time}}}'.encode()), now_ns, Filters(["#"]))
+    assert value["time_from"] == source
+    assert str(value["time"]).startswith("2026-01-05T09:59:50" if source == "message" else "2026-01-05T10:00")
+    assert [str(row["remark"])[: len(remark)] for row in others] == ([remark] if remark else [])
+
+
 def test_topics_in_the_environment_are_separated_by_commas() -> None:
     config = configured(url="mqtt://broker.local", topics="zigbee2mqtt/+, tele/+/SENSOR")
     assert config.mqtt.topics == ("zigbee2mqtt/+", "tele/+/SENSOR")

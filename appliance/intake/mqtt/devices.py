@@ -19,6 +19,16 @@ _RTL_433: Final = re.compile(r"rtl[_-]?433", re.IGNORECASE)
 _RTL_433_KEYS: Final = ("mic", "battery_ok", "temperature_C", "temperature_F")
 _DOMOTICZ_KEYS: Final = ("nvalue", "svalue", "svalue1")
 _THEENGS: Final = "/BTtoMQTT/"
+_RTLAMR_TYPES: Final = ("SCM", "SCM+", "IDM", "NetIDM", "R900", "R900BCD")
+_RTLAMR_IDS: Final = ("ID", "EndpointID", "ERTSerialNumber")
+_WMBUS_ID: Final = re.compile(r"[0-9a-fA-F]{8}")
+
+_DEVICE_KEYS: Final = frozenset((
+    "addr", "address", "chipid", "deveui", "device", "deviceid", "devid", "endpointid", "ertserialnumber", "id",
+    "idx", "ieeeaddr", "imei", "mac", "macaddress", "meterid", "model", "nodeid", "sensor", "sensorid", "serial",
+    "serialno", "serialnr", "serialnumber", "sn",
+))  # fmt: skip
+"""Keys that name the sender of a message, as `_plain` spells them."""
 
 _SEPARATORS: Final = re.compile(r"[\W_]+")
 _WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+")
@@ -48,13 +58,40 @@ def device_of(topic: str, content: Mapping[str, object]) -> Device | None:
     if is_domoticz(topic, content):
         idx = _text(content["idx"])
         return None if idx in topic.split("/") else Device(idx, ("idx",), is_certain=True)
-    parts = {key: text for key in ("model", "id", "channel") if (text := _text(content.get(key)))}
-    if "model" not in parts or _THEENGS in topic:
+    keys = {"model": "model", "id": "id" if "id" in content else "ERTSerialNumber", "channel": "channel"}
+    parts = {part: text for part, key in keys.items() if (text := _text(content.get(key)))}
+    if _THEENGS in topic:
         return None
+    if "model" not in parts:
+        return _meter_of(topic, content)
     is_certain = bool(_RTL_433.search(topic)) or any(key in content for key in _RTL_433_KEYS)
     if (len(parts) == 1 and not is_certain) or _is_named(_RTL_433.sub("", topic), parts):
         return None
-    return Device("/".join(parts.values()), tuple(parts), is_certain)
+    return Device("/".join(parts.values()), tuple(keys[part] for part in parts), is_certain)
+
+
+def _meter_of(topic: str, content: Mapping[str, object]) -> Device | None:
+    """Return the meter in a message of rtlamr or wmbusmeters. Both can also be set to send only one meter."""
+    message = content.get("Message")
+    if content.get("Type") in _RTLAMR_TYPES and isinstance(message, tuple):
+        inner = dict(message)
+        key = next((key for key in _RTLAMR_IDS if key in inner), _RTLAMR_IDS[0])
+        keys = "Type", f"Message.{key}"
+        model, own = _text(content["Type"]), _text(inner.get(key))
+    else:
+        keys = "meter", "id"
+        model, own = _text(content.get("meter")), _text(content.get("id"))
+        name = _plain(_text(content.get("name")))
+        if not _WMBUS_ID.fullmatch(own) or (name and name in map(_plain, topic.split("/"))):
+            return None
+    if not model or not own or _is_named(topic, {"model": model, "id": own}):
+        return None
+    return Device(f"{model}/{own}", keys, is_certain=False)
+
+
+def sender_of(key: str, value: object) -> str:
+    """Return the value as text if its key names the sender of a message, else an empty text."""
+    return _text(value) if len(key) <= _KEY_END_CHARACTERS and _plain(key) in _DEVICE_KEYS else ""
 
 
 def is_domoticz(topic: str, content: Mapping[str, object]) -> bool:

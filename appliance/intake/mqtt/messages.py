@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from appliance.intake import left_out
 from appliance.intake.line_protocol import LineReader
 from appliance.intake.mqtt import lenient_json
-from appliance.intake.mqtt.devices import device_of, is_domoticz, is_identifier
+from appliance.intake.mqtt.devices import device_of, is_domoticz, is_identifier, sender_of
 from appliance.intake.mqtt.payload_times import is_plausible, own_time, unit_ns
 from appliance.intake.mqtt.topics import COMMAND, Filters
 from appliance.intake.series_cache import Series, SeriesCache
@@ -36,6 +36,16 @@ VALUE: Final = "value"
 """The metric of a value whose topic names none."""
 
 IDENTIFIER: Final = "an identifier"
+IDENTIFIERS_MAX: Final = 8
+
+_CLOSE: Final = "close"
+"""The word of the first Shellys for `closed`."""
+
+_NO_VALUE: Final = frozenset(("", "unavailable", "unknown", "none", "null", "nan", "-nan", "inf", "-inf"))
+"""Words by which a device says that it has no value now."""
+
+_CODE: Final = re.compile(r"0\d++|\d++[eE]\d++", re.ASCII)
+"""Text that reads as a number, but is more likely hexadecimal or base64."""
 
 # No group is possessive: Python 3.11.2 matches such groups wrongly.
 _NUMBER: Final = re.compile(r"[+-]?(?:\d++(?:\.\d*+)?|\.\d++)(?:[eE][+-]?\d++)?", re.ASCII)
@@ -80,6 +90,11 @@ class Found:
     values: list[Value] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
     omissions: list[Omission] = field(default_factory=list)
+    words: list[tuple[Series, str]] = field(default_factory=list)
+    """Series that exist, with the text that they got in place of a number."""
+
+    identifiers: list[tuple[str, str]] = field(default_factory=list)
+    """Paths and values that name the sender, and are no part of the sensor's name."""
 
     def leave_out(self, reason: str, path: str, value: object, remark: str, count: int = 1) -> None:
         self.counts[reason] += count
@@ -118,6 +133,9 @@ class MessageReader:
         self._filters = filters
         self._exists = exists
         self._other_content = ""
+        self._is_json = False
+        self._unusable_times: dict[str, str] = {}
+        self._words: list[_Leaf] = []
         self.found = Found()
 
     def read(self) -> Steps:
@@ -159,6 +177,7 @@ class MessageReader:
         content: object = text
         try:
             content = yield from lenient_json.parse(text)
+            self._is_json = True
         except ValueError:
             if text.startswith("{"):
                 raise MessageRefused("it is not valid JSON") from None
@@ -186,7 +205,7 @@ class MessageReader:
 
     def _read_object(self, members: lenient_json.Members) -> Steps:
         content = dict(members)
-        time_ns, time_keys = own_time(content, self._now_ns)
+        time_ns, time_keys, self._unusable_times = own_time(content, self._now_ns)
         device = device_of(self._topic, content)
         if is_domoticz(self._topic, content):
             if content.get("command", "udevice") != "udevice":
@@ -222,13 +241,16 @@ class MessageReader:
         required: list[_Leaf] = []
         optional: list[_Leaf] = []
         optional_count = 0
+        self._words = []
         for leaf in _leaves(path, content):
             if leaf is None:
                 yield
-            elif leaf.value is None or leaf.value == "" or (unwanted and leaf.path in unwanted):
                 continue
-            elif _number(leaf) is None:
-                self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, "text is not stored")
+            if leaf.value is None or leaf.value == "" or (unwanted and leaf.path in unwanted):
+                continue
+            self._note_sender(leaf)
+            if _number(leaf) is None:
+                self._leave_out_text(leaf)
             elif leaf.is_optional:
                 optional_count += 1
                 if optional_count <= VALUES_MAX:
@@ -243,6 +265,24 @@ class MessageReader:
         self.found.leave_out(left_out.REFUSED, optional[0].path, optional[0].value, remark, optional_count)
         return required
 
+    def _note_sender(self, leaf: _Leaf) -> None:
+        """Keep a leaf that names the sender. One in a list names something else, such as a gateway."""
+        if leaf.is_optional or len(self.found.identifiers) >= IDENTIFIERS_MAX:
+            return
+        if sender := sender_of(leaf.key, leaf.value):
+            self.found.identifiers.append((leaf.path, sender))
+
+    def _leave_out_text(self, leaf: _Leaf) -> None:
+        remark = self._time_remark(leaf) or "text is not stored"
+        self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, remark)
+        is_word = isinstance(leaf.value, str) and leaf.value.strip().lower() not in _NO_VALUE
+        if is_word and len(self._words) < VALUES_MAX:
+            self._words.append(leaf)
+
+    def _time_remark(self, leaf: _Leaf) -> str:
+        reason = self._unusable_times.get(leaf.path)
+        return f"the time is not used, {reason}" if reason else ""
+
     def _take(self, sensor: str, leaves: list[_Leaf], time_ns: int | None) -> Steps:
         """Make values of leaves that hold numbers. Of two with one name, the last counts."""
         taken: dict[Series, Value] = {}
@@ -250,18 +290,36 @@ class MessageReader:
             series = sensor, metric_name(leaf.path or VALUE)
             number = _number(leaf)
             assert number is not None
-            if self._is_wanted(series, leaf.value, self._other_content or self._identifier(leaf)):
+            if self._is_reading(series, leaf):
                 if earlier := taken.get(series):
                     remark = "not stored: a later value has the same name"
                     self.found.leave_out(left_out.REFUSED, leaf.path, earlier.number, remark)
                 taken[series] = Value(series, number, time_ns)
             yield
         self.found.values += taken.values()
+        for leaf in self._words:
+            if self._exists(series := (sensor, metric_name(leaf.path or VALUE))):
+                self.found.words.append((series, _example(str(leaf.value))))
+            yield
+
+    def _is_reading(self, series: Series, leaf: _Leaf) -> bool:
+        """Return whether a leaf that holds a number is stored, and count it if not."""
+        if (remark := self._time_remark(leaf)) and not self._exists(series):
+            self.found.leave_out(left_out.METADATA, leaf.path, leaf.value, remark)
+            return False
+        if not self._is_wanted(series, leaf.value, self._other_content or self._identifier(leaf)):
+            return False
+        is_code = self._is_json and isinstance(leaf.value, str) and _CODE.fullmatch(leaf.value.strip())
+        if is_code and not self._exists(series):
+            remark = "text like a code is not stored, unless its series exists"
+            self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, remark)
+            return False
+        return True
 
     def _identifier(self, leaf: _Leaf) -> str:
         """Return IDENTIFIER if the leaf is one that no filter asks for, else an empty text."""
         value = leaf.value
-        if isinstance(value, bool) or (isinstance(value, str) and switch_value(value) is not None):
+        if isinstance(value, bool) or (isinstance(value, str) and _switch(value) is not None):
             return ""
         last_level = self._topic.rpartition("/")[2]
         # Victron names the value in the topic, and sends {"value": ...}.
@@ -369,6 +427,10 @@ def _number(leaf: _Leaf) -> float | None:
     if isinstance(value, str):
         text = value.strip()
         if not _NUMBER.fullmatch(text):
-            return None if leaf.is_optional and not leaf.key else switch_value(text)
+            return None if leaf.is_optional and not leaf.key else _switch(text)
         value = float(text)
     return value if isinstance(value, float) and math.isfinite(value) else None
+
+
+def _switch(text: str) -> float | None:
+    return 0.0 if text.strip().lower() == _CLOSE else switch_value(text)

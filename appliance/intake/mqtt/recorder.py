@@ -18,7 +18,7 @@ from appliance.intake import port
 from appliance.intake.left_out import REFUSED, UNREADABLE, LeftOut
 from appliance.intake.mqtt.inbox import Arrival
 from appliance.intake.mqtt.messages import EXAMPLE_CHARACTERS_MAX, Found, MessageReader, MessageRefused
-from appliance.intake.mqtt.problems import SetAsideTopics, SilentFilters
+from appliance.intake.mqtt.problems import MixedSensors, SetAsideTopics, SilentFilters, StaleSeries
 from appliance.intake.mqtt.reading_times import ArrivalTimes, OwnTimes, Reading
 from appliance.intake.mqtt.topics import Filters
 from appliance.intake.operations import Columns
@@ -86,11 +86,14 @@ class Recorder:
         self._new_series_count = 0
         self.set_aside = SetAsideTopics()
         self.silent = SilentFilters(topics)
+        self.stale = StaleSeries()
+        self.mixed = MixedSensors()
 
     def forget(self) -> None:
         """Forget the earlier messages, because another node reads the next ones."""
         self._arrival_times = ArrivalTimes()
         self._own_times = OwnTimes(self._newest, self._number_at)
+        self.stale.clear()
 
     async def record(self, arrivals: Sequence[Arrival]) -> None:
         """Store the values of messages. Raises NotApplied if the node's clock is not set."""
@@ -127,19 +130,24 @@ class Recorder:
             self.set_aside.add(arrival.topic, str(error))
             return
         self._count_omissions(topic, reader.found)
+        for spelled, word in reader.found.words:
+            self.stale.add(kept_name(self._node.state.keeps_spelling, *spelled), word)
+        if reader.found.values:
+            for path, identifier in reader.found.identifiers:
+                self.mixed.hear(reader.found.values[0].series[0], path, identifier)
         earlier: Counter[Series] = Counter()
         for spelled, number, own_ns in reader.found.values:
             series = kept_name(self._node.state.keeps_spelling, *spelled)
             if not self._has_space_for(series):
                 continue
-            time_ns: int | None = arrival_ns + earlier[series]
-            if own_ns is not None:
-                time_ns = await self._own_times.time_of(
-                    series,
-                    Reading(own_ns, number),
-                    arrival_ns + earlier[series],
-                    is_repeated=arrival.is_repeated,
-                )
+            self.stale.remove(series)
+            at_ns = arrival_ns + earlier[series]
+            time_ns: int | None
+            if own_ns is None:
+                time_ns = self._own_times.time_without_own(series, at_ns, is_repeated=arrival.is_repeated)
+            else:
+                own = Reading(own_ns, number)
+                time_ns = await self._own_times.time_of(series, own, at_ns, is_repeated=arrival.is_repeated)
             earlier[series] += 1
             if time_ns is not None:
                 self._pending.setdefault(series, {})[time_ns] = number
@@ -155,7 +163,8 @@ class Recorder:
 
     def _exists(self, spelled: Series) -> bool:
         state = self._node.state
-        return state.find_series(*kept_name(state.keeps_spelling, *spelled)) is not None
+        series = kept_name(state.keeps_spelling, *spelled)
+        return series in self._pending or state.find_series(*series) is not None
 
     def _has_space_for(self, series: Series) -> bool:
         """Return whether the series exists or may be created. Count its value if not."""

@@ -10,7 +10,7 @@ import pytest
 from appliance.intake.left_out import LeftOut
 from appliance.intake.mqtt import lenient_json
 from appliance.intake.mqtt.inbox import Arrival
-from appliance.intake.mqtt.problems import SHOWN_S, SILENT_AFTER_S, SetAsideTopics, SilentFilters
+from appliance.intake.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
 from appliance.intake.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
 from appliance.intake.mqtt.recorder import PENDING_VALUES_MAX
 from tests.intake.fake_node import NOW_NS
@@ -26,6 +26,10 @@ def message(topic: str, content: object, mid: int = 1) -> Arrival:
 
 def power(watts: int, time_ns: int) -> Arrival:
     return message("pump", {"power": watts, "last_seen": time_ns // 1_000_000})
+
+
+def earlier(arrival: Arrival, seconds: int, since: Arrival | None = None) -> Arrival:
+    return replace(arrival, monotonic_ns=(since or arrival).monotonic_ns - seconds * SECOND_NS)
 
 
 async def recorded(node: FakeNode, *arrivals: Arrival) -> LeftOut:
@@ -51,7 +55,53 @@ async def test_a_time_that_stands_still_loses_no_changed_value(how: str, seen_ns
     readings = node.readings("pump", "power")
     assert [value for _, value in readings] == sent
     assert readings[0][0] == seen_ns
-    assert readings[1][0] >= NOW_NS
+
+
+async def test_a_value_that_comes_long_after_its_time_was_first_named_gets_its_arrival() -> None:
+    node = FakeNode()
+    await recorded(node, earlier(power(5, YESTERDAY_NS), 60), power(900, YESTERDAY_NS))
+    assert node.readings("pump", "power")[1][0] > NOW_NS - 30 * SECOND_NS
+
+
+@pytest.mark.parametrize("seen_ns", [YESTERDAY_NS, NOW_NS - 30 * SECOND_NS, NOW_NS + 200 * SECOND_NS])
+@pytest.mark.parametrize("pause_s", [0, 4])
+@pytest.mark.parametrize("seconds", [(0, 0, 2), (0, 0, 0, 1, 1, 2), (0, 1, 0, 2, 3)])
+async def test_a_repeated_time_keeps_the_order(seen_ns: int, pause_s: int, seconds: tuple[int, ...]) -> None:
+    node = FakeNode()
+    arrivals = [
+        earlier(power(index % 2, seen_ns + second * SECOND_NS), (len(seconds) - index) * pause_s)
+        for index, second in enumerate(seconds)
+    ]
+    if seconds[2] < seconds[1]:
+        arrivals[2] = replace(arrivals[2], payload=power(7, seen_ns).payload)
+    await recorded(node, *arrivals)
+    sent = [json.loads(arrival.payload)["power"] for arrival in arrivals]
+    assert [value for _, value in node.readings("pump", "power")] == sent
+
+
+@pytest.mark.parametrize("first_again", range(4))
+async def test_a_backlog_with_a_repeated_time_keeps_its_times_and_counts_once(first_again: int) -> None:
+    node = FakeNode()
+    later_ns = YESTERDAY_NS + SECOND_NS
+    arrivals = [*(power(watts, YESTERDAY_NS) for watts in (0, 1, 0)), power(1, later_ns)]
+    await recorded(node, *(earlier(arrival, 0, since=arrivals[0]) for arrival in arrivals))
+    await recorded(node, *(replace(arrival, is_repeated=True) for arrival in arrivals[first_again:]))
+    expected = [(YESTERDAY_NS, 0), (YESTERDAY_NS + 1, 1), (YESTERDAY_NS + 2, 0), (later_ns, 1)]
+    assert node.readings("pump", "power") == expected
+
+
+@pytest.mark.parametrize("ahead_s", [-10, 200])
+async def test_messages_with_and_without_a_time_keep_their_order(ahead_s: int) -> None:
+    node = FakeNode()
+    seen_ns = NOW_NS + ahead_s * SECOND_NS
+    await recorded(node, power(1, seen_ns), message("pump", {"power": 2}), power(3, seen_ns + SECOND_NS))
+    assert [value for _, value in node.readings("pump", "power")] == [1, 2, 3]
+
+
+async def test_a_message_is_no_repetition_after_one_without_a_time() -> None:
+    node = FakeNode()
+    await recorded(node, power(1, YESTERDAY_NS), message("pump", {"power": 2}), power(1, YESTERDAY_NS))
+    assert [value for _, value in node.readings("pump", "power")] == [1, 2, 1]
 
 
 async def test_a_message_that_repeats_time_and_value_counts_once() -> None:
@@ -90,6 +140,8 @@ async def test_lines_of_one_series_without_times_are_all_stored() -> None:
         ("lamp/set", {"level": 7}, "level"),
         ("plug", {"id": 7}, "id"),
         ("plug", {"timestamp": NOW_NS // SECOND_NS}, "timestamp"),
+        ("plug", {"ts": 12}, "ts"),
+        ("gas", {"meter": "izar", "id": "2124244d", "total_m3": 7}, "total_m3"),
         ("attic", {"model": "BME280", "id": "x", "t": 7}, "t"),
     ],
 )
@@ -108,6 +160,57 @@ async def test_a_series_in_which_rtl_433_mixed_its_devices_does_not_go_on() -> N
     await recorded(node, message("rtl_433/events", {"model": "X", "id": 11, "t": 2}))
     assert node.state.series_count == 2
     assert len(node.readings("rtl_433/events", "t")) == len(node.readings("rtl_433/events/X/11", "t")) == 1
+
+
+async def test_text_like_a_code_is_a_number_if_its_series_exists() -> None:
+    node = FakeNode()
+    await recorded(node, message("meter", {"total": "12"}))
+    await recorded(node, message("meter", {"total": "0013"}))
+    assert [value for _, value in node.readings("meter", "total")] == [12, 13]
+
+
+async def test_the_status_names_a_series_whose_last_value_was_a_word() -> None:
+    recorder = recorder_for(FakeNode(), LeftOut(), ["#"])
+
+    async def problem_after(*modes: str) -> str:
+        await recorder.record([message("valve", {"mode": mode, "name": "hall"}) for mode in modes])
+        return recorder.stale.describe()
+
+    assert "'valve/mode' got 'heat'" in await problem_after("off", "heat")
+    assert not await problem_after("off", "unavailable", "Unknown", "", "nan")
+    assert "'valve/mode' got 'auto'" in await problem_after("auto")
+    recorder.forget()
+    assert not recorder.stale.describe()
+
+
+async def test_the_status_names_few_of_many_series_that_got_a_word() -> None:
+    recorder = recorder_for(FakeNode(), LeftOut(), ["#"])
+    for word in ("on", "\x1b" + "x" * 1_000):
+        await recorder.record([message(f"valve/{each}", word) for each in range(STALE_MAX + 1)])
+    problem = recorder.stale.describe()
+    assert problem.endswith(f"and {STALE_MAX - 3} more")
+    assert problem.isprintable()
+    assert len(problem) < 700
+
+
+@pytest.mark.parametrize(
+    ("template", "ids", "expected"),
+    [
+        ('{"id":"%s","t":1}', "aba", "'in' (by 'id')"),
+        ('{"meter":{"SerialNumber":%s,"t":1}}', "1231", "'in' (by 'meter.SerialNumber')"),
+        ('{"id":"%s","t":1}', "aabb", ""),
+        ('{"id":"%s","t":1}', "abcdefghijklmnopqrstuvwxyza", ""),
+        ('{"id":"%s"}', "aba", ""),
+        ('{"model":"X","id":1%s,"t":1}', "121", ""),
+        ('{"gateways":[{"id":"%s"}],"t":1}', "aba", ""),
+    ],
+)
+async def test_the_status_names_a_sensor_in_which_devices_take_turns(
+    template: str, ids: str, expected: str
+) -> None:
+    recorder = recorder_for(FakeNode(), LeftOut(), ["#"])
+    await recorder.record([message("in", template % each) for each in ids])
+    assert recorder.mixed.describe().partition("one sensor: ")[2] == expected
 
 
 async def test_a_large_batch_is_stored_in_parts() -> None:
