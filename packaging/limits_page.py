@@ -49,7 +49,10 @@ ROWS: Final = (
     ("Tokens", f"{limits.TOKENS_MAX:,}, with {limits.SCOPES_MAX} globs of a kind each"),
     ("Open invites", f"{limits.INVITES_MAX}, for {limits.INVITE_TTL_S_MAX // 86_400} days at most"),
     ("Watches on a node", f"{limits.WATCHERS_MAX:,}"),
-    ("Queries at a time on a node", f"{limits.SCANS_MAX}; others wait for 2 s"),
+    (
+        "Queries at a time on a node",
+        f"{limits.SCANS_MAX}; others wait for 2 s. [InfluxQL](http-api.md#influxql) has limits of its own",
+    ),
     (
         "Numbered writes that are known to be repeated",
         f"the last {limits.PRODUCER_WINDOW:,} of each of {limits.PRODUCERS_MAX:,} producers",

@@ -13,7 +13,7 @@ from appliance.node.budget import Budget, Limit, Reservation
 TIME_S: Final = 120
 """Two years of a hundred sensors take a Pi less than a minute."""
 
-MEMORY_BYTES: Final = 96 * MIB
+MEMORY_BYTES: Final = 64 * MIB
 """The memory of all queries together, with the answers that wait for their clients. The largest statement fits."""
 
 ROWS_MAX: Final = 100_000

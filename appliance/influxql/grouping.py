@@ -74,7 +74,7 @@ class Members:
     async def read(
         self, spec: QuerySpec, fields: frozenset[str], keep: Callable[[Member, QueryChunk], int]
     ) -> None:
-        """Give each part of a query's result to `keep`, in another thread. `keep` returns how many values it kept."""
+        """Give each part of a result to `keep`, in another thread. `keep` returns how many more values it holds."""
         await self._read(spec, self._series_of(fields), keep)
 
     async def read_ends(

@@ -8,10 +8,13 @@ from __future__ import annotations
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from itertools import groupby, islice
 from math import isfinite
 from operator import itemgetter
 from typing import Final
+
+import numpy as np
 
 from appliance.influxql.costs import ROWS_MAX, STEPS, check_size
 from appliance.influxql.grouping import Group, Member, Members
@@ -23,6 +26,9 @@ from appliance.node.budget import Budget
 from appliance.state import QueryChunk, QuerySpec
 
 SECOND_NS: Final = 1_000_000_000
+
+TRIM_FROM: Final = 10_000
+"""The readings beyond twice the LIMIT that a field may hold before the surplus is dropped."""
 
 READINGS_AT_ONCE: Final = 64
 """The readings of each series that are Python objects at a time."""
@@ -46,6 +52,7 @@ async def select_readings(
     limit = min(statement.row_limit or ROWS_MAX, ROWS_MAX) + 1
     found: dict[Group, Readings] = {}
     counts: Counter[str] = Counter()
+    held_counts: Counter[Member] = Counter()
 
     def keep(member: Member, chunk: QueryChunk) -> int:
         series = chunk.sensor, chunk.metric, member.field
@@ -54,6 +61,11 @@ async def select_readings(
             # Each reading of a field is a row of its own.
             counts[member.field] += len(chunk.times)
             check_size(counts[member.field], 1 + len(statement.items))
+        held_counts[member] += len(chunk.times)
+        if not has_changes and held_counts[member] > 2 * limit + TRIM_FROM:
+            dropped = _trim(found[member.group], member.field, limit, newest_first=statement.newest_first)
+            held_counts[member] -= dropped
+            return len(chunk.times) - dropped
         return len(chunk.times)
 
     spec = QuerySpec(
@@ -66,6 +78,24 @@ async def select_readings(
     )
     await members.read(spec, frozenset(item.field for item in statement.items), keep)
     return _tables(statement, found, write_time, budget, _changes if has_changes else _values)
+
+
+def _trim(readings: Readings, field: str, limit: int, *, newest_first: bool) -> int:
+    """Drop the readings of a field that come after its first `limit` rows. Return their number."""
+    held = [chunks for (_, _, its_field), chunks in readings.items() if its_field == field]
+    times = np.concatenate([chunk.times for chunks in held for chunk in chunks])
+    place = len(times) - limit if newest_first else limit - 1
+    last = np.partition(times, place)[place]
+    kept_count = 0
+    for chunks in held:
+        masks = [chunk.times >= last if newest_first else chunk.times <= last for chunk in chunks]
+        chunks[:] = [
+            replace(chunk, times=chunk.times[mask], values=chunk.values[mask])
+            for chunk, mask in zip(chunks, masks, strict=True)
+            if mask.any()
+        ]
+        kept_count += sum(len(chunk.times) for chunk in chunks)
+    return len(times) - kept_count
 
 
 def _tables(

@@ -7,8 +7,10 @@ import operator
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
+import numpy as np
+
 from appliance.influxql.statements import Arithmetic, Calculation, Transform
-from appliance.influxql.windows import Value
+from appliance.influxql.windows import Filled, Times, Value
 from appliance.node.budget import Budget
 
 
@@ -45,6 +47,19 @@ class Changes:
         if self._unit_ns is not None:
             change = change / (abs(time - before[0]) / self._unit_ns)
         return change if change >= 0 or self._takes_negative else None
+
+
+def changes_of(labels: Times, column: Filled, how: Transform, unit_ns: int) -> Filled:
+    """Return what Changes gives for a whole column of windows."""
+    places = np.flatnonzero(column.is_known)
+    with np.errstate(all="ignore"):
+        changes = np.diff(column.values[places])
+        if how.endswith("derivative"):
+            changes = changes / (np.abs(np.diff(labels[places])) / unit_ns)
+    result = Filled(np.zeros(len(labels), changes.dtype), np.zeros(len(labels), bool))
+    result.values[places[1:]] = changes
+    result.is_known[places[1:]] = changes >= 0 if how.startswith("non_negative") else True
+    return result
 
 
 def calculate(column: Sequence[Value], calculations: Iterable[Calculation], budget: Budget) -> list[Value]:

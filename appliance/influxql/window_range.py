@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from itertools import islice
+
+import numpy as np
 
 from appliance.calendar_windows import CalendarWindows, Step, find_zone
 from appliance.influxql.costs import ROWS_MAX, check_size
 from appliance.influxql.statements import EARLIEST_NS, LATEST_NS, Select
+from appliance.influxql.windows import Times
 from appliance.state import Aggregation, QuerySpec
 
 
@@ -43,15 +46,18 @@ class WindowRange:
             calendar=self.calendar if aggregations else None,
         )
 
-    def is_asked(self, label: int) -> bool:
-        """Return whether a window is in this range."""
+    def among(self, labels: Times) -> Times:
+        """Return those windows that are in this range."""
+        if not self.width_ns:
+            return labels
         start_ns = EARLIEST_NS if self.start_ns is None else self.start_ns
-        return not self.width_ns or start_ns - self.width_ns < label < self.end_ns
+        return labels[(labels >= max(start_ns - self.width_ns + 1, EARLIEST_NS)) & (labels < self.end_ns)]
 
-    def labels(self, first_known_ns: int) -> Sequence[int]:
+    def labels(self, first_known_ns: int) -> Times:
         """Return the start of each window. A range without a start begins at the first window with readings."""
         start_ns = first_known_ns if self.start_ns is None else self.start_ns
         check_size((self.end_ns - start_ns) // self.width_ns, 1)
-        if self.calendar is None:
-            return range(start_ns // self.width_ns * self.width_ns, self.end_ns, self.width_ns)
-        return list(islice(self.calendar.begins(start_ns, self.end_ns - 1), 2 * ROWS_MAX))
+        begins: Iterable[int] = range(start_ns // self.width_ns * self.width_ns, self.end_ns, self.width_ns)
+        if self.calendar is not None:
+            begins = islice(self.calendar.begins(start_ns, self.end_ns - 1), 2 * ROWS_MAX)
+        return np.fromiter((max(begin, EARLIEST_NS) for begin in begins), np.int64)

@@ -1,31 +1,34 @@
 """Makes tables of the aggregates that were read: fills the windows, and computes changes and arithmetic.
 
-Invariant: the values of one group are Python objects at a time, and are counted and reserved before they are made.
+Invariant: the windows of a group are counted, and their memory is reserved, before they are filled. Values stay in
+columns until their rows are encoded.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from functools import reduce
-from math import isfinite
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from appliance.influxql.costs import STEPS, check_size
 from appliance.influxql.grouping import Group
-from appliance.influxql.results import Table
+from appliance.influxql.results import VALUES_AT_ONCE, Row, Table
 from appliance.influxql.statements import Aggregate, Item, Select
-from appliance.influxql.transforming import Changes, calculate
+from appliance.influxql.transforming import calculate, changes_of
 from appliance.influxql.window_range import WindowRange
-from appliance.influxql.windows import Column, Times, Value, fill
+from appliance.influxql.windows import Column, Filled, Times, fill
 from appliance.node.budget import Budget, Reservation
 
-VALUE_BYTES: Final = 32
-"""The memory of a number in a list."""
+VALUE_BYTES: Final = 9
+"""The memory of a value in a column."""
 
-WINDOW_BYTES: Final = 200
+WINDOW_BYTES: Final = 64
 """The memory for each window while one column is computed."""
+
+_NO_TIMES: Final[Times] = np.empty(0, np.int64)
+_NO_VALUES: Final = _NO_TIMES, _NO_TIMES
 
 Wanted = tuple[str, Aggregate]
 """A field and its aggregate."""
@@ -44,13 +47,6 @@ class Part(NamedTuple):
     found: Found
 
 
-class _Filled(NamedTuple):
-    """The values of a column, and the starts of their windows."""
-
-    labels: Sequence[int]
-    values: list[Value]
-
-
 def window_tables(
     statement: Select,
     asked: WindowRange,
@@ -67,12 +63,10 @@ def window_tables(
             columns = _GroupColumns(statement, whole_fields, budget, memory)
             for part in parts:
                 columns.add(part, part.found.pop(group, {}))
-            labels = sorted(filter(asked.is_asked, columns.labels), reverse=statement.newest_first)
+            labels = asked.among(columns.labels)
             row_count += len(labels)
             check_size(row_count, len(names))
-            labels = labels[: statement.row_limit]
-            rows = zip(map(write_time, labels), *columns.finish(labels), strict=True)
-            yield Table(group[0], names, rows, dict(group[1]))
+            yield Table(group[0], names, columns.rows(labels, write_time), dict(group[1]))
 
 
 class _GroupColumns:
@@ -85,86 +79,101 @@ class _GroupColumns:
         self._whole_fields = whole_fields
         self._budget = budget
         self._memory = memory
-        self._columns = [_Filled((), [])] * len(statement.items)
-        self.labels: set[int] = set()
-        """The windows in which a column has a value or a gap. A missing change is neither."""
+        self._order = slice(None, None, -1 if statement.newest_first else 1)
+        """It turns rising times into the order of the answer, and back."""
+
+        self._columns: list[tuple[Times, Filled] | None] = [None] * len(statement.items)
+        """The windows and values of each item, in the order of the answer."""
+
+        self.labels = _NO_TIMES
+        """The windows in which a column has a value or a gap, rising. A missing change is neither."""
 
     def add(self, part: Part, figures: Figures) -> None:
         """Compute the value of the part's items in each window, or their changes."""
         if not figures:
             return
-        statement = self._statement
         items = {
             place: item
-            for place, item in enumerate(statement.items)
+            for place, item in enumerate(self._statement.items)
             if bool(item.transform) is part.is_for_changes
         }
-        labels = self._labels(part, figures, sum(1 + len(item.calculations) for item in items.values()))
-        self._memory.add(len(labels) * len(items) * VALUE_BYTES)
+        labels = _union(times for times, _ in self._budget.checked(figures.values()))
+        if self._statement.fill != "none" and part.windows.width_ns:
+            labels = part.windows.labels(int(labels[0]))
+        if not part.is_for_changes:
+            check_size(len(labels), 1 + len(self._statement.items))
+        self._budget.charge(STEPS, len(labels) * sum(1 + len(item.calculations) for item in items.values()))
+        self._memory.add(len(labels) * (WINDOW_BYTES + len(items) * VALUE_BYTES))
+        labels = labels[self._order]
+        has_row = np.full(len(labels), not part.is_for_changes)
         for place, item in self._budget.checked(items.items()):
-            values = self._values(item, figures, labels)
+            column = self._aggregates(item, figures, labels)
             if item.transform:
-                changes = Changes(item.transform, item.unit_ns or part.windows.width_ns)
-                values = list(map(changes.step, labels, values))
-                self.labels.update(
-                    label for label, value in zip(labels, values, strict=True) if value is not None
-                )
-            self._columns[place] = _Filled(labels, values)
-        if not part.is_for_changes:
-            self.labels.update(labels)
+                column = changes_of(labels, column, item.transform, item.unit_ns or part.windows.width_ns)
+                has_row |= column.is_known
+            self._columns[place] = labels, column
+        self.labels = _union((self.labels, labels[has_row][self._order]))
 
-    def _labels(self, part: Part, figures: Figures, steps_per_window: int) -> Sequence[int]:
-        """Return the starts of a part's windows in the order of the answer, after the budget has allowed them."""
-        statement = self._statement
-        known = reduce(_union, (times for times, _ in self._budget.checked(figures.values())))
-        is_sparse = statement.fill == "none" or not part.windows.width_ns
-        labels = None if is_sparse else part.windows.labels(int(known[0]))
-        count = len(known if labels is None else labels)
-        if not part.is_for_changes:
-            check_size(count, 1 + len(statement.items))
-        self._budget.charge(STEPS, count * steps_per_window)
-        self._memory.add(count * WINDOW_BYTES)
-        ordered: Sequence[int] = known.tolist() if labels is None else labels
-        return ordered[::-1] if statement.newest_first else ordered
-
-    def _values(self, item: Item, figures: Figures, labels: Sequence[int]) -> list[Value]:
+    def _aggregates(self, item: Item, figures: Figures, labels: Times) -> Filled:
         """Return an aggregate for each window. One that JSON cannot hold counts as missing."""
         assert item.aggregate is not None
+        times, values = figures.get((item.field, item.aggregate), _NO_VALUES)
+        is_finite = np.isfinite(values)
+        times, values = times[is_finite], values[is_finite]
         is_whole = self._is_whole(item)
-        column: dict[int, Value] = {}
-        if (found := figures.get((item.field, item.aggregate))) is not None:
+        if is_whole and values.dtype.kind == "f" and (np.abs(values) < 2.0**63).all():
             # The store adds integers up as floats.
-            column = {
-                time: int(value) if is_whole else value
-                for time, value in zip(found[0].tolist(), found[1].tolist(), strict=True)
-                if isfinite(value)
-            }
-        return fill(
-            column, labels, self._statement.fill, is_count=item.aggregate == "count", is_whole=is_whole
-        )
+            values = values.astype(np.int64)
+        is_count = item.aggregate == "count"
+        return fill(times, values, labels, self._statement.fill, is_count=is_count, is_whole=is_whole)
 
     def _is_whole(self, item: Item) -> bool:
         """Return whether an aggregate is an integer, before its changes and arithmetic."""
         return item.aggregate == "count" or (item.aggregate != "mean" and item.field in self._whole_fields)
 
-    def finish(self, labels: list[int]) -> Iterator[list[Value]]:
-        """Yield the columns of the rows with these windows."""
-        how = self._statement.fill
+    def rows(self, rising: Times, write_time: Callable[[int], int | str]) -> Iterator[Row]:
+        """Yield the rows of these windows, up to the statement's LIMIT."""
+        items = self._statement.items
+        labels = rising[self._order][: self._statement.row_limit]
         self._columns.reverse()
-        for item in self._budget.checked(self._statement.items):
-            column = dict(zip(*self._columns.pop(), strict=True))
-            # If another column gives a window a row, fill() also applies to a missing change in that row.
-            if item.transform and how not in {"none", "linear"}:
-                is_whole = self._is_whole(item) and item.transform.endswith("difference")
-                values = fill(column, labels, how, is_whole=is_whole)
-            else:
-                values = list(map(column.get, labels))
-            yield calculate(values, item.calculations, self._budget)
+        columns = [self._in_rows(item, self._columns.pop(), labels) for item in self._budget.checked(items)]
+        at_once = 1 + VALUES_AT_ONCE // len(items)
+        for start in range(0, len(labels), at_once):
+            some = slice(start, start + at_once)
+            calculated = (
+                calculate(column.listed(some), item.calculations, self._budget)
+                for item, column in zip(items, columns, strict=True)
+            )
+            yield from zip(map(write_time, labels[some].tolist()), *calculated, strict=True)
+
+    def _in_rows(self, item: Item, computed: tuple[Times, Filled] | None, labels: Times) -> Filled:
+        """Return a column's values for the windows that have a row."""
+        times: Times = _NO_TIMES
+        values: Column = _NO_TIMES
+        if computed is not None:
+            own_labels, column = computed
+            is_used = column.is_known & np.isin(own_labels, labels, assume_unique=True)
+            times, values = own_labels[is_used][self._order], column.values[is_used][self._order]
+        how = self._statement.fill
+        if not item.transform or how == "linear":
+            return fill(times, values, labels, "none")
+        # If another column gives a window a row, fill() also applies to a missing change in that row.
+        return fill(
+            times,
+            values,
+            labels,
+            how,
+            is_whole=self._is_whole(item) and item.transform.endswith("difference"),
+        )
 
 
-def _union(some: Times, others: Times) -> Times:
-    """Return the times of both sorted arrays, in order and each once."""
-    if np.array_equal(some, others):
-        return some
-    times = np.sort(np.concatenate((some, others)), kind="stable")
-    return times[np.concatenate(([True], times[1:] != times[:-1]))]
+def _union(arrays: Iterable[Times]) -> Times:
+    """Return the times of rising arrays, rising and each once."""
+
+    def joined(some: Times, others: Times) -> Times:
+        if not len(some) or np.array_equal(some, others):
+            return others
+        times = np.sort(np.concatenate((some, others)), kind="stable")
+        return times[np.concatenate(([True], times[1:] != times[:-1]))]
+
+    return reduce(joined, arrays)

@@ -23,7 +23,7 @@ from appliance.state.windows import WindowGrid
 
 _ENDS: Final[frozenset[Aggregate]] = frozenset({"first", "last"})
 
-MERGE_FROM: Final = 200_000
+MERGE_FROM: Final = 100_000
 """The number of new values at which the parts of a column are merged. Merging takes several times their memory."""
 
 
@@ -95,8 +95,10 @@ async def _read_figures(members: Members, windows: WindowRange, wanted: set[Want
         column.append((times, chunk.values))
         new_counts[member, chunk.aggregation] += len(times)
         if new_counts[member, chunk.aggregation] >= MERGE_FROM:
-            column[:] = [merge(chunk.aggregation, column)]
             del new_counts[member, chunk.aggregation]
+            count = sum(len(part) for part, _ in column)
+            column[:] = [merge(chunk.aggregation, column)]
+            return len(times) + len(column[0][0]) - count
         return len(times)
 
     bases = {base for _, aggregate in wanted for base in BASES[aggregate]}
@@ -144,7 +146,9 @@ async def _read_picked(
                 count += len(column[-1].labels)
                 new_counts[member, selector] += len(column[-1].labels)
                 if new_counts[member, selector] >= MERGE_FROM:
+                    count -= sum(len(part.labels) for part in column)
                     column[:] = [pick(selector, column)]
+                    count += len(column[0].labels)
                     del new_counts[member, selector]
         return count
 

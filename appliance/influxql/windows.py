@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from itertools import pairwise
-from typing import Final
+from collections.abc import Sequence
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -34,6 +33,18 @@ Column = NDArray[np.int64] | NDArray[np.float64]
 Value = int | float | None
 
 
+class Filled(NamedTuple):
+    """A value or a gap for each of some windows."""
+
+    values: Column
+    is_known: NDArray[np.bool_]
+
+    def listed(self, some: slice = slice(None)) -> list[Value]:
+        """Return values as Python's numbers, with None for a gap."""
+        pairs = zip(self.values[some].tolist(), self.is_known[some].tolist(), strict=True)
+        return [value if is_known else None for value, is_known in pairs]
+
+
 def merge(aggregation: Aggregation, parts: Sequence[tuple[Times, Column]]) -> tuple[Times, Column]:
     """Return one value for each window of any series. parts: at least one, none of them empty."""
     times = np.concatenate([times for times, _ in parts])
@@ -55,38 +66,49 @@ def finish(aggregate: Aggregate, columns: Sequence[Column]) -> Column:
 
 
 def fill(
-    values: Mapping[int, Value],
-    labels: Sequence[int],
+    times: Times,
+    values: Column,
+    labels: Times,
     how: Fill | int | float,
     *,
     is_count: bool = False,
     is_whole: bool = False,
-) -> list[Value]:
-    """Return a value for each label.
+) -> Filled:
+    """Return a value for each label, from the values at some of them, whose `times` rise.
 
     `labels` are in the answer's order, which fill(previous) follows. With `is_whole`, only integers are filled in,
     as in InfluxDB.
     """
-    column = [values.get(label) for label in labels]
-    if how == "linear":
-        _interpolate(column, labels)
-    elif how == "previous":
-        for place in range(1, len(column)):
-            if column[place] is None:
-                column[place] = column[place - 1]
-    elif how != "none":
-        instead: Value = 0 if is_count else None
-        if isinstance(how, int | float):
-            instead = int(how) if is_whole else how
-        column = [instead if value is None else value for value in column]
-    return column
+    column = cast(Column, np.zeros(len(labels), values.dtype))
+    is_known = np.zeros(len(labels), bool)
+    if len(times):
+        places = np.minimum(np.searchsorted(times, labels), len(times) - 1)
+        column, is_known = values[places], times[places] == labels
+    if how in ("previous", "linear"):
+        before = np.maximum.accumulate(np.where(is_known, np.arange(len(labels)), -1))
+        if how == "previous":
+            return Filled(column[before], before >= 0)
+        return _interpolated(Filled(column, is_known), labels, before)
+    if isinstance(how, int | float) or (is_count and how != "none"):
+        instead = how if isinstance(how, int | float) else 0
+        if is_whole and abs(instead) < 1 << 63:
+            instead = int(instead)
+        return Filled(np.where(is_known, column, instead), np.ones(len(labels), bool))
+    return Filled(column, is_known)
 
 
-def _interpolate(column: list[Value], labels: Sequence[int]) -> None:
-    """Put values between those that are known. Like InfluxDB, keep integers whole."""
-    known = [(place, value) for place, value in enumerate(column) if value is not None]
-    for (begin, before), (end, after) in pairwise(known):
-        for place in range(begin + 1, end):
-            share = (labels[place] - labels[begin]) / (labels[end] - labels[begin])
-            value = before + (after - before) * share
-            column[place] = int(value) if isinstance(before, int) and isinstance(after, int) else value
+def _interpolated(filled: Filled, labels: Times, before: NDArray[np.intp]) -> Filled:
+    """Put values between those that are known. Like InfluxDB, keep integers whole.
+
+    before: the place of the last known value up to each window, or -1.
+    """
+    column, is_known = filled
+    count = len(labels)
+    after = np.minimum.accumulate(np.where(is_known, np.arange(count), count)[::-1])[::-1]
+    gaps = np.flatnonzero(~is_known & (before >= 0) & (after < count))
+    begin, end = before[gaps], after[gaps]
+    share = (labels[gaps] - labels[begin]) / (labels[end] - labels[begin])
+    with np.errstate(all="ignore"):
+        column[gaps] = column[begin] + (column[end].astype(np.float64) - column[begin]) * share
+    is_known[gaps] = True
+    return filled

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from starlette.requests import ClientDisconnect, Request
 
-from appliance.influxql import answering, costs, raw_select
+from appliance.influxql import answering, costs, grouping, raw_select
 from appliance.influxql.patterns import WEIGHT_MAX, compile_pattern, weight_of
 from appliance.influxql.queries import QUERIES_AT_ONCE
 from appliance.influxql.tokens import StatementError
@@ -72,6 +72,21 @@ async def test_too_many_readings_are_refused_before_a_row_is_made(monkeypatch: p
     assert (await server.ask("SELECT value FROM t LIMIT 6")).status_code == 400
     monkeypatch.setattr(raw_select, "_tables", None)
     assert (await server.ask("SELECT value FROM t")).status_code == 400
+
+
+@pytest.mark.parametrize(("order", "times"), [("ASC", [1, 2, 2]), ("DESC", [18, 17, 17])])
+async def test_readings_beyond_the_limit_are_not_kept(
+    order: str, times: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(raw_select, "TRIM_FROM", 0)
+    monkeypatch.setattr(grouping, "READ_MAX", 12)
+    server = Server()
+    for number in (5, 1, 9, 3, 7, 2, 8, 4, 6):
+        server.node.apply(write(list(range(number, number + 10)), [1.0] * 10, f"s{number * 7 % 10}", "t"))
+    answer = await server.http.get(
+        "/query", params={"q": f"SELECT value FROM t ORDER BY time {order} LIMIT 3", "epoch": "ns"}
+    )
+    assert [row[0] for row in answer.json()["results"][0]["series"][0]["values"]] == times
 
 
 async def test_a_query_ends_and_frees_its_turn_when_its_client_leaves(

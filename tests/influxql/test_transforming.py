@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import numpy as np
 import pytest
 
 from appliance.influxql.statements import Calculation, Transform
-from appliance.influxql.transforming import Changes, calculate
-from appliance.influxql.windows import Value
+from appliance.influxql.transforming import Changes, calculate, changes_of
+from appliance.influxql.windows import Filled, Value
 from appliance.node.budget import Budget
 
 POINTS: list[tuple[int, Value]] = [(0, 5), (10, None), (20, 9), (20, 50), (30, 7)]
@@ -28,6 +29,10 @@ def transform(points: list[tuple[int, Value]], how: Transform, unit_ns: int) -> 
 )
 def test_a_change_has_the_time_of_the_later_value(how: Transform, changes: dict[int, Value]) -> None:
     assert transform(POINTS, how, 5) == changes
+    windows = Filled(np.array([5, 0, 9, 7]), np.array([True, False, True, True]))
+    assert changes_of(np.array([0, 10, 20, 30]), windows, how, 5).listed() == [
+        *map(changes.get, (0, 10, 20, 30))
+    ]
 
 
 def test_a_derivative_counts_time_forward_in_a_reversed_answer() -> None:

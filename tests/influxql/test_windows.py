@@ -9,6 +9,11 @@ from appliance.influxql.statements import Aggregate, Fill
 from appliance.influxql.windows import BASES, Value, fill, finish, merge
 from appliance.state import Aggregation
 
+
+def filled(values: dict[int, Value], labels: list[int], how: Fill | float, **options: bool) -> list[Value]:
+    return fill(np.array([*values]), np.array([*values.values()]), np.array(labels), how, **options).listed()
+
+
 FIRST = {
     Aggregation.SUM: [10.0, 4.0],
     Aggregation.COUNT: [2, 1],
@@ -59,12 +64,12 @@ def test_series_merge_into_the_aggregate_of_all_their_readings(
     ],
 )
 def test_windows_without_readings_are_filled(how: Fill | int, column: list[Value]) -> None:
-    assert fill({10: 5, 40: 8}, [0, 10, 20, 30, 40], how, is_count=False) == column
+    assert filled({10: 5, 40: 8}, [0, 10, 20, 30, 40], how) == column
 
 
 def test_integers_are_filled_with_integers() -> None:
-    assert fill({10: 5}, [0, 10], 2.5, is_whole=True) == [2, 5]
+    assert filled({10: 5}, [0, 10], 2.5, is_whole=True) == [2, 5]
 
 
 def test_a_count_of_nothing_is_zero() -> None:
-    assert fill({10: 5}, [0, 10], "null", is_count=True) == [0, 5]
+    assert filled({10: 5}, [0, 10], "null", is_count=True) == [0, 5]
