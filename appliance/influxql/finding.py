@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from appliance.influxql.costs import Context
 from appliance.influxql.matching import tags_test, text_test
@@ -18,6 +18,9 @@ from appliance.series_names import metric_name, sensor_name
 from appliance.state import SeriesInfo
 
 Result = TypeVar("Result")
+
+LISTED_BYTES: Final = 300
+"""The memory of a series in a list."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,10 +49,11 @@ async def find_sources(
     """
     budget = context.budget
     choice = await budget.in_thread(lambda: _Choice(measurement, condition, fields, budget))
-    with await context.node.room_to_list("", "") as share:
+    with await context.node.room_to_list("", "") as share, budget.reservation() as memory:
         found: SeriesSlices = context.node.state.begin_series("", "", choice.prefilter(context.is_visible))
         await capture(found)
         share.keep(found.taken_count)
+        memory.add(found.taken_count * LISTED_BYTES)
         return await budget.in_thread(lambda: collect(choice.sources(budget.checked(found.results()))))
 
 

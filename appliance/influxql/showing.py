@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import heapq
+import marshal
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from operator import itemgetter
 from typing import Final
 
@@ -26,9 +27,11 @@ RETENTION_POLICIES: Final = Table(
 ShowStored = ShowMeasurements | ShowFieldKeys | ShowTagKeys | ShowTagValues
 """The statements that show what is stored."""
 
-ROW_BYTES: Final = 128
 SORTED_AT_ONCE: Final = 2_000
 """The number of rows in one call of `sorted`. Meanwhile no other thread runs."""
+
+PACKED_AT_ONCE: Final = 32
+"""The rows of each sorted run that are Python objects while the runs are merged. Packed, a row takes a fifth."""
 
 Row = tuple[str, ...]
 
@@ -47,17 +50,27 @@ async def show(context: Context, statement: ShowStored) -> Iterator[Table]:
 def _tables(context: Context, statement: ShowStored, sources: Iterable[Source]) -> Iterator[Table]:
     """Return a table for each name that has rows. The limit is for each table; LIMIT 0 means none, as in InfluxDB."""
     columns, rows_of = _shown(context, statement)
+    runs: list[Iterator[Row]] = []
     rows: set[Row] = set()
     for source in sources:
-        count = len(rows)
         rows.update(rows_of(source))
-        context.memory.add((len(rows) - count) * ROW_BYTES)
-    unsorted = iter(rows)
-    runs = list(iter(lambda: sorted(islice(unsorted, SORTED_AT_ONCE)), []))
+        if len(rows) >= SORTED_AT_ONCE:
+            runs.append(_packed(context, sorted(rows)))
+            rows.clear()
+    distinct = (row for row, _ in groupby(context.budget.checked(heapq.merge(sorted(rows), *runs))))
     return (
         Table(name, columns, (row[1:] for row in islice(named, statement.limit or None)))
-        for name, named in groupby(context.budget.checked(heapq.merge(*runs)), itemgetter(0))
+        for name, named in groupby(distinct, itemgetter(0))
     )
+
+
+def _packed(context: Context, rows: list[Row]) -> Iterator[Row]:
+    """Return the same rows, kept as bytes until they are needed."""
+    packs = [
+        marshal.dumps(rows[start : start + PACKED_AT_ONCE]) for start in range(0, len(rows), PACKED_AT_ONCE)
+    ]
+    context.memory.add(sum(map(len, packs)))
+    return chain.from_iterable(map(marshal.loads, packs))
 
 
 def _shown(context: Context, statement: ShowStored) -> tuple[Row, Callable[[Source], Iterable[Row]]]:

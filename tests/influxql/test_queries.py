@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from appliance.influxql import showing
 from appliance.influxql.queries import QUERIES_AT_ONCE
 from appliance.node.access.tokens import hash_token
 from appliance.state.access import TokenRecord, token_message
@@ -74,9 +75,10 @@ async def test_a_refusal_names_the_reason_and_frees_the_query_slot() -> None:
     assert await server.rows("SHOW MEASUREMENTS") == {"measurements": [["climate"], ["level"]]}
 
 
-async def test_a_long_result_is_whole() -> None:
+async def test_a_long_result_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(showing, "SORTED_AT_ONCE", 70)
     server = Server()
-    for number in range(600):
-        server.node.apply(write([1], [1.0], "s", f"m{number:03}"))
+    for number in range(900):
+        server.node.apply(write([1], [1.0], f"s{number % 7}", f"m{number % 600:03}"))
     rows = await server.rows("SHOW MEASUREMENTS WITH MEASUREMENT =~ /^m/")
     assert rows == {"measurements": [[f"m{number:03}"] for number in range(600)]}

@@ -63,8 +63,8 @@ class AlarmKeeper:
                 for name, series in sorted(self._node.state.alarms.ahead.items())
             ]
             + [
-                f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: there are "
-                f"{limits.ALARM_WATCHES_MAX} watched series, the limit; set it with a narrower pattern"
+                f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: "
+                f"there are {limits.ALARM_WATCHES_MAX} watched series, the limit; set it with a narrower pattern"
                 for name, state in sorted(self._node.state.alarms.rules.items())
                 if state.left_out is not None
             ]
