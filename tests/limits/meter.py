@@ -60,8 +60,18 @@ def delete_series(node: Node) -> None:
 
 
 def peak_mib(node: Node) -> int:
+    """Return the most resident memory, with the pages of the program and the store, which the kernel can drop."""
+    return _status_mib(node, "VmHWM")
+
+
+def own_mib(node: Node) -> int:
+    """Return the memory that the node has allocated now."""
+    return _status_mib(node, "RssAnon")
+
+
+def _status_mib(node: Node, name: str) -> int:
     lines = Path(f"/proc/{node.pid}/status").read_text().splitlines()
-    return next(int(line.split()[1]) >> 10 for line in lines if line.startswith("VmHWM"))
+    return next(int(line.split()[1]) >> 10 for line in lines if line.startswith(name))
 
 
 def slowness() -> float:

@@ -1,7 +1,7 @@
 """Three nodes take a write every 10 ms while the inputs of this package arrive by every way at once.
 
-Nothing may be lost, no election may happen, and no node may take more than 300 MiB. It needs a machine that is
-otherwise idle, because an election is a matter of time.
+Nothing may be lost, no election may happen, and no node may allocate more than 300 MiB, although the store reaches
+its limit on series. It needs a machine that is otherwise idle, because an election is a matter of time.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Sequence
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, wait
 from multiprocessing import get_context
 from pathlib import Path
 from typing import Final
@@ -26,7 +26,7 @@ from raftberry.v1 import reading_pb2_grpc
 from tests.intake.mosquitto import Mosquitto
 from tests.limits import grpc_requests, line_bodies, mqtt_messages, reads
 from tests.limits.case import Case, Target
-from tests.limits.meter import peak_mib
+from tests.limits.meter import own_mib, peak_mib
 from tests.process.client import readings_of, write_request
 from tests.process.nodes import READY_TIMEOUT_S, Cluster, Node
 
@@ -92,6 +92,9 @@ def storm(cluster: Cluster, broker: Mosquitto, seconds: float) -> list[str]:
     addresses = leader.client_address, leader.web_address
     with ProcessPoolExecutor(len(WAYS), get_context("spawn")) as senders:
         sent = {way: senders.submit(send, way, addresses, broker.port, seconds) for way in WAYS}
+        own = [0] * len(cluster.nodes)
+        while wait(sent.values(), INTERVAL_S).not_done:
+            own = list(map(max, own, map(own_mib, cluster)))
         outcomes = {way: future.result() for way, future in sent.items()}
     sensor.stopping.set()
     sensor.join()
@@ -102,12 +105,13 @@ def storm(cluster: Cluster, broker: Mosquitto, seconds: float) -> list[str]:
     took_ms = [1_000 * took_s for took_s in sensor.took_s]
     print(
         f"{len(took_ms)} writes acknowledged: median {statistics.median(took_ms):.0f} ms, "
-        f"longest {max(took_ms):.0f} ms; {elections} elections; most memory of each node {peaks} MiB"
+        f"longest {max(took_ms):.0f} ms; {elections} elections"
     )
+    print(f"most memory of each node: {own} MiB; with the pages of files {peaks} MiB")
     stored = [[value for _, value in readings_of(node.channel, "steady", "count")] for node in cluster]
     checks = {
         "there was an election": elections > 0,
-        f"a node took more than {MEMORY_MIB_MAX} MiB": max(peaks) > MEMORY_MIB_MAX,
+        f"a node allocated more than {MEMORY_MIB_MAX} MiB": max(own) > MEMORY_MIB_MAX,
         f"writes failed: {sensor.failures[:1]}": bool(sensor.failures),
         "an acknowledged reading is missing": any(one != list(range(1, len(took_ms) + 1)) for one in stored),
         "a node logged a fault": any("Traceback" in node.log for node in cluster),
