@@ -20,31 +20,31 @@ DEFLATED_ENTRIES: Final = 2
 """Entries may be compressed with deflate: see state/entry.py."""
 
 ROLL_UPS_OUTLIVE: Final = 3
-"""The state records which readings retention deleted from a series with roll-ups: see state/retention.py."""
+"""The state records which readings retention deleted from a series with roll-ups: see state/retention/policies.py."""
 
 ALARMS: Final = 4
-"""Readings can raise alarms: see state/alarms.py."""
+"""Readings can raise alarms: see state/alarms/table.py."""
 
 NUMBERED_SERIES: Final = 5
-"""Writes may name series by number: see state/listed_writes.py."""
+"""Writes may name series by number: see tsdb/series/ref_writes.py."""
 
 SEGMENTS: Final = 6
-"""Checkpoints write readings of many series together: see state/segments.py. Spans of readings can be deleted."""
+"""Checkpoints write readings of many series together: see tsdb/format/segments.py. Spans of readings can be deleted."""
 
 CALENDAR_ROLL_UPS: Final = 7
-"""Roll-ups may follow the calendar of a time zone: see state/zones.py."""
+"""Roll-ups may follow the calendar of a time zone: see state/retention/zones.py."""
 
 ROLL_UP_ALLOWANCE: Final = 7
-"""Roll-ups of one width do not count towards the limit on series: see state/series_limit.py."""
+"""Roll-ups of one width do not count towards the limit on series: see tsdb/series/limit.py."""
 
 PRESENT_READINGS: Final = 8
-"""Alarms ignore readings of the future, and only new values end a silence: see state/present_readings.py."""
+"""Alarms ignore readings of the future, and only new values end a silence: see tsdb/series/present_readings.py."""
 
 PRODUCERS_PER_TOKEN: Final = 8
 """Each token has its own sequences of a producer: see state/producers.py."""
 
 NODE_PROBLEMS: Final = 8
-"""Alarm targets are told of problems of nodes: see state/node_problems.py."""
+"""Alarm targets are told of problems of nodes: see state/alarms/node_problems.py."""
 
 LEVEL: Final = 8
 """The highest level that this version knows."""

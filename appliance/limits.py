@@ -38,7 +38,7 @@ SERIES_MAX: Final = 100_000
 
 EXEMPT_SERIES_PER_SERIES: Final = 4
 SERIES_WITH_ROLL_UPS_MAX: Final = (1 + EXEMPT_SERIES_PER_SERIES) * SERIES_MAX
-"""The roll-ups of all series to one width do not count towards SERIES_MAX: see state/series_limit.py."""
+"""The roll-ups of all series to one width do not count towards SERIES_MAX: see tsdb/series/limit.py."""
 
 POLICIES_MAX: Final = 1_000
 """Every policy is compared with each series."""

@@ -21,15 +21,15 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
-from appliance.cli.drill.cluster import DrillCluster
-from appliance.cli.drill.faults import FAULTS, Faults, Timing
-from appliance.cli.drill.measuring import tally
-from appliance.cli.drill.record import Setting, Span, make_record
-from appliance.cli.version import installed_version
+from appliance.cli.machine.version import installed_version
 from appliance.client.connection import Connection
 from appliance.client.methods import QUERY, TRANSFER_LEADERSHIP
 from appliance.client.steady_load import SteadyLoad
 from appliance.host.machine_id import describe_machine
+from appliance.tools.drill.cluster import DrillCluster
+from appliance.tools.drill.faults import FAULTS, Faults, Timing
+from appliance.tools.drill.measuring import tally
+from appliance.tools.drill.record import Setting, Span, make_record
 from benchmarks import packages
 from benchmarks.drill_etcd import EtcdCluster, EtcdLoad, etcd_version
 from benchmarks.drill_report import summary, table

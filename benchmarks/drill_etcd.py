@@ -23,9 +23,9 @@ import etcd_kv_pb2  # made by script/benchmark-drill
 import grpc
 from google.protobuf.message import Message
 
-from appliance.cli.drill.cluster import NodeEnded
 from appliance.client.steady_load import ATTEMPT_S, LOOK_S, Look, SteadyLoad
 from appliance.host.relay import Relay, holds_port
+from appliance.tools.drill.cluster import NodeEnded
 from benchmarks import packages
 from benchmarks.slow_disk import Stall
 from benchmarks.systems import Etcd

@@ -11,7 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.columns import Columns
+from appliance.tsdb.encoding.columns import Columns
 from benchmarks.at_rest import real_series
 from raftberry.internal.v1 import wire_pb2
 

@@ -18,8 +18,8 @@ from urllib.request import urlopen
 import grpc
 
 from appliance.limits import GIB, MIB, SCANS_MAX
-from appliance.state.chunks import pack_chunk
-from appliance.state.columns import unpack_chunks
+from appliance.tsdb.encoding.chunks import pack_chunk
+from appliance.tsdb.encoding.columns import unpack_chunks
 from benchmarks import machine
 from benchmarks.large_data import DAY_NS, METRIC, TwoYears
 from raftberry.v1 import reading_pb2, reading_pb2_grpc

@@ -21,15 +21,15 @@ from typing import Final
 import numpy as np
 
 from appliance import features, limits
-from appliance.clock import SystemClock
 from appliance.host import memory
-from appliance.node.upkeep.retention import ROLL_UPS_AT_ONCE
-from appliance.node.upkeep.roll_up_refusals import RollUpRefusals
-from appliance.node.upkeep.roll_ups import RollUpJob, compute, prepare
+from appliance.node.retention.keeper import ROLL_UPS_AT_ONCE
+from appliance.node.retention.roll_up_refusals import RollUpRefusals
+from appliance.node.retention.roll_ups import RollUpJob, compute, prepare
 from appliance.state import StateMachine, StateOptions
 from appliance.state.operations import encode_columns, encode_command, raise_feature_level, write_readings
-from appliance.state.retention import Policy, RollUp, mark_roll_ups, set_policy
+from appliance.state.retention.policies import Policy, RollUp, mark_roll_ups, set_policy
 from appliance.storage.lmdb_store import LmdbStore
+from appliance.times.clock import SystemClock
 from raftberry.internal.v1 import command_pb2
 
 MINUTE_NS: Final = 60 * 10**9

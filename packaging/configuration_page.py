@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from appliance.config import SECTIONS
+from appliance.config.load import SECTIONS
 
 MANUAL: Final = Path(__file__).parent / "man" / "raftberry.toml.5"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from appliance import limits
-from appliance.config import DEFAULT_PORTS, Config
+from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.node.disk_quota import QUOTA_BYTES_MAX, QUOTA_BYTES_MIN
 
 LEAD: Final = """\

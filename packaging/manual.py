@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import click
 
+from appliance.cli.machine.version import installed_version
 from appliance.cli.main import COMMANDS, cli
-from appliance.cli.version import installed_version
 
 FILES = """\
 .SH EXIT STATUS

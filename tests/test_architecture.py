@@ -1,33 +1,44 @@
-"""Checks the code's syntax trees against the map in ARCHITECTURE.md: floors and allowed libraries."""
+"""Checks the code's syntax trees against the map in ARCHITECTURE.md: floors, folders and allowed libraries."""
 
 from __future__ import annotations
 
 import ast
 import re
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parent.parent
 HOUSE = ROOT / "appliance"
 
 FLOOR = {
-    "__init__": 0, "model": 0, "limits": 0, "errors": 0, "clock": 0, "units": 0, "features": 0, "addresses": 0,
-    "calendar_windows": 0, "series_names": 0, "iso_times": 0, "spreadsheet_text": 0, "spelling": 0,
-    "retry_delay": 0, "time_slice": 0,
+    "__init__": 0, "model": 0, "limits": 0, "errors": 0, "features": 0, "names": 0, "times": 0, "util": 0,
     "storage": 1,
-    "state": 2,
-    "consensus": 3,
-    "node": 4, "rpc": 4, "host": 4,
-    "api": 5, "client": 5, "notices": 5, "peers": 5, "security": 5, "web": 5, "intake": 5, "importing": 5,
-    "influxql": 5,
-    "daemon": 6, "cli": 6, "config": 6, "config_sections": 6, "__main__": 6,
+    "tsdb": 2,
+    "state": 3,
+    "consensus": 4,
+    "node": 5, "rpc": 5, "host": 5,
+    "api": 6, "client": 6, "ingest": 6, "notify": 6, "peers": 6, "query": 6, "security": 6, "web": 6,
+    "tools": 7,
+    "daemon": 8, "cli": 8, "config": 8, "__main__": 8,
 }  # fmt: skip
 
-TOP_FLOOR = 6
+TOP_FLOOR = 8
 """The floor whose parts may import each other: __main__ calls cli, cli calls config and daemon."""
+
+INNER_ORDER = {
+    "tsdb": ["encoding", "", "series", "format", "query", "compaction"],
+    "ingest": ["", "http", "influx", "mqtt"],
+    "query": ["", "influxql"],
+}
+"""The folders of a package, lowest first. "" stands for the modules that lie in the package itself."""
+
+FOLDER_MODULES_MAX = 30
 
 EVERYWHERE = {"google.protobuf", "raftberry", "api"}
 
@@ -35,21 +46,21 @@ OUTSIDE = {
     # msgspec's Struct is for values that are made for each write or block: a frozen dataclass takes 8 times as long.
     "model": {"msgspec"},
     "storage": {"lmdb", "msgspec"},
-    "state": {"numpy", "pcodec", "msgspec"},
+    "tsdb": {"numpy", "pcodec", "msgspec"},
+    "state": {"numpy", "msgspec"},
     "consensus": {"pysyncobj", "msgspec"},
     "node": {"msgspec"},
     "rpc": {"grpc", "msgspec"},
     "api": {"grpc", "grpc_health", "grpc_reflection", "grpc_status", "google.rpc", "numpy"},
     "peers": {"grpc"},
-    "notices": {"h11"},
+    "notify": {"h11"},
     "security": {"cryptography"},
     # numpy holds the series names: the garbage collector skips its arrays, so 100,000 names cause no long pass.
     "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy"},
-    "intake": {"starlette", "paho", "numpy"},
-    "importing": {"numpy", "openpyxl"},
-    "influxql": {"numpy", "re2", "starlette"},
+    "ingest": {"starlette", "paho", "numpy"},
+    "tools": {"msgspec", "numpy", "openpyxl"},
+    "query": {"numpy", "re2", "starlette"},
     "host": {"systemd", "psutil", "zeroconf"},
-    "config_sections": {"msgspec"},
     "daemon": set[str](),
     # The command line calls nodes through this package.
     "client": {"grpc", "grpc_status", "google.rpc"},
@@ -62,7 +73,7 @@ HANDED_IN = {
     "asyncio", "concurrent", "multiprocessing", "select", "selectors", "signal", "socket", "subprocess",
     "threading", "time", "queue",
 }  # fmt: skip
-"""The modules that floors 0 to 3 may not use: threads, sockets, sleep, clocks. From `random` they may use the type."""
+"""The modules that floors 0 to 4 may not use: threads, sockets, sleep, clocks. From `random` they may use the type."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +155,7 @@ def test_the_map_shows_every_part_on_its_floor_and_links_its_design() -> None:
         for part in re.findall(r"`(\w+)(?:/|\.py)`", parts)
     }
     assert shown == {part: floor for part, floor in FLOOR.items() if not part.startswith("__")}
-    packages = [path.parent.name for path in HOUSE.glob("*/__init__.py")]
+    packages = [path.parent.name for path in HOUSE.glob("*/__init__.py") if FLOOR[part_of(path)] > 0]
     assert [name for name in packages if f"](appliance/{name}/DESIGN.md)" not in page] == []
 
 
@@ -160,6 +171,38 @@ def test_a_module_imports_only_lower_floors_or_its_own_package() -> None:
             if not same_room and FLOOR[other] >= FLOOR[part] and FLOOR[part] + FLOOR[other] > 0:
                 wrong.append(f"{path.relative_to(ROOT)}:{found.line} imports {found.module}")
     assert wrong == []
+
+
+@pytest.mark.parametrize("package", INNER_ORDER)
+def test_a_folder_imports_only_the_folders_below_it_in_its_package(package: str) -> None:
+    def rank(module: str) -> int:
+        folder = "".join(module.split(".")[2:3])
+        return INNER_ORDER[package].index(folder if (HOUSE / package / folder).is_dir() else "")
+
+    wrong = [
+        f"{path.relative_to(ROOT)}:{found.line} imports {found.module}"
+        for path in sources()
+        if part_of(path) == package
+        for found in imports_of(path)
+        if found.module.startswith(f"appliance.{package}.") and rank(found.module) > rank(name_of(path))
+    ]
+    assert wrong == []
+
+
+def test_the_tools_know_nothing_of_the_command_line() -> None:
+    wrong = [
+        f"{path.relative_to(ROOT)}:{found.line} imports {found.module}"
+        for path in sources()
+        if part_of(path) == "tools"
+        for found in imports_of(path)
+        if is_allowed_outside(found.module, {"click", "rich", "appliance.cli"})
+    ]
+    assert wrong == []
+
+
+def test_no_folder_has_more_modules_than_one_can_look_over() -> None:
+    counts = Counter(str(path.parent.relative_to(ROOT)) for path in sources() if path.stem != "__init__")
+    assert {folder: count for folder, count in counts.items() if count > FOLDER_MODULES_MAX} == {}
 
 
 def test_each_library_is_used_only_by_its_allowed_packages() -> None:
@@ -204,10 +247,10 @@ def test_channels_and_keepalive_options_are_made_in_one_place() -> None:
     assert wrong == []
 
 
-def test_floors_0_to_3_get_clock_random_and_io_from_outside() -> None:
+def test_floors_0_to_4_get_clock_random_and_io_from_outside() -> None:
     wrong = []
     for path in sources():
-        if FLOOR[part_of(path)] > 3 or part_of(path) == "clock":
+        if FLOOR[part_of(path)] > 4 or path == HOUSE / "times" / "clock.py":
             continue
         for found in imports_of(path):
             if found.module.split(".")[0] in HANDED_IN:

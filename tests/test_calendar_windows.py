@@ -13,7 +13,7 @@ from zoneinfo import _zoneinfo as pure_zoneinfo  # type: ignore[attr-defined]
 
 import pytest
 
-from appliance.calendar_windows import (
+from appliance.times.calendar_windows import (
     TIME_MAX,
     TIME_MIN,
     CalendarWindows,
@@ -156,7 +156,7 @@ def test_the_zones_of_the_system_count_only_if_they_are_newer(tmp_path, head: st
     (tmp_path / "tzdata.zi").write_text(f"{head}\n")
     (tmp_path / "Poland").write_bytes((resources.files("tzdata") / "zoneinfo" / "Japan").read_bytes())
     program = (
-        "from datetime import datetime; from appliance.calendar_windows import find_zone;"
+        "from datetime import datetime; from appliance.times.calendar_windows import find_zone;"
         "zone = find_zone('poland'); print(zone.key, zone.utcoffset(datetime(2024, 1, 1)))"
     )
     environment = os.environ | {"PYTHONTZPATH": str(tmp_path)}
@@ -195,7 +195,7 @@ def test_zone_names_ignore_case_and_an_unknown_one_gets_suggestions() -> None:
 
 def test_bundled_zones_are_used_if_the_system_has_none() -> None:
     program = (
-        "from appliance.calendar_windows import find_zone;"
+        "from appliance.times.calendar_windows import find_zone;"
         "from datetime import datetime;"
         "print(datetime(2026, 7, 1, tzinfo=find_zone('Europe/Rome')).utcoffset())"
     )

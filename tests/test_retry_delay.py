@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from appliance.retry_delay import RetryDelay
+from appliance.times.retry_delay import RetryDelay
 
 
 def test_each_delay_is_twice_the_one_before_up_to_the_longest() -> None:

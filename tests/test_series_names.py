@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from appliance.api import validate
 from appliance.errors import InvalidArgument
-from appliance.series_names import (
+from appliance.names.from_tags import (
     METRIC_BYTES_MAX,
     SENSOR_TAGS,
     metric_name,

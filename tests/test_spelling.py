@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from appliance.limits import NAME_BYTES_MAX
-from appliance.spelling import composed, is_same_unit, kept_name, spellings
+from appliance.names.spelling import composed, is_same_unit, kept_name, spellings
 
 SPELLED, COMPOSED = "Tu\u0308r", "T\u00fcr"
 LONGER = "\u0958"

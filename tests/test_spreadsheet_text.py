@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.spreadsheet_text import from_spreadsheet, to_spreadsheet
+from appliance.util.spreadsheet_text import from_spreadsheet, to_spreadsheet
 
 
 @pytest.mark.parametrize(

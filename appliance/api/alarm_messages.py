@@ -7,12 +7,12 @@ from typing import Final
 
 from appliance.api import validate
 from appliance.errors import InvalidArgument
-from appliance.state.alarm_events import GIVEN_UP, OPEN, SENT
-from appliance.state.alarm_rules import Condition, Rule, Target
-from appliance.state.alarm_urls import shown
-from appliance.state.alarm_watches import AlarmState, Watch
-from appliance.state.alarm_words import sentence
-from appliance.state.alarms import AlarmTable
+from appliance.state.alarms.events import GIVEN_UP, OPEN, SENT
+from appliance.state.alarms.instances import AlarmState, Watch
+from appliance.state.alarms.rules import Condition, Rule, Target
+from appliance.state.alarms.table import AlarmTable
+from appliance.state.alarms.texts import sentence
+from appliance.state.alarms.urls import shown
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import alarm_pb2
 

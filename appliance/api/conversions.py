@@ -13,13 +13,13 @@ from typing import Final, NamedTuple
 
 from appliance import limits
 from appliance.api.access import check_write, with_token
+from appliance.api.interfaces import Node
 from appliance.api.listed_requests import ListedRequests
 from appliance.api.message_parts import PART_BYTES
-from appliance.api.port import Node
 from appliance.api.write_request import Steps, write_operation, write_steps
 from appliance.errors import Overloaded
 from appliance.node.access.access import Caller
-from appliance.time_slice import begin_slice
+from appliance.times.time_slice import begin_slice
 from raftberry.internal.v1 import command_pb2
 
 SLICE_NS: Final = 5_000_000

@@ -11,12 +11,13 @@ from itertools import groupby
 from typing import Final
 
 from appliance.api.columns import pieces
-from appliance.api.port import ConsensusEvent, NodeStatus, PeerStatus
+from appliance.api.interfaces import ConsensusEvent, NodeStatus, PeerStatus
 from appliance.api.single_readings import TIME_TAG, VALUE_TAGS, element
 from appliance.model import Member, Role, hex_id
-from appliance.state import KeyEvent, KeyEventKind, KeyRecord, QueryChunk, SeriesInfo, SeriesLatest
-from appliance.state.columns import CODEC_RAW, decode_columns
-from appliance.state.series_keys import key_of
+from appliance.state import KeyEvent, KeyEventKind, KeyRecord, SeriesInfo, SeriesLatest
+from appliance.tsdb.encoding.columns import CODEC_RAW, decode_columns
+from appliance.tsdb.encoding.series_keys import key_of
+from appliance.tsdb.query.spec import QueryChunk
 from raftberry.internal.v1 import command_pb2, wire_pb2
 from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2
 

@@ -20,8 +20,8 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
+from appliance.api.interfaces import Node
 from appliance.api.message_parts import PART_BYTES
-from appliance.api.port import Node
 from appliance.api.single_readings import (
     ONE_READING,
     READING,
@@ -33,9 +33,9 @@ from appliance.api.single_readings import (
     value_tags_of,
 )
 from appliance.node.access.access import Caller
-from appliance.state.bounded_cache import BoundedCache
-from appliance.state.listed_writes import Listed, encode_series, listed_write
-from appliance.state.series_keys import names_of
+from appliance.tsdb.encoding.series_keys import names_of
+from appliance.tsdb.series.ref_writes import Listed, encode_series, listed_write
+from appliance.util.bounded_cache import BoundedCache
 from raftberry.internal.v1 import command_pb2, wire_pb2
 
 FIRST_BYTES_MAX: Final = 2 * (limits.NAME_BYTES_MAX + 3) + READING_BYTES

@@ -17,11 +17,11 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from appliance import limits
-from appliance.api import alarms, cluster, key_value, policy, reading, sample, tokens
 from appliance.api.access import GatedHandlers
 from appliance.api.call_counts import Tally, counter_of
 from appliance.api.calls import Handlers, log
-from appliance.api.port import Node
+from appliance.api.interfaces import Node
+from appliance.api.services import alarms, cluster, key_value, policy, reading, sample, tokens
 from appliance.errors import ConfigurationError
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import NO_FINGERPRINT

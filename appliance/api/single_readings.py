@@ -14,7 +14,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.series_keys import SeriesKey, varint
+from appliance.tsdb.encoding.series_keys import SeriesKey, varint
 
 READING: Final = np.dtype([("time_tag", "<u2"), ("time", "<i8"), ("value_tag", "<u2"), ("value", "<i8")])
 """The end of the message: two packed columns of 8 bytes, each after its tag and length."""
@@ -35,7 +35,7 @@ Readings = NDArray[np.void]
 
 
 def value_tags_of(listed: NDArray[np.int64]) -> NDArray[np.uint16]:
-    """Return the tag of each series' value. listed: as state/listed_writes.py has them."""
+    """Return the tag of each series' value. listed: as tsdb/series/ref_writes.py has them."""
     return np.array(VALUE_TAGS, np.uint16).take(listed & 1)
 
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from itertools import islice
 from typing import Final, TypeVar
 
-from appliance.api.port import SeriesSlices
+from appliance.api.interfaces import SeriesSlices
 from appliance.limits import MESSAGE_BYTES_MAX, NAME_BYTES_MAX
 from appliance.node.reads.scan import Share, capture
 

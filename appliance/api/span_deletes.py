@@ -1,8 +1,8 @@
 """Deletes readings in a span of time: reads which readings of each series remain, then builds the operation.
 
-The state machine cannot look that up when it applies the operation: see state/span_deletes.py. Invariant: a series'
-readings are counted before the remaining ones are read. So after a write in between, the operation is refused and
-built again.
+The state machine cannot look that up when it applies the operation: see tsdb/series/span_deletes.py. Invariant: a
+series' readings are counted before the remaining ones are read. So after a write in between, the operation is refused
+and built again.
 """
 
 from __future__ import annotations
@@ -13,14 +13,15 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from appliance.api.port import Node
+from appliance.api.interfaces import Node
 from appliance.api.slices import in_slices
 from appliance.errors import ConditionFailed
 from appliance.model import Position
-from appliance.state import Aggregation, QueryChunk, QuerySpec, SeriesInfo
-from appliance.state.chunks import TIME_MAX, TIME_MIN, Span
-from appliance.state.names import matcher
-from appliance.state.roll_up_windows import RollUpWindows, first_whole
+from appliance.names.globs import matcher
+from appliance.state import SeriesInfo
+from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
+from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, Span
+from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2
 
 TRIES_MAX: Final = 8

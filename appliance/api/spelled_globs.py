@@ -8,10 +8,10 @@ from __future__ import annotations
 from itertools import product
 
 from appliance.api.access import present_caller
-from appliance.api.port import Node, State
+from appliance.api.interfaces import Node, State
+from appliance.names.spelling import kept_name, spellings
 from appliance.node.reads.scan import capture
 from appliance.node.reads.series_search import Search, is_one, search_for
-from appliance.spelling import kept_name, spellings
 
 
 def readable(state: State, sensor: str, metric: str) -> Search:

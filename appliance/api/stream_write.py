@@ -20,7 +20,7 @@ from appliance.api import failures
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, log
 from appliance.api.conversions import Conversions
-from appliance.api.port import Node
+from appliance.api.interfaces import Node
 from appliance.api.write_request import sequence_of
 from appliance.errors import Fatal, NotApplied, OutcomeUnknown
 from appliance.rpc import EOF

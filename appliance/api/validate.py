@@ -12,11 +12,11 @@ from functools import lru_cache
 from typing import Final
 
 from appliance import limits
-from appliance.addresses import read_address
-from appliance.calendar_windows import CalendarWindows, find_zone, parse_step
 from appliance.errors import InvalidArgument
 from appliance.model import MemberId
-from appliance.state.names import check_ranges
+from appliance.names.globs import check_ranges
+from appliance.times.calendar_windows import CalendarWindows, find_zone, parse_step
+from appliance.util.addresses import read_address
 from raftberry.v1 import reading_pb2
 
 TTL_SECONDS_MAX: Final = 100 * 366 * 86_400

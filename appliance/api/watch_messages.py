@@ -14,13 +14,13 @@ from numpy.typing import NDArray
 
 from appliance.api import convert
 from appliance.api.columns import MESSAGE_BYTES_TARGET, grouped
-from appliance.api.port import AppliedEffects
+from appliance.api.interfaces import AppliedEffects
 from appliance.api.single_readings import READING, TIME_TAG, join, value_tags_of
 from appliance.limits import KIB, MIB, NAME_BYTES_MAX
 from appliance.node.reads.series_search import SeriesFilter
-from appliance.state.bounded_cache import BoundedCache
-from appliance.state.listed_writes import NamedList
-from appliance.state.series_keys import names_of
+from appliance.tsdb.encoding.series_keys import names_of
+from appliance.tsdb.series.ref_writes import NamedList
+from appliance.util.bounded_cache import BoundedCache
 from raftberry.internal.v1 import wire_pb2
 
 JUDGED_BYTES_MAX: Final = 4 * MIB

@@ -17,11 +17,11 @@ from google.protobuf.message import Message
 
 from appliance.api.access import present_caller
 from appliance.api.calls import Context
-from appliance.api.port import AppliedEffects, Node
+from appliance.api.interfaces import AppliedEffects, Node
 from appliance.errors import Unauthenticated
 from appliance.limits import KIB, MIB, STREAM_STALL_S_MAX
 from appliance.rpc import CallOver
-from appliance.state.bounded_cache import BoundedCache
+from appliance.util.bounded_cache import BoundedCache
 
 PROGRESS_SECONDS: Final = 5.0
 

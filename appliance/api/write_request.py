@@ -18,8 +18,8 @@ from appliance import limits
 from appliance.api import validate
 from appliance.api.message_parts import PART_BYTES, has_more_fields, parts_of
 from appliance.errors import InvalidArgument
-from appliance.spelling import KeepsSpelling, kept_name
-from appliance.state.columns import CODEC_RAW, encode_columns
+from appliance.names.spelling import KeepsSpelling, kept_name
+from appliance.tsdb.encoding.columns import CODEC_RAW, encode_columns
 from raftberry.internal.v1 import command_pb2, wire_pb2
 from raftberry.v1 import reading_pb2
 

@@ -12,7 +12,6 @@ from typing import Any, Final, TypeVar, cast
 import click
 from click.core import ParameterSource
 
-from appliance.addresses import split_address
 from appliance.cli.output import FORMATS
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX, ClientCredentials
@@ -20,7 +19,8 @@ from appliance.client.failures import Unreachable
 from appliance.client.reasons import NO_PLAINTEXT
 from appliance.errors import ConfigurationError, InvalidArgument
 from appliance.node.access.tokens import parse_token
-from appliance.units import DURATION_UNITS, Duration, format_duration, parse_duration
+from appliance.util.addresses import split_address
+from appliance.util.units import DURATION_UNITS, Duration, format_duration, parse_duration
 from raftberry.v1 import reading_pb2
 
 Command = TypeVar("Command", bound=Callable[..., Any])

@@ -19,8 +19,8 @@ import click
 
 from appliance.cli.standard_streams import OutputFailed
 from appliance.cli.tables import plain_line, readable, table_lines
-from appliance.cli.times import Instant
-from appliance.spreadsheet_text import to_spreadsheet
+from appliance.times.text import Instant
+from appliance.util.spreadsheet_text import to_spreadsheet
 from raftberry.v1 import reading_pb2
 
 FORMATS: Final = ("table", "json", "jsonl", "csv")

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from appliance import limits
-from appliance.calendar_windows import ZoneOffsets, parse_step
 from appliance.cli.common import note
 from appliance.client.connection import Connection
 from appliance.client.methods import LIST_POLICIES
 from appliance.errors import RaftberryError
-from appliance.state.retention import Policy, PolicyTable, RollUp
-from appliance.state.roll_up_names import CalendarWidth, Width
+from appliance.names.roll_ups import CalendarWidth, Width
+from appliance.state.retention.policies import Policy, PolicyTable, RollUp
+from appliance.times.calendar_windows import ZoneOffsets, parse_step
 from raftberry.v1 import policy_pb2, reading_pb2
 
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from appliance.client.connection import Connection
 from appliance.client.methods import LIST_SERIES
 from appliance.limits import NAME_BYTES_MAX
-from appliance.state.names import other_splits
-from appliance.state.roll_up_names import is_roll_up
+from appliance.names.globs import other_splits
+from appliance.names.roll_ups import is_roll_up
 from raftberry.v1 import reading_pb2
 
 

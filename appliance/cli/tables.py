@@ -16,7 +16,7 @@ from typing import Any, Final
 from rich.cells import cell_len, set_cell_size
 
 from appliance.cli.time_options import present_zone
-from appliance.cli.times import Instant, format_local_time
+from appliance.times.text import Instant, format_local_time
 
 VALUE_WIDTH_MAX: Final = 60
 """The width of a value in a table of many rows. The other formats show it whole."""

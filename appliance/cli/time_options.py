@@ -9,10 +9,10 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from appliance.calendar_windows import Step, find_zone, parse_step
-from appliance.cli.times import format_time
-from appliance.iso_times import BareNumber, date_in_digits, lacks_zone, read_time
-from appliance.units import parse_duration
+from appliance.times.calendar_windows import Step, find_zone, parse_step
+from appliance.times.iso import BareNumber, date_in_digits, lacks_zone, read_time
+from appliance.times.text import format_time
+from appliance.util.units import parse_duration
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 

@@ -13,12 +13,12 @@ from typing import Final
 
 import grpc
 
-from appliance.addresses import split_address
 from appliance.client import failures
 from appliance.errors import ConfigurationError
 from appliance.model import NODE_HOST
 from appliance.node.access.tokens import FINGERPRINT_BYTES
 from appliance.rpc.channels import open_channel
+from appliance.util.addresses import split_address
 from raftberry.v1 import join_pb2
 
 CONNECT_TIMEOUT_S: Final = 5.0

@@ -21,7 +21,7 @@ from appliance import errors, limits
 from appliance.client import failures
 from appliance.client.connection import Connection, may_try_elsewhere
 from appliance.client.methods import STREAM_WRITE
-from appliance.retry_delay import RetryDelay
+from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import reading_pb2
 
 PAUSE_S_MIN: Final = 0.05

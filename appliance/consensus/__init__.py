@@ -1,6 +1,6 @@
-"""Floor 3: Raft by PySyncObj behind a guard. The only package that imports pysyncobj.
+"""Floor 4: Raft by PySyncObj behind a guard. The only package that imports pysyncobj.
 
-Floor 4 drives `Engine`. appliance/consensus/hazards.md explains the numbers of the hazards (H1, H2 and so on).
+Floor 5 drives `Engine`. appliance/consensus/hazards.md explains the numbers of the hazards (H1, H2 and so on).
 """
 
 from appliance.consensus.engine import Engine

@@ -1,11 +1,10 @@
-"""Raft's interface for floor 4: tick, receive, propose, read, transfer leadership. Sans-IO; loop thread only."""
+"""Raft's interface for floor 5: tick, receive, propose, read, transfer leadership. Sans-IO; loop thread only."""
 
 from __future__ import annotations
 
 import random
 from collections.abc import Callable
 
-from appliance.clock import Clock
 from appliance.consensus.core import SECOND_NS, Core, node_of
 from appliance.consensus.deferral import Deferral
 from appliance.consensus.election import Election
@@ -22,6 +21,7 @@ from appliance.errors import ConditionFailed, NoLeader
 from appliance.limits import ENTRY_BYTES_MAX
 from appliance.model import Configuration, MemberId, Position, Role
 from appliance.state.configuration import encode_configuration
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
 
 _ROLES = {0: Role.FOLLOWER, 1: Role.CANDIDATE, 2: Role.LEADER}

@@ -1,4 +1,4 @@
-"""Options of consensus that an operator may set. config.py fills them; only this package reads them."""
+"""Options of consensus that an operator may set. config/load.py fills them; only this package reads them."""
 
 from __future__ import annotations
 

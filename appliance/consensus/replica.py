@@ -10,12 +10,12 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from appliance.clock import Clock
 from appliance.consensus.confirmations import Confirmations
 from appliance.consensus.events import EventLog
 from appliance.consensus.log import LogImage
 from appliance.consensus.options import ConsensusOptions
 from appliance.model import Configuration, MemberId
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
 
 Send = Callable[[MemberId, peer_pb2.Frame], bool]

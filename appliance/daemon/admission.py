@@ -11,10 +11,8 @@ import logging
 import secrets
 from typing import Final
 
-from appliance.addresses import join_address, read_address, split_address
-from appliance.api.join import Applicant, Welcome, welcome_message
-from appliance.clock import system_clock
-from appliance.config import DEFAULT_PORTS, Config
+from appliance.api.services.join import Applicant, Welcome, welcome_message
+from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.port_security import Trust
 from appliance.errors import ConditionFailed, InvalidArgument, NotFound, RaftberryError
 from appliance.model import MemberId, hex_id
@@ -30,6 +28,8 @@ from appliance.state.membership import (
     UpdateMember,
     next_configuration,
 )
+from appliance.times.clock import system_clock
+from appliance.util.addresses import join_address, read_address, split_address
 from raftberry.internal.v1 import command_pb2, peer_pb2
 from raftberry.v1 import reading_pb2
 

@@ -11,10 +11,10 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final, Protocol
 
-from appliance.addresses import is_loopback, split_address
-from appliance.config import Config
+from appliance.config.load import Config
 from appliance.host.machine_id import host_name, primary_address
 from appliance.host.shared_name import Announcement, service_info
+from appliance.util.addresses import is_loopback, split_address
 
 log = logging.getLogger(__name__)
 

@@ -11,8 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from appliance import __version__
-from appliance.clock import system_clock
-from appliance.config import Config
+from appliance.config.load import Config
 from appliance.consensus import ConsensusEvent, ConsensusOptions
 from appliance.daemon.mqtt import hash_settings, make_alarm_sender
 from appliance.daemon.port_security import Trust
@@ -31,7 +30,7 @@ from appliance.node.membership.contacts import Contacts
 from appliance.node.options import NodeOptions
 from appliance.node.runtime import Node
 from appliance.node.workers import ThreadWorkers
-from appliance.notices.sender import webhook_sender
+from appliance.notify.sender import webhook_sender
 from appliance.peers.founding import FoundingDesk
 from appliance.peers.links import PeerLinks
 from appliance.peers.server import PeerServer
@@ -40,6 +39,7 @@ from appliance.state import StateOptions
 from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.store import Store
+from appliance.times.clock import system_clock
 
 log = logging.getLogger(__name__)
 

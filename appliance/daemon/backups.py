@@ -11,13 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
-from appliance.clock import Clock, system_clock
-from appliance.config_sections import BackupOptions
+from appliance.config.sections import BackupOptions
 from appliance.daemon.backup_folder import BackupFolder
 from appliance.errors import NoLeader, RaftberryError
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
+from appliance.node.alarms.interfaces import Delivery, Verdict
 from appliance.node.reads.scan import RunningScan
-from appliance.node.upkeep.sender_protocol import Delivery, Verdict
+from appliance.times.clock import Clock, system_clock
 from raftberry.v1 import reading_pb2
 
 log = logging.getLogger(__name__)

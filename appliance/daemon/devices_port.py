@@ -10,11 +10,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
-from appliance.intake.gathering import Gathering
-from appliance.intake.port import Access, Node
-from appliance.intake.routes import make_app, plain_endpoints, refusal
-from appliance.intake.write_only import WriteOnlyAccess
-from appliance.intake.writing import Common, Writing
+from appliance.ingest.http.gathering import Gathering
+from appliance.ingest.http.write_only import WriteOnlyAccess
+from appliance.ingest.influx.handler import Common, Writing
+from appliance.ingest.influx.routes import make_app, plain_endpoints, refusal
+from appliance.ingest.interfaces import Access, Node
 from appliance.web.gate import Gate
 from appliance.web.plain_posts import PlainPosts
 from appliance.web.server import WebServer

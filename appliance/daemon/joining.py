@@ -23,19 +23,19 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from appliance.addresses import join_address, split_address
-from appliance.api.local import JoinProgress
+from appliance.api.services.local import JoinProgress
 from appliance.client import joining as exchange
 from appliance.client.authority import fetch_authority
-from appliance.config import Config
+from appliance.config.load import Config
 from appliance.errors import CorruptData, DataDirectoryRefused, RaftberryError
 from appliance.model import ClusterId, Configuration, Member, MemberId, hex_id
 from appliance.node.access.tokens import parse_invite
-from appliance.retry_delay import RetryDelay
 from appliance.security.keyring import SECURITY_DIRECTORY, Authority, Keyring
 from appliance.security.proof import JoinClaim, invite_public_key, sign_claim
 from appliance.storage.directory import DataDirectory, discard
 from appliance.storage.files import remove, sync_directory, write_file
+from appliance.times.retry_delay import RetryDelay
+from appliance.util.addresses import join_address, split_address
 from raftberry.v1 import join_pb2
 
 log = logging.getLogger(__name__)

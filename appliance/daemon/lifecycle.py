@@ -13,9 +13,8 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from appliance.addresses import check_host, is_loopback, split_address
-from appliance.api.local import JoinProgress
-from appliance.config import DEFAULT_PORTS, Config
+from appliance.api.services.local import JoinProgress
+from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.joining import Intent, Joiner, endpoint_of, read_intent, write_intent
 from appliance.daemon.rebuilding import Rebuilder, rebuild_intent
@@ -25,6 +24,7 @@ from appliance.host.notify import Notifier
 from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import Keyring
 from appliance.security.proof import make_request
+from appliance.util.addresses import check_host, is_loopback, split_address
 
 log = logging.getLogger(__name__)
 

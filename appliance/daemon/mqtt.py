@@ -13,18 +13,18 @@ from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from typing import Final
 
-from appliance.config_sections import MqttOptions
-from appliance.intake.left_out import LeftOut
-from appliance.intake.mqtt.broker import parse_broker
-from appliance.intake.mqtt.connection import Connection
-from appliance.intake.mqtt.recorder import Recorder
-from appliance.intake.mqtt.subscriber import Subscriber
-from appliance.intake.series_cache import Series
+from appliance.config.sections import MqttOptions
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.mqtt.address import parse_broker
+from appliance.ingest.mqtt.connection import Connection
+from appliance.ingest.mqtt.recorder import Recorder
+from appliance.ingest.mqtt.subscriber import Subscriber
+from appliance.ingest.series import Series
 from appliance.model import ClusterId, Role, hex_id
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
-from appliance.notices.mqtt import MqttSender, is_notice
-from appliance.state.results import QuerySpec
+from appliance.notify.mqtt import MqttSender, is_notice
+from appliance.tsdb.query.spec import QuerySpec
 from raftberry.v1 import reading_pb2
 
 URL: Final = "mqtt.url"

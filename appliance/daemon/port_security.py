@@ -14,9 +14,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final
 
-from appliance.addresses import is_loopback, split_address
-from appliance.clock import system_clock
-from appliance.config import Config
+from appliance.config.load import Config
 from appliance.errors import ConfigurationError
 from appliance.host.machine_id import MDNS_DOMAIN, host_name, primary_address
 from appliance.model import Member, MemberId, member_host
@@ -25,9 +23,11 @@ from appliance.node.status.status import SecurityStatus
 from appliance.peers.authority import fetch_authority
 from appliance.peers.credentials import NotWhoItClaims, PeerCredentials
 from appliance.peers.wire import PeerAddress
-from appliance.retry_delay import RetryDelay
 from appliance.security.keyring import Authority, Keyring
 from appliance.storage.identity import Identity
+from appliance.times.clock import system_clock
+from appliance.times.retry_delay import RetryDelay
+from appliance.util.addresses import is_loopback, split_address
 
 log = logging.getLogger(__name__)
 

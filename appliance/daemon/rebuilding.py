@@ -18,16 +18,16 @@ import random
 from dataclasses import replace
 from typing import Final
 
-from appliance.config import Config
+from appliance.config.load import Config
 from appliance.daemon.joining import Intent, forget_intent, write_intent
 from appliance.model import ClusterId, Member, MemberId, hex_id
 from appliance.peers.credentials import PeerCredentials
 from appliance.peers.replacing import ask_replacement, successor_of
 from appliance.peers.wire import PeerAddress
-from appliance.retry_delay import RetryDelay
 from appliance.security.keyring import Keyring
 from appliance.security.proof import make_request
 from appliance.storage.identity import Identity
+from appliance.times.retry_delay import RetryDelay
 from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)

@@ -20,12 +20,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from appliance import __version__
-from appliance.api import join, local
-from appliance.api.cluster import AskPeers
 from appliance.api.credentials import Credentials, server_credentials
 from appliance.api.server import UNIX_PREFIX, ClientServer
-from appliance.clock import system_clock, system_random
-from appliance.config import Config
+from appliance.api.services import join, local
+from appliance.api.services.cluster import AskPeers
+from appliance.config.load import Config
 from appliance.daemon.admission import Admission
 from appliance.daemon.announcing import announcing
 from appliance.daemon.assembly import Parts, Serving, addresses_of, assemble, end_process, node_options
@@ -45,8 +44,8 @@ from appliance.host.machine_id import machine_id
 from appliance.host.memory import bound_memory
 from appliance.host.notify import from_environment as notifier_from_environment
 from appliance.host.start_timeout import more_time
-from appliance.intake.mqtt.subscriber import Subscriber
-from appliance.intake.writing import Common
+from appliance.ingest.influx.handler import Common
+from appliance.ingest.mqtt.subscriber import Subscriber
 from appliance.model import Role, hex_id
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import NO_FINGERPRINT
@@ -61,6 +60,7 @@ from appliance.peers.founding_exchange import found_cluster
 from appliance.peers.server import PeerServer
 from appliance.security.keyring import Keyring
 from appliance.storage.directory import DataDirectory
+from appliance.times.clock import system_clock, system_random
 
 log = logging.getLogger(__name__)
 

@@ -13,14 +13,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, Protocol
 
-from appliance.clock import Clock
-from appliance.config import Config
+from appliance.config.load import Config
 from appliance.errors import ConfigurationError
 from appliance.host.journald import set_log_level
 from appliance.host.notify import Notifier
 from appliance.model import Role
 from appliance.node.options import NodeOptions
 from appliance.node.status.status import NodeStatus
+from appliance.times.clock import Clock
 
 log = logging.getLogger(__name__)
 

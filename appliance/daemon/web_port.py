@@ -10,16 +10,14 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
-from appliance.clock import system_clock
-from appliance.config import Config
+from appliance.config.load import Config
 from appliance.consensus import EventLog
 from appliance.host.resources import Resources, read_resources
-from appliance.influxql.queries import Queries
-from appliance.intake.answers import HEADERS
-from appliance.intake.mqtt.subscriber import Subscriber
-from appliance.intake.routes import make_routes, plain_endpoints, refusal
-from appliance.intake.tokens import HttpAccess, authorization_of
-from appliance.intake.writing import Common, Writing
+from appliance.ingest.http.tokens import HttpAccess, authorization_of
+from appliance.ingest.influx.handler import Common, Writing
+from appliance.ingest.influx.responses import HEADERS
+from appliance.ingest.influx.routes import make_routes, plain_endpoints, refusal
+from appliance.ingest.mqtt.subscriber import Subscriber
 from appliance.model import MemberId
 from appliance.node.access.access import Access
 from appliance.node.core import NodeCore
@@ -27,10 +25,12 @@ from appliance.node.runtime import Node
 from appliance.node.standby import StandbyNode
 from appliance.node.status.observing import Observing
 from appliance.peers.links import PeerLinks
+from appliance.query.influxql.handler import Queries
+from appliance.times.clock import system_clock
 from appliance.web.app import make_app
 from appliance.web.authority import authority_route
+from appliance.web.interfaces import Facts, describe
 from appliance.web.plain_posts import PlainPosts
-from appliance.web.port import Facts, describe
 from appliance.web.server import WebServer
 from raftberry.internal.v1 import peer_pb2
 

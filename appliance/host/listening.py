@@ -10,7 +10,7 @@ import errno
 import socket
 from typing import Any, Final
 
-from appliance.addresses import read_address
+from appliance.util.addresses import read_address
 
 WILDCARDS: Final = ("0.0.0.0", "::")
 

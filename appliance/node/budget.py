@@ -24,7 +24,7 @@ from typing import Any, Final, Self, TypeVar
 
 from appliance.errors import NotApplied, Overloaded
 from appliance.limits import KIB, MIB
-from appliance.time_slice import begin_slice
+from appliance.times.time_slice import begin_slice
 
 Result = TypeVar("Result")
 Item = TypeVar("Item")

@@ -14,12 +14,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 
-from appliance.clock import Clock
 from appliance.consensus import ConsensusOptions, Engine, EventLog
 from appliance.errors import NotApplied, Quarantined
 from appliance.model import Member, MemberId, Position, Role
+from appliance.node.alarms.heartbeats import Heartbeats
+from appliance.node.alarms.keeper import AlarmKeeper
+from appliance.node.alarms.node_problems import NodeProblems
+from appliance.node.alarms.notifications import NoticeDelivery
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
+from appliance.node.integrity.verification import Verification
 from appliance.node.membership.changes import ChangeDone, Changes
 from appliance.node.membership.contacts import Contacts
 from appliance.node.membership.feature_levels import Levels
@@ -35,22 +39,18 @@ from appliance.node.reads.barriers import BarrierDone, Barriers
 from appliance.node.snapshots.answers import SnapshotAnswers
 from appliance.node.snapshots.receiver import SnapshotReceiver
 from appliance.node.snapshots.sender import SnapshotSender
-from appliance.node.upkeep.alarms import AlarmKeeper
-from appliance.node.upkeep.heartbeats import Heartbeats
 from appliance.node.upkeep.housekeeping import Housekeeping
-from appliance.node.upkeep.node_problems import NodeProblems
-from appliance.node.upkeep.notices import NoticeDelivery
 from appliance.node.upkeep.pacing import UpkeepPacing
-from appliance.node.upkeep.verification import Verification
 from appliance.node.workers import Workers
 from appliance.node.writes.outcome import Done
 from appliance.node.writes.write_path import WritePath
 from appliance.state import Applied, StateMachine, StateOptions
 from appliance.state.membership import Change
-from appliance.state.numbered_writes import with_names
 from appliance.storage.journal import Journal
 from appliance.storage.recovery import recover
 from appliance.storage.store import Store
+from appliance.times.clock import Clock
+from appliance.tsdb.series.refs import with_names
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
 _ROUTINE_FRAMES = frozenset(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from appliance.model import ClusterId, Member, MemberId
-from appliance.node.upkeep.sender_protocol import NoSender, NoticeSender
+from appliance.node.alarms.interfaces import NoSender, NoticeSender
 from appliance.storage.store import Store
 from raftberry.internal.v1 import peer_pb2
 

@@ -1,4 +1,4 @@
-"""Adapter between the peer links of floor 5 and the core. It adds names, log lines and the guard against bugs."""
+"""Adapter between the peer links of floor 6 and the core. It adds names, log lines and the guard against bugs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings of the running node. config.py fills them."""
+"""Settings of the running node. config/load.py fills them."""
 
 from __future__ import annotations
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from appliance.clock import Clock
 from appliance.consensus import ConsensusOptions, Engine, EventLog, LogImage
 from appliance.model import Member, MemberId
 from appliance.node.identity import Self
@@ -18,6 +17,7 @@ from appliance.node.writes.outcome import Done
 from appliance.node.writes.write_path import WritePath
 from appliance.state import StateMachine
 from appliance.storage.store import Store
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
 

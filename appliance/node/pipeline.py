@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from appliance.clock import Clock
 from appliance.consensus import Engine, LogImage
 from appliance.node.status.histogram import COMMIT_BOUNDS_NS, Histogram
 from appliance.node.workers import Workers
 from appliance.storage.journal import Journal
+from appliance.times.clock import Clock
 
 _LATENCIES_KEPT = 256
 

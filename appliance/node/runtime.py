@@ -1,7 +1,7 @@
 """The node on an asyncio loop: the sans-IO core with real threads, timers and futures.
 
 Invariant: the core's cycle runs once for everything that arrived in one turn of the loop, and at the time that the
-core asked for. Nothing else starts it. All methods are called on the loop thread. Floor 5 serves this class.
+core asked for. Nothing else starts it. All methods are called on the loop thread. Floor 6 serves this class.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from functools import partial
 from appliance.errors import CorruptData, NotApplied, Overloaded, Quarantined, RaftberryError
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, LISTED_SERIES_MAX, SCANS_MAX
 from appliance.model import Configuration, Position, Role
+from appliance.names.globs import is_pattern
+from appliance.node.alarms.interfaces import Delivery
 from appliance.node.core import NodeCore
+from appliance.node.integrity.comparison import REPORT_AFTER_NS, Comparison, compare_states
 from appliance.node.membership.transfer import transfer_leadership
 from appliance.node.reads.live_watches import LiveWatches, Watcher
 from appliance.node.reads.scan import RunningScan, ScanRoom, Share, capture
@@ -28,17 +31,15 @@ from appliance.node.status.pace import Pace
 from appliance.node.status.report import report
 from appliance.node.status.status import NodeStatus, SecurityStatus, with_security
 from appliance.node.turns import Turns
-from appliance.node.upkeep.comparison import REPORT_AFTER_NS, Comparison, compare_states
-from appliance.node.upkeep.sender_protocol import Delivery
 from appliance.node.workers import ThreadWorkers
 from appliance.node.writes.answers import Answers, settle
 from appliance.node.writes.outcome import Done
-from appliance.state import OperationResult, QueryChunk, QuerySpec, StateMachine
-from appliance.state.alarm_rules import Target
+from appliance.state import OperationResult, StateMachine
+from appliance.state.alarms.rules import Target
 from appliance.state.membership import Change
-from appliance.state.moment import ITEMS_PER_TURN
-from appliance.state.names import is_pattern
 from appliance.state.operations import verify_state
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
+from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.internal.v1 import backup_pb2, command_pb2
 
 log = logging.getLogger(__name__)

@@ -11,7 +11,7 @@ from typing import Final
 
 from appliance.limits import MIB
 from appliance.node.options import DROP_OLDEST, WRITE_LIMIT_PERCENT, NodeOptions
-from appliance.state.oldest_readings import Oldest
+from appliance.tsdb.compaction.oldest_readings import Oldest
 from raftberry.internal.v1 import command_pb2
 
 DROP_AT_PERCENT: Final = 80

@@ -13,22 +13,23 @@ from typing import NoReturn
 from appliance.consensus import EventLog
 from appliance.errors import NoLeader, Quarantined
 from appliance.model import Configuration, Position, Role
+from appliance.node.alarms.interfaces import Delivery
+from appliance.node.integrity.comparison import Comparison
 from appliance.node.reads.live_watches import Watcher
 from appliance.node.reads.scan import RunningScan, Share
 from appliance.node.status.events import EventSubscription
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus
-from appliance.node.upkeep.comparison import Comparison
-from appliance.node.upkeep.sender_protocol import Delivery
 from appliance.node.writes.outcome import Done
-from appliance.state import OperationResult, QueryChunk, QuerySpec, StateMachine
-from appliance.state.alarm_rules import Target
+from appliance.state import OperationResult, StateMachine
+from appliance.state.alarms.rules import Target
 from appliance.state.membership import Change
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2
 
 
 class StandbyNode:
-    """The interface of floor 5 without a running node."""
+    """The interface of floor 6 without a running node."""
 
     def __init__(self, status: NodeStatus) -> None:
         assert status.role in (Role.FOUNDING, Role.QUARANTINED, Role.REMOVED, Role.JOINING)

@@ -13,7 +13,6 @@ import socket
 import ssl
 from typing import Any, Final
 
-from appliance.addresses import read_address
 from appliance.peers.credentials import PeerCredentials
 from appliance.peers.length_framing import MessageStream
 from appliance.peers.wire import (
@@ -24,6 +23,7 @@ from appliance.peers.wire import (
     addresses_of,
     prelude_of,
 )
+from appliance.util.addresses import read_address
 
 CONNECT_S_MAX: Final = 0.5
 """The time to connect to one address if there is another one to try."""

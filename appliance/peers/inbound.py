@@ -14,7 +14,7 @@ from typing import Final
 from appliance.model import MemberId
 from appliance.peers.lanes import IncomingLane
 from appliance.peers.wire import BadFrame, decode_frame
-from appliance.time_slice import begin_slice
+from appliance.times.time_slice import begin_slice
 from raftberry.internal.v1 import peer_pb2
 
 LEFT: Final = "the peer ended the stream"

@@ -14,9 +14,9 @@ import struct
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, cast
 
-from appliance.addresses import join_address
 from appliance.limits import MIB
 from appliance.peers.wire import FRAME_BYTES_MAX, BadFrame
+from appliance.util.addresses import join_address
 
 HELD_BYTES_MAX: Final = 1 * MIB
 MESSAGE_OVERHEAD: Final = 64

@@ -24,7 +24,7 @@ from appliance.peers.wire import (
     PeerOptions,
     decode_response,
 )
-from appliance.retry_delay import RetryDelay
+from appliance.times.retry_delay import RetryDelay
 from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)

@@ -16,7 +16,6 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from appliance.addresses import join_address
 from appliance.host.accepting import Acceptor
 from appliance.host.listening import listening_sockets
 from appliance.peers.credentials import PeerCredentials
@@ -30,6 +29,7 @@ from appliance.peers.wire import (
     PRELUDE_BYTES,
     PeerOptions,
 )
+from appliance.util.addresses import join_address
 
 RELAY_BYTES: Final = 256 << 10
 log = logging.getLogger(__name__)

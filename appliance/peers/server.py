@@ -14,7 +14,6 @@ from urllib.parse import unquote
 import grpc
 from google.protobuf.message import DecodeError
 
-from appliance.addresses import read_address
 from appliance.errors import ConfigurationError
 from appliance.model import MemberId
 from appliance.peers.credentials import NotWhoItClaims, PeerCredentials
@@ -22,6 +21,7 @@ from appliance.peers.lanes import IncomingLane
 from appliance.peers.port import PeerPort
 from appliance.peers.wire import SERVICE, PeerOptions, server_options
 from appliance.rpc import Call, Server
+from appliance.util.addresses import read_address
 from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)

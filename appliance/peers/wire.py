@@ -17,11 +17,11 @@ import grpc
 import grpc.aio
 from google.protobuf.message import DecodeError
 
-from appliance.addresses import join_address, read_address
 from appliance.limits import ENTRY_BYTES_MAX, KIB, MESSAGE_BYTES_MAX, MIB, PEER_IN_FLIGHT_BYTES_MAX
 from appliance.model import MemberId
 from appliance.peers.credentials import PeerCredentials
 from appliance.rpc.channels import Option, connect_timeout, keepalive, open_aio_channel
+from appliance.util.addresses import join_address, read_address
 from raftberry.internal.v1 import peer_pb2
 
 SERVICE: Final = "raftberry.internal.v1.PeerService"

@@ -14,9 +14,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from appliance.clock import system_clock
 from appliance.rpc import core
-from appliance.time_slice import begin_slice
+from appliance.times.clock import system_clock
+from appliance.times.time_slice import begin_slice
 
 log = logging.getLogger(__name__)
 

@@ -1,4 +1,4 @@
-"""Floor 2: the replicated state machine. It is deterministic.
+"""Floor 3: the replicated state machine. It is deterministic.
 
 Invariant: the same entries in the same order give the same logical content on every node, whatever was checkpointed,
 restored or installed in between. `apply` fails only for a corrupt entry.
@@ -8,9 +8,7 @@ from appliance.state.checkpoint import CheckpointWork
 from appliance.state.digest import PreparedHash
 from appliance.state.effects import effects
 from appliance.state.machine import StateMachine
-from appliance.state.query import PreparedQuery
 from appliance.state.results import (
-    Aggregation,
     Applied,
     EntryEffects,
     EntryOutcome,
@@ -19,15 +17,12 @@ from appliance.state.results import (
     KeyEventKind,
     KeyRecord,
     OperationResult,
-    QueryChunk,
-    QuerySpec,
     SeriesInfo,
     SeriesLatest,
     StateOptions,
 )
 
 __all__ = [
-    "Aggregation",
     "Applied",
     "CheckpointWork",
     "EntryEffects",
@@ -38,9 +33,6 @@ __all__ = [
     "KeyRecord",
     "OperationResult",
     "PreparedHash",
-    "PreparedQuery",
-    "QueryChunk",
-    "QuerySpec",
     "SeriesInfo",
     "SeriesLatest",
     "StateMachine",

@@ -28,7 +28,7 @@ from appliance.errors import (
 )
 from appliance.limits import INVITE_USES_MAX, INVITES_MAX, SCOPES_MAX, TOKENS_MAX
 from appliance.model import MemberId
-from appliance.state.names import check_name
+from appliance.names.globs import check_name
 from raftberry.internal.v1 import command_pb2
 
 ACCESS_KINDS: Final = ("create_token", "revoke_token", "create_invite", "consume_invite", "revoke_invite")

@@ -16,37 +16,36 @@ from itertools import islice
 from appliance import features
 from appliance.errors import CorruptData
 from appliance.model import Configuration, Position
-from appliance.state.alarm_records import stored_watch
-from appliance.state.alarm_watches import Watch
+from appliance.state.alarms.instances import Watch
+from appliance.state.alarms.records import stored_watch
 from appliance.state.configuration import CONFIGURATION_KEY, decode_record, encode_record
-from appliance.state.gone_series import gone_record
 from appliance.state.layouts import (
     FEATURES_KEY,
     STATE_KEY,
     Meta,
     decode_features,
-    decode_id,
     decode_key,
     decode_member,
     decode_meta,
     decode_outcome,
     decode_producer,
     encode_features,
-    encode_id,
     encode_key,
     encode_member,
     encode_meta,
     encode_outcome,
     encode_producer,
 )
-from appliance.state.moment import ITEMS_PER_TURN, Moment
 from appliance.state.producers import Producer
 from appliance.state.results import EntryOutcome, KeyRecord, StateOptions
-from appliance.state.series_checkpoint import SeriesCapture
-from appliance.state.series_keys import SeriesKey
-from appliance.state.series_loading import load_series
 from appliance.state.tables import Tables
 from appliance.storage.store import Record, StoreBatch, StoreReader
+from appliance.tsdb.compaction.flush import SeriesCapture
+from appliance.tsdb.encoding.series_keys import SeriesKey
+from appliance.tsdb.format.deleted_series import gone_record
+from appliance.tsdb.format.ids import decode_id, encode_id
+from appliance.tsdb.format.load import load_series
+from appliance.util.capture import ITEMS_PER_TURN, Moment
 
 
 class CheckpointWork:

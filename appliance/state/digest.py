@@ -16,21 +16,22 @@ from typing import Final
 import numpy as np
 
 from appliance.model import Configuration, Position
-from appliance.state.alarm_records import stored_watch
-from appliance.state.alarm_watches import Watch
-from appliance.state.chunks import TIME_MAX, TIME_MIN
+from appliance.state.alarms.instances import Watch
+from appliance.state.alarms.records import stored_watch
 from appliance.state.configuration import encode_record
-from appliance.state.layouts import encode_key, encode_member, encode_producer, encode_series
-from appliance.state.moment import Moment
+from appliance.state.layouts import encode_key, encode_member, encode_producer
 from appliance.state.producers import Producer
 from appliance.state.results import KeyRecord
-from appliance.state.series import Series
-from appliance.state.series_moment import Found
-from appliance.state.series_view import SeriesView, view_series
-from appliance.state.stored_readings import StoredReadings
-from appliance.state.sweep import read_ascending
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN
+from appliance.tsdb.format.series import encode_series
+from appliance.tsdb.query.iterator import read_ascending
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.series.capture import Found
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.view import SeriesView, view_series
+from appliance.util.capture import Moment
 
 _VIEW: Final[Callable[[tuple[SeriesView, bytes]], SeriesView]] = itemgetter(0)
 

@@ -10,10 +10,10 @@ from collections import deque
 from collections.abc import Iterable
 
 from appliance.errors import CorruptData
-from appliance.state.listed_writes import NamedList
-from appliance.state.numbered_writes import WRITES_BY_NUMBER, FindKeys, named_readings
 from appliance.state.operations import decode_command
 from appliance.state.results import EntryEffects, EntryOutcome, KeyChange, KeyEvent, KeyEventKind
+from appliance.tsdb.series.ref_writes import NamedList
+from appliance.tsdb.series.refs import WRITES_BY_NUMBER, FindKeys, named_readings
 from raftberry.internal.v1 import command_pb2
 
 

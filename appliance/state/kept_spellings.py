@@ -1,4 +1,4 @@
-"""The series whose names keep their combining characters, although new names are composed (appliance/spelling.py).
+"""The series whose names keep their combining characters, although new names are composed (names/spelling.py).
 
 Invariant: composing a name never splits a stored series, and never takes a new series away from a policy or an alarm
 whose globs have combining characters. Decided before a write enters the log, so `apply` does not depend on it.
@@ -6,8 +6,8 @@ whose globs have combining characters. Decided before a write enters the log, so
 
 from __future__ import annotations
 
-from appliance.spelling import composed
-from appliance.state.names import matcher
+from appliance.names.globs import matcher
+from appliance.names.spelling import composed
 from appliance.state.tables import Tables
 
 

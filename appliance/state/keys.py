@@ -16,9 +16,9 @@ from typing import Final
 
 from appliance import limits
 from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
-from appliance.state.moment import ITEMS_PER_TURN, drain
-from appliance.state.names import check_name
+from appliance.names.globs import check_name
 from appliance.state.results import KeyRecord, StateOptions
+from appliance.util.capture import ITEMS_PER_TURN, drain
 from raftberry.internal.v1 import command_pb2
 
 ELAPSED_MAX: Final = (1 << 63) - 1

@@ -4,7 +4,7 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
 
     table      key                            value after the format
     meta       'state'                        >QQQQ revision, elapsed ns, next series id, producer uses; format 2:
-                                              figures of series stand in `facts`, see fact_records.py
+                                              figures of series stand in `facts`, see tsdb/format/stats.py
                'features'                     >H feature level; no record: 1
     members    >Q member id                   >QB number, 1 voter or 2 promotable or 0; text name, address
     producers  producer id                    >QQHB highest, used, details, has results; 129 bytes of bits;
@@ -12,17 +12,10 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
                producer id, *, token          format 2: the same, then details subjects >Q
     keys       key                            >QQQQQ create, mod, version, ttl s, deadline ns (2^64-1: none);
                                               the value
-    series     >Q series id                   >BB kind (0 none, 1 float, 2 integer), has attributes;
-                                              text sensor, metric, unit; >H labels; text name, value of each
-    heads      >Q series id                   see head_records.py
     outcomes   >Q index                       >II skipped, changes; >I each; >IIQQQ ordinal, item, mod,
                                               create, version each
-    blocks     >QQQ series id, min time with  format 2: >BH integer, chunks; each chunk as in heads, columns
-               its sign bit flipped, block    behind all of them
-    late       as blocks                      as blocks: those that reach over long times
-    blocks of format 1 are read still: >BBIqI codec, integer, count, max time, bytes of times; times; values
 
-text: >H bytes, UTF-8. Columns are little-endian inside, as in SeriesColumns.
+text: >H bytes, UTF-8. tsdb/format/README.md shows these records and all others.
 Values are verified (checksummed) by the store; a record that still makes no sense is CorruptData.
 Pure functions, called on any thread.
 """
@@ -31,21 +24,15 @@ from __future__ import annotations
 
 import struct
 from array import array
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
-
-from msgspec import Struct
+from typing import Final
 
 from appliance import limits
-from appliance.errors import CorruptData
 from appliance.model import Member, MemberId
-from appliance.state.columns import Chunk
-from appliance.state.head_records import CHUNK, chunk_header
 from appliance.state.producers import DETAILS_MAX, Producer
-from appliance.state.record_fields import FORMAT, Cursor, check_countable, decode, encode_text
 from appliance.state.results import EntryOutcome, KeyChange, KeyRecord
-from appliance.state.series import Series
+from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode, encode_text
+from appliance.tsdb.format.ids import decode_id
 
 STATE_KEY: Final = b"state"
 FEATURES_KEY: Final = b"features"
@@ -55,24 +42,15 @@ _META: Final = struct.Struct(">QQQQ")
 _MEMBER: Final = struct.Struct(">QB")
 _PRODUCER: Final = struct.Struct(">QQHB")
 _KEY: Final = struct.Struct(">QQQQQ")
-_SERIES: Final = struct.Struct(">BB")
 _OUTCOME: Final = struct.Struct(">II")
 _CHANGE: Final = struct.Struct(">IIQQQ")
 _META_WITH_FACTS: Final = 2
 _PRODUCER_WITH_SUBJECTS: Final = 2
-BLOCK_FORMAT: Final = 2
-_BLOCK_1: Final = struct.Struct(">BBIqI")
-_BLOCK: Final = struct.Struct(">BH")
-_BLOCK_KEY: Final = struct.Struct(">QQQ")
-_ID: Final = struct.Struct(">Q")
-_COUNT: Final = struct.Struct(">H")
 _LEVEL: Final = struct.Struct(">H")
 _ORDINAL: Final = struct.Struct(">I")
 
 _BITS_BYTES: Final = limits.PRODUCER_WINDOW // 8 + 1
 _NO_DEADLINE: Final = (1 << 64) - 1
-_SIGN: Final = 1 << 63
-_KINDS: Final = {0: None, 1: False, 2: True}
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,37 +60,6 @@ class Meta:
     next_series_id: int
     producer_uses: int
     has_facts: bool = False
-
-
-class Block(Struct, frozen=True, eq=False, gc=False):
-    """Readings in the store. The chunks are in order of time and do not overlap.
-
-    Within a chunk, readings may be unsorted.
-    """
-
-    series_id: int
-    sequence: int
-    integer: bool
-    chunks: tuple[Chunk, ...]
-
-    @property
-    def min_time(self) -> int:
-        return self.chunks[0].min_time
-
-    @property
-    def max_time(self) -> int:
-        return self.chunks[-1].max_time
-
-
-def encode_id(number: int) -> bytes:
-    return _ID.pack(number)
-
-
-def decode_id(table: str, key: bytes) -> int:
-    if len(key) != _ID.size:
-        raise CorruptData(f"store {table}", f"key {key!r} is no number")
-    number: int = _ID.unpack(key)[0]
-    return number
 
 
 def encode_meta(meta: Meta) -> bytes:
@@ -222,47 +169,6 @@ def decode_key(key: bytes, record: bytes) -> KeyRecord:
     return decode("keys", key, record, read)
 
 
-class NamedSeries(NamedTuple):
-    """A record of the table `series`. Its attributes have the names of those of Series."""
-
-    series_id: int
-    sensor: str
-    metric: str
-    integer: bool | None
-    unit: str
-    labels: Mapping[str, str] | None
-
-
-def encode_series(series: Series | NamedSeries) -> bytes:
-    kind = 0 if series.integer is None else 1 + series.integer
-    labels = series.labels or {}
-    texts = [series.sensor, series.metric, series.unit]
-    return b"".join(
-        (
-            _FORMAT,
-            _SERIES.pack(kind, series.labels is not None),
-            *map(encode_text, texts),
-            _COUNT.pack(len(labels)),
-            *(encode_text(name) + encode_text(value) for name, value in sorted(labels.items())),
-        )
-    )
-
-
-def decode_series(key: bytes, record: bytes) -> NamedSeries:
-    def read(cursor: Cursor) -> NamedSeries:
-        kind, has_attributes = cursor.unpack(_SERIES)
-        sensor = cursor.text()
-        metric = cursor.text()
-        unit = cursor.text()
-        labels = {cursor.text(): cursor.text() for _ in range(cursor.unpack(_COUNT)[0])}
-        if kind not in _KINDS:
-            raise ValueError(f"kind {kind}")
-        number = decode_id("series", key)
-        return NamedSeries(number, sensor, metric, _KINDS[kind], unit, labels if has_attributes else None)
-
-    return decode("series", key, record, read)
-
-
 def encode_outcome(outcome: EntryOutcome) -> bytes:
     changes = (
         _CHANGE.pack(change.ordinal, change.item, change.mod_revision, change.create_revision, change.version)
@@ -282,64 +188,6 @@ def decode_outcome(key: bytes, record: bytes) -> EntryOutcome:
         )
 
     return decode("outcomes", key, record, read)
-
-
-def block_key(series_id: int, min_time: int, sequence: int) -> bytes:
-    """Return the key of a block. The blocks of a series sort by min_time, as signed numbers do."""
-    return _BLOCK_KEY.pack(series_id, min_time + _SIGN, sequence)
-
-
-def key_behind(series_id: int, last: int) -> bytes:
-    """Return a key that sorts after all blocks of a series that begin at `last` or before."""
-    if last < _SIGN - 1:
-        return block_key(series_id, last + 1, 0)
-    return block_key(series_id + 1, -_SIGN, 0)
-
-
-def block_bytes(chunks: Sequence[Chunk]) -> int:
-    """Return the size of the value of a block with these chunks."""
-    columns = sum(len(chunk.times) + len(chunk.values) for chunk in chunks)
-    return 1 + _BLOCK.size + len(chunks) * CHUNK.size + columns
-
-
-def encode_block(block: Block) -> tuple[bytes, bytes]:
-    """Return the key and the value of a block."""
-    key = block_key(block.series_id, block.min_time, block.sequence)
-    columns = [column for chunk in block.chunks for column in (chunk.times, chunk.values)]
-    header = _BLOCK.pack(block.integer, len(block.chunks))
-    return key, b"".join((bytes([BLOCK_FORMAT]), header, *map(chunk_header, block.chunks), *columns))
-
-
-def decode_block(key: bytes, record: bytes) -> Block:
-    def read(cursor: Cursor) -> Block:
-        series_id, _, sequence = _BLOCK_KEY.unpack(key)
-        integer, chunk_count = cursor.unpack(_BLOCK)
-        if not chunk_count:
-            raise ValueError("no readings")
-        chunks: list[Chunk] = []
-        for header in CHUNK.iter_unpack(cursor.take(chunk_count * CHUNK.size)):
-            codec, count, min_time, max_time, times_size, values_size = header
-            if not 0 < count <= limits.BLOCK_READINGS_MAX:
-                raise ValueError(f"{count} readings")
-            times = cursor.take(times_size)
-            chunks.append(Chunk(codec, count, times, cursor.take(values_size), min_time, max_time))
-        return Block(series_id, sequence, bool(integer), tuple(chunks))
-
-    if record[:1] == _FORMAT:
-        return _decode_block_1(key, record)
-    return decode("blocks", key, record, read, wanted=BLOCK_FORMAT)
-
-
-def _decode_block_1(key: bytes, record: bytes) -> Block:
-    def read(cursor: Cursor) -> Block:
-        series_id, min_time, sequence = _BLOCK_KEY.unpack(key)
-        codec, integer, count, max_time, times_size = cursor.unpack(_BLOCK_1)
-        if not 0 < count <= limits.BLOCK_READINGS_MAX:
-            raise ValueError(f"{count} readings")
-        chunk = Chunk(codec, count, cursor.take(times_size), cursor.rest(), min_time - _SIGN, max_time)
-        return Block(series_id, sequence, bool(integer), (chunk,))
-
-    return decode("blocks", key, record, read)
 
 
 def _rings(producer: Producer) -> tuple[array[int], ...]:

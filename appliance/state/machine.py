@@ -21,8 +21,8 @@ from appliance import features
 from appliance.errors import ConditionFailed, Fatal, InvalidArgument, NotApplied, WrittenByNewer
 from appliance.model import CONFIGURATION, Configuration, Position, Verdict
 from appliance.state.access import ACCESS_KINDS
-from appliance.state.alarm_watches import Now
-from appliance.state.alarms import ALARM_KINDS
+from appliance.state.alarms.instances import Now
+from appliance.state.alarms.table import ALARM_KINDS
 from appliance.state.checkpoint import (
     CheckpointWork,
     begin_capture,
@@ -34,25 +34,19 @@ from appliance.state.configuration import decode_configuration, founding_configu
 from appliance.state.digest import PreparedHash, begin_hash
 from appliance.state.entry import command_of
 from appliance.state.keys import ELAPSED_MAX
-from appliance.state.merging import MergedStrip, merge_some
 from appliance.state.operations import decode_command
 from appliance.state.producers import check_sequence
-from appliance.state.query import PreparedQuery, begin_query
 from appliance.state.reading_writes import ReadingWrites
 from appliance.state.reads import StateReads
-from appliance.state.results import (
-    Applied,
-    EntryOutcome,
-    KeyChange,
-    OperationResult,
-    QuerySpec,
-    StateOptions,
-)
-from appliance.state.retention import RETENTION_KINDS
-from appliance.state.series_keys import key_of
-from appliance.state.span_deletes import delete_readings
+from appliance.state.results import Applied, EntryOutcome, KeyChange, OperationResult, StateOptions
+from appliance.state.retention.policies import RETENTION_KINDS
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
+from appliance.tsdb.compaction.compact import MergedStrip, merge_some
+from appliance.tsdb.encoding.series_keys import key_of
+from appliance.tsdb.query.engine import PreparedQuery, begin_query
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.series.span_deletes import delete_readings
 from raftberry.internal.v1 import command_pb2
 
 _TOO_NEW: Final = (

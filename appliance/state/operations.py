@@ -13,8 +13,8 @@ from google.protobuf.message import DecodeError
 
 from appliance.errors import Fatal
 from appliance.model import Member
-from appliance.state.columns import decode_columns, encode_columns
 from appliance.state.configuration import from_member
+from appliance.tsdb.encoding.columns import decode_columns, encode_columns
 from raftberry.internal.v1 import command_pb2
 
 COMMAND_FORMAT: Final = 1

@@ -24,9 +24,9 @@ from typing import Final
 
 from appliance import limits
 from appliance.errors import InvalidArgument, SequenceReused, SequenceTooOld
+from appliance.names.globs import check_name
 from appliance.state.access import TokenRecord
-from appliance.state.moment import Moments
-from appliance.state.names import check_name
+from appliance.util.capture import Moments
 
 DETAILS_MIN: Final = 8
 DETAILS_MAX: Final = 256

@@ -13,20 +13,20 @@ from typing import Final
 
 from appliance import features
 from appliance.model import Verdict
-from appliance.state.alarm_watches import Now
-from appliance.state.fingerprints import (
+from appliance.state.alarms.instances import Now
+from appliance.state.producers import Subject, check_sequence
+from appliance.state.results import OperationResult
+from appliance.state.tables import Tables
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of
+from appliance.tsdb.series.fingerprints import (
     fingerprint_columns,
     fingerprint_list,
     fingerprint_lone,
     fingerprint_singles,
     fingerprint_write,
 )
-from appliance.state.listed_writes import decode_readings
-from appliance.state.producers import Subject, check_sequence
-from appliance.state.results import OperationResult
-from appliance.state.series_keys import SeriesKey, key_of, names_of
-from appliance.state.series_table import decode_write, is_lone
-from appliance.state.tables import Tables
+from appliance.tsdb.series.ref_writes import decode_readings
+from appliance.tsdb.series.table import decode_write, is_lone
 from raftberry.internal.v1 import command_pb2
 
 _VALUE: Final = struct.Struct("<Q")

@@ -11,22 +11,22 @@ import numpy as np
 from appliance import features
 from appliance.model import Configuration, Member, Position
 from appliance.state.access import AccessTable
-from appliance.state.alarms import AlarmTable
-from appliance.state.facts import DELETED, INTEGER, KIND, NO_KIND
-from appliance.state.gone_series import read_gone
+from appliance.state.alarms.table import AlarmTable
 from appliance.state.kept_spellings import keeps_spelling
 from appliance.state.keys import KeySlices
-from appliance.state.listed_writes import Listed
-from appliance.state.numbered_writes import listed_of, with_numbers
-from appliance.state.oldest_readings import Survey
 from appliance.state.results import KeyRecord, SeriesInfo, SeriesLatest
-from appliance.state.retention import Retention
-from appliance.state.series import Series
-from appliance.state.series_keys import SeriesKey, names_of
-from appliance.state.series_lists import has_repeats
-from appliance.state.series_moment import Found
+from appliance.state.retention.policies import Retention
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
+from appliance.tsdb.compaction.oldest_readings import Survey
+from appliance.tsdb.encoding.series_keys import SeriesKey, names_of
+from appliance.tsdb.format.deleted_series import read_gone
+from appliance.tsdb.series.capture import Found
+from appliance.tsdb.series.ref_cache import has_repeats
+from appliance.tsdb.series.ref_writes import Listed
+from appliance.tsdb.series.refs import listed_of, with_numbers
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import DELETED, INTEGER, KIND, NO_KIND
 from raftberry.internal.v1 import command_pb2
 
 WAITING_READING_BYTES: Final = 5

@@ -1,40 +1,31 @@
-"""Results of the state machine: outcomes of operations, records, and specifications of queries.
+"""Results of the state machine: outcomes of operations and records. Also its options.
 
 All are immutable values, so that any thread may hold them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
-from enum import Enum, IntEnum
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import Enum
 
 from msgspec import Struct
 
 from appliance import features, limits
-from appliance.calendar_windows import CalendarWindows
 from appliance.errors import NotApplied
 from appliance.model import Verdict
-from appliance.state.columns import Times, Values
-from appliance.state.listed_writes import NamedList
-from appliance.state.segments import SegmentSizes
+from appliance.tsdb.options import TsdbOptions
+from appliance.tsdb.series.ref_writes import NamedList
 from raftberry.internal.v1 import command_pb2
 
 
 @dataclass(frozen=True, slots=True)
-class StateOptions:
-    """Bounds of the replicated state. They decide what is refused, so they are the same on every member.
+class StateOptions(TsdbOptions):
+    """Bounds of the replicated state. They decide what is refused, so they are the same on every member."""
 
-    Blocks are cut to fill the store's pages; `page_bytes` is used for a store without a page size. This and the
-    sizes of segments may differ between members.
-    """
-
-    series_max: int = limits.SERIES_MAX
     keys_max: int = limits.KEYS_MAX
     key_value_bytes_max: int = limits.KEY_VALUE_BYTES_MAX
     producers_max: int = limits.PRODUCERS_MAX
-    page_bytes: int = limits.PAGE_BYTES
-    segments: SegmentSizes = field(default_factory=SegmentSizes)
     feature_level_max: int = features.LEVEL
     """The feature level that this software knows. Only tests set another."""
 
@@ -178,61 +169,3 @@ class EntryEffects:
             written.columns() if isinstance(written, NamedList) else [written] for written in self.readings
         ]
         return [columns for part in parts for columns in part]
-
-
-class Aggregation(IntEnum):
-    """The numbers of raftberry.v1.Aggregation; RAW is its UNSPECIFIED."""
-
-    RAW = 0
-    MIN = 1
-    MAX = 2
-    MEAN = 3
-    SUM = 4
-    COUNT = 5
-    FIRST = 6
-    LAST = 7
-    STDDEV = 8
-    PERCENTILE = 9
-    RATE = 10
-    INCREASE = 11
-
-
-@dataclass(frozen=True, slots=True)
-class QuerySpec:
-    """The parameters of a query.
-
-    `sensor` and `metric` are globs; '' means '*'. The range [start, end) is in nanoseconds; None leaves an end open.
-    `limit` is the most readings or windows per series, or 0 for all.
-
-    Windows are `step_ns` wide and counted from the epoch, or follow `calendar`. Without either, the range is one
-    window. `quantile`, from 0 to 1, is for PERCENTILE. `is_visible` says which series the caller may see; None
-    allows all.
-    """
-
-    sensor: str
-    metric: str
-    start: int | None = None
-    end: int | None = None
-    limit: int = 0
-    descending: bool = False
-    aggregations: tuple[Aggregation, ...] = ()
-    quantile: float = 0.5
-    step_ns: int = 0
-    is_visible: Callable[[str, str], bool] | None = None
-    calendar: CalendarWindows | None = None
-
-    @property
-    def has_steps(self) -> bool:
-        return bool(self.step_ns) or self.calendar is not None
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class QueryChunk:
-    """A part of a result: at most QUERY_CHUNK_READINGS readings of one series. integer: the kind of the values."""
-
-    sensor: str
-    metric: str
-    integer: bool
-    times: Times
-    values: Values
-    aggregation: Aggregation = Aggregation.RAW

@@ -8,14 +8,14 @@ from __future__ import annotations
 from appliance import features
 from appliance.model import Configuration, Position
 from appliance.state.access import AccessTable
-from appliance.state.alarms import AlarmTable
+from appliance.state.alarms.table import AlarmTable
 from appliance.state.effects import OutcomeTable
-from appliance.state.gone_series import GoneSeries
 from appliance.state.keys import KeyTable
 from appliance.state.producers import ProducerTable
 from appliance.state.results import StateOptions
-from appliance.state.retention import Retention
-from appliance.state.series_table import SeriesTable
+from appliance.state.retention.policies import Retention
+from appliance.tsdb.format.deleted_series import GoneSeries
+from appliance.tsdb.series.table import SeriesTable
 
 
 class Tables:

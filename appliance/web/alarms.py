@@ -17,15 +17,15 @@ from starlette.responses import JSONResponse, Response
 
 from appliance.errors import InvalidArgument
 from appliance.limits import ALARM_TIME_MAX_NS
-from appliance.state.alarm_operations import mute_alarm
-from appliance.state.alarm_rules import Rule
-from appliance.state.alarm_watches import Watch
-from appliance.state.alarm_words import number_text
-from appliance.state.names import matcher
-from appliance.state.present_readings import Reading
-from appliance.state.series import Series
+from appliance.names.globs import matcher
+from appliance.state.alarms.instances import Watch
+from appliance.state.alarms.operations import mute_alarm
+from appliance.state.alarms.rules import Rule
+from appliance.state.alarms.texts import number_text
+from appliance.tsdb.series.present_readings import Reading
+from appliance.tsdb.series.row import Series
+from appliance.web.interfaces import Node
 from appliance.web.names import Name
-from appliance.web.port import Node
 from appliance.web.session import BODY_BYTES_MAX, Sessions
 from appliance.web.sliced import ROWS_AT_ONCE, in_order, slices
 from appliance.web.values import NS_PER_MS, as_json_number

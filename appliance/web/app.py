@@ -25,9 +25,9 @@ from appliance.web.curves import Curves, get_curves
 from appliance.web.gate import Gate, Refuse, error_response
 from appliance.web.health import healthz, readyz
 from appliance.web.home import get_home
+from appliance.web.interfaces import Access, Facts, Node, Observing
 from appliance.web.metrics import exposition
 from appliance.web.names import Names
-from appliance.web.port import Access, Facts, Node, Observing
 from appliance.web.read_slots import Turns
 from appliance.web.readings import get_readings
 from appliance.web.series import list_series

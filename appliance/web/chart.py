@@ -17,12 +17,12 @@ from zoneinfo import ZoneInfo
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from appliance.calendar_windows import WEEK_NS, CalendarWindows, Step
 from appliance.errors import InvalidArgument
-from appliance.state import Aggregation, QueryChunk, QuerySpec
+from appliance.times.calendar_windows import WEEK_NS, CalendarWindows, Step
+from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.web.alarms import Alarms
+from appliance.web.interfaces import Node, QueryResult
 from appliance.web.parameters import milliseconds, series_part, time_zone, whole
-from appliance.web.port import Node, QueryResult
 from appliance.web.read_slots import Turns
 from appliance.web.values import SAFE_INTEGER_MAX
 

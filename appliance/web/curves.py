@@ -17,10 +17,10 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from appliance.state import Aggregation, QuerySpec
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from appliance.web.interfaces import Node
 from appliance.web.names import Name
 from appliance.web.parameters import series_names
-from appliance.web.port import Node
 from appliance.web.read_slots import Turns
 
 WINDOW_COUNT: Final = 48

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
 from appliance.model import Role
-from appliance.web.port import Node
+from appliance.web.interfaces import Node
 
 
 def unready_reason(node: Node) -> str:

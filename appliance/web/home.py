@@ -16,9 +16,9 @@ from starlette.responses import JSONResponse, Response
 
 from appliance.limits import NAME_BYTES_MAX
 from appliance.web.alarms import Alarms
+from appliance.web.interfaces import Node
 from appliance.web.names import GroupedNames, Name, Names, group_of
 from appliance.web.parameters import series_names, whole
-from appliance.web.port import Node
 
 GROUPS_MAX: Final = 30
 ROWS_MAX: Final = 6

@@ -23,7 +23,7 @@ from prometheus_client.registry import Collector
 from appliance.model import Role
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.web.port import Facts, Mqtt, Node
+from appliance.web.interfaces import Facts, Mqtt, Node
 from appliance.web.process_metrics import PROCESS_METRICS
 
 NS_PER_S: Final = 1e9

@@ -18,9 +18,9 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.names.roll_ups import is_roll_up
 from appliance.node.budget import Budget
-from appliance.state.roll_up_names import is_roll_up
-from appliance.web.port import Node
+from appliance.web.interfaces import Node
 from appliance.web.sliced import AT_ONCE, in_order, slices
 
 Name = tuple[str, str]

@@ -8,8 +8,8 @@ from zoneinfo import ZoneInfo
 
 from starlette.requests import Request
 
-from appliance.calendar_windows import find_zone
 from appliance.errors import InvalidArgument
+from appliance.times.calendar_windows import find_zone
 
 SPAN_MS_MAX: Final = 1e13
 """Some three hundred years. A longer span is a mistake."""

@@ -22,9 +22,9 @@ from starlette.types import Receive, Scope, Send
 
 from appliance.errors import RaftberryError
 from appliance.node.reads.series_search import search_for
-from appliance.spreadsheet_text import to_spreadsheet
-from appliance.state import QueryChunk
-from appliance.web.port import Node, QueryResult
+from appliance.tsdb.query.spec import QueryChunk
+from appliance.util.spreadsheet_text import to_spreadsheet
+from appliance.web.interfaces import Node, QueryResult
 from appliance.web.readings_request import FORMATS, readings_spec
 from appliance.web.session import Sessions
 

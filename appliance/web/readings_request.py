@@ -10,12 +10,12 @@ from zoneinfo import ZoneInfo
 
 from starlette.requests import Request
 
-from appliance.calendar_windows import CalendarWindows, Step, parse_step
 from appliance.errors import InvalidArgument
-from appliance.iso_times import BareNumber, read_time
 from appliance.limits import NAME_BYTES_MAX
 from appliance.node.reads.series_search import Search
-from appliance.state import Aggregation, QuerySpec
+from appliance.times.calendar_windows import CalendarWindows, Step, parse_step
+from appliance.times.iso import BareNumber, read_time
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.parameters import time_zone, whole
 
 FORMATS: Final = {"csv": "text/csv; charset=utf-8", "json": "application/json"}

@@ -11,9 +11,9 @@ from starlette.responses import JSONResponse, Response
 from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.web.alarms import Alarms
+from appliance.web.interfaces import Node
 from appliance.web.names import Name
 from appliance.web.parameters import series_names, whole
-from appliance.web.port import Node
 from appliance.web.series_sorting import COLUMNS, Order, Orders
 from appliance.web.sliced import ROWS_AT_ONCE, slices
 from appliance.web.values import NS_PER_MS, newest_reading

@@ -19,9 +19,9 @@ from typing import Any, Final
 
 import numpy as np
 
-from appliance.state.roll_up_names import is_roll_up
+from appliance.names.roll_ups import is_roll_up
+from appliance.web.interfaces import Node, State
 from appliance.web.names import Name, Names, Selection
-from appliance.web.port import Node, State
 from appliance.web.sliced import in_order
 
 KEPT_S_MIN: Final = 5.0

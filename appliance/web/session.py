@@ -25,7 +25,7 @@ from starlette.responses import JSONResponse, Response
 
 from appliance.errors import InvalidArgument, PermissionDenied, Unauthenticated
 from appliance.node.access.access import Caller
-from appliance.web.port import Access
+from appliance.web.interfaces import Access
 
 COOKIE: Final = "raftberry_session"
 SESSIONS_MAX: Final = 256

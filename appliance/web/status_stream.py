@@ -18,8 +18,8 @@ from starlette.responses import JSONResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from appliance.node.status.observing import Observer
+from appliance.web.interfaces import Facts, Node, Observing, describe
 from appliance.web.parameters import whole
-from appliance.web.port import Facts, Node, Observing, describe
 from appliance.web.session import Sessions
 
 KEEP_ALIVE_S: Final = 15.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Any, Final
 
-from appliance.state.series import Series
+from appliance.tsdb.series.row import Series
 
 NS_PER_MS: Final = 1_000_000
 SAFE_INTEGER_MAX: Final = 1 << 53

@@ -7,28 +7,21 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from appliance.api.port import Watcher
+from appliance.api.interfaces import Watcher
 from appliance.errors import RaftberryError
 from appliance.model import Configuration, Member, MemberId, Position, Role
+from appliance.names.globs import matcher
+from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.integrity.verification import HashProgress
 from appliance.node.reads.scan import ScanRoom, Share
-from appliance.node.upkeep.sender_protocol import Delivery, Verdict
-from appliance.node.upkeep.verification import HashProgress
-from appliance.state import (
-    EntryEffects,
-    KeyRecord,
-    QueryChunk,
-    QuerySpec,
-    SeriesInfo,
-    SeriesLatest,
-    StateOptions,
-)
+from appliance.state import EntryEffects, KeyRecord, SeriesInfo, SeriesLatest, StateOptions
 from appliance.state.access import AccessTable
-from appliance.state.alarms import AlarmTable
+from appliance.state.alarms.table import AlarmTable
 from appliance.state.configuration import founding_configuration
 from appliance.state.membership import Change, next_configuration
-from appliance.state.names import matcher
-from appliance.state.retention import Retention
-from appliance.state.series_table import SeriesTable
+from appliance.state.retention.policies import Retention
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
+from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1 import command_pb2
 
 

@@ -15,9 +15,9 @@ from grpc import aio
 
 from api.v1 import key_value_pb2 as sample_pb2
 from api.v1 import raft_pb2
-from appliance.api import key_value
 from appliance.api.access import WITH_ANY_TOKEN, WITHOUT_TOKEN
 from appliance.api.server import ClientServer
+from appliance.api.services import key_value
 from appliance.api.watch_messages import WatchMessages
 from appliance.model import Position
 from appliance.node.access.access import Access

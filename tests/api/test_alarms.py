@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from grpc import StatusCode, aio
 
-from appliance.node.upkeep.sender_protocol import Delivery, Verdict
-from appliance.state.alarm_rules import rule_of
+from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.state.alarms.rules import rule_of
 from raftberry.v1 import alarm_pb2
 from tests.api.harness import Api
 from tests.state.alarm_home import FREEZER, MINUTE, SILENT, Home

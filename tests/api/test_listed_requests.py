@@ -15,8 +15,8 @@ from appliance.api.listed_requests import ListedRequests
 from appliance.api.write_request import write_operation
 from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.node.access.access import EVERYONE
-from appliance.state.numbered_writes import with_names
 from appliance.state.operations import delete_series, raise_feature_level, set_series
+from appliance.tsdb.series.refs import with_names
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
 from tests.state.fakes import Cluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from grpc import StatusCode, aio
 
-from appliance.state.retention import Policy, RollUp, policy_of
+from appliance.state.retention.policies import Policy, RollUp, policy_of
 from raftberry.v1 import policy_pb2
 from tests.api.harness import Api, reason_of
 

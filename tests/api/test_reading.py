@@ -11,8 +11,9 @@ from grpc import StatusCode, aio
 
 from appliance import errors, limits
 from appliance.api import calls
-from appliance.state import Aggregation, EntryEffects, QueryChunk, SeriesInfo, SeriesLatest
-from appliance.state.columns import encode_columns
+from appliance.state import EntryEffects, SeriesInfo, SeriesLatest
+from appliance.tsdb.encoding.columns import encode_columns
+from appliance.tsdb.query.spec import Aggregation, QueryChunk
 from raftberry.v1 import reading_pb2
 from tests.api.fake_node import Effects, Outcome, Result
 from tests.api.harness import Api, reason_of

@@ -17,9 +17,9 @@ from grpc_reflection.v1alpha import reflection_pb2
 from api.v1 import key_value_pb2 as sample_pb2
 from api.v1 import raft_pb2
 from appliance.api.calls import ANSWER_NS, UNARY_DEADLINE_DEFAULT_NS
-from appliance.api.key_value import key_messages
-from appliance.api.port import AppliedEffects
+from appliance.api.interfaces import AppliedEffects
 from appliance.api.server import ClientServer
+from appliance.api.services.key_value import key_messages
 from appliance.api.watching import KeyFilter
 from appliance.errors import ConfigurationError, NoLeader, OutcomeUnknown
 from appliance.model import MemberId
@@ -441,7 +441,7 @@ async def test_key_watchers_with_equal_filters_get_the_same_bytes(
         made.append(applied.index)
         return key_messages(applied, is_wanted)
 
-    monkeypatch.setattr("appliance.api.key_value.key_messages", counted)
+    monkeypatch.setattr("appliance.api.services.key_value.key_messages", counted)
     put = KeyEvent(KeyEventKind.PUT, "a/1", 4, b"v", 4, 1)
     api.node.entries = [Effects(8, EntryEffects(key_events=(put,)))]
     for key, is_prefix in (("a/", True), ("a/", True), ("a/1", False), ("", True)):

@@ -8,14 +8,15 @@ import pytest
 
 from appliance import features
 from appliance.api.span_deletes import TRIES_MAX, delete_span
-from appliance.calendar_windows import ZoneOffsets
 from appliance.errors import ConditionFailed
 from appliance.model import Position
 from appliance.node.reads.scan import ScanRoom, Share
-from appliance.state import OperationResult, QueryChunk, QuerySpec
-from appliance.state.chunks import Span
+from appliance.state import OperationResult
 from appliance.state.operations import raise_feature_level
-from appliance.state.zones import set_zone
+from appliance.state.retention.zones import set_zone
+from appliance.times.calendar_windows import ZoneOffsets
+from appliance.tsdb.encoding.chunks import Span
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
 

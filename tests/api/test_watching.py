@@ -12,7 +12,7 @@ import pytest
 
 from appliance.api import watching
 from appliance.api.calls import Context
-from appliance.api.port import AppliedEffects
+from appliance.api.interfaces import AppliedEffects
 from appliance.api.watching import WAITING_BYTES_MAX, WAITING_MAX
 from appliance.errors import RateLimited, Unauthenticated
 from appliance.node.access.access import Everyone
@@ -280,7 +280,7 @@ async def test_a_watch_that_ends_by_a_bug_still_sends_its_waiting_messages(
         return [key_value_pb2.KeyValueServiceWatchResponse(index=applied.index)]
 
     monkeypatch.setattr(watching._Outbox, "finish", counted)
-    monkeypatch.setattr("appliance.api.key_value.key_messages", fail)
+    monkeypatch.setattr("appliance.api.services.key_value.key_messages", fail)
     api.node.entries = [Effects(index, EntryEffects()) for index in range(8, 12)]
     request = key_value_pb2.KeyValueServiceWatchRequest(is_prefix=True, after_index=7)
     call = api.stream(

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from appliance import limits
 from appliance.api.write_request import sequence_of, write_operation, write_steps
 from appliance.errors import InvalidArgument, NotApplied
-from appliance.state.columns import CODEC_PCODEC, CODEC_RAW, decode_columns
+from appliance.tsdb.encoding.columns import CODEC_PCODEC, CODEC_RAW, decode_columns
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
 

@@ -312,7 +312,7 @@ def test_an_unreachable_cluster_exits_with_3_and_names_the_endpoints(
 def test_a_bug_is_one_line_that_says_how_to_see_the_trace(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("appliance.cli.version.installed_version", lambda: 1 / 0)
+    monkeypatch.setattr("appliance.cli.machine.version.installed_version", lambda: 1 / 0)
     assert run(["version"]) == 1
     err = capsys.readouterr().err
     assert "internal error: ZeroDivisionError" in err

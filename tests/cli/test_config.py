@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from appliance.addresses import is_loopback, join_address, parse_members, read_address, split_address
-from appliance.config import Config, load
+from appliance.config.load import Config, load
 from appliance.errors import ConfigurationError
 from appliance.storage.directory import DataDirectory, StorageOptions, discard
+from appliance.util.addresses import is_loopback, join_address, parse_members, read_address, split_address
 
 SMALL = StorageOptions(journal_map_bytes=16 << 20, store_map_bytes=16 << 20)
 

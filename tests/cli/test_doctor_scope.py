@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cli.doctor_scope import OF_DATA_DIRECTORY, Scope, scope_of
-from appliance.config import load
+from appliance.cli.machine.doctor_scope import OF_DATA_DIRECTORY, Scope, scope_of
+from appliance.config.load import load
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode
 

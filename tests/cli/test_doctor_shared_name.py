@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cli import doctor
-from appliance.config import load
+from appliance.cli.machine import doctor
+from appliance.config.load import load
 from appliance.host.checkup import Finding, Harm
 
 

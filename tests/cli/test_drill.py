@@ -13,8 +13,11 @@ from typing import Any
 
 import pytest
 
-from appliance.cli.drill.faults import FAULTS, TRANSFER
-from appliance.cli.drill.measuring import (
+from appliance.cli.main import EXIT_USAGE, run
+from appliance.client.steady_load import Acknowledged, Look
+from appliance.errors import RaftberryError
+from appliance.tools.drill.faults import FAULTS, TRANSFER
+from appliance.tools.drill.measuring import (
     Disturbance,
     catch_up_s,
     elections,
@@ -24,11 +27,8 @@ from appliance.cli.drill.measuring import (
     tally,
     timeline,
 )
-from appliance.cli.drill.record import COLUMNS, Setting, Span, is_clean, make_record, rows, verdict
-from appliance.cli.drill.report import render
-from appliance.cli.main import EXIT_USAGE, run
-from appliance.client.steady_load import Acknowledged, Look
-from appliance.errors import RaftberryError
+from appliance.tools.drill.record import COLUMNS, Setting, Span, is_clean, make_record, rows, verdict
+from appliance.tools.drill.report import render
 
 
 def acknowledged(*times_s: float, latency_s: float = 0.01) -> list[Acknowledged]:
@@ -192,7 +192,7 @@ def measured(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         done.append("drill")
         return record_of([1, 2, 3, 4, 5, 6, 7])
 
-    monkeypatch.setattr("appliance.cli.drill.command._drill_own", drill)
+    monkeypatch.setattr("appliance.cli.machine.drill._drill_own", drill)
     return done
 
 
@@ -237,6 +237,6 @@ def test_files_are_written_also_when_the_pipe_of_the_table_is_closed(
     def gone(*_: object) -> None:
         raise RaftberryError("nobody reads")
 
-    monkeypatch.setattr("appliance.cli.drill.command.emit", gone)
+    monkeypatch.setattr("appliance.cli.machine.drill.emit", gone)
     assert run(["drill", "--report", str(tmp_path / "drill.html")]) == 1
     assert [one.name for one in tmp_path.iterdir()] == ["drill.html"]

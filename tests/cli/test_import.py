@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import pytest
 
-from appliance.cli.import_writing import BATCH_READINGS, BATCH_SERIES
+from appliance.tools.importer.writing import BATCH_READINGS, BATCH_SERIES
 from raftberry.v1 import policy_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode, abort

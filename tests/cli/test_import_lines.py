@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cli import import_lines
+from appliance.tools.importer import lines
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode
 
@@ -64,7 +64,7 @@ def test_every_number_is_there_wherever_the_file_is_cut(
     monkeypatch: pytest.MonkeyPatch,
     piece_bytes: int,
 ) -> None:
-    monkeypatch.setattr(import_lines, "PIECE_BYTES", piece_bytes)
+    monkeypatch.setattr(lines, "PIECE_BYTES", piece_bytes)
     result = raftberry("import", str(export), "--yes")
     assert (result.status, result.out) == (0, "export: 5 rows in 4 series, 5 written now\n")
     assert nodes[0].memory.series == SERIES

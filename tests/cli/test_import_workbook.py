@@ -12,7 +12,7 @@ from typing import Any, Final
 import openpyxl
 import pytest
 
-from appliance.importing import sheets
+from appliance.tools.importer import sheets
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode
 
@@ -165,5 +165,5 @@ def test_a_workbook_that_is_cut_off_is_called_damaged(raftberry: Raftberry, tmp_
 
 
 def test_the_command_does_not_load_the_library_before_it_meets_a_workbook() -> None:
-    code = "import sys, appliance.cli.import_command; sys.exit('openpyxl' in sys.modules)"
+    code = "import sys, appliance.cli.data.import_command; sys.exit('openpyxl' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0

@@ -6,8 +6,8 @@ from unittest import mock
 
 import pytest
 
-from appliance.cli import forming
-from appliance.units import Duration
+from appliance.cli.cluster import forming
+from appliance.util.units import Duration
 from raftberry.v1 import access_pb2
 
 

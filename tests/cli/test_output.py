@@ -15,7 +15,7 @@ from rich.cells import cell_len
 
 from appliance.cli.output import LINES_AT_ONCE, Row, emit, emit_one, reading_rows
 from appliance.cli.tables import ALIGNED_ROWS, VALUE_WIDTH_MAX, human_number, plain_line, render_table
-from appliance.cli.times import Instant, format_local_time
+from appliance.times.text import Instant, format_local_time
 from raftberry.v1 import reading_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cli import sensor
+from appliance.cli.data import sensor
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode
 

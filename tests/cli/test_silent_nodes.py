@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from appliance.cli.silent_nodes import nodes_behind
+from appliance.cli.cluster.silent_nodes import nodes_behind
 from raftberry.v1 import cluster_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode

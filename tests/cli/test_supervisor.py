@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cli import supervisor
-from appliance.cli.supervisor import Supervisor, describe_exit, node_arguments, plan_nodes
+from appliance.tools import supervisor
+from appliance.tools.supervisor import Supervisor, describe_exit, node_arguments, plan_nodes
 
 SLEEPER = [sys.executable, "-c", "import time; print('up', flush=True); time.sleep(60)"]
 
@@ -125,7 +125,7 @@ async def test_long_and_unfinished_lines_are_shown(monkeypatch: pytest.MonkeyPat
 def test_no_node_outlives_a_supervisor_that_is_killed() -> None:
     script = (
         "import asyncio, sys\n"
-        "from appliance.cli.supervisor import Supervisor\n"
+        "from appliance.tools.supervisor import Supervisor\n"
         f"command = {SLEEPER!r}\n"
         "show = lambda line: print(line, flush=True)\n"
         "asyncio.run(Supervisor({'node-1': command}, show=show).run())\n"

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.cli.survey import ROOM_SECONDS_MAX, Answer, alarms, room_until, rows
+from appliance.cli.cluster.survey import ROOM_SECONDS_MAX, Answer, alarms, room_until, rows
 from raftberry.v1 import cluster_pb2
 
 NOW_S = time.mktime((2030, 3, 1, 12, 0, 0, 0, 0, -1))

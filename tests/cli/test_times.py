@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.calendar_windows import parse_step
-from appliance.cli.times import format_time
-from appliance.iso_times import BareNumber, read_time
-from appliance.units import format_duration, parse_duration, parse_size
+from appliance.times.calendar_windows import parse_step
+from appliance.times.iso import BareNumber, read_time
+from appliance.times.text import format_time
+from appliance.util.units import format_duration, parse_duration, parse_size
 from tests.cli.conftest import Raftberry
 
 WEEK_NS = 7 * 86_400 * 10**9

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from appliance.cli.verify import Patience, compare
+from appliance.cli.cluster.verify import Patience, compare
 from appliance.client.connection import Connection
 from raftberry.v1 import maintenance_pb2
 

@@ -16,11 +16,11 @@ from appliance.api.convert import key_event_message
 from appliance.limits import LOG_SLICE_BYTES_MAX, LOG_SLICE_ENTRIES_MAX
 from appliance.model import Position
 from appliance.state import Applied, StateMachine
-from appliance.state.columns import decode_columns
 from appliance.state.effects import effects
 from appliance.state.entry import command_of
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.memory import MemoryDisk, MemoryStore
+from appliance.tsdb.encoding.columns import decode_columns
 from tests.cluster.recorder import APPLIED, NOT_APPLIED, Done, LocalRead, Read, Recorder, Watched
 from tests.simulation.checkers.reference import Reference
 from tests.simulation.checkers.registers import check_registers

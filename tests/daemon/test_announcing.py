@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.config import Config, load
+from appliance.config.load import Config, load
 from appliance.daemon import announcing
 from appliance.daemon.announcing import Announcer, announced_address
 

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from appliance.config_sections import BackupOptions
+from appliance.config.sections import BackupOptions
 from appliance.daemon.backup_folder import BackupFolder
 from appliance.daemon.backups import Backups
 from appliance.errors import NoLeader
+from appliance.node.alarms.interfaces import Delivery, Verdict
 from appliance.node.recovery.backup_file import encode_backup
-from appliance.node.upkeep.sender_protocol import Delivery, Verdict
 from appliance.storage.memory import MemoryDisk, MemoryStore
-from appliance.units import Duration
+from appliance.util.units import Duration
 from raftberry.internal.v1 import backup_pb2
 from raftberry.v1 import reading_pb2
 

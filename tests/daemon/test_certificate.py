@@ -7,8 +7,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from appliance.clock import system_clock
-from appliance.config import load
+from appliance.config.load import load
 from appliance.daemon.port_security import Trust, host_names
 from appliance.daemon.web_port import NodeFacts, open_web
 from appliance.model import ClusterId, MemberId
@@ -16,6 +15,7 @@ from appliance.node.access.access import Access
 from appliance.security.keyring import Keyring
 from appliance.security.profile import host_names as names_in
 from appliance.storage.identity import Identity
+from appliance.times.clock import system_clock
 from tests.intake.fake_node import FakeNode
 from tests.process.nodes import free_port
 from tests.web.fakes import FakeNode as WebNode

@@ -9,16 +9,16 @@ from pathlib import Path
 import httpx
 import pytest
 
-from appliance.clock import system_clock
-from appliance.config import Config, load
+from appliance.config.load import Config, load
 from appliance.daemon.devices_port import open_devices
 from appliance.daemon.port_security import Trust
 from appliance.errors import ConfigurationError
-from appliance.intake.writing import Common
+from appliance.ingest.influx.handler import Common
 from appliance.model import ClusterId, MemberId
 from appliance.node.access.access import Access
 from appliance.security.keyring import Keyring
 from appliance.storage.identity import Identity
+from appliance.times.clock import system_clock
 from tests.intake.fake_node import FakeNode
 from tests.process.nodes import free_port
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.config import load
+from appliance.config.load import load
 from appliance.daemon import joining
 from appliance.daemon.joining import Intent, Joiner, forget_intent, read_intent, write_intent
 from appliance.errors import DataDirectoryRefused, NotFound

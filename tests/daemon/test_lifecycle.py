@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import pytest
 
-from appliance.config import load
+from appliance.config.load import load
 from appliance.daemon.assembly import Serving
 from appliance.daemon.joining import Intent, read_intent, write_intent
 from appliance.daemon.lifecycle import Life

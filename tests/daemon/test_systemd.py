@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 import msgspec
 import pytest
 
-from appliance.config import Config
-from appliance.config_sections import LogOptions, NodeOptions, StorageOptions
+from appliance.config.load import Config
+from appliance.config.sections import LogOptions, NodeOptions, StorageOptions
 from appliance.daemon.systemd import (
     COMMIT_BOUND_NS,
     SECOND_NS,
@@ -27,7 +27,7 @@ from appliance.host.start_timeout import EXTENSION_US, more_time
 from appliance.model import Role
 from appliance.node.options import NodeOptions as RunningOptions
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.units import Size
+from appliance.util.units import Size
 
 NOW_NS = 1_000 * SECOND_NS
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from appliance.config import SECTIONS, load
+from appliance.config.load import SECTIONS, load
 from tests.docs.pages import ROOT
 
 ROW = re.compile(r"^\| `(\w+)\.(\w+)`(?: \*)? \| (.*?) \|", re.MULTILINE)

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from appliance.api import failures
-from appliance.config import SECTIONS
+from appliance.config.load import SECTIONS
 from tests.docs.pages import PAGES, ROOT, code_of
 
 KEYS = {
@@ -50,13 +50,13 @@ ALARMS = [
     ("appliance/node/space.py", "refusal"),
     ("appliance/node/space.py", "weigh"),
     ("appliance/node/upkeep/write_budget.py", "alarm"),
-    ("appliance/node/upkeep/clocks.py", "alarms"),
-    ("appliance/node/upkeep/roll_up_refusals.py", "alarm"),
-    ("appliance/node/upkeep/verification.py", "_describe"),
+    ("appliance/node/retention/clocks.py", "alarms"),
+    ("appliance/node/retention/roll_up_refusals.py", "alarm"),
+    ("appliance/node/integrity/verification.py", "_describe"),
     ("appliance/daemon/port_security.py", "_alarms"),
     ("appliance/daemon/serve.py", "_found"),
-    ("appliance/intake/mqtt/subscriber.py", "describe"),
-    ("appliance/intake/mqtt/problems.py", "describe"),
+    ("appliance/ingest/mqtt/subscriber.py", "describe"),
+    ("appliance/ingest/mqtt/problems.py", "describe"),
     ("appliance/daemon/mqtt.py", "describe_settings"),
 ]
 
@@ -91,7 +91,11 @@ def texts_of(path: Path, function: str) -> list[list[str]]:
 def test_every_finding_of_doctor_says_what_to_do() -> None:
     """The manual has no table of findings, so each must explain itself."""
     silent, count = [], 0
-    for path in ("appliance/cli/doctor.py", "appliance/cli/doctor_files.py", "appliance/host/checkup.py"):
+    for path in (
+        "appliance/cli/machine/doctor.py",
+        "appliance/cli/machine/doctor_files.py",
+        "appliance/host/checkup.py",
+    ):
         for node in ast.walk(ast.parse((ROOT / path).read_text("utf-8"))):
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "Finding":
                 count += 1

@@ -20,7 +20,7 @@ from pcodec import ChunkConfig, standalone
 
 from appliance.api.columns import MESSAGE_BYTES_TARGET
 from appliance.limits import MIB
-from appliance.state.columns import CODEC_PCODEC, CODEC_RAW
+from appliance.tsdb.encoding.columns import CODEC_PCODEC, CODEC_RAW
 from raftberry.internal.v1 import command_pb2, peer_pb2, wire_pb2
 from tests.fuzz.targets import TARGETS, image_records_once
 

@@ -24,7 +24,7 @@ from google.protobuf.message import DecodeError
 
 from appliance.api.failures import status_of
 from appliance.api.write_request import sequence_of, write_operation
-from appliance.config import load, parse_members
+from appliance.config.load import load, parse_members
 from appliance.consensus.plausible import implausible
 from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
 from appliance.errors import (
@@ -36,34 +36,36 @@ from appliance.errors import (
     InvalidArgument,
     NotApplied,
 )
-from appliance.importing.collected import Collected
-from appliance.importing.opening import check_is_text
-from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused
-from appliance.importing.table import read_table
-from appliance.importing.workbook import read_workbook
-from appliance.intake.mqtt.messages import VALUES_MAX, MessageRefused, read_message
-from appliance.iso_times import BareNumber, read_time
+from appliance.ingest.mqtt.messages import VALUES_MAX, MessageRefused, read_message
 from appliance.model import DEFLATED, Configuration, Entry, HardState, Member, MemberId, PeerMemory, Position
+from appliance.names.globs import matcher
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.peers.founding import Founder, FoundingDesk, decide_founding, decode_answer
 from appliance.peers.wire import BadFrame, decode_frame, decode_response
-from appliance.state import QuerySpec, StateMachine, StateOptions
-from appliance.state.chunks import load_chunk
-from appliance.state.columns import decode_columns, encode_columns
+from appliance.state import StateMachine, StateOptions
 from appliance.state.configuration import decode_configuration, encode_configuration
 from appliance.state.entry import command_of, encode_entry
-from appliance.state.layouts import decode_block, decode_producer, encode_producer
-from appliance.state.names import matcher
+from appliance.state.layouts import decode_producer, encode_producer
 from appliance.state.operations import delete_key, encode_command, put_key, set_series, write_readings
-from appliance.state.present_readings import decode_group
 from appliance.state.producers import Producer
 from appliance.storage import layout
 from appliance.storage.batch import JournalState
 from appliance.storage.identity import Identity, decode_identity, encode_identity
 from appliance.storage.records import HEADER, decode_record, encode_record
 from appliance.storage.store import TABLES, Record
-from appliance.units import parse_duration, parse_size
+from appliance.times.iso import BareNumber, read_time
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.opening import check_is_text
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.reader import read_table
+from appliance.tools.importer.workbook import read_workbook
+from appliance.tsdb.encoding.chunks import load_chunk
+from appliance.tsdb.encoding.columns import decode_columns, encode_columns
+from appliance.tsdb.format.blocks import decode_block
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.series.present_readings import decode_group
+from appliance.util.units import parse_duration, parse_size
 from raftberry.internal.v1 import backup_pb2, command_pb2, peer_pb2
 from raftberry.v1 import reading_pb2
 from tests.state.fakes import Cluster, FakeReader

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cli.doctor import check_peer, without_secrets
+from appliance.cli.machine.doctor import check_peer, without_secrets
 from appliance.host import checkup
 from appliance.host.checkup import Finding, Harm
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO

@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from appliance.importing import cutting
-from appliance.importing.cells import distinct_cells
-from appliance.importing.cutting import CELL_BYTES_MAX, cut_columns
+from appliance.tools.importer.cells import distinct_cells
+from appliance.tools.importer.table import cutting
+from appliance.tools.importer.table.cutting import CELL_BYTES_MAX, cut_columns
 
 
 @pytest.mark.parametrize("collides", [False, True])

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from appliance.importing import blocks
-from appliance.importing.refusal import FileRefused
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import blocks
 from tests.importing.test_files import ONE, ROW, TEN, read, read_with_report
 
 

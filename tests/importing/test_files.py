@@ -12,12 +12,12 @@ from typing import Any, Final
 
 import pytest
 
-from appliance.importing.collected import Collected
-from appliance.importing.opening import LINE_CHARACTERS_MAX, check_is_text
-from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused
-from appliance.importing.table import TableReport, read_table
-from appliance.importing.zones import parse_zone
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, check_is_text
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.reader import TableReport, read_table
+from appliance.tools.importer.table.zones import parse_zone
 
 NOW: Final = 1_790_000_000 * 10**9
 Found = dict[tuple[str, str], list[tuple[str, float]]]

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from appliance.importing import table
-from appliance.importing.refusal import FileRefused
-from appliance.importing.zones import parse_zone
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import reader
+from appliance.tools.importer.table.zones import parse_zone
 from tests.importing.test_files import ONE, ROW, TEN, read, read_with_report
 
 LATER = "2026-01-06 10:00,22\n"
@@ -111,6 +111,6 @@ def test_a_first_reading_with_its_unit_is_no_row_of_units(tmp_path: Path) -> Non
 def test_empty_lines_may_follow_the_header(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     content = "time,t" + "\n" * 150_000 + ROW
     assert read(tmp_path, content) == {("logger", "t"): ONE}
-    monkeypatch.setattr(table, "HEAD_EMPTY_LINES_MAX", 1000)
+    monkeypatch.setattr(reader, "HEAD_EMPTY_LINES_MAX", 1000)
     with pytest.raises(FileRefused, match="more than 1000 empty lines"):
         read(tmp_path, content)

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from appliance.importing.collected import Collected
-from appliance.importing.home_assistant import HistoryReport, is_sqlite, read_history
-from appliance.importing.opening import check_is_text
-from appliance.importing.refusal import FileRefused
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.home_assistant import HistoryReport, is_sqlite, read_history
+from appliance.tools.importer.opening import check_is_text
+from appliance.tools.importer.refusal import FileRefused
 
 SCHEMA = """
 CREATE TABLE states_meta (metadata_id INTEGER PRIMARY KEY, entity_id TEXT);

@@ -7,10 +7,10 @@ from typing import Final
 
 import pytest
 
-from appliance.importing import influx_tables
-from appliance.importing.refusal import FileRefused
-from appliance.intake.line_protocol import LineReader
-from appliance.intake.series_cache import SeriesCache
+from appliance.ingest.influx.parser import LineReader
+from appliance.ingest.influx.series_cache import SeriesCache
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import influx_tables
 from tests.importing.test_files import read
 
 T: Final = 1_767_607_200 * 10**9

@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
-from appliance.importing import blocks
-from appliance.importing.columns import plan_columns
-from appliance.importing.facts import ColumnFacts, Example, TableFacts
-from appliance.importing.layout import Layout
-from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused
-from appliance.importing.time_plan import TimePlan
-from appliance.importing.units_of_measure import split_unit
-from appliance.importing.zones import parse_zone
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import blocks
+from appliance.tools.importer.table.column_stats import ColumnFacts, Example, TableFacts
+from appliance.tools.importer.table.columns import plan_columns
+from appliance.tools.importer.table.layout import Layout
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.time_plan import TimePlan
+from appliance.tools.importer.table.zones import parse_zone
+from appliance.tools.importer.units_of_measure import split_unit
 from tests.importing.test_files import NOW, ONE, ROW, TEN, read, read_with_report
 
 

@@ -22,11 +22,11 @@ from typing import Final
 
 import pytest
 
-from appliance.importing import blocks
-from appliance.importing.collected import Collected
-from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused
-from appliance.importing.table import read_table
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import blocks
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.reader import read_table
 
 RELEASE: Final = "eee7bda"
 NANO: Final = 10**9

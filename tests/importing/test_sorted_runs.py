@@ -8,9 +8,9 @@ from contextlib import closing
 import numpy as np
 import pytest
 
-from appliance.importing import sorted_runs
-from appliance.importing.readings import Readings
-from appliance.importing.sorted_runs import SortedRuns
+from appliance.tools.importer import sorted_runs
+from appliance.tools.importer.readings import Readings
+from appliance.tools.importer.sorted_runs import SortedRuns
 
 PART = 5_000
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from appliance.importing import blocks
-from appliance.importing.collected import Collected
-from appliance.importing.options import ImportOptions
-from appliance.importing.refusal import FileRefused
-from appliance.importing.table import read_table
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import blocks
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.reader import read_table
 from tests.importing.test_files import NOW, ONE, ROW, TEN, read
 
 

@@ -9,12 +9,12 @@ import httpx
 from starlette.applications import Starlette
 from starlette.routing import Route
 
-from appliance.clock import system_clock
-from appliance.influxql.queries import Queries
-from appliance.intake.tokens import authorization_of
+from appliance.ingest.http.tokens import authorization_of
 from appliance.node.access.access import Access
 from appliance.node.reads.scan import ScanRoom, Share
-from appliance.state import QueryChunk, QuerySpec
+from appliance.query.influxql.handler import Queries
+from appliance.times.clock import system_clock
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from tests.intake.fake_node import NOW_NS, FakeNode
 from tests.state.fakes import FakeReader, write
 

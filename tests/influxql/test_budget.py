@@ -10,11 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from starlette.requests import ClientDisconnect, Request
 
-from appliance.influxql import answering, costs, grouping, raw_select
-from appliance.influxql.patterns import WEIGHT_MAX, compile_pattern, weight_of
-from appliance.influxql.queries import QUERIES_AT_ONCE
-from appliance.influxql.tokens import StatementError
 from appliance.node.budget import Budget, Limit, OverBudget
+from appliance.query.influxql import costs, grouping, raw_select, select
+from appliance.query.influxql.handler import QUERIES_AT_ONCE
+from appliance.query.influxql.lexer import StatementError
+from appliance.query.influxql.patterns import WEIGHT_MAX, compile_pattern, weight_of
 from tests.influxql.server import Server
 from tests.intake.fake_node import NOW_NS
 from tests.state.fakes import write
@@ -57,7 +57,7 @@ async def test_a_request_beyond_its_budget_is_refused_and_leaves_no_memory_taken
 
 
 async def test_the_statements_of_a_request_share_its_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(answering, "ANSWER_BYTES", Limit(300, "too long"))
+    monkeypatch.setattr(select, "ANSWER_BYTES", Limit(300, "too long"))
     server = Server()
     assert (await server.ask("SELECT value FROM level;" * 2)).status_code == 200
     assert (await server.ask("SELECT value FROM level;" * 3)).json() == {"error": "too long"}

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.influxql.matching import tags_test, text_test
-from appliance.influxql.series_tags import measurement_and_field, tags_of
-from appliance.influxql.statements import AllOf, AnyOf, Pattern, TagCondition
-from appliance.influxql.tokens import StatementError
+from appliance.names.from_tags import series_name
 from appliance.node.budget import Budget
-from appliance.series_names import series_name
+from appliance.query.influxql.lexer import StatementError
+from appliance.query.influxql.matching import tags_test, text_test
+from appliance.query.influxql.series_tags import measurement_and_field, tags_of
+from appliance.query.influxql.statements import AllOf, AnyOf, Pattern, TagCondition
 
 
 def test_tags_of_a_line_are_read_back() -> None:

@@ -6,11 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.influxql.parser import parse_query
-from appliance.influxql.statements import (
+from appliance.query.functions import Calculation
+from appliance.query.influxql.lexer import StatementError
+from appliance.query.influxql.parser import parse_query
+from appliance.query.influxql.statements import (
     AllOf,
     AnyOf,
-    Calculation,
     CreateDatabase,
     Item,
     KeyChoice,
@@ -25,7 +26,6 @@ from appliance.influxql.statements import (
     Statement,
     TagCondition,
 )
-from appliance.influxql.tokens import StatementError
 
 SECOND_NS = 1_000_000_000
 HOUR_NS = 3_600 * SECOND_NS

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.influxql import showing
-from appliance.influxql.queries import QUERIES_AT_ONCE
 from appliance.node.access.tokens import hash_token
+from appliance.query.influxql import show
+from appliance.query.influxql.handler import QUERIES_AT_ONCE
 from appliance.state.access import TokenRecord, token_message
 from raftberry.internal.v1 import command_pb2
 from tests.influxql.server import Server
@@ -76,7 +76,7 @@ async def test_a_refusal_names_the_reason_and_frees_the_query_slot() -> None:
 
 
 async def test_a_long_result_is_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(showing, "SORTED_AT_ONCE", 70)
+    monkeypatch.setattr(show, "SORTED_AT_ONCE", 70)
     server = Server()
     for number in range(900):
         server.node.apply(write([1], [1.0], f"s{number % 7}", f"m{number % 600:03}"))

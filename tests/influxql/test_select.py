@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from appliance.influxql import grouping
-from appliance.state import QueryChunk, QuerySpec
+from appliance.query.influxql import grouping
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from tests.influxql.server import Server
 from tests.intake.fake_node import NOW_NS
 from tests.state.fakes import write

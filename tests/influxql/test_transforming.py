@@ -5,10 +5,10 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from appliance.influxql.statements import Calculation, Transform
-from appliance.influxql.transforming import Changes, calculate, changes_of
-from appliance.influxql.windows import Filled, Value
 from appliance.node.budget import Budget
+from appliance.query.functions import Calculation, Transform
+from appliance.query.merge import Filled, Value
+from appliance.query.transforms import Changes, calculate, changes_of
 
 POINTS: list[tuple[int, Value]] = [(0, 5), (10, None), (20, 9), (20, 50), (30, 7)]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from appliance.influxql.statements import Aggregate, Fill
-from appliance.influxql.windows import BASES, Value, fill, finish, merge
-from appliance.state import Aggregation
+from appliance.query.functions import Aggregate, Fill
+from appliance.query.merge import BASES, Value, fill, finish, merge
+from appliance.tsdb.query.spec import Aggregation
 
 
 def filled(values: dict[int, Value], labels: list[int], how: Fill | float, **options: bool) -> list[Value]:

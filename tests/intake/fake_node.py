@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 from appliance.errors import NotApplied
 from appliance.state import OperationResult, StateMachine, StateOptions
-from appliance.state.columns import decode_columns
-from appliance.state.numbered_writes import with_names
 from appliance.state.operations import COMMAND_FORMAT
+from appliance.tsdb.encoding.columns import decode_columns
+from appliance.tsdb.series.refs import with_names
 from raftberry.internal.v1 import command_pb2
 
 NOW_NS = 1_767_607_200_000_000_000

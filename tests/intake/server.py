@@ -7,13 +7,13 @@ from typing import Any
 import httpx
 from starlette.applications import Starlette
 
-from appliance.clock import system_clock
-from appliance.intake.routes import make_routes
-from appliance.intake.write_only import WriteOnlyAccess
-from appliance.intake.writing import Common, Writing
+from appliance.ingest.http.write_only import WriteOnlyAccess
+from appliance.ingest.influx.handler import Common, Writing
+from appliance.ingest.influx.routes import make_routes
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
 from appliance.state.access import TokenRecord, token_message
+from appliance.times.clock import system_clock
 from raftberry.internal.v1 import command_pb2
 from tests.intake.fake_node import FakeNode
 

@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from appliance.intake.gathering import GATHER_S, WRITES_MAX, Gathering
+from appliance.ingest.http.gathering import GATHER_S, WRITES_MAX, Gathering
 
 
 class SteppedLoop(asyncio.SelectorEventLoop):

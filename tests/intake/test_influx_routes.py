@@ -7,7 +7,7 @@ from collections import Counter
 import httpx
 import pytest
 
-from appliance.intake.routes import make_app, refusal
+from appliance.ingest.influx.routes import make_app, refusal
 from appliance.web.gate import URL_BYTES_MAX, Gate
 from tests.intake.server import Server
 

@@ -8,7 +8,7 @@ import pytest
 
 from appliance import features
 from appliance.errors import NoLeader, OutcomeUnknown
-from appliance.intake import known_lines
+from appliance.ingest.influx import known_lines
 from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1 import command_pb2
 from tests.intake.server import Server

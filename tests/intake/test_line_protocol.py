@@ -10,9 +10,9 @@ from itertools import pairwise
 
 import pytest
 
-from appliance.intake import line_protocol, series_cache
-from appliance.intake.line_protocol import LineReader
-from appliance.intake.series_cache import SeriesCache
+from appliance.ingest.influx import parser, series_cache
+from appliance.ingest.influx.parser import LineReader
+from appliance.ingest.influx.series_cache import SeriesCache
 
 NOW = 1_767_607_200_000_000_000
 THEN = 1_700_000_000_000_000_000
@@ -134,7 +134,7 @@ def test_an_unclosed_text_does_not_swallow_other_lines() -> None:
      ("s", THEN // 10**9), ("m", THEN // (60 * 10**9)), ("h", THEN // (3600 * 10**9))],
 )  # fmt: skip
 def test_precision_is_the_unit_of_times(precision: str, stamp: int) -> None:
-    unit_ns = line_protocol.PRECISIONS[precision]
+    unit_ns = parser.PRECISIONS[precision]
     assert single(read(f"a x=1 {stamp}", unit_ns))[3] == stamp * unit_ns
 
 
@@ -163,7 +163,7 @@ def test_slices_cut_between_lines_only(monkeypatch: pytest.MonkeyPatch) -> None:
     body = "\n".join(lines)
     whole = read(body).columns
     assert len(whole) == 300
-    monkeypatch.setattr(line_protocol, "SLICE_BYTES", 50)
+    monkeypatch.setattr(parser, "SLICE_BYTES", 50)
     assert read(body).columns == whole
 
 
@@ -185,7 +185,7 @@ def test_the_cache_gives_the_same_names_and_is_bounded(monkeypatch: pytest.Monke
     monkeypatch.setattr(series_cache, "CACHE_BYTES_MAX", 50_000)
     body = "\n".join(f"a,host=h{number} x=1" for number in range(10_000))
     assert len(read(body, cache=cache).columns) == 10_000
-    assert cache.size_bytes < 50_000 + line_protocol.SLICE_BYTES * 60
+    assert cache.size_bytes < 50_000 + parser.SLICE_BYTES * 60
 
 
 HOSTILE: dict[str, bytes] = {

@@ -10,14 +10,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance import series_names
 from appliance.errors import NoLeader, NotApplied
-from appliance.intake import line_protocol, parsing_queue, storing, writing
-from appliance.intake.line_columns import Unusual, fields_of
-from appliance.intake.line_protocol import READING_BYTES, SERIES_BYTES, SLICE_BYTES, LineReader
-from appliance.intake.operations import NAMED_SERIES_MAX
-from appliance.intake.series_cache import SeriesCache
+from appliance.ingest import appender
+from appliance.ingest.builder import NAMED_SERIES_MAX
+from appliance.ingest.influx import handler, parser, parsing_queue
+from appliance.ingest.influx.line_columns import Unusual, fields_of
+from appliance.ingest.influx.parser import READING_BYTES, SERIES_BYTES, SLICE_BYTES, LineReader
+from appliance.ingest.influx.series_cache import SeriesCache
 from appliance.limits import SERIES_PER_REQUEST_MAX
+from appliance.names import from_tags
 from appliance.state import OperationResult
 from raftberry.internal.v1 import command_pb2
 from tests.intake.fake_node import NOW_NS, FakeNode
@@ -38,8 +39,8 @@ def new_series(count: int, prefix: str = "s") -> str:
 @pytest.fixture
 def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     """End a part after some ten series, or a hundred readings."""
-    monkeypatch.setattr(writing, "PART_BYTES", 10 * (SERIES_BYTES + READING_BYTES))
-    monkeypatch.setattr(line_protocol, "SLICE_BYTES", 64)
+    monkeypatch.setattr(handler, "PART_BYTES", 10 * (SERIES_BYTES + READING_BYTES))
+    monkeypatch.setattr(parser, "SLICE_BYTES", 64)
 
 
 @pytest.mark.parametrize("head", [b"m,tag=" + b"*" * 4_096, b"*" * 4_096 + b",host=pi", b"*" * 4_096])
@@ -52,7 +53,7 @@ async def test_a_long_head_is_hashed_once_for_all_its_fields(
         hashed.append(len(text))
         return hashlib.sha256(text)
 
-    monkeypatch.setattr(series_names, "sha256", counted)
+    monkeypatch.setattr(from_tags, "sha256", counted)
     server = Server()
     for _ in range(2):
         assert (await server.write(head + b" " + fields(500))).status_code == 204
@@ -88,7 +89,7 @@ def test_the_steps_of_the_parser_grow_with_the_bytes(shape: str, count: int) -> 
 
 def test_a_line_end_of_windows_may_lie_between_two_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     for size in range(1, 9):
-        monkeypatch.setattr(line_protocol, "SEARCH_BYTES", size)
+        monkeypatch.setattr(parser, "SEARCH_BYTES", size)
         reader = LineReader(b"a x=1\r\n" * 9, 1, SeriesCache(), lambda: NOW_NS)
         list(reader.read())
         assert (len(reader.columns["a", "x"][0]), reader.unreadable_count) == (9, 0)
@@ -140,7 +141,7 @@ class TimedNode(FakeNode):
         self.write_count = 0
         self.has_majority = True
         self._write_ns = write_ns
-        monkeypatch.setattr(storing, "time", SimpleNamespace(monotonic_ns=lambda: self.now_ns))
+        monkeypatch.setattr(appender, "time", SimpleNamespace(monotonic_ns=lambda: self.now_ns))
 
     def write(
         self, operation: command_pb2.Operation, *, deadline_ns: int | None
@@ -158,10 +159,10 @@ class TimedNode(FakeNode):
 async def test_a_slow_machine_stores_a_large_body(monkeypatch: pytest.MonkeyPatch) -> None:
     node = TimedNode(monkeypatch, 3 * SECOND_NS)
     server = Server(node)
-    monkeypatch.setattr(storing, "NAMED_SERIES_MAX", 5)
+    monkeypatch.setattr(appender, "NAMED_SERIES_MAX", 5)
     assert (await server.write(new_series(100))).status_code == 204
     assert node.state.series_count == 100
-    assert node.now_ns > 10 * writing.STORE_NS
+    assert node.now_ns > 10 * handler.STORE_NS
 
 
 @pytest.mark.usefixtures("small_parts")
@@ -169,7 +170,7 @@ async def test_without_a_majority_a_large_body_waits_once(monkeypatch: pytest.Mo
     node = TimedNode(monkeypatch, 0)
     node.has_majority = False
     assert (await Server(node).write(new_series(100))).status_code == 503
-    assert node.now_ns == writing.STORE_NS
+    assert node.now_ns == handler.STORE_NS
 
 
 @pytest.mark.usefixtures("small_parts")
@@ -205,7 +206,7 @@ async def test_bodies_wait_unparsed_while_others_wait_for_the_cluster(
 ) -> None:
     monkeypatch.setattr(parsing_queue, "UNSTORED_BYTES_MAX", 1)
     monkeypatch.setattr(parsing_queue, "SMALL_BODY_BYTES", 10)
-    monkeypatch.setattr(writing, "STORE_NS", 0)
+    monkeypatch.setattr(handler, "STORE_NS", 0)
     node = StalledNode()
     server = Server(node)
     answers = [asyncio.create_task(server.write(new_series(5)))]

@@ -10,9 +10,11 @@ from collections.abc import AsyncIterator
 import pytest
 
 from appliance.errors import NoLeader, NotApplied, OutcomeUnknown, Overloaded
-from appliance.intake import bodies, storing, writing
-from appliance.intake.bodies import Bodies
-from appliance.intake.left_out import LeftOut
+from appliance.ingest import appender
+from appliance.ingest.http import bodies
+from appliance.ingest.http.bodies import Bodies
+from appliance.ingest.influx import handler
+from appliance.ingest.left_out import LeftOut
 from raftberry.internal.v1 import command_pb2
 from tests.intake.fake_node import NOW_NS, FakeNode
 from tests.intake.server import Server
@@ -125,7 +127,7 @@ async def test_a_write_waits_for_the_next_leader() -> None:
 
 @pytest.mark.parametrize("error", [NoLeader("no majority"), Overloaded("disk full"), OutcomeUnknown("doubt")])
 async def test_a_temporary_error_is_not_json(error: Exception, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writing, "STORE_NS", 0)
+    monkeypatch.setattr(handler, "STORE_NS", 0)
     server = Server()
     server.node.failures.append(error)
     answer = await server.write("a x=1")
@@ -379,7 +381,7 @@ async def test_a_number_that_cannot_make_a_write_count_once_is_refused(
 
 async def test_many_series_go_in_operations_within_the_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("appliance.limits.SERIES_PER_REQUEST_MAX", 40)
-    monkeypatch.setattr("appliance.intake.operations.READINGS_PER_ITEM_MAX", 100)
+    monkeypatch.setattr("appliance.ingest.builder.READINGS_PER_ITEM_MAX", 100)
     server = Server()
     lines = [f"s{number % 60} x={number} {THEN + number}" for number in range(12_000)]
     assert (await server.write("\n".join(lines))).status_code == 204
@@ -389,7 +391,7 @@ async def test_many_series_go_in_operations_within_the_limits(monkeypatch: pytes
 
 async def test_readings_of_operations_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("appliance.limits.READINGS_PER_REQUEST_MAX", 100)
-    monkeypatch.setattr("appliance.intake.operations.READINGS_PER_ITEM_MAX", 60)
+    monkeypatch.setattr("appliance.ingest.builder.READINGS_PER_ITEM_MAX", 60)
     server = Server()
     lines = [f"a x={number} {THEN + number}" for number in range(500)]
     assert (await server.write("\n".join(lines))).status_code == 204
@@ -433,7 +435,7 @@ async def test_every_answer_names_the_version() -> None:
     assert "x-influxdb-version" in (await server.write("a x=1")).headers
 
 
-assert storing.RETRY_S < 1, "tests above wait for retries"
+assert appender.RETRY_S < 1, "tests above wait for retries"
 
 
 async def test_two_spellings_of_a_new_name_are_one_series() -> None:

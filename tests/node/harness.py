@@ -17,11 +17,11 @@ import pysyncobj.syncobj as syncobj
 from appliance import features
 from appliance.consensus import ConsensusOptions
 from appliance.model import ClusterId, Member, MemberId
+from appliance.node.alarms.interfaces import Delivery, Message, Verdict
 from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.options import NodeOptions
-from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
 from appliance.state import StateOptions
 from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
 from raftberry.internal.v1 import command_pb2, peer_pb2

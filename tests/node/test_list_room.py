@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from appliance.api import convert
-from appliance.api.reading import ReadingService
+from appliance.api.services.reading import ReadingService
 from appliance.errors import Overloaded, Quarantined
 from appliance.node import runtime
 from appliance.node.reads import scan
 from appliance.node.reads.scan import ScanRoom
-from appliance.state import QuerySpec
-from appliance.state.moment import ITEMS_PER_TURN
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.v1 import reading_pb2
 from tests.node.reads.test_watches import end
 from tests.node.test_runtime import Alone

@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator, Callable, Iterator
 
 import pytest
 
-from appliance.clock import system_clock
 from appliance.consensus import ConsensusOptions, Engine
 from appliance.errors import CorruptData, NoLeader, Overloaded, Quarantined
 from appliance.limits import KIB, SCANS_MAX
@@ -23,9 +22,11 @@ from appliance.node.reads import scan
 from appliance.node.reads.scan import RunningScan
 from appliance.node.runtime import Node
 from appliance.node.workers import ThreadWorkers
-from appliance.state import Applied, QuerySpec, StateOptions
+from appliance.state import Applied, StateOptions
 from appliance.state.membership import RemoveMember
 from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
+from appliance.times.clock import system_clock
+from appliance.tsdb.query.spec import QuerySpec
 from tests.node.harness import MILLISECOND_NS, put
 
 ME = MemberId(1)

@@ -12,26 +12,30 @@ from typing import Any, cast
 import numpy as np
 import pytest
 
-from appliance.api import convert, key_value
-from appliance.api.key_value import KeyValueService
+from appliance.api import convert
+from appliance.api.services import key_value
+from appliance.api.services.key_value import KeyValueService
 from appliance.api.slices import ITEMS_PER_MESSAGE
-from appliance.clock import system_clock
 from appliance.limits import APPLY_BYTES_MAX, KIB
 from appliance.node.access.access import Everyone
 from appliance.node.options import DROP_OLDEST, NodeOptions
 from appliance.node.reads import watches
 from appliance.node.reads.scan import capture
+from appliance.node.retention import keeper as retention
+from appliance.node.retention.clocks import SECOND_NS
 from appliance.node.turns import LONG_TURN_NS, PERIOD_NS, Turns
-from appliance.node.upkeep import retention
-from appliance.node.upkeep.clocks import SECOND_NS
-from appliance.state import KeyRecord, QuerySpec, StateMachine, facts, series_table
-from appliance.state.facts import GROUPS_PER_TURN, FrozenFacts
-from appliance.state.moment import ITEMS_PER_TURN
-from appliance.state.oldest_readings import Oldest
+from appliance.state import KeyRecord, StateMachine
 from appliance.state.operations import delete_key, delete_series, encode_columns, write_readings
-from appliance.state.retention import Policy, set_policy
-from appliance.state.series_moment import NAMES_PER_TURN
-from appliance.state.series_table import SeriesTable
+from appliance.state.retention.policies import Policy, set_policy
+from appliance.times.clock import system_clock
+from appliance.tsdb.compaction.oldest_readings import Oldest
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.series import stats
+from appliance.tsdb.series import table as series_table
+from appliance.tsdb.series.capture import NAMES_PER_TURN
+from appliance.tsdb.series.stats import GROUPS_PER_TURN, FrozenFacts
+from appliance.tsdb.series.table import SeriesTable
+from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import key_value_pb2
 from tests.node.harness import cluster, put
@@ -183,7 +187,7 @@ def test_the_memory_of_many_deleted_series_is_released(monkeypatch: pytest.Monke
 async def test_a_cancelled_query_releases_its_moment(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(facts, "GROUP_BITS", 1)
+    monkeypatch.setattr(stats, "GROUP_BITS", 1)
     alone = Alone()
     await alone.node.write(write_all(), deadline_ns=None)
     running = asyncio.create_task(alone.node.query(QuerySpec("*", "*")))
@@ -197,7 +201,7 @@ async def test_a_cancelled_query_releases_its_moment(
 
 
 def test_a_checkpoint_of_many_series_captures_a_slice_per_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(facts, "GROUP_BITS", 1)
+    monkeypatch.setattr(stats, "GROUP_BITS", 1)
     with cluster(size=1) as made:
         leader = made.elect()
         leader.core.submit(write_all(), made.clock.now_ns + 10**10, lambda _: None)

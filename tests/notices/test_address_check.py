@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.notices.address_check import refusal
+from appliance.notify.address_check import refusal
 
 
 @pytest.mark.parametrize(

@@ -13,10 +13,10 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.model import ClusterId, MemberId
-from appliance.notices.http_post import ANSWER_BYTES_MAX, HttpPost, NotSent, Withheld
-from appliance.notices.requests import Body
+from appliance.notify.http_post import ANSWER_BYTES_MAX, HttpPost, NotSent, Withheld
+from appliance.notify.requests import Body
 from appliance.security.profile import NEVER, build_authority, build_node, pem_of, pem_of_key
-from appliance.state.alarm_urls import parse_url
+from appliance.state.alarms.urls import parse_url
 
 BODY = Body(b"content", "text/plain", {"Title": "freezer"})
 

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from appliance.intake.mqtt.broker import Broker
-from appliance.intake.mqtt.connection import Connection
-from appliance.intake.mqtt.inbox import Arrival
-from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
-from appliance.notices.mqtt import MqttSender, is_notice
-from appliance.state.alarm_rules import Target
+from appliance.ingest.mqtt.address import Broker
+from appliance.ingest.mqtt.connection import Connection
+from appliance.ingest.mqtt.inbox import Arrival
+from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.notify.mqtt import MqttSender, is_notice
+from appliance.state.alarms.rules import Target
 from tests.intake.mosquitto import Mosquitto
 from tests.notices.test_requests import message
 

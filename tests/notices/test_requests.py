@@ -7,9 +7,9 @@ import json
 
 import pytest
 
-from appliance.node.upkeep.sender_protocol import Message
-from appliance.notices.requests import body_of, header_text
-from appliance.state.alarm_rules import Target
+from appliance.node.alarms.interfaces import Message
+from appliance.notify.requests import body_of, header_text
+from appliance.state.alarms.rules import Target
 from raftberry.internal.v1 import command_pb2
 
 Rule = command_pb2.AlarmRule

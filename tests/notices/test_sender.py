@@ -10,10 +10,10 @@ from collections.abc import Callable
 
 import pytest
 
-from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
-from appliance.notices.http_post import HttpPost
-from appliance.notices.sender import WebhookSender
-from appliance.state.alarm_rules import Target
+from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.notify.http_post import HttpPost
+from appliance.notify.sender import WebhookSender
+from appliance.state.alarms.rules import Target
 
 
 def send(sequence: str, answer: Callable[[socket.socket], None]) -> Delivery:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.node.upkeep.sender_protocol import Message
-from appliance.notices.words import text_of, title_of
-from appliance.state.alarm_rules import Target
-from appliance.state.alarm_words import duration_text, number_text, sentence
+from appliance.node.alarms.interfaces import Message
+from appliance.notify.texts import text_of, title_of
+from appliance.state.alarms.rules import Target
+from appliance.state.alarms.texts import duration_text, number_text, sentence
 from raftberry.internal.v1 import command_pb2
 
 MINUTE_NS = 60 * 10**9

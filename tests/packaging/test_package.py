@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from appliance.cli.main import COMMANDS
-from appliance.config import SECTIONS, load
+from appliance.config.load import SECTIONS, load
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGING = ROOT / "packaging"

@@ -23,8 +23,8 @@ from typing import IO, Any, Final, TypeVar
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from appliance.retry_delay import RetryDelay
 from appliance.rpc.channels import connect_timeout
+from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, maintenance_pb2, maintenance_pb2_grpc
 from tests.process.forks import FORKS, Fork
 

@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-from appliance.clock import SystemClock
+from appliance.times.clock import SystemClock
 
 FILE = Path(os.environ["OTHER_CLOCK"])
 

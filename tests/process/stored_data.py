@@ -18,9 +18,10 @@ from typing import Any, Final
 from appliance import features
 from appliance.host.machine_id import machine_id
 from appliance.state import StateMachine, StateOptions
-from appliance.state.segments import SegmentSizes, read_segments
 from appliance.storage.directory import DataDirectory
 from appliance.storage.identity import decode_identity, encode_identity
+from appliance.tsdb.format.segments import read_segments
+from appliance.tsdb.options import SegmentSizes
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.client import BySeries, all_readings, by_series, write_request
 from tests.process.nodes import Node, Program

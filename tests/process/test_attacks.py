@@ -25,7 +25,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from appliance.addresses import split_address
 from appliance.client import joining
 from appliance.client.authority import WrongAuthority, fetch_authority
 from appliance.errors import ConditionFailed, RaftberryError
@@ -34,6 +33,7 @@ from appliance.node.access.tokens import parse_invite
 from appliance.security import profile
 from appliance.security.keyring import Authority, Keyring
 from appliance.security.proof import JoinClaim, invite_public_key, make_request, sign_claim
+from appliance.util.addresses import split_address
 from raftberry.v1 import (
     cluster_pb2,
     cluster_pb2_grpc,

@@ -17,11 +17,11 @@ from pathlib import Path
 import grpc
 
 from appliance import features
-from appliance.addresses import split_address
 from appliance.model import hex_id, member_host
 from appliance.peers.wire import FRAME_BYTES_MAX, Lane, prelude_of
 from appliance.security import profile
 from appliance.security.keyring import Authority
+from appliance.util.addresses import split_address
 from raftberry.internal.v1 import peer_pb2
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.peers.harness import framed

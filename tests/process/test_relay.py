@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from appliance.addresses import split_address
 from appliance.host.relay import Relay, holds_port
+from appliance.util.addresses import split_address
 
 PATIENCE_S = 60.0
 SILENCE_S = 0.3

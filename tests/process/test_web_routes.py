@@ -10,7 +10,7 @@ from typing import Any
 import httpx
 import pytest
 
-from appliance.intake.routes import make_routes
+from appliance.ingest.influx.routes import make_routes
 from appliance.web.authority import authority_route
 from tests.intake.server import Server
 from tests.process.nodes import Cluster, Node

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from appliance.clock import system_clock
 from appliance.rpc import completions, core
-from appliance.time_slice import SLICE_NS
+from appliance.times.clock import system_clock
+from appliance.times.time_slice import SLICE_NS
 
 MILLISECOND_NS = 1_000_000
 

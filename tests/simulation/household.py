@@ -15,11 +15,11 @@ import numpy as np
 
 from appliance import features
 from appliance.errors import NotApplied
-from appliance.node.upkeep.sender_protocol import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, Message, Verdict
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
-from appliance.state.alarm_operations import set_alarm, set_alarm_target
-from appliance.state.alarm_rules import Condition, Rule, Target
+from appliance.state.alarms.operations import set_alarm, set_alarm_target
+from appliance.state.alarms.rules import Condition, Rule, Target
 from appliance.state.operations import encode_columns, write_readings
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.node import Machine, Process

@@ -16,11 +16,11 @@ from appliance.consensus import ConsensusOptions
 from appliance.consensus.events import ConsensusEvent
 from appliance.errors import CorruptData, StorageFailed
 from appliance.model import ClusterId, Configuration, Member, MemberId
+from appliance.node.alarms.interfaces import NoSender, NoticeSender
 from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.options import NodeOptions
-from appliance.node.upkeep.sender_protocol import NoSender, NoticeSender
 from appliance.state import Applied, StateOptions
 from appliance.storage.memory import MemoryDisk
 from raftberry.internal.v1 import peer_pb2

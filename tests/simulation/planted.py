@@ -15,8 +15,8 @@ from appliance.node.reads.watches import Watches
 from appliance.node.snapshots.receiver import SnapshotReceiver
 from appliance.state import StateMachine
 from appliance.state.producers import Producer, ProducerTable
-from appliance.state.series_checkpoint import SeriesCapture
 from appliance.storage import recovery
+from appliance.tsdb.compaction.flush import SeriesCapture
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.mutation import Patch, mutate
 from tests.simulation.swarm import run_seed

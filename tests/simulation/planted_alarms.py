@@ -6,11 +6,13 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from appliance.node.upkeep.alarms import AlarmKeeper
-from appliance.node.upkeep.notices import NoticeDelivery
-from appliance.node.upkeep.sender_protocol import Message
-from appliance.state import alarm_operations, alarm_watches, present_readings, producers
-from appliance.state.alarms import AlarmTable
+from appliance.node.alarms.interfaces import Message
+from appliance.node.alarms.keeper import AlarmKeeper
+from appliance.node.alarms.notifications import NoticeDelivery
+from appliance.state import producers
+from appliance.state.alarms import instances, operations
+from appliance.state.alarms.table import AlarmTable
+from appliance.tsdb.series import present_readings
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.household import QUIET
 from tests.simulation.mutation import Patch, mutate
@@ -22,7 +24,7 @@ Plant = Callable[[Patch], None]
 
 def time_lost_at_a_restart(patch: Patch) -> None:
     """Forget at a restart since when each alarm's condition holds."""
-    original = alarm_watches.load_watch
+    original = instances.load_watch
 
     def forgetful(*arguments: object) -> object:
         watch = original(*arguments)  # type: ignore[arg-type]
@@ -47,7 +49,7 @@ def everybody_sends(patch: Patch) -> None:
 
 def sent_before_the_commit(patch: Patch) -> None:
     """Send messages for events that are only proposed."""
-    original = alarm_operations.turn_alarms
+    original = operations.turn_alarms
     keepers: list[AlarmKeeper] = []
     cycle = AlarmKeeper.cycle
 

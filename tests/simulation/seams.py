@@ -17,11 +17,13 @@ import pysyncobj.syncobj as syncobj
 
 from appliance import limits
 from appliance.consensus import deferral, flow, log, snapshot_chunks
-from appliance.node.upkeep import alarms, log_sizes, node_problems, notice_queue, notices
+from appliance.node.alarms import keeper, node_problems, notification_queue, notifications
+from appliance.node.upkeep import log_sizes
 from appliance.node.writes import batch, forwarding, proposals
-from appliance.state import alarm_watches, facts
-from appliance.state.facts import GROUP_BITS, GROUPS_PER_TURN, FrozenFacts
-from appliance.state.moment import ITEMS_PER_TURN, Moment
+from appliance.state.alarms import instances
+from appliance.tsdb.series import stats
+from appliance.tsdb.series.stats import GROUP_BITS, GROUPS_PER_TURN, FrozenFacts
+from appliance.util.capture import ITEMS_PER_TURN, Moment
 from tests.simulation.guards import watched
 
 Owner = ModuleType | FunctionType
@@ -39,7 +41,7 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (log, "LOG_SLICE_BYTES_MAX", (1_200,)),
     (proposals, "PROPOSALS_PENDING_MAX", (40, 200)),
     (forwarding, "PROPOSALS_PENDING_MAX", (30, 150)),
-    (facts, "GROUP_BITS", (0, 2, GROUP_BITS)),
+    (stats, "GROUP_BITS", (0, 2, GROUP_BITS)),
     (cast(FunctionType, FrozenFacts.copy_some), "__defaults__", ((1,), (4,), (GROUPS_PER_TURN,))),
     (cast(FunctionType, Moment.capture_some), "__defaults__", ((1,), (4,), (ITEMS_PER_TURN,))),
 )
@@ -47,18 +49,18 @@ TINIEST: Sizes = tuple((module, name, sizes[0]) for module, name, sizes in _TINY
 
 ALARM_TIMES: Sizes = (
     (limits, "ALARM_TIME_MIN_NS", 100_000_000),
-    (alarm_watches, "END_AFTER_MIN_NS", 400_000_000),
-    (alarm_watches, "ENTRY_EVERY_MIN_NS", 200_000_000),
-    (alarms, "OUTAGE_NS", 2_000_000_000),
+    (instances, "END_AFTER_MIN_NS", 400_000_000),
+    (instances, "ENTRY_EVERY_MIN_NS", 200_000_000),
+    (keeper, "OUTAGE_NS", 2_000_000_000),
     (node_problems, "LOOK_EVERY_NS", 200_000_000),
     (node_problems, "TELL_AFTER_NS", 3_000_000_000),
     (node_problems, "ANSWERS_WITHIN_NS", 1_000_000_000),
     (node_problems, "END_AFTER_NS", 1_000_000_000),
-    (notice_queue, "NEXT_AFTER_NS", 300_000_000),
-    (notice_queue, "RETRY_MIN_NS", 200_000_000),
-    (notice_queue, "RETRY_MAX_NS", 1_000_000_000),
-    (notices, "REPORTS_WITHIN_NS", 3_000_000_000),
-    (notices, "REPORT_AGAIN_NS", 200_000_000),
+    (notification_queue, "NEXT_AFTER_NS", 300_000_000),
+    (notification_queue, "RETRY_MIN_NS", 200_000_000),
+    (notification_queue, "RETRY_MAX_NS", 1_000_000_000),
+    (notifications, "REPORTS_WITHIN_NS", 3_000_000_000),
+    (notifications, "REPORT_AGAIN_NS", 200_000_000),
 )
 """Times so short that alarms begin and end all the time."""
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from appliance.state.series import Series
+from appliance.tsdb.series.row import Series
 from tests.simulation.checkers.watches import WaitedFor
 from tests.simulation.swarm import run_seed
 from tests.simulation.world import Plan

@@ -17,7 +17,7 @@ from typing import Any
 
 from appliance import features
 from appliance.state import StateMachine, StateOptions
-from appliance.state.alarms import AlarmTable
+from appliance.state.alarms.table import AlarmTable
 from appliance.storage.store import StoreReader
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.node import Machine

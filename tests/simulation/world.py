@@ -22,8 +22,8 @@ from appliance.node import core as node_core
 from appliance.node.options import NodeOptions
 from appliance.state import Applied, StateOptions
 from appliance.state.configuration import founding_configuration
-from appliance.state.segments import SegmentSizes
 from appliance.storage.memory import MemoryDisk
+from appliance.tsdb.options import SegmentSizes
 from raftberry.internal.v1 import peer_pb2
 from tests.simulation import seams
 from tests.simulation.checkers import (

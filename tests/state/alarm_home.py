@@ -5,8 +5,8 @@ from __future__ import annotations
 from appliance import features
 from appliance.model import Verdict
 from appliance.state import Applied
-from appliance.state.alarm_operations import set_alarm, set_alarm_target, turn_alarms
-from appliance.state.alarm_rules import Condition, Rule, Target
+from appliance.state.alarms.operations import set_alarm, set_alarm_target, turn_alarms
+from appliance.state.alarms.rules import Condition, Rule, Target
 from appliance.state.operations import encode_command, raise_feature_level
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write

@@ -11,8 +11,8 @@ import numpy as np
 from appliance.model import Position
 from appliance.state import Applied, StateMachine, StateOptions
 from appliance.state.operations import encode_columns, encode_command, write_readings
-from appliance.state.series import Series
 from appliance.storage.store import TABLES, Record, StoreBatch
+from appliance.tsdb.series.row import Series
 from raftberry.internal.v1 import command_pb2
 
 Tables = dict[tuple[str, bytes], bytes]

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.state import alarm_patterns
-from appliance.state.alarm_operations import delete_alarm, set_alarm
-from appliance.state.alarm_rules import Condition, Rule
+from appliance.state.alarms import patterns
+from appliance.state.alarms.operations import delete_alarm, set_alarm
+from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series
 from tests.state.alarm_home import Home
 
@@ -67,7 +67,7 @@ def test_the_warning_ends_when_the_alarm_is_mended_deleted_or_has_a_series() -> 
 def test_a_turn_examines_few_series_and_half_a_search_warns_of_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(alarm_patterns, "NAMES_PER_TURN", 2)
+    monkeypatch.setattr(patterns, "NAMES_PER_TURN", 2)
     home = Home(HOT)
     for sensor in (ROOM, "a", "b", "c", "d"):
         home.read(1.0, sensor)

@@ -7,7 +7,7 @@ import base64
 import pytest
 
 from appliance.errors import InvalidArgument
-from appliance.state.alarm_urls import check_url, guess_kind, parse_url, shown
+from appliance.state.alarms.urls import check_url, guess_kind, parse_url, shown
 
 
 def test_a_url_is_taken_apart() -> None:

@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 from appliance import features, limits
 from appliance.model import Verdict
 from appliance.state import Applied, StateOptions
-from appliance.state.alarm_operations import (
+from appliance.state.alarms.instances import Now, watch_record
+from appliance.state.alarms.operations import (
     close_notices,
     delete_alarm,
     delete_alarm_target,
@@ -23,14 +24,13 @@ from appliance.state.alarm_operations import (
     take_notices,
     turn_alarms,
 )
-from appliance.state.alarm_records import without_open_messages
-from appliance.state.alarm_rules import Condition, Rule
-from appliance.state.alarm_watches import Now, watch_record
+from appliance.state.alarms.records import without_open_messages
+from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series, raise_feature_level, write_readings
-from appliance.state.retention import drop_readings
-from appliance.state.series_keys import names_of
-from appliance.state.series_lists import SeriesList
+from appliance.state.retention.policies import drop_readings
 from appliance.state.tables import Tables
+from appliance.tsdb.encoding.series_keys import names_of
+from appliance.tsdb.series.ref_cache import SeriesList
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarm_home import FREEZER, LEADER, MINUTE, PHONE, SECOND, SILENT, Home
 from tests.state.fakes import Cluster, columns, write

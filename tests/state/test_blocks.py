@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from appliance.state import QuerySpec, StateOptions
-from appliance.state.blocks import (
+from appliance.state import StateOptions
+from appliance.tsdb.compaction.block_builder import (
     AS_IS_CHUNKS_MAX,
     AS_IS_READINGS_MIN,
     KEPT_BLOCKS_MAX,
@@ -14,10 +14,11 @@ from appliance.state.blocks import (
     BlockBuilder,
     block_target,
 )
-from appliance.state.columns import CODEC_PCODEC, Chunk
-from appliance.state.facts import NOTHING_DROPPED, NOTHING_WRITTEN
-from appliance.state.head_records import HeadFigures, decode_head, encode_head
-from appliance.state.layouts import encode_id
+from appliance.tsdb.encoding.columns import CODEC_PCODEC, Chunk
+from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.format.tails import HeadFigures, decode_head, encode_head
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN
 from tests.state.fakes import Cluster, write
 
 PAGE_BYTES = 512

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.state.bounded_cache import BoundedCache
+from appliance.util.bounded_cache import BoundedCache
 
 
 @pytest.mark.parametrize(

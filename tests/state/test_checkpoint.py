@@ -9,9 +9,9 @@ from appliance import limits
 from appliance.errors import CorruptData
 from appliance.model import Position
 from appliance.state import StateMachine, StateOptions
-from appliance.state.layouts import Block, decode_block
 from appliance.state.operations import delete_series, put_key
-from appliance.state.retention import drop_readings
+from appliance.state.retention.policies import drop_readings
+from appliance.tsdb.format.blocks import Block, decode_block
 from tests.state.fakes import Cluster, FakeReader, columns, write
 
 

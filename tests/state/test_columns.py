@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 
 from appliance import limits
 from appliance.errors import InvalidArgument
-from appliance.state.chunks import pack_chunk
-from appliance.state.columns import (
+from appliance.tsdb.encoding.chunks import pack_chunk
+from appliance.tsdb.encoding.columns import (
     CODEC_PCODEC,
     CODEC_RAW,
     Columns,
@@ -19,7 +19,7 @@ from appliance.state.columns import (
     sort_keep_last,
     unpack_chunks,
 )
-from appliance.state.joined_columns import join_columns
+from appliance.tsdb.encoding.pcodec_join import join_columns
 from raftberry.internal.v1 import command_pb2
 
 

@@ -7,8 +7,8 @@ import tracemalloc
 import numpy as np
 import pytest
 
-from appliance.state.head import Head
-from appliance.state.head_parts import PART_READINGS
+from appliance.tsdb.head import Head
+from appliance.tsdb.head_parts import PART_READINGS
 
 SERIES = 3_000
 

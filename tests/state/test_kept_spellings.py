@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.spelling import kept_name
-from appliance.state.retention import Policy, set_policy
+from appliance.names.spelling import kept_name
+from appliance.state.retention.policies import Policy, set_policy
 from tests.state.alarm_home import FREEZER, MINUTE, Home
 
 SPELLED = "Tu\u0308r"

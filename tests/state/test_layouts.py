@@ -11,25 +11,29 @@ from hypothesis import strategies as st
 
 from appliance.errors import CorruptData, DataDirectoryRefused, RaftberryError
 from appliance.model import Member, MemberId
-from appliance.state import EntryOutcome, KeyChange, KeyRecord, head_records, layouts
-from appliance.state.columns import Chunk
-from appliance.state.facts import RollUpProgress
-from appliance.state.head_records import StoredHead, Waiting
+from appliance.state import EntryOutcome, KeyChange, KeyRecord, layouts
 from appliance.state.producers import Producer
+from appliance.tsdb.encoding.columns import Chunk
+from appliance.tsdb.format import tails
+from appliance.tsdb.format.blocks import Block, block_bytes, block_key, decode_block, encode_block
+from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.format.series import NamedSeries, decode_series, encode_series
+from appliance.tsdb.format.tails import StoredHead, Waiting
+from appliance.tsdb.series.stats import RollUpProgress
 
-NUMBER = layouts.encode_id(7)
-BLOCK_KEY = layouts.block_key(7, -1, 2)
-BLOCK = layouts.Block(7, 2, True, (Chunk(1, 3, b"TT", b"V", -1, 8), Chunk(0, 1, b"T" * 8, b"V" * 8, 9, 9)))
+NUMBER = encode_id(7)
+BLOCK_KEY = block_key(7, -1, 2)
+BLOCK = Block(7, 2, True, (Chunk(1, 3, b"TT", b"V", -1, 8), Chunk(0, 1, b"T" * 8, b"V" * 8, 9, 9)))
 
 
-def series() -> layouts.NamedSeries:
-    return layouts.NamedSeries(7, "s", "m", integer=False, unit="C", labels={"a": "b"})
+def series() -> NamedSeries:
+    return NamedSeries(7, "s", "m", integer=False, unit="C", labels={"a": "b"})
 
 
 def head() -> bytes:
     bits = int.from_bytes(struct.pack(">d", 1.5))
-    figures = head_records.HeadFigures(3, -1, 5, bits, 11, 2, 6, 4, -2, RollUpProgress(9, ((60, -1),)))
-    return head_records.encode_head(figures, (Chunk(0, 1, b"T" * 8, b"V" * 8, 5, 5),))
+    figures = tails.HeadFigures(3, -1, 5, bits, 11, 2, 6, 4, -2, RollUpProgress(9, ((60, -1),)))
+    return tails.encode_head(figures, (Chunk(0, 1, b"T" * 8, b"V" * 8, 5, 5),))
 
 
 def producer() -> Producer:
@@ -40,7 +44,7 @@ def producer() -> Producer:
 
 
 def decoded_head(record: bytes) -> StoredHead:
-    return head_records.decode_head(NUMBER, record)
+    return tails.decode_head(NUMBER, record)
 
 
 GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
@@ -66,9 +70,9 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
         lambda record: layouts.decode_key(b"k", record),
     ),
     "series": (
-        layouts.encode_series(series()),
+        encode_series(series()),
         "01 01 01 0001 73 0001 6d 0001 43 0001 0001 61 0001 62",
-        lambda record: layouts.decode_series(NUMBER, record),
+        lambda record: decode_series(NUMBER, record),
     ),
     "heads": (
         head(),
@@ -85,10 +89,10 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
         lambda record: layouts.decode_outcome(NUMBER, record),
     ),
     "blocks": (
-        layouts.encode_block(BLOCK)[1],
+        encode_block(BLOCK)[1],
         "02 01 0002 01 00000003 ffffffffffffffff 0000000000000008 00000002 00000001"
         "00 00000001 0000000000000009 0000000000000009 00000008 00000008 5454 56" + "54" * 8 + "56" * 8,
-        lambda record: layouts.decode_block(BLOCK_KEY, record),
+        lambda record: decode_block(BLOCK_KEY, record),
     ),
 }
 
@@ -101,7 +105,7 @@ def test_records_have_golden_bytes(table: str) -> None:
 
 def test_block_keys_sort_by_time() -> None:
     assert BLOCK_KEY.hex() == "00000000000000077fffffffffffffff0000000000000002"
-    keys = [layouts.block_key(7, time, 0) for time in (-(1 << 63), -1, 0, 1, (1 << 63) - 1)]
+    keys = [block_key(7, time, 0) for time in (-(1 << 63), -1, 0, 1, (1 << 63) - 1)]
     assert keys == sorted(keys)
 
 
@@ -114,21 +118,21 @@ def test_records_survive_a_round_trip() -> None:
         layouts.encode_producer(layouts.decode_producer(b"p", GOLDEN["producers"][0]))
         == GOLDEN["producers"][0]
     )
-    assert layouts.encode_series(layouts.decode_series(NUMBER, GOLDEN["series"][0])) == GOLDEN["series"][0]
+    assert encode_series(decode_series(NUMBER, GOLDEN["series"][0])) == GOLDEN["series"][0]
     restored = decoded_head(head())
-    assert head_records.encode_head(restored.figures, restored.chunks) == head()
-    assert head_records.decode_figures(NUMBER, head()) == (restored.figures, Waiting(4, 1))
+    assert tails.encode_head(restored.figures, restored.chunks) == head()
+    assert tails.decode_figures(NUMBER, head()) == (restored.figures, Waiting(4, 1))
     first_format = decoded_head(b"\x01" + head()[1:-42])
     assert first_format.chunks[0].count == 1
     assert (first_format.figures.written_from, first_format.figures.roll_up) == (-1, None)
-    block = layouts.decode_block(BLOCK_KEY, GOLDEN["blocks"][0])
+    block = decode_block(BLOCK_KEY, GOLDEN["blocks"][0])
     assert (block.sequence, block.min_time, block.max_time, block.chunks[0].values) == (2, -1, 9, b"V")
-    assert layouts.block_bytes(block.chunks) == len(GOLDEN["blocks"][0])
+    assert block_bytes(block.chunks) == len(GOLDEN["blocks"][0])
 
 
 def test_blocks_of_the_first_format_are_read() -> None:
     record = bytes.fromhex("01 01 01 00000003 0000000000000008 00000002 5454 56".replace(" ", ""))
-    (chunk,) = layouts.decode_block(BLOCK_KEY, record).chunks
+    (chunk,) = decode_block(BLOCK_KEY, record).chunks
     assert (chunk.count, chunk.times, chunk.values, chunk.max_time) == (3, b"TT", b"V", 8)
 
 

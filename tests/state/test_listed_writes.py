@@ -7,16 +7,16 @@ import pytest
 
 from appliance import errors, features, limits
 from appliance.model import Verdict
-from appliance.state.gone_series import decode_gone, gone_record
-from appliance.state.listed_writes import (
+from appliance.state.operations import delete_series, raise_feature_level, write_readings
+from appliance.tsdb.encoding.series_keys import key_of, names_of
+from appliance.tsdb.format.deleted_series import decode_gone, gone_record
+from appliance.tsdb.series.ref_writes import (
     decode_readings,
     decode_series,
     encode_series,
     encode_times,
     listed_write,
 )
-from appliance.state.operations import delete_series, raise_feature_level, write_readings
-from appliance.state.series_keys import key_of, names_of
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from appliance import features
 from appliance.state import StateOptions
 from appliance.state.operations import raise_feature_level, write_readings
-from appliance.state.segments import SegmentSizes
+from appliance.tsdb.options import SegmentSizes
 from tests.state.fakes import Cluster, columns
 
 SERIES = 100

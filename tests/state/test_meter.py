@@ -10,8 +10,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from appliance.state import Aggregation, QuerySpec, StateOptions, meter, query
-from appliance.state.columns import Columns, Values
+from appliance.state import StateOptions
+from appliance.tsdb.encoding.columns import Columns, Values
+from appliance.tsdb.query import engine, meter
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from tests.state.fakes import Cluster, write
 from tests.state.plain_meter import plain_increments
 from tests.state.test_query import Reading, readings, run
@@ -98,9 +100,9 @@ def troubled_meter(rng: random.Random, count: int, *, integer: bool) -> list[flo
 @pytest.mark.parametrize("seed", range(60))
 def test_every_span_and_window_agrees_with_the_plain_rule(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
-    monkeypatch.setattr(query, "AGGREGATED_READINGS", rng.choice([1, 2, 5, 1_000]))
-    monkeypatch.setattr(query, "QUERY_CHUNK_READINGS", rng.choice([8, 17]))
-    monkeypatch.setattr(query, "METER_HISTORY_READINGS", rng.choice([2, 8, 20]))
+    monkeypatch.setattr(engine, "AGGREGATED_READINGS", rng.choice([1, 2, 5, 1_000]))
+    monkeypatch.setattr(engine, "QUERY_CHUNK_READINGS", rng.choice([8, 17]))
+    monkeypatch.setattr(engine, "METER_HISTORY_READINGS", rng.choice([2, 8, 20]))
     integer = bool(seed % 2)
     series = list(enumerate(troubled_meter(rng, 90, integer=integer)))
     node = Cluster(StateOptions(page_bytes=64))
@@ -156,7 +158,7 @@ def test_a_query_judges_such_a_series_a_few_times_at_most(
     count = 200_000
     node = holding(two_in_turns(count))
     node.checkpoint()
-    monkeypatch.setattr(query, "SEGMENT_READINGS_MAX", 100)
+    monkeypatch.setattr(engine, "SEGMENT_READINGS_MAX", 100)
     judged: list[int] = []
     real = meter._accepted
 

@@ -9,14 +9,7 @@ from hypothesis import strategies as st
 
 from appliance import limits
 from appliance.model import Verdict
-from appliance.state import (
-    CheckpointWork,
-    OperationResult,
-    PreparedHash,
-    QuerySpec,
-    StateMachine,
-    StateOptions,
-)
+from appliance.state import CheckpointWork, OperationResult, PreparedHash, StateMachine, StateOptions
 from appliance.state.operations import (
     decode_columns,
     delete_key,
@@ -25,7 +18,8 @@ from appliance.state.operations import (
     set_series,
     write_readings,
 )
-from appliance.state.retention import drop_readings
+from appliance.state.retention.policies import drop_readings
+from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns
 

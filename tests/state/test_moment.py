@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from appliance.state.moment import Moment, Moments
+from appliance.util.capture import Moment, Moments
 
 
 class Item:

@@ -12,7 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance import features
-from appliance.state import EntryEffects, EntryOutcome, QuerySpec, StateMachine, StateOptions, effects, facts
+from appliance.names.roll_ups import roll_up_metric
+from appliance.state import EntryEffects, EntryOutcome, StateMachine, StateOptions, effects
 from appliance.state.operations import (
     delete_series,
     encode_columns,
@@ -21,8 +22,8 @@ from appliance.state.operations import (
     set_series,
     write_readings,
 )
-from appliance.state.results import Aggregation, Applied, OperationResult
-from appliance.state.retention import (
+from appliance.state.results import Applied, OperationResult
+from appliance.state.retention.policies import (
     Policy,
     RollUp,
     delete_policy,
@@ -30,8 +31,9 @@ from appliance.state.retention import (
     mark_roll_ups,
     set_policy,
 )
-from appliance.state.roll_up_names import roll_up_metric
-from appliance.state.segments import SegmentSizes
+from appliance.tsdb.options import SegmentSizes
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from appliance.tsdb.series import stats
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import FakeStore, columns
 from tests.state.objects.machine import StateMachine as ObjectMachine
@@ -202,8 +204,8 @@ steps = st.lists(
 @pytest.fixture(autouse=True)
 def small_groups(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make groups small, so that series change while they are captured and are copied out of turn."""
-    monkeypatch.setattr(facts, "GROUP_BITS", 1)
-    monkeypatch.setattr(facts.FrozenFacts.copy_some, "__defaults__", (1,))
+    monkeypatch.setattr(stats, "GROUP_BITS", 1)
+    monkeypatch.setattr(stats.FrozenFacts.copy_some, "__defaults__", (1,))
 
 
 @settings(max_examples=250, deadline=None)

@@ -6,10 +6,11 @@ import random
 
 import pytest
 
-from appliance.state import StateOptions, oldest_readings
-from appliance.state.oldest_readings import Oldest, SeriesBytes, choose_oldest, spans_of
+from appliance.state import StateOptions
 from appliance.state.operations import delete_series
-from appliance.state.retention import Policy, RollUp, drop_readings, set_policy
+from appliance.state.retention.policies import Policy, RollUp, drop_readings, set_policy
+from appliance.tsdb.compaction import oldest_readings
+from appliance.tsdb.compaction.oldest_readings import Oldest, SeriesBytes, choose_oldest, spans_of
 from tests.state.fakes import Cluster, write
 
 SECOND = 10**9

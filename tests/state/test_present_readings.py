@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 
 from appliance import features
 from appliance.errors import CorruptData
-from appliance.state.alarm_operations import delete_alarm, set_alarm
-from appliance.state.alarm_records import decode_record, present_key
-from appliance.state.alarm_words import sentence
+from appliance.state.alarms.operations import delete_alarm, set_alarm
+from appliance.state.alarms.records import decode_record, present_key
+from appliance.state.alarms.texts import sentence
 from appliance.state.operations import delete_series, raise_feature_level, write_readings
-from appliance.state.present_readings import FUTURE_AFTER_NS, Reading
+from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS, Reading
 from raftberry.internal.v1 import command_pb2
 from tests.state.alarm_home import FREEZER, MINUTE, NOW, SECOND, SILENT, YEAR_2036, DatedHome
 from tests.state.fakes import Cluster, columns, write

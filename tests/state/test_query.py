@@ -14,11 +14,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance.errors import Overloaded
-from appliance.state import Aggregation, QueryChunk, QuerySpec, StateOptions, aggregate, query, sweep
-from appliance.state.aggregate import Aggregator, Result
-from appliance.state.columns import Chunk, Columns
+from appliance.state import StateOptions
 from appliance.state.operations import delete_series
-from appliance.state.windows import WindowGrid
+from appliance.tsdb.encoding.columns import Chunk, Columns
+from appliance.tsdb.query import aggregate, engine
+from appliance.tsdb.query import iterator as sweep
+from appliance.tsdb.query.aggregate import Aggregator, Result
+from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
+from appliance.tsdb.query.windows import WindowGrid
 from raftberry.v1 import reading_pb2
 from tests.state.fakes import Cluster, write
 from tests.state.plain_meter import plain_increments
@@ -162,7 +165,7 @@ def test_chunks_are_bounded_and_abandoned_queries_close_their_reader() -> None:
     node.apply(write(list(range(50_000)), [float(n) for n in range(50_000)]))
     for descending in (False, True):
         chunks = run(node, QuerySpec("", "", descending=descending))
-        assert max(len(chunk.times) for chunk in chunks) <= query.QUERY_CHUNK_READINGS
+        assert max(len(chunk.times) for chunk in chunks) <= engine.QUERY_CHUNK_READINGS
         assert len(readings(chunks)) == 50_000
     prepared = node.state.prepare_query(QuerySpec("", ""), node.store.reader())
     iterator = prepared.run()
@@ -219,7 +222,7 @@ def test_an_abandoned_aggregate_ends_within_a_run(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr(Aggregator, "_feed", feed)
     assert list(prepared.run()) == []
-    assert fed == [query.AGGREGATED_READINGS]
+    assert fed == [engine.AGGREGATED_READINGS]
     assert prepared.reader.is_closed  # type: ignore[attr-defined]
 
 

@@ -12,10 +12,11 @@ from hypothesis import strategies as st
 
 from appliance import errors
 from appliance.model import Verdict
-from appliance.state import Applied, QuerySpec, StateMachine, StateOptions, retention
-from appliance.state.facts import NOTHING_WRITTEN
-from appliance.state.names import matcher
-from appliance.state.retention import (
+from appliance.names.globs import matcher
+from appliance.names.roll_ups import roll_up_metric, rolled_from
+from appliance.state import Applied, StateMachine, StateOptions
+from appliance.state.retention import policies as retention
+from appliance.state.retention.policies import (
     Policy,
     PolicyTable,
     RollUp,
@@ -26,7 +27,8 @@ from appliance.state.retention import (
     policy_of,
     set_policy,
 )
-from appliance.state.roll_up_names import roll_up_metric, rolled_from
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.series.stats import NOTHING_WRITTEN
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns, write
 

@@ -11,11 +11,8 @@ from hypothesis import strategies as st
 from pcodec import ChunkConfig
 
 from appliance.errors import CorruptData, RaftberryError
-from appliance.state.fact_records import StoredFacts, facts_record
-from appliance.state.facts import COLUMNS, RollUpProgress
 from appliance.state.layouts import Meta, decode_meta, encode_meta
-from appliance.state.segments import Segment, decode_segment, segments_of
-from appliance.state.sheets import (
+from appliance.tsdb.format.row_groups import (
     _VALUE_CHOICES,
     Readings,
     check_sheet,
@@ -26,6 +23,9 @@ from appliance.state.sheets import (
     sheet_key,
     sort_readings,
 )
+from appliance.tsdb.format.segments import Segment, decode_segment, segments_of
+from appliance.tsdb.format.stats import StoredFacts, facts_record
+from appliance.tsdb.series.stats import COLUMNS, RollUpProgress
 
 SEGMENT = Segment(1, 9, reading_count=3, size_bytes=70, reached=5, first_time=-1, last_time=8)
 READINGS = Readings(np.array([4, 4, 7]), np.array([10, 12, 11]), np.array([1.5, -2.0, 0.25]).view(np.int64))

@@ -10,12 +10,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance import features
-from appliance.state import QuerySpec, StateMachine, facts
-from appliance.state.chunks import Span
+from appliance.state import StateMachine
 from appliance.state.operations import delete_series, raise_feature_level, write_readings
-from appliance.state.retention import drop_readings
-from appliance.state.segments import read_segments
-from appliance.state.series_table import ROWS_PACKED_MIN
+from appliance.state.retention.policies import drop_readings
+from appliance.tsdb.encoding.chunks import Span
+from appliance.tsdb.format.segments import read_segments
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.series import stats
+from appliance.tsdb.series.table import ROWS_PACKED_MIN
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns, write
 from tests.state.test_objects import METRICS, SENSORS, Node, operations, verdict
@@ -32,8 +34,8 @@ steps = st.lists(
 @pytest.fixture(autouse=True)
 def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the limits small, so that some series go into segments and others have their own heads."""
-    monkeypatch.setattr(facts, "GROUP_BITS", 1)
-    monkeypatch.setattr(facts.FrozenFacts.copy_some, "__defaults__", (1,))
+    monkeypatch.setattr(stats, "GROUP_BITS", 1)
+    monkeypatch.setattr(stats.FrozenFacts.copy_some, "__defaults__", (1,))
 
 
 def merge(node: Node) -> None:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from appliance import features
-from appliance.state import StateOptions, roll_up_forecast
+from appliance.names.roll_ups import ROLL_UP_FIGURES
+from appliance.state import StateOptions
 from appliance.state.operations import delete_series, raise_feature_level, set_series, write_readings
-from appliance.state.retention import Policy, RollUp, set_policy
-from appliance.state.roll_up_names import ROLL_UP_FIGURES
+from appliance.state.retention import roll_up_forecast
+from appliance.state.retention.policies import Policy, RollUp, set_policy
 from tests.state.fakes import Cluster, columns
 
 

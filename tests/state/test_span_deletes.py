@@ -8,8 +8,8 @@ import pytest
 from appliance import features
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.model import Verdict
-from appliance.state import QuerySpec
 from appliance.state.operations import raise_feature_level
+from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
 

@@ -8,12 +8,14 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from appliance.state import QuerySpec, StateMachine, StateOptions, sweep
-from appliance.state.columns import Chunk, Columns
+from appliance.state import StateMachine, StateOptions
 from appliance.state.operations import delete_series, put_key
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.store import Store
+from appliance.tsdb.encoding.columns import Chunk, Columns
+from appliance.tsdb.query import iterator
+from appliance.tsdb.query.spec import QuerySpec
 from tests.state.fakes import Cluster, write
 
 OPTIONS = StateOptions(page_bytes=256)
@@ -42,14 +44,14 @@ def test_a_query_abandoned_among_blocks_closes_its_reader_and_no_other(
     node.state.checkpoint_done(work)
     left, stays = (node.state.prepare_query(QuerySpec("", ""), store.snapshot()) for _ in range(2))
     decoded: list[list[Chunk]] = []
-    real = sweep.load_chunks
+    real = iterator.load_chunks
 
     def load(chunks: list[Chunk], *, integer: bool, where: str) -> Columns:
         decoded.append(chunks)
         left.abandon()
         return real(chunks, integer=integer, where=where)
 
-    monkeypatch.setattr(sweep, "load_chunks", load)
+    monkeypatch.setattr(iterator, "load_chunks", load)
     assert list(left.run()) == []
     assert len(decoded) == 1
     with pytest.raises((AssertionError, lmdb.Error)):

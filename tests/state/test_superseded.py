@@ -11,20 +11,21 @@ import numpy as np
 import pytest
 
 from appliance.model import Position
-from appliance.state import QuerySpec, StateMachine, StateOptions, head_writing, superseded
+from appliance.state import StateMachine, StateOptions
 from appliance.state.checkpoint import CheckpointWork
-from appliance.state.chunks import TIME_MAX, TIME_MIN, pack_chunk
-from appliance.state.columns import Columns
-from appliance.state.layouts import Block, decode_block, encode_block
 from appliance.state.operations import delete_series, encode_columns, encode_command, write_readings
-from appliance.state.purge import Purged
-from appliance.state.query import PreparedQuery
-from appliance.state.results import QueryChunk
-from appliance.state.retention import drop_readings
-from appliance.state.superseded import supersede
+from appliance.state.retention.policies import drop_readings
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.store import Store, StoreBatch
+from appliance.tsdb.compaction import dedup, tail_writer
+from appliance.tsdb.compaction.dedup import supersede
+from appliance.tsdb.compaction.purge import Purged
+from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, pack_chunk
+from appliance.tsdb.encoding.columns import Columns
+from appliance.tsdb.format.blocks import Block, decode_block, encode_block
+from appliance.tsdb.query.engine import PreparedQuery
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, FakeReader, write
 
@@ -128,7 +129,7 @@ def test_a_block_of_which_most_was_not_written_again_stays() -> None:
 
 def test_readings_that_come_in_order_have_no_block_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
     decoded: list[Block] = []
-    monkeypatch.setattr(superseded, "_columns", decoded.append)
+    monkeypatch.setattr(dedup, "_columns", decoded.append)
     node = Cluster(OPTIONS)
     for begin in range(0, 12_000, 500):
         node.apply(write([time * SECOND for time in range(begin, begin + 500)], noisy(500)))
@@ -140,20 +141,20 @@ def test_readings_that_come_in_order_have_no_block_decoded(monkeypatch: pytest.M
 def test_a_checkpoint_decodes_a_bounded_number_of_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     """The times differ a little at each sending, so no block can be removed, however many overlap."""
     decoded: Counter[int] = Counter()
-    columns = superseded._columns
+    columns = dedup._columns
 
     def count(block: Block) -> Columns:
         decoded[number] += 1
         return columns(block)
 
-    monkeypatch.setattr(superseded, "_columns", count)
-    monkeypatch.setattr(superseded, "DECODED_MIN", 8)
+    monkeypatch.setattr(dedup, "_columns", count)
+    monkeypatch.setattr(dedup, "DECODED_MIN", 8)
     node = Cluster(OPTIONS)
     for number in range(30):
         times = [time * SECOND + number for time in range(1_000)]
         node.apply(write(times, noisy(1_000)))
         node.checkpoint()
-    assert 0 < max(decoded.values()) < 8 + 8 * superseded.DECODED_PER_BLOCK
+    assert 0 < max(decoded.values()) < 8 + 8 * dedup.DECODED_PER_BLOCK
     assert len(values_read(node)) == 30_000
 
 
@@ -186,7 +187,7 @@ def merged(blocks: Iterable[Block]) -> dict[int, tuple[int, float]]:
     """Return the sequence and value that a reader finds at each time."""
     found: dict[int, tuple[int, float]] = {}
     for block in sorted(blocks, key=lambda block: block.sequence):
-        columns = superseded._columns(block)
+        columns = dedup._columns(block)
         for time, value in zip(columns.times.tolist(), columns.values.tolist(), strict=True):
             found[time] = block.sequence, value
     return found
@@ -447,7 +448,7 @@ def test_reads_match_a_dictionary_through_writes_drops_and_checkpoints(
         changed.update(gone=len(found.deletes) - len(found.puts), written_anew=len(found.puts))
         return found
 
-    monkeypatch.setattr(head_writing, "supersede", count)
+    monkeypatch.setattr(tail_writer, "supersede", count)
     for seed in range(SCRIPTS):
         store = make_store(seed)
         Run(store, seed).run()

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from appliance.errors import CorruptData
-from appliance.state.chunks import Span, pack_chunk
-from appliance.state.columns import Columns
-from appliance.state.stored_readings import Run, begin_of
-from appliance.state.sweep import read_ascending
+from appliance.tsdb.encoding.chunks import Span, pack_chunk
+from appliance.tsdb.encoding.columns import Columns
+from appliance.tsdb.query.iterator import read_ascending
+from appliance.tsdb.query.reader import Run, begin_of
 
 DROPPED = Span(30, 50)
 

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from appliance.calendar_windows import TIME_MAX, TIME_MIN, CalendarWindows, find_zone, parse_step
-from appliance.state import Aggregation, QuerySpec
-from appliance.state.windows import WindowGrid
+from appliance.times.calendar_windows import TIME_MAX, TIME_MIN, CalendarWindows, find_zone, parse_step
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from appliance.tsdb.query.windows import WindowGrid
 from tests.state.fakes import Cluster, write
 
 HOUR = 3_600 * 10**9

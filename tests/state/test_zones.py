@@ -9,7 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.calendar_windows import (
+from appliance.names.roll_ups import CalendarWidth, roll_up_metric, rolled_from, width_key
+from appliance.state.retention.policies import Policy, RollUp, drop_readings, mark_roll_ups, set_policy
+from appliance.state.retention.zones import set_zone
+from appliance.times.calendar_windows import (
     DAY_NS,
     TIME_MAX,
     TIME_MIN,
@@ -18,9 +21,6 @@ from appliance.calendar_windows import (
     parse_step,
     zone_names,
 )
-from appliance.state.retention import Policy, RollUp, drop_readings, mark_roll_ups, set_policy
-from appliance.state.roll_up_names import CalendarWidth, roll_up_metric, rolled_from, width_key
-from appliance.state.zones import set_zone
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
 from tests.state.test_retention import only, times_of

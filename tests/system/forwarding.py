@@ -18,7 +18,7 @@ from typing import Final
 
 import httpx
 
-from appliance.cli.forward.lines import Dialect, LineFormat
+from appliance.tools.forward.lines import Dialect, LineFormat
 from benchmarks import packages
 from benchmarks.systems.influxdb import Influxdb
 from benchmarks.systems.processes import Processes

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import httpx
 
-from appliance.series_names import series_name
+from appliance.names.from_tags import series_name
 from benchmarks import packages
 from benchmarks.systems.influxdb import Influxdb
 from raftberry.v1 import reading_pb2, reading_pb2_grpc

@@ -17,7 +17,7 @@ from typing import Final
 
 import httpx
 
-from appliance.series_names import series_name
+from appliance.names.from_tags import series_name
 from tests.process.nodes import free_port
 from tests.process.secured import SecuredCluster, SecuredNode
 

@@ -20,11 +20,12 @@ from appliance.node.status.figures import Figures
 from appliance.node.status.histogram import COMMIT_BOUNDS_NS, Histogram
 from appliance.node.status.observing import Observing
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.state import Aggregation, QueryChunk, QuerySpec, SeriesInfo, StateOptions
-from appliance.state.alarms import AlarmTable
-from appliance.state.series_table import SeriesTable
+from appliance.state import SeriesInfo, StateOptions
+from appliance.state.alarms.table import AlarmTable
+from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
+from appliance.tsdb.series.table import SeriesTable
 from appliance.web.app import make_app
-from appliance.web.port import OpenAccess, describe
+from appliance.web.interfaces import OpenAccess, describe
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import FakeClock
 from tests.state.fakes import Cluster

@@ -12,7 +12,7 @@ import h11
 import pytest
 from starlette.responses import Response
 
-from appliance.intake.routes import make_app, plain_endpoints, refusal
+from appliance.ingest.influx.routes import make_app, plain_endpoints, refusal
 from appliance.web import server
 from appliance.web.gate import Gate
 from appliance.web.plain_posts import BODY_BYTES_MAX, Endpoint, PlainPosts, PostHead

@@ -15,10 +15,10 @@ import pytest
 from appliance.errors import ClientStalled, Overloaded
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
-from appliance.state import QueryChunk, QuerySpec
 from appliance.state.access import AccessTable, TokenRecord
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.web.app import make_app
-from appliance.web.port import OpenAccess
+from appliance.web.interfaces import OpenAccess
 from appliance.web.server import WebServer
 from tests.node.harness import FakeClock
 from tests.state.fakes import Cluster, write

@@ -8,9 +8,9 @@ import math
 import pytest
 
 from appliance.errors import Overloaded
-from appliance.state import Aggregation
-from appliance.state.alarm_rules import Condition, Rule
+from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series
+from appliance.tsdb.query.spec import Aggregation
 from appliance.web import names, read_slots
 from appliance.web.chart import ChartRequest
 from appliance.web.values import as_json_number

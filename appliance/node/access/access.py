@@ -12,13 +12,13 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from appliance.clock import Clock
 from appliance.errors import PermissionDenied, RateLimited, Unauthenticated
 from appliance.limits import NAME_BYTES_MAX, TOKENS_MAX
+from appliance.names.globs import is_pattern, matcher
+from appliance.names.spelling import spellings
 from appliance.node.access.tokens import hash_token
-from appliance.spelling import spellings
 from appliance.state.access import AccessTable, TokenRecord
-from appliance.state.names import is_pattern, matcher
+from appliance.times.clock import Clock
 
 SECOND_NS: Final = 1_000_000_000
 SERIES_REMEMBERED_MAX: Final = 10_000

@@ -1,7 +1,7 @@
 """Linearizable reads from any node: learn the cluster's commit index, and wait until this node has applied it.
 
 Invariant: a caller is released only at an applied index that was the leader's commit index after the call began,
-confirmed by a majority (floor 3, ReadIndex). Followers ask the leader. One question serves all callers that asked
+confirmed by a majority (floor 4, ReadIndex). Followers ask the leader. One question serves all callers that asked
 before it was sent. Sans-IO; loop thread only.
 """
 

@@ -17,7 +17,7 @@ from appliance.errors import Overloaded, RaftberryError
 from appliance.limits import WATCHERS_MAX
 from appliance.model import Position
 from appliance.node.reads.watches import AppliedEffects, Watches
-from appliance.time_slice import begin_slice
+from appliance.times.time_slice import begin_slice
 
 TURN_NS: Final = 1_000_000
 """The time for which watchers take entries before the rest of the loop has its turn. A watcher with a filter of its

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from appliance.spelling import KeepsSpelling, kept_name, spellings
-from appliance.state.names import check_ranges, is_pattern, matcher
+from appliance.names.globs import check_ranges, is_pattern, matcher
+from appliance.names.spelling import KeepsSpelling, kept_name, spellings
 
 SERIES_REMEMBERED_MAX: Final = 10_000
 """The number of series for which a watcher remembers whether it wants them: some 2 MB at worst."""

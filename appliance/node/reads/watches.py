@@ -18,9 +18,9 @@ from appliance.model import Entry
 from appliance.node.core import NodeCore
 from appliance.node.workers import ThreadWorkers
 from appliance.state import Applied, EntryEffects, effects
-from appliance.state.bounded_cache import BoundedCache
 from appliance.state.entry import command_of
 from appliance.storage.store import StoreReader
+from appliance.util.bounded_cache import BoundedCache
 
 COLD_ENTRIES_AT_ONCE = 32
 COLD_BYTES_AT_ONCE = 4 * KIB

@@ -21,13 +21,14 @@ from appliance.errors import CorruptData, DataDirectoryRefused
 from appliance.model import ClusterId, Member, MemberId, Position
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.state import StateMachine
-from appliance.state.alarm_records import without_open_messages
-from appliance.state.alarm_rules import Target
+from appliance.state.alarms.records import without_open_messages
+from appliance.state.alarms.rules import Target
 from appliance.state.configuration import CONFIGURATION_KEY, encode_record, founding_configuration
-from appliance.state.layouts import encode_id, encode_member
+from appliance.state.layouts import encode_member
 from appliance.storage.directory import LOCK_FILE, DataDirectory, kept_from_others
 from appliance.storage.files import file_errors, remove, sync_directory
 from appliance.storage.store import Record
+from appliance.tsdb.format.ids import encode_id
 
 _OWN_KEY = ("meta", CONFIGURATION_KEY)
 """The record that a new cluster does not take over, besides the table of members."""

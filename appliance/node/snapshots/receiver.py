@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from appliance.clock import Clock
 from appliance.consensus.snapshot_chunks import RecordDecoder, checksum
 from appliance.errors import CorruptData, StorageFailed
 from appliance.model import MemberId, Position
 from appliance.node.workers import Workers
 from appliance.state import StateMachine
 from appliance.storage.store import Installer, Record, Store
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
 
 Reply = Callable[[MemberId, peer_pb2.SnapshotReply], None]

@@ -12,12 +12,12 @@ import random
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 
-from appliance.clock import Clock
 from appliance.consensus import Engine
 from appliance.consensus.snapshot_chunks import checksum, encode_records
 from appliance.model import MemberId, Position
 from appliance.node.workers import Workers
 from appliance.storage.store import StoreReader
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
 
 WINDOW = 4

@@ -19,10 +19,10 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Final, Protocol
 
-from appliance.clock import Clock
 from appliance.consensus import ConsensusEvent, EventLog
 from appliance.errors import Overloaded
 from appliance.model import MemberId, hex_id
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)

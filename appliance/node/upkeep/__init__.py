@@ -1,1 +1,1 @@
-"""Background work of a node: checkpoints, retention, roll-ups, scrubs, comparison of states."""
+"""Background work that bounds a node's use of its disk: checkpoints, compaction, trimming of the log."""

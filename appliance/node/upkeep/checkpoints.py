@@ -14,7 +14,7 @@ from appliance.model import Position
 from appliance.node.parts import NodeParts
 from appliance.node.space import Space, frees_space
 from appliance.node.upkeep.checkpoint_run import CheckpointRun, Phase
-from appliance.node.upkeep.merges import Merges
+from appliance.node.upkeep.compaction import Merges
 from appliance.state import Applied
 from appliance.state.entry import command_bytes
 from appliance.storage.store import Record

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from appliance.errors import Overloaded
 from appliance.model import MemberId, Position
+from appliance.node.integrity.scrub import Scrub
 from appliance.node.parts import NodeParts
+from appliance.node.retention.clocks import Clocks
+from appliance.node.retention.keeper import RetentionKeeper
+from appliance.node.retention.key_expiry import KeyExpiry
 from appliance.node.space import Space, needs_space
 from appliance.node.upkeep.checkpoints import Checkpoints
-from appliance.node.upkeep.clocks import Clocks
-from appliance.node.upkeep.key_expiry import KeyExpiry
 from appliance.node.upkeep.log_sizes import LogSizes
 from appliance.node.upkeep.members_with_space import MembersWithSpace
-from appliance.node.upkeep.retention import RetentionKeeper
-from appliance.node.upkeep.scrub import Scrub
 from appliance.node.upkeep.store_growth import GROWTH_KEY, StoreGrowth
 from appliance.node.upkeep.write_budget import WriteBudget
 from appliance.state import Applied

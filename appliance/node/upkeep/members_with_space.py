@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from appliance.clock import Clock
 from appliance.model import Member, MemberId
 from appliance.node.disk_quota import QUOTA_BYTES_MIN
-from appliance.node.upkeep.clocks import SAMPLE_AGE_MAX_NS
+from appliance.node.retention.clocks import SAMPLE_AGE_MAX_NS
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
 
 

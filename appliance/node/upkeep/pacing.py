@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from appliance.clock import Clock
 from appliance.state import Applied
+from appliance.times.clock import Clock
 
 PERIOD_NS: Final = 50_000_000
 

@@ -14,9 +14,9 @@ import struct
 from collections import deque
 from typing import Final
 
-from appliance.clock import Clock
 from appliance.model import MemberId
 from appliance.storage.store import Record
+from appliance.times.clock import Clock
 
 HOUR_NS: Final = 3_600 * 1_000_000_000
 DAY_SAMPLES: Final = 24

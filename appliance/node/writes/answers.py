@@ -14,7 +14,7 @@ from functools import partial
 from typing import TypeVar
 
 from appliance.node.writes.outcome import Done, Outcome
-from appliance.time_slice import begin_slice
+from appliance.times.time_slice import begin_slice
 
 Result = TypeVar("Result")
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from appliance.limits import BATCH_BYTES_TARGET, ENTRY_OPERATIONS_MAX
 from appliance.state.entry import encode_entry
 from appliance.state.operations import encode_command
-from appliance.state.series_keys import varint
+from appliance.tsdb.encoding.series_keys import varint
 
 _OPERATION_TAG = b"\x22"  # field 4 of Command, length-delimited
 

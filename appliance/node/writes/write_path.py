@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from appliance import features
-from appliance.clock import Clock
 from appliance.consensus import Engine, LogImage
 from appliance.errors import NotApplied
 from appliance.model import MemberId, Position
@@ -23,6 +22,7 @@ from appliance.node.writes.proposals import Proposals, WithNames
 from appliance.node.writes.window import Window
 from appliance.state import Applied
 from appliance.state.operations import found_cluster
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
 ENTRIES_IN_FLIGHT_MAX = 1

@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from appliance import errors
-from appliance.cli.forward.delivery import PAUSE_S_MAX, REFUSALS_IN_A_ROW_MAX, REFUSALS_SHOWN, Delivery
-from appliance.cli.forward.receiver import NotTaken, PartlyRefused, Refused, TooLarge
+from appliance.tools.forward.delivery import PAUSE_S_MAX, REFUSALS_IN_A_ROW_MAX, REFUSALS_SHOWN, Delivery
+from appliance.tools.forward.receiver import NotTaken, PartlyRefused, Refused, TooLarge
 
 LINES = [f"m,sensor=s value={number} {number}\n" for number in range(64)]
 

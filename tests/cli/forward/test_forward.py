@@ -9,8 +9,8 @@ from time import time_ns
 
 import pytest
 
-from appliance.cli.forward import delivery, forwarding, progress
-from appliance.intake.answers import VERSION
+from appliance.ingest.influx.responses import VERSION
+from appliance.tools.forward import delivery, forwarding, progress
 from raftberry.v1 import key_value_pb2, reading_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.cli.forward.lines import Dialect, LineFormat
-from appliance.intake.line_protocol import LineReader
-from appliance.intake.series_cache import SeriesCache
+from appliance.ingest.influx.parser import LineReader
+from appliance.ingest.influx.series_cache import SeriesCache
+from appliance.tools.forward.lines import Dialect, LineFormat
 from raftberry.v1 import reading_pb2
 
 NAMES = st.text(

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from appliance import errors
-from appliance.cli.forward import delivery, forwarding, progress
-from appliance.cli.forward.position import Position, PositionStore
 from appliance.client import failures
 from appliance.client.connection import Connection
+from appliance.tools.forward import delivery, forwarding, progress
+from appliance.tools.forward.position import Position, PositionStore
 from tests.cli.conftest import Raftberry
 from tests.cli.forward.receiver import LineReceiver, line_receiver
 from tests.cli.forward.test_forward import THEN, line, write
@@ -29,7 +29,7 @@ def receiver(nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
     write(nodes, "kitchen", "temperature", THEN)
     monkeypatch.setattr(delivery, "PAUSE_S_MIN", 0.01)
     monkeypatch.setattr(progress, "SETTLED_AFTER_S", math.inf)
-    monkeypatch.setattr("appliance.cli.forward.node_outages.PAUSE_S", 0.0)
+    monkeypatch.setattr("appliance.tools.forward.node_outages.PAUSE_S", 0.0)
     monkeypatch.setattr(forwarding.Forwarding, "_follow", follow)
     with line_receiver() as found:
         yield found

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from appliance import limits
-from appliance.cli.forward.position import HOUR_NS, SentTimes
+from appliance.tools.forward.position import HOUR_NS, SentTimes
 
 
 def test_the_last_hour_of_each_series_is_remembered():

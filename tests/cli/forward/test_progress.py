@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from appliance.cli.forward.position import HOUR_NS, Position, SentTimes
-from appliance.cli.forward.progress import SETTLED_AFTER_S, Progress
+from appliance.tools.forward.position import HOUR_NS, Position, SentTimes
+from appliance.tools.forward.progress import SETTLED_AFTER_S, Progress
 
 SERIES = ("kitchen", "temperature")
 

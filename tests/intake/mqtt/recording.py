@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from appliance.intake.left_out import LeftOut
-from appliance.intake.mqtt.recorder import Recorder
-from appliance.intake.series_cache import Series
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.mqtt.recorder import Recorder
+from appliance.ingest.series import Series
 from tests.intake import fake_node
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 
 import pytest
 
-from appliance.intake.mqtt.messages import (
+from appliance.ingest.mqtt.messages import (
     PATH_CHARACTERS_MAX,
     PAYLOAD_BYTES_MAX,
     VALUES_MAX,
@@ -19,7 +19,7 @@ from appliance.intake.mqtt.messages import (
     MessageRefused,
     read_message,
 )
-from appliance.intake.mqtt.topics import Filters
+from appliance.ingest.mqtt.topics import Filters
 from tests.intake.fake_node import NOW_NS
 
 SIZE = PAYLOAD_BYTES_MAX - 100

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from paho.mqtt import publish
 
-from appliance.intake.mqtt.broker import Broker
-from appliance.intake.mqtt.connection import Connection
-from appliance.intake.mqtt.messages import PAYLOAD_BYTES_MAX
+from appliance.ingest.mqtt.address import Broker
+from appliance.ingest.mqtt.connection import Connection
+from appliance.ingest.mqtt.messages import PAYLOAD_BYTES_MAX
 from tests.intake.mosquitto import Mosquitto
 from tests.notices.test_http_post import make_certificate
 

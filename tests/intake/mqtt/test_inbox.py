@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 import pytest
 
-from appliance.intake.mqtt import inbox as module
-from appliance.intake.mqtt.inbox import WAITING_BYTES_MAX, WAITING_MAX, Arrival, Inbox
+from appliance.ingest.mqtt import inbox as module
+from appliance.ingest.mqtt.inbox import WAITING_BYTES_MAX, WAITING_MAX, Arrival, Inbox
 
 
 def inbox_with(qos_levels: Iterable[int]) -> Inbox:

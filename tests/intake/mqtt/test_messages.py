@@ -7,9 +7,9 @@ import json
 import pytest
 from paho.mqtt.client import topic_matches_sub
 
-from appliance.intake.mqtt.messages import MessageRefused, read_message
-from appliance.intake.mqtt.topics import Filters
-from appliance.series_names import series_name
+from appliance.ingest.mqtt.messages import MessageRefused, read_message
+from appliance.ingest.mqtt.topics import Filters
+from appliance.names.from_tags import series_name
 from tests.intake.fake_node import NOW_NS
 
 NOW_MS = NOW_NS // 1_000_000

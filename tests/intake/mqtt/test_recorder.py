@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.intake.left_out import LeftOut
-from appliance.intake.mqtt import lenient_json
-from appliance.intake.mqtt.inbox import Arrival
-from appliance.intake.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
-from appliance.intake.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
-from appliance.intake.mqtt.recorder import PENDING_VALUES_MAX
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.mqtt import lenient_json
+from appliance.ingest.mqtt.inbox import Arrival
+from appliance.ingest.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
+from appliance.ingest.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
+from appliance.ingest.mqtt.recorder import PENDING_VALUES_MAX
 from tests.intake.fake_node import NOW_NS
 from tests.intake.mqtt.recording import FakeNode, recorder_for
 

@@ -11,10 +11,10 @@ import pytest
 
 from appliance import features
 from appliance.errors import NoLeader
-from appliance.intake.left_out import LeftOut
-from appliance.intake.mqtt.broker import Broker
-from appliance.intake.mqtt.connection import Connection
-from appliance.intake.mqtt.subscriber import Subscriber
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.mqtt.address import Broker
+from appliance.ingest.mqtt.connection import Connection
+from appliance.ingest.mqtt.subscriber import Subscriber
 from appliance.state.operations import encode_command, raise_feature_level, set_series
 from tests.cluster.proxy import Proxy
 from tests.intake.mosquitto import Mosquitto

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from appliance.clock import system_clock
 from appliance.errors import HistoryGone, IndexNotReached, Overloaded, PermissionDenied, Quarantined
 from appliance.node.reads import live_watches
 from appliance.node.reads.watches import AppliedEffects
+from appliance.times.clock import system_clock
 from tests.node.harness import put
 from tests.node.test_runtime import Alone
 from tests.node.test_slices import LoopTurns

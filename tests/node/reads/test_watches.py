@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from appliance.clock import system_clock
 from appliance.errors import ConditionFailed, HistoryGone, IndexNotReached, NoLeader
 from appliance.limits import KIB
 from appliance.model import Entry
@@ -19,6 +18,7 @@ from appliance.node.reads.barriers import BarrierDone
 from appliance.node.reads.watches import AppliedEffects
 from appliance.node.upkeep import log_sizes
 from appliance.storage.memory import MemoryDisk
+from appliance.times.clock import system_clock
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import put
 from tests.node.test_runtime import Alone

@@ -15,7 +15,7 @@ from appliance.model import ClusterId, Member, MemberId, Position
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.node.recovery.restoring import NewNode, restore
 from appliance.state import StateMachine, operations
-from appliance.state.alarm_rules import Condition, Rule
+from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import encode_command
 from appliance.storage.directory import DataDirectory
 from appliance.storage.memory import MemoryDisk, MemoryStore

@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from appliance.errors import Overloaded, RateLimited
+from appliance.node.alarms.interfaces import Delivery, Verdict
 from appliance.node.options import REFUSE
 from appliance.node.status.figures import figures
 from appliance.node.turns import Turns
-from appliance.node.upkeep.sender_protocol import Delivery, Verdict
-from appliance.state.alarm_operations import delete_alarm, mute_alarm, set_alarm, set_alarm_target
-from appliance.state.alarm_rules import Condition, Rule, Target
+from appliance.state.alarms.operations import delete_alarm, mute_alarm, set_alarm, set_alarm_target
+from appliance.state.alarms.rules import Condition, Rule, Target
 from appliance.state.operations import put_key
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import RARE_HEARTBEATS, Cluster, Machine, cluster
@@ -192,7 +192,7 @@ def test_a_receiver_that_is_down_shows_in_the_status_and_gets_everything_later(c
 
 
 def test_a_message_is_given_up_in_the_end(calm_home: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("appliance.node.upkeep.notices.GIVE_UP_AFTER_NS", 5 * 60 * SECOND_NS)
+    monkeypatch.setattr("appliance.node.alarms.notifications.GIVE_UP_AFTER_NS", 5 * 60 * SECOND_NS)
     calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
     submit(calm_home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
     read(calm_home, -5.0)

@@ -10,12 +10,12 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from appliance.calendar_windows import DAY_NS, NANO, ZoneOffsets, parse_step
-from appliance.node.upkeep import roll_ups, zone_rules
-from appliance.state import Aggregation, QuerySpec
-from appliance.state.retention import Policy, RollUp, set_policy
-from appliance.state.roll_up_names import CalendarWidth
-from appliance.state.zones import set_zone
+from appliance.names.roll_ups import CalendarWidth
+from appliance.node.retention import roll_ups, zone_rules
+from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.zones import set_zone
+from appliance.times.calendar_windows import DAY_NS, NANO, ZoneOffsets, parse_step
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from tests.node.harness import Cluster, Machine, cluster
 from tests.node.upkeep.test_retention import (
     HOUR_NS,

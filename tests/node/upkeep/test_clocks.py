@@ -6,15 +6,15 @@ from dataclasses import dataclass
 
 import pytest
 
-from appliance.clock import Clock
 from appliance.model import Member, MemberId
-from appliance.node.upkeep.clocks import (
+from appliance.node.retention.clocks import (
     HOLD_AFTER_JUMP_ALONE_NS,
     HOLD_AFTER_JUMP_NS,
     SAMPLE_AGE_MAX_NS,
     SECOND_NS,
     Clocks,
 )
+from appliance.times.clock import Clock
 from raftberry.internal.v1 import peer_pb2
 from tests.node.harness import cluster
 

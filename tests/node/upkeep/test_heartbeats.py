@@ -8,10 +8,10 @@ from dataclasses import replace
 import pytest
 
 from appliance.errors import InvalidArgument
-from appliance.node.upkeep.heartbeats import RETRY_NS, check_interval
-from appliance.node.upkeep.sender_protocol import Delivery, Verdict
-from appliance.state.alarm_operations import delete_alarm_target, set_alarm_target
-from appliance.state.alarm_rules import Target
+from appliance.node.alarms.heartbeats import RETRY_NS, check_interval
+from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.state.alarms.operations import delete_alarm_target, set_alarm_target
+from appliance.state.alarms.rules import Target
 from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster
 from tests.node.upkeep.test_alarms import MINUTE_MS, SECOND_MS, SECOND_NS, isolate, submit
 

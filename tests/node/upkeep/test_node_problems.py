@@ -9,10 +9,10 @@ import pytest
 
 from appliance import features
 from appliance.errors import ConditionFailed
-from appliance.node.upkeep.sender_protocol import Delivery, Verdict
-from appliance.notices.requests import is_ringing
-from appliance.notices.words import text_of
-from appliance.state.alarm_operations import set_alarm_target
+from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.notify.requests import is_ringing
+from appliance.notify.texts import text_of
+from appliance.state.alarms.operations import set_alarm_target
 from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster
 from tests.node.upkeep.test_alarms import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
 

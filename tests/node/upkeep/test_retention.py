@@ -13,12 +13,11 @@ from appliance.cli.series_globs import split_globs
 from appliance.errors import Overloaded
 from appliance.limits import MIB
 from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
+from appliance.node.retention import keeper, roll_up_refusals, roll_ups
+from appliance.node.retention.clocks import SECOND_NS
+from appliance.node.retention.keeper import ROLL_UP_DELAY_NS
 from appliance.node.status.report import _alarms
-from appliance.node.upkeep import log_sizes, retention, roll_up_refusals, roll_ups
-from appliance.node.upkeep.clocks import SECOND_NS
-from appliance.node.upkeep.retention import ROLL_UP_DELAY_NS
-from appliance.state import QuerySpec, oldest_readings
-from appliance.state.emptied_windows import Windows
+from appliance.node.upkeep import log_sizes
 from appliance.state.operations import (
     decode_columns,
     delete_key,
@@ -27,8 +26,11 @@ from appliance.state.operations import (
     put_key,
     write_readings,
 )
-from appliance.state.retention import Policy, Retention, RollUp, delete_policy, set_policy
-from appliance.state.series_limit import SeriesLimit
+from appliance.state.retention.emptied_windows import Windows
+from appliance.state.retention.policies import Policy, Retention, RollUp, delete_policy, set_policy
+from appliance.tsdb.compaction import oldest_readings
+from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.series.limit import SeriesLimit
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import RARE_HEARTBEATS, Cluster, Machine, cluster
 
@@ -137,7 +139,7 @@ class _Written:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.rounds: list[int] = []
-        monkeypatch.setattr(retention, "compute", self._compute)
+        monkeypatch.setattr(keeper, "compute", self._compute)
 
     def _compute(self, *round_: Any) -> list[command_pb2.Operation]:
         operations = roll_ups.compute(*round_)

@@ -10,9 +10,9 @@ import pytest
 
 from appliance.errors import CorruptData
 from appliance.model import Entry, MemberId
+from appliance.node.integrity import scrub
+from appliance.node.integrity.scrub import Place, Scrub, read_slice
 from appliance.node.options import NodeOptions
-from appliance.node.upkeep import scrub
-from appliance.node.upkeep.scrub import Place, Scrub, read_slice
 from appliance.storage.batch import Append, TrimTo
 from appliance.storage.lmdb_journal import LmdbJournal
 from appliance.storage.lmdb_store import LmdbStore

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from appliance.node.upkeep.hash_run import HashRun
-from appliance.node.upkeep.verification import HashProgress
+from appliance.node.integrity.hash_run import HashRun
+from appliance.node.integrity.verification import HashProgress
 from appliance.state.operations import encode_columns, verify_state, write_readings
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import Cluster, Machine, cluster, put

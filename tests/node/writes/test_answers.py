@@ -7,13 +7,13 @@ from itertools import count
 
 import pytest
 
-from appliance.clock import system_clock
 from appliance.errors import NotApplied, Overloaded
 from appliance.model import Verdict
 from appliance.node.writes.answers import Answers, settle
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
-from appliance.time_slice import SLICE_NS
+from appliance.times.clock import system_clock
+from appliance.times.time_slice import SLICE_NS
 
 
 def applied(index: int) -> OperationResult:

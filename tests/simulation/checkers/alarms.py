@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from appliance import features
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import MemberId, Verdict
-from appliance.node.upkeep.sender_protocol import Message
+from appliance.node.alarms.interfaces import Message
 from appliance.state import Applied
-from appliance.state.columns import decode_columns
-from appliance.state.node_problems import NODES_ALARM
+from appliance.state.alarms.node_problems import NODES_ALARM
+from appliance.tsdb.encoding.columns import decode_columns
 from raftberry.internal.v1 import command_pb2, peer_pb2
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.series_numbers import SeriesNumbers

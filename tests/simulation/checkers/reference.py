@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from appliance.errors import SequenceReused, SequenceTooOld
 from appliance.model import Verdict
 from appliance.state import Applied, OperationResult
-from appliance.state.columns import decode_columns
+from appliance.tsdb.encoding.columns import decode_columns
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.checkers.series_numbers import SeriesNumbers
 from tests.simulation.failure import CheckFailed

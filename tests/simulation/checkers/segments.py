@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from appliance.errors import CorruptData
-from appliance.state.segments import read_segments
 from appliance.storage.store import prefix_stop
+from appliance.tsdb.format.segments import read_segments
 from tests.simulation.failure import require
 from tests.simulation.node import Process
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from fnmatch import fnmatchcase
 
-from appliance.state.numbered_writes import WRITES_BY_NUMBER, with_names
-from appliance.state.series_keys import SeriesKey, key_of
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
+from appliance.tsdb.series.refs import WRITES_BY_NUMBER, with_names
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.failure import CheckFailed
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from appliance.state import Applied, QuerySpec
+from appliance.state import Applied
+from appliance.tsdb.query.spec import QuerySpec
 from tests.simulation.checkers.base import Checker
 from tests.simulation.checkers.reference import Reference, signature
 from tests.simulation.failure import CheckFailed, require

@@ -19,8 +19,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.errors import Overloaded
-from appliance.state.columns import Columns, Times, Values
-from appliance.state.results import Aggregation
+from appliance.tsdb.encoding.columns import Columns, Times, Values
+from appliance.tsdb.query.spec import Aggregation
 
 PERCENTILE_READINGS_MAX: Final = 4_000_000
 """Readings of one window whose values PERCENTILE holds: 32 MB."""

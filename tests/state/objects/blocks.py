@@ -21,7 +21,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance import limits
-from appliance.state.columns import CODEC_PCODEC, Columns, Times, concatenate, sort_keep_last
+from appliance.tsdb.encoding.columns import CODEC_PCODEC, Columns, Times, concatenate, sort_keep_last
 from tests.state.objects.layouts import Block, HeadFigures, block_bytes
 from tests.state.objects.series import Chunk
 from tests.state.objects.sweep import load_chunk, pack_chunk

@@ -17,12 +17,12 @@ import numpy as np
 from appliance import features, limits
 from appliance.errors import CorruptData
 from appliance.model import Configuration, Position
-from appliance.state.columns import CODEC_RAW, pack, value_dtype
 from appliance.state.configuration import CONFIGURATION_KEY, decode_record, encode_record
-from appliance.state.moment import ITEMS_PER_TURN, Moment
 from appliance.state.producers import Producer
 from appliance.state.results import EntryOutcome, KeyRecord
 from appliance.storage.store import Record, StoreBatch, StoreReader
+from appliance.tsdb.encoding.columns import CODEC_RAW, pack, value_dtype
+from appliance.util.capture import ITEMS_PER_TURN, Moment
 from tests.state.objects.blocks import KEPT_CHUNKS_MAX, BlockBuilder, Built, block_target
 from tests.state.objects.layouts import (
     FEATURES_KEY,

@@ -14,10 +14,10 @@ import numpy as np
 
 from appliance.model import Configuration, Position
 from appliance.state.configuration import encode_record
-from appliance.state.moment import Moment
 from appliance.state.producers import Producer
 from appliance.state.results import KeyRecord
 from appliance.storage.store import StoreReader
+from appliance.util.capture import Moment
 from tests.state.objects.layouts import encode_key, encode_member, encode_producer, encode_series
 from tests.state.objects.series import Series
 from tests.state.objects.sweep import TIME_MAX, TIME_MIN, SeriesView, read_ascending, view_series

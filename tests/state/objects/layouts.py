@@ -41,8 +41,8 @@ from appliance import limits
 from appliance.errors import CorruptData
 from appliance.model import Member, MemberId
 from appliance.state.producers import DETAILS_MAX, Producer
-from appliance.state.record_fields import FORMAT, Cursor, check_countable, decode, encode_text
 from appliance.state.results import EntryOutcome, KeyChange, KeyRecord
+from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode, encode_text
 from tests.state.objects.series import NOTHING_WRITTEN, Chunk, RollUpProgress, Series
 
 STATE_KEY: Final = b"state"

@@ -23,15 +23,9 @@ from appliance.state.entry import command_of
 from appliance.state.keys import ELAPSED_MAX
 from appliance.state.operations import decode_command
 from appliance.state.producers import FirstTime, check_sequence
-from appliance.state.results import (
-    Applied,
-    EntryOutcome,
-    KeyChange,
-    OperationResult,
-    QuerySpec,
-    StateOptions,
-)
+from appliance.state.results import Applied, EntryOutcome, KeyChange, OperationResult, StateOptions
 from appliance.storage.store import StoreReader
+from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.objects.checkpoint import (
     CheckpointWork,

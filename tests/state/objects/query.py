@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from appliance.model import Position
-from appliance.state.columns import Columns, concatenate
-from appliance.state.moment import Moment
-from appliance.state.results import Aggregation, QueryChunk, QuerySpec
 from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.columns import Columns, concatenate
+from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
+from appliance.util.capture import Moment
 from tests.state.objects.aggregate import Aggregator, Result, has_integer_results
 from tests.state.objects.series import Series
 from tests.state.objects.series_table import SeriesTable

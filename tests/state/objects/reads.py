@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from appliance.model import Configuration, Member, Position
 from appliance.state.access import AccessTable
 from appliance.state.keys import KeySlices
-from appliance.state.moment import Moment
 from appliance.state.results import KeyRecord, SeriesInfo, SeriesLatest
+from appliance.util.capture import Moment
 from tests.state.objects.oldest_readings import SeriesBytes, bytes_of
 from tests.state.objects.retention import Retention
 from tests.state.objects.series import Series

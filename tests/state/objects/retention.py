@@ -28,9 +28,9 @@ from appliance.errors import (
     Overloaded,
     WrittenByNewer,
 )
-from appliance.state.names import check_pattern, literal_prefix, matcher
-from appliance.state.results import Aggregation
-from appliance.units import DURATION_UNITS, format_duration
+from appliance.names.globs import check_pattern, literal_prefix, matcher
+from appliance.tsdb.query.spec import Aggregation
+from appliance.util.units import DURATION_UNITS, format_duration
 from raftberry.internal.v1 import command_pb2
 from tests.state.objects.aggregate import has_integer_results
 from tests.state.objects.series import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress, Series

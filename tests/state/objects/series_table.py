@@ -13,10 +13,10 @@ from typing import Any, Final, TypeVar
 
 from appliance import limits
 from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
-from appliance.state.columns import CODEC_RAW, Columns, decode_columns
-from appliance.state.moment import ITEMS_PER_TURN, Moment, Moments
-from appliance.state.names import check_name, check_pattern, is_pattern, matcher
+from appliance.names.globs import check_name, check_pattern, is_pattern, matcher
 from appliance.state.results import StateOptions
+from appliance.tsdb.encoding.columns import CODEC_RAW, Columns, decode_columns
+from appliance.util.capture import ITEMS_PER_TURN, Moment, Moments
 from raftberry.internal.v1 import command_pb2
 from tests.state.objects.series import Series
 

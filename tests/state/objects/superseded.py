@@ -18,8 +18,8 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.columns import Columns, Times, concatenate, find
 from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.columns import Columns, Times, concatenate, find
 from tests.state.objects.layouts import Block, block_key, decode_block, encode_block
 from tests.state.objects.purge import Purged
 from tests.state.objects.sweep import TIME_MIN, key_behind, load_chunk, pack_chunk

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from appliance.errors import CorruptData
-from appliance.state.columns import Columns, concatenate, pack, sort_keep_last, unpack
 from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.columns import Columns, concatenate, pack, sort_keep_last, unpack
 from tests.state.objects.layouts import block_key, decode_block
 from tests.state.objects.series import Chunk, HeadView, RollUpProgress, Series
 

@@ -14,8 +14,8 @@ from functools import partial
 
 import uvloop
 
-from appliance.cli import serve as _  # noqa: F401 - loads what the command loads
-from appliance.config import load
+from appliance.cli.machine import serve as _  # noqa: F401 - loads what the command loads
+from appliance.config.load import load
 from appliance.daemon import serve
 
 DISK = "/dev/vdb"

@@ -1,0 +1,1 @@
+"""The gRPC services of the client port, one module for each. They check a request and pass it to the node."""

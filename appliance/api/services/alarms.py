@@ -1,0 +1,108 @@
+"""raftberry.v1.AlarmService: alarms on readings. Operators change them, readers see what they may read. Loop thread."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from typing import Final
+
+from appliance.api import validate
+from appliance.api.access import present_caller
+from appliance.api.alarm_messages import event_message, rule_from, state_messages, target_message
+from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.interfaces import Node
+from appliance.api.spelled_globs import stored_globs
+from appliance.names.spelling import kept_name
+from appliance.node.alarms.interfaces import Verdict
+from appliance.state.alarms.operations import delete_alarm, mute_alarm, set_alarm
+from raftberry.v1 import alarm_pb2, reading_pb2
+
+SERVICE: Final = alarm_pb2.DESCRIPTOR.services_by_name["AlarmService"].full_name
+
+
+class AlarmService:
+    """The calls about alarms. One instance serves all calls. Invalid alarms are refused where the change is applied."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+
+    def handlers(self) -> Handlers:
+        return {
+            "SetAlarm": unary(self.SetAlarm, alarm_pb2.SetAlarmRequest),
+            "ListAlarms": unary(self.ListAlarms, alarm_pb2.ListAlarmsRequest),
+            "DeleteAlarm": unary(self.DeleteAlarm, alarm_pb2.DeleteAlarmRequest),
+            "MuteAlarm": unary(self.MuteAlarm, alarm_pb2.MuteAlarmRequest),
+            "TestAlarmTarget": unary(self.TestAlarmTarget, alarm_pb2.TestAlarmTargetRequest),
+        }
+
+    async def SetAlarm(
+        self, request: alarm_pb2.SetAlarmRequest, context: Context
+    ) -> alarm_pb2.SetAlarmResponse:
+        rule = rule_from(request.alarm)
+        sensor, metric = (await stored_globs(self._node, rule.sensor, rule.metric))[0]
+        rule = replace(rule, sensor=sensor, metric=metric)
+        outcome = await self._node.write(set_alarm(rule), deadline_ns=deadline_ns(context))
+        return alarm_pb2.SetAlarmResponse(index=outcome.index, term=outcome.term)
+
+    async def ListAlarms(
+        self, request: alarm_pb2.ListAlarmsRequest, context: Context
+    ) -> alarm_pb2.ListAlarmsResponse:
+        await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
+        may_read = present_caller().check_read("*", "*")
+        state = self._node.state
+        alarms = state.alarms
+        waiting_counts = alarms.events.waiting_counts()
+        response = alarm_pb2.ListAlarmsResponse(
+            alarms=state_messages(alarms, self._node.elapsed_ns(), may_read),
+            targets=[
+                target_message(target, waiting_counts[name])
+                for name, target in sorted(alarms.targets.items())
+            ],
+            index=state.position.index,
+            term=state.position.term,
+        )
+        if request.history:
+            response.history.extend(
+                event_message(event)
+                for event in reversed(alarms.events.by_id.values())
+                if may_read is None or may_read(event.sensor, event.metric)
+            )
+        return response
+
+    async def DeleteAlarm(
+        self, request: alarm_pb2.DeleteAlarmRequest, context: Context
+    ) -> alarm_pb2.DeleteAlarmResponse:
+        name = validate.name("name", request.name)
+        outcome = await self._node.write(delete_alarm(name), deadline_ns=deadline_ns(context))
+        return alarm_pb2.DeleteAlarmResponse(index=outcome.index, term=outcome.term)
+
+    async def MuteAlarm(
+        self, request: alarm_pb2.MuteAlarmRequest, context: Context
+    ) -> alarm_pb2.MuteAlarmResponse:
+        sensor, metric = kept_name(
+            self._node.state.keeps_spelling,
+            validate.name("sensor", request.sensor) if request.sensor else "",
+            validate.name("metric", request.metric) if request.metric else "",
+        )
+        operation = mute_alarm(
+            validate.name("name", request.name),
+            sensor=sensor,
+            metric=metric,
+            for_ns=request.for_nano,
+            unmute=request.unmute,
+        )
+        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        return alarm_pb2.MuteAlarmResponse(index=outcome.index, term=outcome.term)
+
+    async def TestAlarmTarget(
+        self, request: alarm_pb2.TestAlarmTargetRequest, context: Context
+    ) -> alarm_pb2.TestAlarmTargetResponse:
+        await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
+        began_ns = time.monotonic_ns()
+        delivery = await self._node.test_alarm_target(validate.name("target", request.target))
+        return alarm_pb2.TestAlarmTargetResponse(
+            node=self._node.name,
+            sent=delivery.verdict is Verdict.SENT,
+            reason=delivery.reason,
+            duration_nano=time.monotonic_ns() - began_ns,
+        )

@@ -1,0 +1,117 @@
+"""raftberry.v1.LocalService: served on the local socket only, for root and the service's group. Loop thread."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from appliance.api import validate
+from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.interfaces import Node
+from appliance.errors import ConditionFailed, InvalidArgument
+from appliance.node.alarms.heartbeats import check_interval
+from appliance.node.alarms.interfaces import Verdict
+from appliance.state.alarms.operations import delete_alarm_target, set_alarm_target
+from appliance.state.alarms.rules import Target
+from appliance.state.alarms.urls import check_url, guess_kind, shown
+from raftberry.v1 import local_pb2
+
+SERVICE: Final = local_pb2.DESCRIPTOR.services_by_name["LocalService"].full_name
+
+
+@dataclass(frozen=True, slots=True)
+class JoinProgress:
+    """The progress of a join. state: text for a person. failure: why the last join ended without a cluster."""
+
+    is_active: bool = False
+    state: str = ""
+    failure: str = ""
+
+
+class LocalDesk(Protocol):
+    """The requests that the machine's owner makes to this node."""
+
+    async def open_door(self, host: str) -> tuple[str, bool]:
+        """Open the client port to other machines: the node listens anew, unless the port was open already.
+
+        Returns the host by which others know this node, and whether the port was open already.
+        """
+
+    async def start_join(self, host: str, invite: str, advertised_host: str, *, is_discarding: bool) -> None:
+        """Start to join a cluster. The request is durable on return; the node restarts its serving part and joins."""
+
+    def join_progress(self) -> JoinProgress: ...
+
+
+class LocalService:
+    """The calls of the machine's owner. One instance serves all calls."""
+
+    def __init__(self, desk: LocalDesk, node: Node) -> None:
+        self._desk = desk
+        self._node = node
+
+    def handlers(self) -> Handlers:
+        return {
+            "Open": unary(self.Open, local_pb2.OpenRequest),
+            "StartJoin": unary(self.StartJoin, local_pb2.StartJoinRequest),
+            "GetJoin": unary(self.GetJoin, local_pb2.GetJoinRequest),
+            "SetAlarmTarget": unary(self.SetAlarmTarget, local_pb2.SetAlarmTargetRequest),
+            "DeleteAlarmTarget": unary(self.DeleteAlarmTarget, local_pb2.DeleteAlarmTargetRequest),
+        }
+
+    async def Open(self, request: local_pb2.OpenRequest, context: Context) -> local_pb2.OpenResponse:
+        host, was_open = await self._desk.open_door(request.host)
+        return local_pb2.OpenResponse(host=host, was_open=was_open)
+
+    async def StartJoin(
+        self, request: local_pb2.StartJoinRequest, context: Context
+    ) -> local_pb2.StartJoinResponse:
+        await self._desk.start_join(
+            request.host, request.invite, request.advertised_host, is_discarding=request.discard_data
+        )
+        return local_pb2.StartJoinResponse()
+
+    async def GetJoin(self, request: local_pb2.GetJoinRequest, context: Context) -> local_pb2.GetJoinResponse:
+        progress = self._desk.join_progress()
+        return local_pb2.GetJoinResponse(
+            active=progress.is_active, state=progress.state, failure=progress.failure
+        )
+
+    async def SetAlarmTarget(
+        self, request: local_pb2.SetAlarmTargetRequest, context: Context
+    ) -> local_pb2.SetAlarmTargetResponse:
+        url = request.url.strip()
+        kind = request.kind or guess_kind(url)
+        check_url(url, kind)
+        name = validate.name("name", request.name)
+        target = Target(name, kind, url, request.heartbeat_nano, not request.no_node_problems)
+        if target.heartbeat_ns:
+            await self._check_heartbeat(target)
+        outcome = await self._node.write(set_alarm_target(target), deadline_ns=deadline_ns(context))
+        return local_pb2.SetAlarmTargetResponse(kind=kind, index=outcome.index, term=outcome.term)
+
+    async def DeleteAlarmTarget(
+        self, request: local_pb2.DeleteAlarmTargetRequest, context: Context
+    ) -> local_pb2.DeleteAlarmTargetResponse:
+        operation = delete_alarm_target(validate.name("name", request.name))
+        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        return local_pb2.DeleteAlarmTargetResponse(index=outcome.index, term=outcome.term)
+
+    async def _check_heartbeat(self, target: Target) -> None:
+        """Refuse a heartbeat that would only cause false alarms. Raises InvalidArgument, ConditionFailed."""
+        if target.kind in ("slack", "discord"):
+            raise InvalidArgument(
+                "heartbeat_nano",
+                f"{target.kind} would show each one: use a service that notices silence, or ntfy",
+            )
+        check_interval(target)
+        if target.kind != "ntfy":
+            return
+        delivery = await self._node.try_heartbeat(target)
+        if delivery.verdict is not Verdict.SENT:
+            raise ConditionFailed(f"{target.name} was not reached ({delivery.reason}): nothing was changed")
+        if not delivery.is_replaceable:
+            raise ConditionFailed(
+                f"{shown(target.url)} does not let a message be replaced, as heartbeats need it: nothing was changed; "
+                "it needs a later version of ntfy"
+            )

@@ -1,0 +1,142 @@
+"""raftberry.v1.PolicyService: how long readings are kept. For operators. Loop thread."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import product
+from typing import Final
+
+from appliance.api import validate
+from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.interfaces import Node
+from appliance.api.spelled_globs import stored_globs
+from appliance.errors import InvalidArgument
+from appliance.limits import ROLL_UPS_MAX
+from appliance.model import Position
+from appliance.names.roll_ups import CalendarWidth, Width
+from appliance.names.spelling import spellings
+from appliance.state.retention.policies import Policy, RollUp, check_policy, delete_policy, set_policy
+from appliance.state.retention.roll_up_forecast import RollUpForecast
+from appliance.state.retention.zones import set_zone
+from appliance.times.calendar_windows import ZoneOffsets, find_zone
+from raftberry.v1 import policy_pb2, reading_pb2
+
+SERVICE: Final = policy_pb2.DESCRIPTOR.services_by_name["PolicyService"].full_name
+
+
+class PolicyService:
+    """The calls about policies. One instance serves all calls. Invalid policies are refused where the change is
+    applied.
+    """
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+
+    def handlers(self) -> Handlers:
+        return {
+            "SetPolicy": unary(self.SetPolicy, policy_pb2.SetPolicyRequest),
+            "GetPolicyForecast": unary(self.GetPolicyForecast, policy_pb2.GetPolicyForecastRequest),
+            "ListPolicies": unary(self.ListPolicies, policy_pb2.ListPoliciesRequest),
+            "DeletePolicy": unary(self.DeletePolicy, policy_pb2.DeletePolicyRequest),
+        }
+
+    async def SetPolicy(
+        self, request: policy_pb2.SetPolicyRequest, context: Context
+    ) -> policy_pb2.SetPolicyResponse:
+        response = policy_pb2.SetPolicyResponse()
+        for policy in await self._spelled(request.policy):
+            await self._set_zone(policy, context)
+            outcome = await self._node.write(set_policy(policy), deadline_ns=deadline_ns(context))
+            response.index = outcome.index
+            response.term = outcome.term
+        return response
+
+    async def GetPolicyForecast(
+        self, request: policy_pb2.GetPolicyForecastRequest, context: Context
+    ) -> policy_pb2.GetPolicyForecastResponse:
+        await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
+        wanted = await self._spelled(request.policy)
+        with await self._node.room_to_list("*", "*"):
+            forecast = RollUpForecast(self._node.state.retention, wanted)
+            while not forecast.look_at_some():
+                await asyncio.sleep(0)
+        return policy_pb2.GetPolicyForecastResponse(
+            series_count=forecast.series_count,
+            new_series_count=forecast.new_series_count,
+            free_series_count=forecast.free_series_count,
+            refused_count=forecast.refused_count,
+            first_refusal=forecast.first_refusal,
+        )
+
+    async def ListPolicies(
+        self, request: policy_pb2.ListPoliciesRequest, context: Context
+    ) -> policy_pb2.ListPoliciesResponse:
+        linearizable = reading_pb2.CONSISTENCY_LINEARIZABLE
+        await self._node.read_barrier(linearizable, deadline_ns=deadline_ns(context))
+        state = self._node.state
+        position: Position = state.position
+        return policy_pb2.ListPoliciesResponse(
+            policies=[_message(policy) for _, policy in sorted(state.retention.policies.policies.items())],
+            index=position.index,
+            term=position.term,
+            held=self._node.retention_doubt(),
+        )
+
+    async def DeletePolicy(
+        self, request: policy_pb2.DeletePolicyRequest, context: Context
+    ) -> policy_pb2.DeletePolicyResponse:
+        sensor = validate.required_pattern("sensor", request.sensor)
+        metric = validate.required_pattern("metric", request.metric)
+        *others, last = product(spellings(sensor), spellings(metric))
+        policies = self._node.state.retention.policies.policies
+        response = policy_pb2.DeletePolicyResponse()
+        for globs in [globs for globs in (*others, last) if globs in policies] or [last]:
+            outcome = await self._node.write(delete_policy(*globs), deadline_ns=deadline_ns(context))
+            response.index = outcome.index
+            response.term = outcome.term
+        return response
+
+    async def _spelled(self, wanted: policy_pb2.Policy) -> list[Policy]:
+        """Return the policy in each spelling of its globs that is needed. Raises InvalidArgument."""
+        sensor = validate.required_pattern("policy.sensor", wanted.sensor)
+        metric = validate.required_pattern("policy.metric", wanted.metric)
+        if wanted.time_zone and not any(one.step for one in wanted.roll_ups):
+            raise InvalidArgument("time_zone", "set without a roll-up that has a step; give one, as in 1d")
+        # One more than the limit is enough for the refusal.
+        asked = wanted.roll_ups[: ROLL_UPS_MAX + 1]
+        roll_ups = tuple(RollUp(_width(one, wanted.time_zone), one.keep_nano) for one in asked)
+        spelled = await stored_globs(self._node, sensor, metric)
+        return [Policy(*globs, wanted.keep_nano, roll_ups) for globs in spelled]
+
+    async def _set_zone(self, policy: Policy, context: Context) -> None:
+        """Give the cluster this machine's rules for the zone of a valid policy, unless it has some."""
+        name = _zone_name(policy)
+        if name and name not in self._node.state.retention.policies.zones.offsets:
+            check_policy(policy)
+            zone = await asyncio.to_thread(ZoneOffsets.of, find_zone(name))
+            await self._node.write(set_zone(zone), deadline_ns=deadline_ns(context))
+
+
+def _width(roll_up: policy_pb2.RollUp, time_zone: str) -> Width:
+    calendar = validate.step(roll_up.step, time_zone) if roll_up.step else None
+    if calendar is None:
+        return roll_up.width_nano
+    if roll_up.width_nano:
+        raise InvalidArgument("width_nano", "set beside step; give one of them")
+    return CalendarWidth(calendar.step, calendar.zone.key)
+
+
+def _zone_name(policy: Policy) -> str:
+    return next((one.width.zone for one in policy.roll_ups if isinstance(one.width, CalendarWidth)), "")
+
+
+def _message(policy: Policy) -> policy_pb2.Policy:
+    message = policy_pb2.Policy(
+        sensor=policy.sensor, metric=policy.metric, keep_nano=policy.keep_ns, time_zone=_zone_name(policy)
+    )
+    for one in policy.roll_ups:
+        if isinstance(one.width, int):
+            message.roll_ups.add(width_nano=one.width, keep_nano=one.keep_ns)
+        else:
+            message.roll_ups.add(step=str(one.width.step), keep_nano=one.keep_ns)
+    return message

@@ -1,0 +1,300 @@
+"""raftberry.v1.ReadingService: calls that write and read readings.
+
+Invariant: validation happens before the node is asked for anything. Loop thread. The life of a Write: 1. its bytes
+become an Operation (api/write_request.py), 2. the node commits it, 3. the outcome becomes the response.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import replace
+from functools import partial
+
+from google.protobuf.message import Message
+
+from appliance.api import convert, validate
+from appliance.api.access import present_caller, with_token
+from appliance.api.calls import (
+    Context,
+    Handlers,
+    deadline_ns,
+    fail,
+    immediate,
+    immediate_stream,
+    message_stream,
+    server_stream,
+    unary,
+)
+from appliance.api.columns import grouped
+from appliance.api.conversions import Conversions
+from appliance.api.interfaces import AppliedEffects, Node
+from appliance.api.slices import in_slices
+from appliance.api.span_deletes import delete_span
+from appliance.api.spelled_globs import readable, stored_globs
+from appliance.api.stream_write import StreamWriter
+from appliance.api.watch_messages import WatchMessages
+from appliance.api.watching import FanOut, run_watch
+from appliance.errors import InvalidArgument
+from appliance.limits import UNIT_BYTES_MAX
+from appliance.names.spelling import composed, is_same_unit, kept_name
+from appliance.node.access.access import token_of
+from appliance.node.reads.series_search import Search, series_filter
+from appliance.node.writes.outcome import Done
+from appliance.state import OperationResult
+from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, Span
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from raftberry.internal.v1 import command_pb2, wire_pb2
+from raftberry.v1 import reading_pb2
+
+SERVICE = reading_pb2.DESCRIPTOR.services_by_name["ReadingService"].full_name
+
+
+class ReadingService:
+    """The calls about readings. One instance serves all calls."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._conversions = Conversions(node)
+        self._fan_out = FanOut()
+        self._watch_messages = WatchMessages()
+
+    def handlers(self) -> Handlers:
+        return {
+            "Write": immediate(self.begin_write, _write_response),
+            "StreamWrite": immediate_stream(self.begin_stream_write),
+            "GetLatest": server_stream(self.GetLatest, reading_pb2.GetLatestRequest),
+            "Query": server_stream(self.Query, reading_pb2.QueryRequest),
+            "Watch": message_stream(self.Watch, reading_pb2.WatchRequest),
+            "ListSeries": server_stream(self.ListSeries, reading_pb2.ListSeriesRequest),
+            "SetSeries": unary(self.SetSeries, reading_pb2.SetSeriesRequest),
+            "DeleteSeries": unary(self.DeleteSeries, reading_pb2.DeleteSeriesRequest),
+            "DeleteReadings": unary(self.DeleteReadings, reading_pb2.DeleteReadingsRequest),
+            "GetProducer": unary(self.GetProducer, reading_pb2.GetProducerRequest),
+        }
+
+    def begin_write(self, raw: bytes, context: Context, tell: Done) -> None:
+        caller = present_caller()
+        operation = self._conversions.convert_now(raw, caller)
+        if operation is None:
+            self._conversions.convert_later(raw, caller, partial(self._submit, context, tell))
+        else:
+            self._node.submit(operation, tell, deadline_ns=deadline_ns(context))
+
+    def _submit(self, context: Context, tell: Done, converted: command_pb2.Operation | Exception) -> None:
+        try:
+            if isinstance(converted, Exception):
+                raise converted
+            self._node.submit(converted, tell, deadline_ns=deadline_ns(context))
+        except Exception as error:  # noqa: BLE001 the top of a call (style rule 11)
+            fail(context, error)
+
+    def begin_stream_write(self, context: Context, fail: Callable[[Exception], None]) -> None:
+        StreamWriter(self._node, self._conversions, context, fail).start()
+
+    async def GetLatest(
+        self, request: reading_pb2.GetLatestRequest, context: Context
+    ) -> AsyncIterator[wire_pb2.ReadingsResponseColumns]:
+        sensor, metric, is_visible = self._readable(request.sensor, request.metric)
+        await self._barrier(request.consistency, context)
+        with await self._node.room_to_list(sensor, metric) as share:
+            # There is no await in between, so that the readings are those of exactly this position.
+            position = self._node.state.position
+            latest = self._node.state.begin_latest(sensor, metric, is_visible)
+            async for group in in_slices(latest, convert.latest_columns, share):
+                response = wire_pb2.ReadingsResponseColumns(index=position.index, term=position.term)
+                response.MergeFromString(b"".join(group))
+                yield response
+
+    async def Query(
+        self, request: reading_pb2.QueryRequest, context: Context
+    ) -> AsyncIterator[wire_pb2.ReadingsResponseColumns]:
+        spec = query_spec(request)
+        sensor, metric, is_visible = readable(self._node.state, spec.sensor, spec.metric)
+        spec = replace(spec, sensor=sensor, metric=metric, is_visible=is_visible)
+        await self._barrier(request.consistency, context)
+        result = await self._node.query(spec)
+        position = result.position
+        calendar = spec.calendar is not None
+        is_empty = True
+        try:
+            async for chunks in result:
+                for aggregation, columns in convert.by_aggregation(chunks):
+                    for group in grouped(columns):
+                        is_empty = False
+                        yield wire_pb2.ReadingsResponseColumns(
+                            readings=group,
+                            index=position.index,
+                            term=position.term,
+                            aggregation=aggregation,
+                            calendar=calendar,
+                        )
+        finally:
+            await result.aclose()
+        if is_empty:
+            yield wire_pb2.ReadingsResponseColumns(
+                index=position.index, term=position.term, calendar=calendar
+            )
+
+    async def Watch(self, request: reading_pb2.WatchRequest, context: Context) -> None:
+        sensor, metric, is_visible = self._readable(request.sensor, request.metric)
+        is_wanted = series_filter(sensor, metric, is_visible=is_visible)
+        # The search for a glob with two spellings is `*`, so the request's own globs belong to the key.
+        filter_key = sensor, metric, request.sensor, request.metric, present_caller().read_scopes
+
+        def make(applied: AppliedEffects) -> Sequence[Message]:
+            return self._watch_messages.of(applied, is_wanted, filter_key)
+
+        responses = self._fan_out.shared(filter_key, make)
+        after_index = request.after_index if request.HasField("after_index") else None
+        await run_watch(
+            self._node, context, after_index=after_index, responses=responses, progress=_watch_progress
+        )
+
+    async def ListSeries(
+        self, request: reading_pb2.ListSeriesRequest, context: Context
+    ) -> AsyncIterator[reading_pb2.ListSeriesResponse]:
+        sensor, metric, is_visible = self._readable(request.sensor, request.metric)
+        await self._barrier(request.consistency, context)
+        with await self._node.room_to_list(sensor, metric) as share:
+            position = self._node.state.position
+            series = self._node.state.begin_series(sensor, metric, is_visible)
+            async for group in in_slices(series, convert.series_message, share):
+                yield reading_pb2.ListSeriesResponse(series=group, index=position.index, term=position.term)
+
+    def _spelled_as_stored(self, sensor: str, metric: str, unit: str) -> str:
+        """Return the series' unit if it is the same unit in another spelling, so that it is not refused as a change."""
+        stored = next((info.unit for info in self._node.state.series(sensor, metric)), "")
+        return stored if is_same_unit(stored, unit) else composed(unit, UNIT_BYTES_MAX)
+
+    async def SetSeries(
+        self, request: reading_pb2.SetSeriesRequest, context: Context
+    ) -> reading_pb2.SetSeriesResponse:
+        validate.attributes(request.unit, request.labels)
+        sensor, metric = kept_name(
+            self._node.state.keeps_spelling,
+            validate.name("sensor", request.sensor),
+            validate.name("metric", request.metric),
+        )
+        attributes = command_pb2.SetSeriesAttributes(
+            sensor=sensor,
+            metric=metric,
+            unit=self._spelled_as_stored(sensor, metric, request.unit),
+            labels=request.labels,
+        )
+        present_caller().check_write(attributes.sensor, attributes.metric)
+        operation = command_pb2.Operation(
+            producer_id=validate.producer(request.producer_id, request.sequence),
+            sequence=request.sequence,
+            set_series=attributes,
+        )
+        outcome = await self._node.write(
+            with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
+        )
+        return reading_pb2.SetSeriesResponse(
+            index=outcome.index, term=outcome.term, duplicate=outcome.is_duplicate
+        )
+
+    async def DeleteSeries(
+        self, request: reading_pb2.DeleteSeriesRequest, context: Context
+    ) -> reading_pb2.DeleteSeriesResponse:
+        sensor = validate.required_pattern("sensor", request.sensor)
+        metric = validate.required_pattern("metric", request.metric)
+        producer_id = validate.producer(request.producer_id, request.sequence)
+        *others, last = await stored_globs(self._node, sensor, metric)
+        series_count = 0
+        for globs in others:
+            outcome = await self._node.write(_delete_series(*globs), deadline_ns=deadline_ns(context))
+            series_count += outcome.series_count
+        operation = _delete_series(*last)
+        operation.producer_id = producer_id
+        operation.sequence = request.sequence
+        outcome = await self._node.write(
+            with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
+        )
+        return reading_pb2.DeleteSeriesResponse(
+            index=outcome.index,
+            term=outcome.term,
+            duplicate=outcome.is_duplicate,
+            series_count=series_count + outcome.series_count,
+        )
+
+    async def DeleteReadings(
+        self, request: reading_pb2.DeleteReadingsRequest, context: Context
+    ) -> reading_pb2.DeleteReadingsResponse:
+        sensor = validate.required_pattern("sensor", request.sensor)
+        metric = validate.required_pattern("metric", request.metric)
+        start = request.start_time_unix_nano if request.HasField("start_time_unix_nano") else None
+        end = request.end_time_unix_nano if request.HasField("end_time_unix_nano") else None
+        if start is None and end is None:
+            raise InvalidArgument(
+                "start_time_unix_nano", "neither start nor end is set; DeleteSeries takes all"
+            )
+        validate.time_range(start, end)
+        await self._barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, context)
+        span = Span(TIME_MIN if start is None else start, TIME_MAX if end is None else end - 1)
+        response = reading_pb2.DeleteReadingsResponse()
+        for globs in await stored_globs(self._node, sensor, metric):
+            deleted = await delete_span(self._node, *globs, span, deadline_ns=deadline_ns(context))
+            response.index = deleted.position.index
+            response.term = deleted.position.term
+            response.series_count += deleted.series_count
+            response.reading_count += deleted.reading_count
+        return response
+
+    async def GetProducer(
+        self, request: reading_pb2.GetProducerRequest, context: Context
+    ) -> reading_pb2.GetProducerResponse:
+        producer_id = validate.name("producer_id", request.producer_id)
+        await self._barrier(request.consistency, context)
+        position = self._node.state.position
+        return reading_pb2.GetProducerResponse(
+            highest_sequence=self._node.state.producer_highest(producer_id, token_of(present_caller())),
+            index=position.index,
+            term=position.term,
+        )
+
+    def _readable(self, sensor: str, metric: str) -> Search:
+        return readable(
+            self._node.state, validate.pattern("sensor", sensor), validate.pattern("metric", metric)
+        )
+
+    async def _barrier(self, consistency: int, context: Context) -> None:
+        await self._node.read_barrier(validate.consistency(consistency), deadline_ns=deadline_ns(context))
+
+
+def _delete_series(sensor: str, metric: str) -> command_pb2.Operation:
+    return command_pb2.Operation(delete_series=command_pb2.DeleteMatchingSeries(sensor=sensor, metric=metric))
+
+
+def _write_response(outcome: OperationResult) -> reading_pb2.WriteResponse:
+    return reading_pb2.WriteResponse(index=outcome.index, term=outcome.term, duplicate=outcome.is_duplicate)
+
+
+def query_spec(request: reading_pb2.QueryRequest) -> QuerySpec:
+    """Return the validated form of a query. Ends of the range that are not set are None."""
+    start = request.start_time_unix_nano if request.HasField("start_time_unix_nano") else None
+    end = request.end_time_unix_nano if request.HasField("end_time_unix_nano") else None
+    validate.time_range(start, end)
+    validate.consistency(request.consistency)
+    aggregations = validate.aggregations(
+        request.aggregations, quantile=request.quantile, step_nano=request.step_nano
+    )
+    calendar = validate.step(
+        request.step, request.time_zone, step_nano=request.step_nano, has_aggregations=bool(aggregations)
+    )
+    return QuerySpec(
+        sensor=validate.pattern("sensor", request.sensor),
+        metric=validate.pattern("metric", request.metric),
+        start=start,
+        end=end,
+        limit=request.limit,
+        descending=request.descending,
+        aggregations=tuple(map(Aggregation, aggregations)),
+        quantile=request.quantile,
+        step_ns=request.step_nano,
+        calendar=calendar,
+    )
+
+
+def _watch_progress(index: int) -> wire_pb2.WatchResponseColumns:
+    return wire_pb2.WatchResponseColumns(index=index, progress=True)

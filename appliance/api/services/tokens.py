@@ -1,0 +1,144 @@
+"""raftberry.v1.AccessService: calls that create, list and revoke tokens.
+
+Invariant: the text of a token leaves this process once, in the answer to the caller that created it. The log gets
+only its hash. Loop thread.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Sequence
+from typing import Final, Protocol
+
+from appliance import limits
+from appliance.api import validate
+from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.interfaces import Node
+from appliance.errors import ConditionFailed, InvalidArgument
+from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token
+from appliance.state.access import TokenRecord, token_message
+from raftberry.internal.v1 import command_pb2
+from raftberry.v1 import access_pb2, reading_pb2
+
+SERVICE: Final = access_pb2.DESCRIPTOR.services_by_name["AccessService"].full_name
+
+
+INVITE_TTL_S: Final = 3_600
+
+
+class Inviter(Protocol):
+    """The part of the node that makes invites."""
+
+    async def invite(self, *, uses: int, ttl_seconds: int, deadline_ns: int) -> tuple[str, str, int]:
+        """Return the invite's text, the host of this node's client port, and the end in Unix nanoseconds.
+
+        Raises ConditionFailed if the port is not open to other machines.
+        """
+
+
+class AccessService:
+    """The calls about tokens. One instance serves all calls.
+
+    `fingerprint` is that of the cluster's CA, or zeros if there is none.
+    """
+
+    def __init__(self, node: Node, fingerprint: bytes, inviter: Inviter | None = None) -> None:
+        self._node = node
+        self._fingerprint = fingerprint
+        self._inviter = inviter
+
+    def handlers(self) -> Handlers:
+        return {
+            "CreateToken": unary(self.CreateToken, access_pb2.CreateTokenRequest),
+            "ListTokens": unary(self.ListTokens, access_pb2.ListTokensRequest),
+            "RevokeToken": unary(self.RevokeToken, access_pb2.RevokeTokenRequest),
+            "CreateInvite": unary(self.CreateInvite, access_pb2.CreateInviteRequest),
+        }
+
+    async def CreateToken(
+        self, request: access_pb2.CreateTokenRequest, context: Context
+    ) -> access_pb2.CreateTokenResponse:
+        rights = request.rights
+        text = format_token(Secret(self._fingerprint, secrets.token_bytes(SECRET_BYTES)))
+        record = TokenRecord(
+            name=validate.name("name", request.name),
+            hash=hash_token(text),
+            write=scopes("rights.write", rights.write),
+            read=scopes("rights.read", rights.read),
+            key_write=scopes("rights.key_write", rights.key_write),
+            key_read=scopes("rights.key_read", rights.key_read),
+            is_operator=rights.operator,
+            requests_per_second=rights.requests_per_second,
+            expires_unix_nano=rights.expires_unix_nano,
+            created_unix_nano=time.time_ns(),
+        )
+        if not (record.write or record.read or record.key_write or record.key_read or record.is_operator):
+            raise InvalidArgument(
+                "rights",
+                "none; a token that may do nothing is of no use: name at least one of write, read, key_write, "
+                "key_read and operator",
+            )
+        operation = command_pb2.Operation(create_token=token_message(record))
+        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        return access_pb2.CreateTokenResponse(token=text, index=outcome.index, term=outcome.term)
+
+    async def ListTokens(
+        self, request: access_pb2.ListTokensRequest, context: Context
+    ) -> access_pb2.ListTokensResponse:
+        await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
+        state = self._node.state
+        return access_pb2.ListTokensResponse(
+            tokens=[_token(record) for _, record in sorted(state.access.tokens.items())],
+            index=state.position.index,
+            term=state.position.term,
+        )
+
+    async def RevokeToken(
+        self, request: access_pb2.RevokeTokenRequest, context: Context
+    ) -> access_pb2.RevokeTokenResponse:
+        revoke = command_pb2.RevokeToken(name=validate.name("name", request.name))
+        operation = command_pb2.Operation(revoke_token=revoke)
+        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        return access_pb2.RevokeTokenResponse(index=outcome.index, term=outcome.term)
+
+    async def CreateInvite(
+        self, request: access_pb2.CreateInviteRequest, context: Context
+    ) -> access_pb2.CreateInviteResponse:
+        uses = request.uses or 1
+        ttl_seconds = request.ttl_seconds or INVITE_TTL_S
+        if uses > limits.INVITE_USES_MAX:
+            raise InvalidArgument("uses", f"{uses} is above {limits.INVITE_USES_MAX}")
+        if ttl_seconds > limits.INVITE_TTL_S_MAX:
+            raise InvalidArgument("ttl_seconds", f"{ttl_seconds} is above {limits.INVITE_TTL_S_MAX}, a week")
+        if self._inviter is None:
+            raise ConditionFailed(
+                "this node takes no part in a cluster now and can't invite; see `raftberry status`"
+            )
+        text, host, expires = await self._inviter.invite(
+            uses=uses, ttl_seconds=ttl_seconds, deadline_ns=deadline_ns(context)
+        )
+        return access_pb2.CreateInviteResponse(invite=text, host=host, expires_unix_nano=expires)
+
+
+def scopes(field: str, globs: Sequence[str]) -> tuple[str, ...]:
+    """Return the validated globs of one kind. Raises InvalidArgument."""
+    if len(globs) > limits.SCOPES_MAX:
+        raise InvalidArgument(field, f"{len(globs)} globs; a token has at most {limits.SCOPES_MAX} of a kind")
+    return tuple(validate.scope(f"{field}[{place}]", glob) for place, glob in enumerate(globs))
+
+
+def _token(record: TokenRecord) -> access_pb2.Token:
+    return access_pb2.Token(
+        name=record.name,
+        rights=access_pb2.TokenRights(
+            write=record.write,
+            read=record.read,
+            key_write=record.key_write,
+            key_read=record.key_read,
+            operator=record.is_operator,
+            requests_per_second=record.requests_per_second,
+            expires_unix_nano=record.expires_unix_nano,
+        ),
+        created_unix_nano=record.created_unix_nano,
+    )

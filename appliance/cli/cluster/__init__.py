@@ -1,0 +1,1 @@
+"""Commands for the cluster itself: status, members, tokens, backups and recovery."""

@@ -1,0 +1,254 @@
+"""Asks every named endpoint for its status and makes one row for each node of the cluster.
+
+Each node that answers passes on the statuses of its peers.
+
+Invariant: each node has one row, whether it answered, is silent, or is only known through another. All nodes are
+asked at once, so one that does not answer delays no other.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Final
+
+from appliance import errors
+from appliance.cli.cluster.silent_nodes import nodes_behind
+from appliance.cli.common import connect
+from appliance.cli.output import Row
+from appliance.client.connection import Connection
+from appliance.client.methods import GET_STATUS
+from appliance.times.text import Instant
+from appliance.util.units import Duration
+from raftberry.v1 import cluster_pb2
+
+COLUMNS: Final = (
+    "name",
+    "role",
+    "term",
+    "leader",
+    "applied_index",
+    "lag",
+    "durable_index",
+    "readings_per_second",
+    "stored_bytes",
+    "endpoint",
+    "room_until",
+)
+
+
+ROOM_SECONDS_MAX: Final = 10 * 365 * 86_400
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """The answer of one endpoint: a status, or the reason why there is none."""
+
+    endpoint: str
+    status: cluster_pb2.GetStatusResponse | None
+    problem: str = ""
+
+    @property
+    def reason(self) -> str:
+        """Return the reason without the endpoint."""
+        return self.problem.removeprefix(f"{self.endpoint}: ")
+
+
+class Survey:
+    """Connections to all endpoints. They stay open for the next question."""
+
+    def __init__(self, endpoints: Sequence[str], *, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._connections = [connect([endpoint], Duration(int(timeout_s * 1e9))) for endpoint in endpoints]
+        self._pool = ThreadPoolExecutor(max_workers=min(16, len(endpoints)))
+
+    def __enter__(self) -> Survey:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._pool.shutdown(wait=False, cancel_futures=True)
+        for connection in self._connections:
+            connection.close()
+
+    def ask(self) -> list[Answer]:
+        """Return one answer for each endpoint, in their order."""
+        return list(self._pool.map(self._ask_one, self._connections))
+
+    def _ask_one(self, connection: Connection) -> Answer:
+        endpoint = connection.endpoints[0]
+        request = cluster_pb2.GetStatusRequest(asks_peers=True)
+        try:
+            status = connection.call_at(endpoint, GET_STATUS, request, timeout_s=self._timeout_s)
+        except errors.RaftberryError as error:
+            return Answer(endpoint, None, str(error))
+        return Answer(endpoint, status)
+
+
+def statuses_of(answers: Sequence[Answer]) -> list[tuple[str, cluster_pb2.GetStatusResponse]]:
+    """Return where each status came from, and the status: those of the endpoints by name, then those passed on."""
+    asked = sorted(
+        ((one.endpoint, one.status) for one in answers if one.status), key=lambda pair: pair[1].name
+    )
+    names = {status.name for _, status in asked}
+    passed = {
+        other.name: (f"through {status.name}", other)
+        for _, status in reversed(asked)
+        for other in status.peer_statuses
+        if other.name not in names
+    }
+    return [*asked, *(passed[name] for name in sorted(passed))]
+
+
+def leader_of(answers: Sequence[Answer]) -> cluster_pb2.GetStatusResponse | None:
+    """Return the status of the leader with the highest term among the answers."""
+    leaders = [status for _, status in statuses_of(answers) if status.role == cluster_pb2.ROLE_LEADER]
+    return max(leaders, key=lambda status: status.term, default=None)
+
+
+def members_of(answers: Sequence[Answer]) -> Sequence[cluster_pb2.Peer]:
+    """Return the members as the leader knows them or, without a leader, the node that is furthest ahead."""
+    leader = leader_of(answers)
+    listed = [status for _, status in statuses_of(answers) if status.peers]
+    source = leader or max(listed, key=lambda status: (status.term, status.last_index), default=None)
+    return source.peers if source else ()
+
+
+def has_quorum(answers: Sequence[Answer]) -> bool:
+    """Return whether the node of an endpoint says that the cluster commits."""
+    return any(one.status is not None and one.status.has_quorum for one in answers)
+
+
+def rows(answers: Sequence[Answer]) -> list[Row]:
+    """Return a row for each status, then for the other members, then for silent endpoints of no known node."""
+    leader = leader_of(answers)
+    statuses = statuses_of(answers)
+    head = leader.last_index if leader else max((status.last_index for _, status in statuses), default=0)
+    asked = {one.status.name for one in answers if one.status}
+    peers = sorted(
+        (peer for peer in members_of(answers) if peer.name not in asked), key=lambda peer: peer.name
+    )
+    silent = {one.endpoint: one for one in answers if one.status is None}
+    behind = nodes_behind(list(silent), peers)
+    found = [_status_row(endpoint, status, head) for endpoint, status in statuses]
+    names = {status.name for _, status in statuses}
+    unheard = {name for _, status in statuses for name in status.silent_peers}
+    found += [
+        _peer_row(peer, head if leader else None, is_silent=peer.name in unheard)
+        for peer in peers
+        if peer.name not in names
+    ]
+    failed = {peer.name: silent[endpoint] for endpoint, peer in behind.items()}
+    found = [
+        _silent_peer_row(row, failed[name]) if (name := str(row["name"])) in failed else row for row in found
+    ]
+    return found + [_silent_row(one) for endpoint, one in silent.items() if endpoint not in behind]
+
+
+def alarms(answers: Sequence[Answer]) -> list[str]:
+    """Return each warning once, with the names of the nodes that report it."""
+    statuses = [status for _, status in statuses_of(answers)]
+    reporters: dict[str, list[str]] = {}
+    for status in statuses:
+        for alarm in status.alarms:
+            reporters.setdefault(alarm, []).append(status.name)
+    names = {status.name for status in statuses}
+    for status in statuses:
+        for peer in status.peers:
+            if peer.connected and peer.name in status.silent_peers and peer.name not in names:
+                reporters.setdefault(f"{peer.name} is connected but does not answer", []).append(status.name)
+    return [f"{', '.join(sorted(nodes))}: {text}" for text, nodes in reporters.items()]
+
+
+def role_name(role: cluster_pb2.Role) -> str:
+    """Return the name of a role, such as `leader`."""
+    return cluster_pb2.Role.Name(role).removeprefix("ROLE_").lower()
+
+
+def room_until(status: cluster_pb2.GetStatusResponse, now_s: float) -> str:
+    """Return the day on which the node's room is used up at its present pace, or `unknown`."""
+    if not status.HasField("room_lasts_seconds"):
+        return "unknown"
+    if status.room_lasts_seconds > ROOM_SECONDS_MAX:
+        return "in over 10 years"
+    return time.strftime("%Y-%m-%d", time.localtime(now_s + status.room_lasts_seconds))
+
+
+def _status_row(endpoint: str, status: cluster_pb2.GetStatusResponse, head: int) -> Row:
+    return {
+        "name": status.name,
+        "role": role_name(status.role),
+        "term": status.term,
+        "leader": status.leader,
+        "applied_index": status.applied_index,
+        "lag": max(0, head - status.applied_index),
+        "durable_index": status.durable_index,
+        "readings_per_second": status.readings_per_second,
+        "store_size_bytes": status.store_size_bytes,
+        "endpoint": endpoint,
+        "stored_bytes": status.store_size_bytes + status.journal_size_bytes,
+        "commit_index": status.commit_index,
+        "last_index": status.last_index,
+        "checkpoint_index": status.checkpoint_index,
+        "earliest_index": status.earliest_index,
+        "journal_size_bytes": status.journal_size_bytes,
+        "series_count": status.series_count,
+        "reading_count": status.reading_count,
+        "key_count": status.key_count,
+        "commit_latency_us_median": status.commit_latency_us_median,
+        "commit_latency_us_max": status.commit_latency_us_max,
+        "boot_count": status.boot_count,
+        "uptime_seconds": status.uptime_seconds,
+        "has_quorum": status.has_quorum,
+        "member_id": status.member_id,
+        "cluster_id": status.cluster_id,
+        "version": status.version,
+        "secured": status.secured,
+        "certificate_expires": Instant(status.certificate_expires_unix_nano)
+        if status.certificate_expires_unix_nano
+        else "",
+        "written_bytes": status.written_bytes,
+        "written_bytes_per_day": status.written_bytes_per_day,
+        "card_life_used_percent": status.card_life_used_percent or None,
+        "scrubbed_unix_nano": status.scrubbed_unix_nano,
+        "room_until": room_until(status, time.time()),
+        "alarms": list(status.alarms),
+    }
+
+
+def _peer_row(peer: cluster_pb2.Peer, head: int | None, *, is_silent: bool) -> Row:
+    """Return the row of a node that did not answer. `head` is None if no leader reports its progress.
+
+    is_silent: another node asked it in vain. Nodes of older versions do not ask.
+    """
+    is_reached = peer.connected and not is_silent
+    row = dict.fromkeys(_status_row("", cluster_pb2.GetStatusResponse(), 0))
+    known = {
+        "name": peer.name,
+        "role": ("voter" if peer.voter else "learner") if is_reached else "unreachable",
+        "lag": None if head is None else max(0, head - peer.match_index),
+        "durable_index": None if head is None else peer.match_index,
+        "endpoint": f"{'no answer' if is_silent else 'not asked'} (peer {peer.peer_address})",
+        "member_id": peer.member_id,
+        "alarms": [peer.refused] if peer.refused else [],
+    }
+    return {**row, **known}
+
+
+def _silent_peer_row(row: Row, answer: Answer) -> Row:
+    """Return the row of a member whose endpoint did not answer."""
+    alarms = row["alarms"]
+    assert isinstance(alarms, list)
+    return {**row, "role": "unreachable", "endpoint": answer.endpoint, "alarms": [*alarms, answer.problem]}
+
+
+def _silent_row(answer: Answer) -> Row:
+    row = dict.fromkeys(_status_row("", cluster_pb2.GetStatusResponse(), 0))
+    return {
+        **row,
+        "name": "?",
+        "role": "unreachable",
+        "endpoint": answer.endpoint,
+        "alarms": [answer.problem],
+    }

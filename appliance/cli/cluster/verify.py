@@ -1,0 +1,108 @@
+"""verify: compares what the nodes hold."""
+
+from __future__ import annotations
+
+import sys
+import time
+from typing import Final
+
+import click
+
+from appliance.cli.common import DurationType, connect, connection_options, note, output_option
+from appliance.cli.main import EXIT_ERROR, EXIT_OK
+from appliance.cli.output import emit
+from appliance.client.connection import Connection
+from appliance.client.methods import VERIFY
+from appliance.util.units import Duration
+from raftberry.v1 import maintenance_pb2
+
+SILENCE_S: Final = 60.0
+"""The shortest time without progress after which to give up."""
+
+
+class Patience:
+    """Decides when to give up: after `limit_s` if that is set, or else when the nodes stop making progress.
+
+    An older node reports no progress until it has its hash. So it may stay silent as long as the other nodes took.
+    """
+
+    def __init__(self, now_s: float, limit_s: float | None) -> None:
+        self._began_s = self._changed_s = now_s
+        self._limit_s = limit_s
+        self._seen: object = None
+
+    def is_over(self, response: maintenance_pb2.VerifyResponse, now_s: float) -> bool:
+        seen = [(member.name, member.hash, member.readings_hashed) for member in response.members]
+        if seen != self._seen:
+            self._seen = seen
+            self._changed_s = now_s
+        if self._limit_s is not None:
+            return now_s - self._began_s >= self._limit_s
+        return now_s - self._changed_s >= max(SILENCE_S, self._changed_s - self._began_s)
+
+
+@click.command()
+@click.option(
+    "--wait",
+    type=DurationType(),
+    help="Give up after this time.  [default: 60s without progress]",
+)
+@connection_options
+@output_option
+def verify(wait: Duration | None, endpoints: tuple[str, ...], timeout: Duration, output: str) -> int:
+    """Have every node hash all it holds at one index, and compare.
+
+    A node whose hash differs from that of a majority steps aside by itself: it votes and serves no more. Exit status
+    1 if a node differs or did not answer.
+
+    \b
+    Example: raftberry verify
+    """
+    limit_s = None if wait is None else max(timeout, wait) / 1e9
+    began_s = time.monotonic()
+    with connect(endpoints, max(timeout, Duration(SILENCE_S * 1e9) if wait is None else wait)) as connection:
+        response = compare(connection, Patience(began_s, limit_s))
+    emit(
+        [
+            {"name": member.name, "index": response.index, "hash": member.hash.hex() or None}
+            for member in response.members
+        ],
+        ("name", "index", "hash"),
+        output,
+    )
+    sys.stdout.flush()
+    if response.equal:
+        return EXIT_OK
+    silent = [member.name for member in response.members if not member.hash]
+    if silent:
+        note(f"no answer within {time.monotonic() - began_s:.0f} s from {', '.join(silent)}")
+    if len({member.hash for member in response.members if member.hash}) > 1:
+        note("the nodes hold different states: see `raftberry status`; the one that differs must be rebuilt")
+    return EXIT_ERROR
+
+
+def compare(connection: Connection, patience: Patience) -> maintenance_pb2.VerifyResponse:
+    """Return the last response. Shows how far the slowest node is while nodes compute."""
+    response = connection.call(VERIFY, maintenance_pb2.VerifyRequest(reports_progress=True))
+    if not response.is_running:
+        return response
+    with click.progressbar(length=100, label="hashing", file=sys.stderr) as shown:
+        while response.is_running and not patience.is_over(response, time.monotonic()):
+            shown.update(_percent(response, shown.pos) - shown.pos)
+            request = maintenance_pb2.VerifyRequest(reports_progress=True, index=response.index)
+            response = connection.call(VERIFY, request)
+        if not response.is_running:
+            shown.update(shown.length - shown.pos if shown.length else 0)
+    return response
+
+
+def _percent(response: maintenance_pb2.VerifyResponse, unknown: int) -> int:
+    """Return how far the slowest node is, or `unknown` if none says it."""
+    return min(
+        (
+            min(100, 100 * member.readings_hashed // member.readings_total)
+            for member in response.members
+            if member.readings_total and not member.hash
+        ),
+        default=unknown,
+    )

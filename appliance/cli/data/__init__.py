@@ -1,0 +1,1 @@
+"""Commands for what the cluster stores: readings, series, keys, policies and alarms."""

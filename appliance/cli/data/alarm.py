@@ -1,0 +1,271 @@
+"""alarm: commands for alarms about readings that are wrong or missing."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from typing import Final
+
+import click
+
+from appliance.cli.common import DurationType, connect, connection_options, note, output_option
+from appliance.cli.data.alarm_target import target, test
+from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.series_globs import describe_mismatch, matching, split_globs
+from appliance.client.connection import Connection
+from appliance.client.methods import DELETE_ALARM, LIST_ALARMS, MUTE_ALARM, SET_ALARM
+from appliance.errors import PermissionDenied
+from appliance.names.globs import other_splits
+from appliance.times.text import Instant
+from appliance.util.units import Duration, format_duration
+from raftberry.v1 import alarm_pb2
+
+COLUMNS: Final = (
+    "alarm",
+    "series",
+    "condition",
+    "watched",
+    "state",
+    "sensor",
+    "metric",
+    "value",
+    "unit",
+    "since",
+)
+HISTORY_COLUMNS: Final = ("time", "alarm", "text", "messages")
+
+_OUTCOMES: Final = {
+    alarm_pb2.AlarmNotice.OUTCOME_WAITING: "waits",
+    alarm_pb2.AlarmNotice.OUTCOME_SENT: "sent",
+    alarm_pb2.AlarmNotice.OUTCOME_GIVEN_UP: "given up",
+}
+
+
+@click.group()
+def alarm() -> None:
+    """Be told when a reading is wrong or missing.
+
+    \b
+    Example: raftberry alarm set freezer freezer/temperature --above -10 --for 10m
+    """
+
+
+alarm.add_command(target)
+alarm.add_command(test)
+
+
+@alarm.command(name="set")
+@click.argument("name")
+@click.argument("series", metavar="SENSOR/METRIC")
+@click.option("--above", type=float, help="Rings while the newest value is greater.")
+@click.option("--below", type=float, help="Rings while the newest value is smaller.")
+@click.option("--silent", type=DurationType(), help="Rings when a sensor has sent nothing for this time.")
+@click.option("--until", type=float, help="The value at which it is good again.  [default: the limit]")
+@click.option(
+    "--for", "duration", type=DurationType(), help="Only if it was so for this time.  [default: at once]"
+)
+@click.option("--to", multiple=True, metavar="TARGET", help="Tell this target; repeatable.  [default: all]")
+@connection_options
+@output_option
+def set_alarm(
+    name: str,
+    series: str,
+    above: float | None,
+    below: float | None,
+    silent: Duration | None,
+    until: float | None,
+    duration: Duration | None,
+    to: tuple[str, ...],
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
+) -> None:
+    """Set an alarm, or replace the one of that name. Globs are those of `raftberry policy set`.
+
+    The last slash ends the sensor. If that matches no series, the command tries a metric with a slash, and then
+    the whole text as a sensor. For a sensor with a slash that has not written yet, name the metric or end with /*.
+
+    \b
+    Examples:
+      raftberry alarm set freezer freezer/temperature --above -10 --until -12 --for 10m
+      raftberry alarm set batteries '*/battery' --below 20 --until 25
+      raftberry alarm set greenhouse greenhouse --silent 15m
+    """
+    if sum(one is not None for one in (above, below, silent)) != 1:
+        raise click.UsageError("Give one of --above, --below and --silent.")
+    if silent is not None and (until is not None or duration is not None):
+        raise click.UsageError("--until and --for belong to --above and --below; --silent is a time already.")
+    wanted = alarm_pb2.Alarm(name=name, to=to, for_nano=duration or 0)
+    if above is not None:
+        wanted.above = above
+    elif below is not None:
+        wanted.below = below
+    else:
+        wanted.silent_nano = silent or 0
+    if until is not None:
+        wanted.until = until
+    with connect(endpoints, timeout) as connection:
+        sensor, metric, remark = _globs_of(connection, series)
+        wanted.sensor = sensor
+        wanted.metric = metric
+        response = connection.call(SET_ALARM, alarm_pb2.SetAlarmRequest(alarm=wanted), is_repeatable=True)
+        listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
+    watched_count = next((one.watched_count for one in listed.alarms if one.alarm.name == name), 0)
+    row = {"alarm": name, "series": f"{sensor}/{metric}", "condition": _condition(wanted)}
+    emit_one(row | {"watched": watched_count, "index": response.index, "term": response.term}, output)
+    if remark:
+        note(remark)
+    if not listed.targets:
+        note(
+            "nobody is told yet: `sudo raftberry alarm target set phone https://ntfy.sh/TOPIC` names a receiver"
+        )
+
+
+@alarm.command(name="list")
+@click.option("--history", is_flag=True, help="What the alarms did, the newest first.")
+@connection_options
+@output_option
+def list_alarms(history: bool, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+    """List the alarms with what rings, a line for each series; or what they did.
+
+    \b
+    Example: raftberry alarm list --history
+    """
+    with connect(endpoints, timeout) as connection:
+        response = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest(history=history))
+    if history:
+        emit(map(_event_row, response.history), HISTORY_COLUMNS, output)
+    else:
+        emit((row for one in response.alarms for row in _rows(one, output)), COLUMNS, output)
+        sys.stdout.flush()
+        for one in response.alarms:
+            if one.warning:
+                note(f"warning: {one.warning}")
+
+
+@alarm.command()
+@click.argument("name")
+@click.option("--for", "duration", type=DurationType(), help="Quiet for this time, new series too.")
+@click.option("--off", is_flag=True, help="Let it ring again.")
+@connection_options
+@output_option
+def mute(
+    name: str,
+    duration: Duration | None,
+    off: bool,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
+) -> None:
+    """Keep an alarm quiet until it is over: somebody takes care of it.
+
+    \b
+    Examples:
+      raftberry alarm mute freezer
+      raftberry alarm mute freezer --for 8h
+    """
+    if off and duration is not None:
+        raise click.UsageError("--off and --for exclude each other.")
+    request = alarm_pb2.MuteAlarmRequest(name=name, for_nano=duration or 0, unmute=off)
+    with connect(endpoints, timeout) as connection:
+        response = connection.call(MUTE_ALARM, request, is_repeatable=True)
+    until = "rings" if off else format_duration(duration) if duration else "until it is over"
+    emit_one({"alarm": name, "quiet": until, "index": response.index, "term": response.term}, output)
+
+
+@alarm.command()
+@click.argument("name")
+@connection_options
+@output_option
+def delete(name: str, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+    """Delete an alarm; what rang is over without a message.
+
+    \b
+    Example: raftberry alarm delete freezer
+    """
+    with connect(endpoints, timeout) as connection:
+        response = connection.call(DELETE_ALARM, alarm_pb2.DeleteAlarmRequest(name=name), is_repeatable=False)
+    emit_one({"deleted": name, "index": response.index, "term": response.term}, output)
+
+
+def _globs_of(connection: Connection, series: str) -> tuple[str, str, str]:
+    """Return the globs of sensor and metric that a pattern means, and what to tell the user about them."""
+    sensor, metric = split_globs(series)
+    try:
+        if matching(connection, sensor, metric):
+            return sensor, metric, ""
+        if series == f"{sensor}/{metric}":
+            for other in other_splits(sensor, metric):
+                if matching(connection, *other):
+                    return *other, f"the alarm watches sensor {other[0]!r}, metric {other[1]!r}"
+            if matching(connection, series, "*"):
+                remark = f"no series matches '{series}', but sensors do: the alarm watches '{series}/*'"
+                return series, "*", remark
+        return sensor, metric, f"it watches no series now: {describe_mismatch(connection, sensor, metric)}"
+    except PermissionDenied as error:
+        return sensor, metric, f"which series it watches is not known: {error}"
+
+
+def _rows(one: alarm_pb2.AlarmState, output: str) -> Iterator[Row]:
+    """Yield a row for each series that rings, or one that says that none does.
+
+    Programs know the states quiet, running, ringing and muted. A table has plainer words.
+    """
+    is_table = output == "table"
+    pending = "pending" if is_table else "running"
+    row: Row = {
+        "alarm": one.alarm.name,
+        "series": f"{one.alarm.sensor}/{one.alarm.metric}",
+        "condition": _condition(one.alarm),
+        "watched": one.watched_count,
+        "state": pending if one.running_count else "quiet",
+        "sensor": None,
+        "metric": None,
+        "value": None,
+        "unit": None,
+        "since": None,
+        "to": list(one.alarm.to),
+        "muted_for": format_duration(one.muted_nano) if one.muted_nano else None,
+        "recovering": False,
+    }
+    if not one.ringing:
+        yield row
+    for series in one.ringing:
+        kind = series.WhichOneof("newest")
+        yield row | {
+            "state": "recovering"
+            if is_table and series.recovering
+            else "muted"
+            if series.muted
+            else "ringing",
+            "recovering": series.recovering,
+            "sensor": series.sensor,
+            "metric": series.metric,
+            "value": getattr(series, kind) if kind else None,
+            "unit": series.unit,
+            "since": Instant(series.since_unix_nano),
+        }
+
+
+def _event_row(event: alarm_pb2.AlarmEvent) -> Row:
+    return {
+        "time": Instant(event.time_unix_nano),
+        "alarm": event.alarm,
+        "text": event.text,
+        "messages": [f"{notice.target} {_OUTCOMES[notice.outcome]}" for notice in event.notices],
+        "sensor": event.sensor,
+        "metric": event.metric,
+        "ringing": event.ringing,
+    }
+
+
+def _condition(one: alarm_pb2.Alarm) -> str:
+    """Say an alarm's condition in the words of its options: `above -10 until -12 for 10m`."""
+    kind = one.WhichOneof("condition")
+    if kind == "silent_nano":
+        return f"silent {format_duration(one.silent_nano)}"
+    limit = one.above if kind == "above" else one.below
+    text = f"{kind} {limit:.15g}"
+    if one.HasField("until") and one.until != limit:
+        text += f" until {one.until:.15g}"
+    return text + (f" for {format_duration(one.for_nano)}" if one.for_nano else "")

@@ -1,0 +1,162 @@
+"""alarm target: commands for the receivers of messages about alarms.
+
+Only root and the group raftberry may set them, because a node connects there.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+from appliance.cli.common import DurationType, connect, connection_options, note, output_option
+from appliance.cli.main import EXIT_ERROR
+from appliance.cli.output import Row, emit, emit_one
+from appliance.client.methods import (
+    DELETE_ALARM_TARGET,
+    LIST_ALARMS,
+    SET_ALARM_TARGET,
+    TEST_ALARM_TARGET,
+)
+from appliance.util.units import Duration, format_duration
+from raftberry.v1 import alarm_pb2, local_pb2
+
+COLUMNS: Final = ("target", "kind", "address", "heartbeat", "waiting", "node_problems")
+TEST_COLUMNS: Final = ("target", "node", "sent", "took", "reason")
+KINDS: Final = ("ntfy", "slack", "discord", "json")
+
+
+@click.group()
+def target() -> None:
+    """Where messages about alarms go.
+
+    \b
+    Example: sudo raftberry alarm target set phone https://ntfy.sh/TOPIC
+    """
+
+
+@target.command(name="set")
+@click.argument("name")
+@click.argument("url")
+@click.option(
+    "--as", "kind", type=click.Choice(KINDS), help="What answers there.  [default: guessed from the URL]"
+)
+@click.option(
+    "--heartbeat", type=DurationType(), help="Tell it so often that the cluster lives.  [default: never]"
+)
+@click.option(
+    "--no-node-problems", is_flag=True, help="Do not tell it of nodes that are down, full or quarantined."
+)
+@connection_options
+@output_option
+def set_target(
+    name: str,
+    url: str,
+    kind: str | None,
+    heartbeat: Duration | None,
+    no_node_problems: bool,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
+) -> None:
+    """Set a receiver of messages. Its URL is a secret: no list shows more of it than the host.
+
+    \b
+    Examples:
+      sudo raftberry alarm target set phone https://ntfy.sh/TOPIC
+      sudo raftberry alarm target set home http://homeassistant.local:8123/api/webhook/ID
+      sudo raftberry alarm target set broker mqtt:home/alarms
+    """
+    request = local_pb2.SetAlarmTargetRequest(
+        name=name, url=url, kind=kind or "", heartbeat_nano=heartbeat or 0, no_node_problems=no_node_problems
+    )
+    with connect(endpoints, timeout) as connection:
+        response = connection.call(SET_ALARM_TARGET, request, is_repeatable=True)
+    emit_one({"target": name, "kind": response.kind, "index": response.index, "term": response.term}, output)
+    note(f"try it with `raftberry alarm test {name}`")
+
+
+@target.command(name="list")
+@connection_options
+@output_option
+def list_targets(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+    """List the receivers, and how many messages wait for each.
+
+    \b
+    Example: raftberry alarm target list
+    """
+    with connect(endpoints, timeout) as connection:
+        response = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
+    emit(map(_row, response.targets), COLUMNS, output)
+
+
+@target.command(name="delete")
+@click.argument("name")
+@connection_options
+@output_option
+def delete_target(name: str, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+    """Delete a receiver; what waits for it is not sent any more.
+
+    \b
+    Example: sudo raftberry alarm target delete phone
+    """
+    request = local_pb2.DeleteAlarmTargetRequest(name=name)
+    with connect(endpoints, timeout) as connection:
+        response = connection.call(DELETE_ALARM_TARGET, request, is_repeatable=False)
+    emit_one({"deleted": name, "index": response.index, "term": response.term}, output)
+
+
+@click.command()
+@click.argument("name", metavar="[TARGET]", required=False)
+@connection_options
+@output_option
+@click.pass_context
+def test(
+    context: click.Context, name: str | None, endpoints: tuple[str, ...], timeout: Duration, output: str
+) -> None:
+    """Send a test message to a target, or to each. The asked node sends it; in earnest the leader does.
+
+    \b
+    Example: raftberry alarm test phone
+    """
+    with connect(endpoints, timeout) as connection:
+        listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
+        targets = {one.name: one for one in listed.targets}
+        names = [name] if name else list(targets)
+        answers = [
+            connection.call(
+                TEST_ALARM_TARGET, alarm_pb2.TestAlarmTargetRequest(target=one), is_repeatable=False
+            )
+            for one in names
+        ]
+    rows = [_test_row(one, answer) for one, answer in zip(names, answers, strict=True)]
+    emit(rows, TEST_COLUMNS, output)
+    if not names:
+        note("there is no target: `sudo raftberry alarm target set phone https://ntfy.sh/TOPIC` sets one")
+    if any(answer.sent and targets[one].kind == "json" for one, answer in zip(names, answers, strict=True)):
+        note(
+            "some receivers take every message, Home Assistant also one to an unknown id: look whether it came"
+        )
+    if not all(answer.sent for answer in answers):
+        context.exit(EXIT_ERROR)
+
+
+def _row(one: alarm_pb2.AlarmTargetState) -> Row:
+    return {
+        "target": one.name,
+        "kind": one.kind,
+        "address": one.address,
+        "heartbeat": format_duration(one.heartbeat_nano) if one.heartbeat_nano else None,
+        "waiting": one.waiting_count,
+        "node_problems": not one.no_node_problems,
+    }
+
+
+def _test_row(name: str, answer: alarm_pb2.TestAlarmTargetResponse) -> Row:
+    return {
+        "target": name,
+        "node": answer.node,
+        "sent": answer.sent,
+        "took": f"{answer.duration_nano // 1_000_000} ms",
+        "reason": answer.reason,
+    }

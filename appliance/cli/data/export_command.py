@@ -1,0 +1,93 @@
+"""export: readings to a CSV file that `import` reads back equal."""
+
+from __future__ import annotations
+
+import sys
+from datetime import UTC
+from pathlib import Path
+from typing import IO, Final
+from zoneinfo import ZoneInfo
+
+import click
+
+from appliance.cli.common import connect, connection_options, note
+from appliance.cli.data.locale_option import LocaleType
+from appliance.cli.time_options import TimeType, zone_option
+from appliance.client.methods import QUERY
+from appliance.errors import NotFound
+from appliance.host.whole_file import whole_file
+from appliance.times.text import format_time
+from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadsheet_style
+from appliance.tools.export.rows import Written, write_plain_rows, write_series_rows
+from appliance.tools.export.spreadsheet_locales import Marks
+from appliance.tools.export.wide import write_wide_rows
+from appliance.util.units import Duration
+from raftberry.v1 import reading_pb2
+
+SHEET_ROWS_MAX: Final = 1_048_576
+"""The highest number of rows that Excel and LibreOffice show."""
+
+
+@click.command("export")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path), required=False)
+@click.option("--sensor", default="*", show_default=True, help="Sensor, or a glob of sensors.")
+@click.option("--metric", default="*", show_default=True, help="Metric, or a glob of metrics.")
+@click.option("--start", type=TimeType(), help="First time: ISO 8601, epoch seconds, or -1h.")
+@click.option("--end", type=TimeType(), help="Time behind the last.")
+@click.option("--wide", is_flag=True, help="A row for each time, a column for each series.")
+@click.option(
+    "--for-excel", "marks", type=LocaleType(), help="As a spreadsheet in this language opens it: de, en-GB."
+)
+@zone_option("Of --start and --end, and of the times in a file --for-excel.  [default: UTC]")
+@connection_options
+def export_csv(
+    file: Path | None,
+    sensor: str,
+    metric: str,
+    start: int | None,
+    end: int | None,
+    wide: bool,
+    marks: Marks | None,
+    zone: ZoneInfo | None,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+) -> None:
+    """Write readings to FILE (default: standard output) as CSV, exactly.
+
+    One series has the columns timestamp and value. With a glob, or without --sensor or --metric, they are time,
+    sensor, metric and value. `raftberry import` reads all forms back.
+
+    \b
+    Example: raftberry export kitchen.csv --sensor kitchen --metric temperature
+    """
+    if start is not None and end is not None and end < start:
+        raise click.UsageError(f"--end {format_time(end)} lies before --start {format_time(start)}.")
+    request = reading_pb2.QueryRequest(
+        sensor=sensor, metric=metric, start_time_unix_nano=start, end_time_unix_nano=end
+    )
+    is_one_series = not wide and not set("*?[") & set(sensor + metric)
+    write_rows = write_wide_rows if wide else write_plain_rows if is_one_series else write_series_rows
+    style = SHORT_STYLE if is_one_series else EXACT_STYLE
+    if marks:
+        style = spreadsheet_style(marks, zone or UTC)
+        if zone is None:
+            note("the times are in UTC: --timezone names another zone")
+    with connect(endpoints, timeout) as connection:
+
+        def write(out: IO[str]) -> Written:
+            written = write_rows(connection.stream(QUERY, request), out, style)
+            if not written.readings:
+                span = " in this span" if start is not None or end is not None else ""
+                raise NotFound(f"{sensor} {metric} does not exist or has no readings{span}")
+            return written
+
+        if file is None:
+            written = write(sys.stdout)
+        else:
+            with whole_file(file, encoding="utf-8") as out:
+                written = write(out)
+            note(f"{written.readings} readings written to {click.format_filename(file)}")
+    if marks and written.rows >= SHEET_ROWS_MAX:
+        note(
+            f"warning: a sheet shows {SHEET_ROWS_MAX} rows, and this file has {written.rows}: export a shorter span"
+        )

@@ -1,0 +1,131 @@
+"""forward: sends readings on to a larger database."""
+
+from __future__ import annotations
+
+import json
+import os
+from functools import partial
+from pathlib import Path
+from urllib.parse import quote
+
+import click
+
+from appliance import errors
+from appliance.cli.common import connect, connection_options, note
+from appliance.cli.time_options import TimeType
+from appliance.tools.forward.delivery import Delivery
+from appliance.tools.forward.forwarding import Forwarding, Selection
+from appliance.tools.forward.leader_check import LeaderDuty, OffDuty
+from appliance.tools.forward.lines import Dialect, LineFormat
+from appliance.tools.forward.log_tail import LogTail
+from appliance.tools.forward.node_outages import is_outage, wait_for_cluster
+from appliance.tools.forward.position import PositionStore, claim_name
+from appliance.tools.forward.receiver import Connection, Receiver, parse_receiver
+from appliance.util.units import Duration
+from raftberry.v1 import reading_pb2
+
+
+def _tags(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
+    tags = {}
+    for text in texts:
+        name, _sign, value = text.partition("=")
+        if not name or not value or not text.isprintable():
+            raise click.BadParameter(f"{text!r} is not NAME=VALUE")
+        if name in ("sensor", "time"):
+            raise click.BadParameter(f"{name!r} has a meaning already; take another name")
+        tags[name] = value
+    return tags
+
+
+@click.command()
+@click.argument("url")
+@click.option("--sensor", default="*", show_default=True, help="Sensor, or a glob of sensors.")
+@click.option(
+    "--metric", default="*", show_default=True, help="Metric, or a glob. Roll-ups only if it has an @."
+)
+@click.option(
+    "--tag", "tags", multiple=True, metavar="NAME=VALUE", callback=_tags, help="Sent with all readings."
+)
+@click.option("--from", "start_ns", type=TimeType(), help="Send again what was measured from this time on.")
+@click.option("--name", help="Name of the stored position.  [default: host and port of URL]")
+@click.option("--once", is_flag=True, help="End when everything is sent that is stored now.")
+@click.option(
+    "--while-leading", is_flag=True, help="Only while the node asked leads: start it on every node."
+)
+@click.option(
+    "--receiver-ca", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="CA of URL."
+)
+@connection_options
+def forward(
+    url: str,
+    sensor: str,
+    metric: str,
+    tags: dict[str, str],
+    start_ns: int | None,
+    name: str | None,
+    once: bool,
+    while_leading: bool,
+    receiver_ca: Path | None,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+) -> None:
+    """Send all readings, and new ones as they come, to the database at URL in InfluxDB's line protocol.
+
+    InfluxDB, VictoriaMetrics, Telegraf and other clusters take it. A token is given in INFLUX_TOKEN, the password of a
+    user in INFLUX_PASSWORD. How far it came is stored in the cluster, so it goes on from any node. Each
+    database and each choice of --sensor, --metric and --tag has a position of its own.
+
+    \b
+    Example: raftberry forward http://big-server:8086/write?db=home
+    """
+    try:
+        receiver = parse_receiver(url, os.environ, receiver_ca)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="URL") from error
+    name = name or quote(f"{receiver.host}:{receiver.port}", safe=":")
+    selection = Selection(sensor, metric)
+    destination = json.dumps([receiver.database, sensor, metric, tags], sort_keys=True)
+    with connect(endpoints, timeout) as connection:
+        duty = LeaderDuty(connection, endpoints[0], say=note)
+        while True:
+            if while_leading:
+                duty.wait()
+            try:
+                position_name = claim_name(connection, name, destination, say=note)
+                forwarding = Forwarding(
+                    connection,
+                    partial(_open_tail, endpoints, timeout),
+                    PositionStore(connection, position_name),
+                    Delivery(Connection(receiver), str(receiver), say=note),
+                    LineFormat(tags, partial(_find_dialect, receiver)),
+                    selection,
+                    start_ns=start_ns,
+                    say=note,
+                    check_duty=duty.check if while_leading else _never,
+                )
+                note(f"forwarding to {receiver} as {position_name}")
+                forwarding.run(until_now=once)
+            except OffDuty:
+                start_ns = None
+            except errors.RaftberryError as error:
+                # A node may fail just after it became the leader, before the forwarding has begun.
+                if once or not while_leading or not is_outage(error):
+                    raise
+                wait_for_cluster(connection, error, say=note, check_duty=_never)
+            else:
+                return
+
+
+def _open_tail(endpoints: tuple[str, ...], timeout: Duration, request: reading_pb2.WatchRequest) -> LogTail:
+    return LogTail(connect(endpoints, timeout), request, say=note)
+
+
+def _find_dialect(receiver: Receiver) -> Dialect:
+    connection = Connection(receiver)
+    Delivery(connection, str(receiver), say=note).wait_for_answer()
+    connection.close()
+    return connection.dialect
+
+
+def _never() -> None:
+    """Do nothing: this process never has to stop forwarding."""

@@ -1,0 +1,131 @@
+"""import: files of readings, as other programs save them, into the cluster.
+
+Invariant: all files are read to their end and understood before the first reading is written.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import closing
+from typing import Any
+
+import click
+
+from appliance.cli.common import connect, connection_options, note
+from appliance.cli.data.import_options import reading_options
+from appliance.cli.data.import_retention import find_dropped
+from appliance.cli.data.import_source import Source, SourceType, read_source, source_name
+from appliance.cli.questions import confirm
+from appliance.cli.time_options import TimeType
+from appliance.client.connection import Connection
+from appliance.errors import RaftberryError
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.summary import describe_outcome, describe_series
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.writing import ImportWriter
+from appliance.util.units import Duration
+
+
+@click.command("import")
+@click.argument(
+    "files",
+    metavar="FILE...",
+    nargs=-1,
+    required=True,
+    type=SourceType(),
+)
+@click.option(
+    "--sensor", default="", help="Sensor of all readings.  [default: the file says, else its own name]"
+)
+@click.option("--metric", default="", help="Metric of all readings.  [default: the name of the column]")
+@click.option("--prefix", default="", metavar="TEXT", help="Goes before every sensor.")
+@click.option(
+    "--start", type=TimeType(), help="Leave out readings before this time: ISO 8601, epoch, or -1h."
+)
+@click.option("--policy", default="", metavar="NAME", help="Retention policy of InfluxDB that is read.")
+@click.option("--dry-run", is_flag=True, help="Show what would be written, and end.")
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Do not ask before several series, or readings that retention drops, are written.",
+)
+@click.option("--again", is_flag=True, help="Write all readings, also those that are there.")
+@reading_options
+@connection_options
+def import_files(
+    files: tuple[Source, ...],
+    sensor: str,
+    metric: str,
+    prefix: str,
+    start: int | None,
+    policy: str,
+    dry_run: bool,
+    yes: bool,
+    again: bool,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    **decisions: Any,
+) -> None:
+    """Write the readings of each FILE (- is standard input): CSV and its relatives, line protocol of
+    InfluxDB, both also packed with gzip, an .xlsx workbook, or Home Assistant's database. A running InfluxDB 1 is
+    http://USER@HOST:8086/DATABASE, with its password in INFLUX_PASSWORD.
+
+    What can be read in two ways is refused, with the option that decides. Run it again after an interruption: it
+    writes what is missing.
+
+    \b
+    Example: raftberry import kitchen.csv --sensor kitchen --metric temperature
+    """
+    # Fail before a long file is read. main says which argument is not UTF-8.
+    f"{sensor}{metric}{prefix}".encode()
+    options = ImportOptions(sensor=sensor, metric=metric, **decisions)
+    collected = Collected(prefix, start)
+    with closing(collected.runs):
+        summaries = [read_source(file, collected, options, policy) for file in files]
+        collected.finish()
+        for summary in summaries:
+            for line in summary.lines:
+                click.echo(line, err=not dry_run)
+        for line in describe_series(collected):
+            click.echo(line, err=not dry_run)
+        if dry_run:
+            return
+        series = collected.present()
+        names = ", ".join(map(source_name, files))
+        with connect(endpoints, timeout) as connection:
+            writer = ImportWriter(
+                connection,
+                collected,
+                is_integer=options.is_integer,
+                writes_all=again,
+                give_up_s=timeout / 1e9,
+                on_trouble=note,
+            )
+            dropped_count = _warn_of_retention(connection, collected)
+            if (len(series) > 1 or dropped_count) and not yes and sys.stdin and sys.stdin.isatty():
+                confirm(f"Write {collected.reading_count} readings into {len(series)} series?")
+            with click.progressbar(length=collected.reading_count, label=names, file=sys.stderr) as progress:
+                writer.write(progress.update)
+        for line in describe_outcome(collected, writer.counts.present_before, dropped_count):
+            click.echo(line, err=True)
+        where = series[0].name if len(series) == 1 else f"{len(series)} series"
+        rows = sum(summary.row_count for summary in summaries)
+        click.echo(f"{names}: {rows} rows in {where}, {writer.counts.written} written now")
+
+
+def _warn_of_retention(connection: Connection, collected: Collected) -> int:
+    """Name the series whose policy would drop readings at once. Return the number of these readings."""
+    try:
+        dropped = find_dropped(connection, collected, time.time_ns())
+    except RaftberryError as error:
+        note(f"whether a retention policy will drop readings is not known: {error}")
+        return 0
+    total = sum(count for _, count in dropped)
+    if total:
+        note(
+            f"warning: {total} readings are older than their retention policy keeps them, and will be dropped:"
+        )
+    for series, count in dropped:
+        click.echo(f"  {series.name}: {count} of {series.count}", err=True)
+    return total

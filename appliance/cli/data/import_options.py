@@ -1,0 +1,118 @@
+"""The options of import that decide how a file is read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+
+import click
+
+from appliance.tools.importer.table.number_times import UNITS
+from appliance.tools.importer.table.written_times import DATE_ORDERS
+from appliance.tools.importer.table.zones import UTC_ZONE, Zone, parse_zone
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+
+class FileZoneType(click.ParamType[Zone]):
+    """A place such as Europe/Rome, or an offset such as +01:00."""
+
+    name = "ZONE"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> Zone:
+        """Return the zone of a text."""
+        try:
+            # Only the default is UTC_ZONE itself, so `--timezone UTC` overrides a zone that a file states.
+            return value if isinstance(value, Zone) else replace(parse_zone(str(value)))
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+class EncodingType(click.ParamType[str]):
+    """The name of an encoding of text."""
+
+    name = "ENCODING"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Return the name if it is one of text."""
+        try:
+            "".encode(str(value) or "utf-8")
+        except (LookupError, ValueError):
+            self.fail(
+                f"{str(value)!r} is no encoding; known are utf-8, cp1252, utf-16, shift_jis ...", param, ctx
+            )
+        return str(value)
+
+
+_OPTIONS: Final = (
+    click.option(
+        "--time", "time_column", default="", metavar="NAME", help="Column of the times, or DATE+TIME."
+    ),
+    click.option(
+        "--time-unit",
+        default="",
+        type=click.Choice(["", *UNITS], case_sensitive=False),
+        metavar="UNIT",
+        help=f"Of times that are numbers: {', '.join(UNITS)}.",
+    ),
+    click.option(
+        "--dates",
+        default="",
+        type=click.Choice(["", *DATE_ORDERS]),
+        metavar="|".join(DATE_ORDERS),
+        help="Whether 03/04/26 is 3 April, 4 March or 26 April 2003.",
+    ),
+    click.option(
+        "--timezone",
+        "zone",
+        default=UTC_ZONE,
+        type=FileZoneType(),
+        metavar="ZONE",
+        help="Of times that name none: Europe/Rome or +01:00.  [default: UTC]",
+    ),
+    click.option(
+        "--decimal",
+        default="",
+        type=click.Choice(["", "comma", "point"]),
+        metavar="comma|point",
+        help="Whether 21,537 has decimals.",
+    ),
+    click.option(
+        "--encoding",
+        default="",
+        type=EncodingType(),
+        help="Of the text.  [default: UTF-8, else Windows-1252]",
+    ),
+    click.option(
+        "--sensor-column",
+        "sensor_columns",
+        multiple=True,
+        metavar="NAME",
+        help="Column that names sensors; repeatable.",
+    ),
+    click.option(
+        "--leave-out", "left_out", multiple=True, metavar="NAME", help="Column that is not read; repeatable."
+    ),
+    click.option(
+        "--sheet",
+        "sheets",
+        multiple=True,
+        metavar="NAME",
+        help="Sheet of a workbook that is read; repeatable.  [default: all]",
+    ),
+    click.option(
+        "--skip-bad", "skips_bad_cells", is_flag=True, help="Leave out and list what cannot be read."
+    ),
+    click.option(
+        "--on-off", "takes_switches", is_flag=True, help="Read on, open and home as 1, off and closed as 0."
+    ),
+    click.option("--integer", "is_integer", is_flag=True, help="Keep the values as 64-bit integers."),
+)
+
+
+def reading_options(command: Command) -> Command:
+    """Add the options; the command gets them by the names of ImportOptions' fields."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command

@@ -1,0 +1,210 @@
+"""The sources of an import: files of all kinds, and a running InfluxDB."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+import click
+
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.home_assistant import is_sqlite, read_history
+from appliance.tools.importer.influxdb import Database, parse_address, read_database
+from appliance.tools.importer.lines import holds_lines, read_lines
+from appliance.tools.importer.opening import check_is_text, is_workbook
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.sorted_runs import SPOOL_FOLDER
+from appliance.tools.importer.summary import (
+    SourceSummary,
+    describe_database,
+    describe_file,
+    describe_history,
+    describe_lines,
+    describe_workbook,
+)
+from appliance.tools.importer.table.number_times import WALL_UNITS
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.reader import read_table
+from appliance.tools.importer.workbook import read_workbook
+
+STANDARD_INPUT: Final = Path("-")
+PASSWORD_VARIABLE: Final = "INFLUX_PASSWORD"
+
+Source = Path | Database
+
+
+class SourceType(click.ParamType[Source]):
+    """A file that exists, `-`, or the address of a database."""
+
+    name = "file"
+    _path = click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path)
+
+    def convert(
+        self, value: str | Source, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Source:
+        """Return what a word of the command line names."""
+        if isinstance(value, Path | Database):
+            return value
+        if not value.lower().startswith(("http://", "https://")):
+            return Path(self._path.convert(value, param, ctx))
+        try:
+            return parse_address(value)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+def source_name(source: Source) -> str:
+    """Return a source as messages show it."""
+    if isinstance(source, Database):
+        return str(source)
+    return "standard input" if source == STANDARD_INPUT else click.format_filename(source.name)
+
+
+def read_source(source: Source, collected: Collected, options: ImportOptions, policy: str) -> SourceSummary:
+    """Read everything into `collected`. FileRefused names the source."""
+    try:
+        if isinstance(source, Database):
+            return _read_influxdb(source, collected, options, policy)
+        return _read_file(source, collected, options, policy)
+    except FileRefused as error:
+        raise FileRefused(f"{source_name(source)}: {error}") from error
+
+
+def _read_influxdb(
+    database: Database, collected: Collected, options: ImportOptions, policy: str
+) -> SourceSummary:
+    """Read a running InfluxDB. It names series and times itself."""
+    if replace(options, is_integer=False) != ImportOptions():
+        raise FileRefused("a database names its series and times itself: leave out the options for tables")
+    with click.progressbar(length=1000, label=f"reading {database}", file=sys.stderr) as progress:
+        report = read_database(
+            database,
+            collected,
+            password=os.environ.get(PASSWORD_VARIABLE, ""),
+            policy=policy,
+            on_measurement=lambda share: progress.update(round(share * 1000) - progress.pos),
+        )
+    return SourceSummary(report.reading_count, tuple(describe_database(str(database), report)))
+
+
+def _read_file(file: Path, collected: Collected, options: ImportOptions, policy: str) -> SourceSummary:
+    """Read one file."""
+    with _regular(file) as path:
+        is_database = is_sqlite(path)
+        has_sheets = is_workbook(path)
+        if options.sheets and not has_sheets:
+            raise FileRefused("it is no workbook: leave out --sheet")
+        if not is_database and not has_sheets:
+            check_is_text(path)
+            if holds_lines(path):
+                return _read_lines(path, source_name(file), collected, options, policy)
+        if policy:
+            raise FileRefused("it is not InfluxDB's and has no retention policies: leave out --policy")
+        if is_database:
+            return _read_history(path, source_name(file), collected, options)
+        file_sensor = options.sensor or _sensor_of(file)
+        if has_sheets:
+            return _read_workbook(path, source_name(file), file_sensor, collected, options)
+        size = path.stat().st_size
+        with click.progressbar(
+            length=size, label=f"reading {source_name(file)}", file=sys.stderr
+        ) as progress:
+
+            def show(position: int) -> None:
+                if position < progress.pos:
+                    # The file is read a second time.
+                    progress.pos = 0
+                progress.update(position - progress.pos)
+
+            report = read_table(
+                path,
+                collected,
+                options,
+                file_sensor=file_sensor,
+                now_unix_nano=time.time_ns(),
+                on_progress=show,
+            )
+        return SourceSummary(report.row_count, tuple(describe_file(source_name(file), report)))
+
+
+def _read_workbook(
+    path: Path, name: str, file_sensor: str, collected: Collected, options: ImportOptions
+) -> SourceSummary:
+    """Read the sheets of an .xlsx workbook."""
+    with click.progressbar(length=1000, label=f"reading {name}", file=sys.stderr) as progress:
+        report = read_workbook(
+            path,
+            collected,
+            options,
+            file_sensor=file_sensor,
+            now_unix_nano=time.time_ns(),
+            on_progress=lambda share: progress.update(round(share * 1000) - progress.pos),
+        )
+    rows = sum(table.row_count for table in report.tables.values())
+    return SourceSummary(rows, tuple(describe_workbook(name, report)))
+
+
+def _read_history(path: Path, name: str, collected: Collected, options: ImportOptions) -> SourceSummary:
+    """Read Home Assistant's database. It describes its own content, so it needs no options."""
+    if options != ImportOptions():
+        raise FileRefused("a database names its series and times itself: leave out the options for tables")
+    with click.progressbar(length=1000, label=f"reading {name}", file=sys.stderr) as progress:
+        report = read_history(
+            path, collected, lambda share: progress.update(round(share * 1000) - progress.pos)
+        )
+    rows = report.state_count + report.statistic_count
+    return SourceSummary(rows, tuple(describe_history(name, report)))
+
+
+def _read_lines(
+    path: Path, name: str, collected: Collected, options: ImportOptions, policy: str
+) -> SourceSummary:
+    """Read line protocol. It describes its own content, so it needs none of the options for tables."""
+    if options.time_unit in WALL_UNITS:
+        raise FileRefused("its times count from 1970: --time-unit is s, ms, us or ns")
+    if replace(options, time_unit="", skips_bad_cells=False, is_integer=False) != ImportOptions():
+        raise FileRefused("its lines name series and times themselves: leave out the options for tables")
+    size = path.stat().st_size
+    with click.progressbar(length=size, label=f"reading {name}", file=sys.stderr) as progress:
+        report = read_lines(
+            path,
+            collected,
+            policy=policy,
+            time_unit=options.time_unit,
+            skips_bad=options.skips_bad_cells,
+            on_progress=lambda position: progress.update(position - progress.pos),
+        )
+    return SourceSummary(report.reading_count, tuple(describe_lines(name, report)))
+
+
+@contextmanager
+def _regular(file: Path) -> Iterator[Path]:
+    """Yield a file that can be read twice. Input from a pipe is kept on disk meanwhile."""
+    if file != STANDARD_INPUT and file.is_file():
+        yield file
+        return
+    folder = SPOOL_FOLDER if os.access(SPOOL_FOLDER, os.W_OK) else None
+    with tempfile.NamedTemporaryFile(prefix="raftberry-import-", dir=folder) as kept:
+        if file == STANDARD_INPUT:
+            shutil.copyfileobj(sys.stdin.buffer, kept)
+        else:
+            with file.open("rb") as source:
+                shutil.copyfileobj(source, kept)
+        kept.flush()
+        yield Path(kept.name)
+
+
+def _sensor_of(file: Path) -> str:
+    """Return the file's name without its endings. Empty for a pipe, which has no name."""
+    if not file.is_file():
+        return ""
+    name = Path(source_name(file))
+    return Path(name.stem).stem if name.suffix.lower() == ".gz" else name.stem

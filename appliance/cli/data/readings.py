@@ -1,0 +1,326 @@
+"""write, latest, query, watch: commands for readings."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from itertools import chain
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+import click
+
+from appliance.cli.arguments import ValueCommand
+from appliance.cli.common import (
+    CONSISTENCIES,
+    COUNTER_MAX,
+    DurationType,
+    connect,
+    connection_options,
+    consistency_option,
+    note,
+    output_option,
+    producer_options,
+    require_producer_pair,
+)
+from appliance.cli.output import Row, emit, emit_forever, emit_one, reading_rows
+from appliance.cli.retention_warning import count_dropped_of_one, note_dropped
+from appliance.cli.time_options import StepType, TimeType, zone_option
+from appliance.cli.values import parse_value
+from appliance.client.connection import Connection
+from appliance.client.failures import NotServed
+from appliance.client.methods import GET_LATEST, LIST_SERIES, QUERY, WRITE
+from appliance.client.watcher import watch_readings
+from appliance.errors import NotFound
+from appliance.times.calendar_windows import Step
+from appliance.times.iso import TIME_UNIX_NANO_MIN
+from appliance.times.text import format_time
+from appliance.util.units import Duration
+from raftberry.v1 import reading_pb2
+
+COLUMNS: Final = ("time", "sensor", "metric", "value")
+
+_TOO_FEW: Final = (
+    "there are readings in this span, but rate and increase need two: one may lie before the span"
+)
+_WITHOUT_VALUE: Final = "the readings in this span are NaN, which aggregates leave out"
+
+AGGREGATIONS: Final = {
+    name.removeprefix("AGGREGATION_").lower(): name
+    for name, number in reading_pb2.Aggregation.items()
+    if number
+}
+
+
+@click.command(cls=ValueCommand)
+@click.argument("sensor")
+@click.argument("metric")
+@click.argument("value")
+@click.option(
+    "--time",
+    "time_unix_nano",
+    type=TimeType(),
+    help="ISO 8601, epoch seconds or nanoseconds, or -1h.  [default: when it arrives]",
+)
+@click.option("--integer", is_flag=True, help="Keep the value as a 64-bit integer.")
+@producer_options
+@connection_options
+@output_option
+def write(
+    sensor: str,
+    metric: str,
+    value: str,
+    time_unix_nano: int | None,
+    integer: bool,
+    producer: str | None,
+    sequence: int | None,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
+) -> None:
+    """Write one reading; returns when it is on disk on a majority.
+
+    \b
+    Example: raftberry write kitchen temperature 21.5
+    """
+    require_producer_pair(producer, sequence)
+    readings = reading_pb2.Readings(sensor=sensor, metric=metric)
+    try:
+        number = parse_value(value, is_integer=integer)
+    except ValueError as error:
+        raise click.BadParameter(f"{error}.", param_hint="VALUE") from error
+    if integer:
+        readings.int_value.append(int(number))
+    else:
+        readings.value.append(number)
+    if time_unix_nano is not None:
+        readings.time_unix_nano.append(time_unix_nano)
+    request = reading_pb2.WriteRequest(
+        readings=[readings], producer_id=producer or "", sequence=sequence or 0
+    )
+    with connect(endpoints, timeout) as connection:
+        response = connection.call(WRITE, request, is_repeatable=sequence is not None)
+        emit_one({"index": response.index, "term": response.term, "duplicate": response.duplicate}, output)
+        if time_unix_nano is not None:
+            written_ns = time_unix_nano
+            note_dropped(lambda: count_dropped_of_one(connection, readings, written_ns, time.time_ns()))
+
+
+@click.command()
+@click.argument("sensor", default="*")
+@click.argument("metric", default="*")
+@consistency_option
+@connection_options
+@output_option
+def latest(
+    sensor: str, metric: str, consistency: str, endpoints: tuple[str, ...], timeout: Duration, output: str
+) -> None:
+    """Show the latest reading of each series that matches the globs SENSOR and METRIC (default: all).
+
+    \b
+    Example: raftberry latest 'kitchen*' temperature -o json
+    """
+    request = reading_pb2.GetLatestRequest(
+        sensor=sensor, metric=metric, consistency=CONSISTENCIES[consistency]
+    )
+    with connect(endpoints, timeout) as connection:
+        responses = connection.collect(GET_LATEST, request)
+    rows = [row for response in responses for readings in response.readings for row in reading_rows(readings)]
+    emit(rows, COLUMNS, output)
+    if not rows:
+        raise NotFound(f"no series matches {sensor!r} {metric!r}")
+
+
+@click.command()
+@click.argument("sensor", default="*")
+@click.argument("metric", default="*")
+@click.option(
+    "--start", "--since", type=TimeType(), help="From this time on: ISO 8601, epoch, or -1h.  [default: all]"
+)
+@click.option("--end", type=TimeType(), help="Before this time.  [default: all]")
+@click.option(
+    "--last", type=DurationType(is_bounded=False), help="The last 10m, 1h, 7d: short for --start -10m."
+)
+@click.option(
+    "--limit", type=click.IntRange(0, 2**32 - 1), default=0, help="Per series.  [default: no limit]"
+)
+@click.option("--descending", is_flag=True, help="Newest first.")
+@click.option(
+    "--aggregate",
+    "aggregations",
+    multiple=True,
+    type=click.Choice(list(AGGREGATIONS)),
+    help="Reduce each window to one value; repeatable.  [default: raw readings]",
+)
+@click.option(
+    "--step",
+    type=StepType(),
+    help="Width of a window: 15m, 1h, 1d, 1w (from Monday), 1mo, 1y.  [default: the whole range]",
+)
+@zone_option("Windows and times are those of a clock there, as in Europe/Rome.  [default: UTC]")
+@click.option("--quantile", type=click.FloatRange(0, 1), help="For percentile.  [default: 0.5]")
+@consistency_option
+@connection_options
+@output_option
+def query(
+    sensor: str,
+    metric: str,
+    start: int | None,
+    end: int | None,
+    last: Duration | None,
+    limit: int,
+    descending: bool,
+    aggregations: tuple[str, ...],
+    step: Step | None,
+    zone: ZoneInfo | None,
+    quantile: float | None,
+    consistency: str,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
+) -> None:
+    """Show readings of the series that match the globs SENSOR and METRIC (default: all).
+
+    \b
+    Example: raftberry query kitchen temperature --last 1h --aggregate mean --step 1m
+    """
+    if last is not None and start is not None:
+        raise click.UsageError("--last and --start exclude each other.")
+    if step == Step():
+        step = None
+    if step and not aggregations:
+        raise click.UsageError("--step needs --aggregate.")
+    if quantile is not None and "percentile" not in aggregations:
+        raise click.UsageError("--quantile needs --aggregate percentile.")
+    if last is not None:
+        start = max(time.time_ns() - last, TIME_UNIX_NANO_MIN)
+    if start is not None and end is not None and end < start:
+        raise click.UsageError(
+            f"--end {format_time(end)} lies before the start, {format_time(start)}; give an end behind it."
+        )
+    request = reading_pb2.QueryRequest(
+        sensor=sensor,
+        metric=metric,
+        limit=limit,
+        descending=descending,
+        aggregations=[AGGREGATIONS[name] for name in aggregations],
+        quantile=(0.5 if quantile is None else quantile) if "percentile" in aggregations else 0,
+        **_step_fields(step, zone),
+        consistency=CONSISTENCIES[consistency],
+        start_time_unix_nano=start,
+        end_time_unix_nano=end,
+    )
+    columns = ("time", "sensor", "metric", "aggregation", "value") if aggregations else COLUMNS
+    with connect(endpoints, timeout) as connection:
+        rows = _query_rows(_checked(connection.stream(QUERY, request), request))
+        first = next(rows, None)
+        emit(() if first is None else chain((first,), rows), columns, output)
+        if first is None:
+            _explain_nothing(connection, request)
+
+
+@click.command()
+@click.argument("sensor", default="*")
+@click.argument("metric", default="*")
+@click.option(
+    "--after",
+    type=click.IntRange(0, COUNTER_MAX),
+    help="Resume behind this index; 0: all that is kept.  [default: from now]",
+)
+@click.option("--count", type=click.IntRange(min=1), help="End after so many readings.  [default: never]")
+@connection_options
+@output_option
+def watch(
+    sensor: str,
+    metric: str,
+    after: int | None,
+    count: int | None,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
+) -> None:
+    """Show readings as they are committed; goes on through the next endpoint when a node is lost.
+
+    \b
+    Example: raftberry watch 'kitchen*' -o jsonl
+    """
+    request = reading_pb2.WatchRequest(sensor=sensor, metric=metric, after_index=after)
+    with connect(endpoints, timeout) as connection:
+        rows = (
+            {**row, "index": entry[-1].index}
+            for entry in watch_readings(connection, request, on_trouble=note)
+            for response in entry
+            for readings in response.readings
+            for row in reading_rows(readings)
+        )
+        emit_forever(_first(rows, count), (*COLUMNS, "index"), output)
+
+
+def _step_fields(step: Step | None, zone: ZoneInfo | None) -> dict[str, Any]:
+    """Return the fields of a request for a step. Nodes of earlier versions know only step_nano."""
+    if step is None:
+        return {}
+    if zone is None and step.nano and not step.is_weekly:
+        return {"step_nano": step.nano}
+    return {"step": str(step), "time_zone": zone.key if zone else "UTC"}
+
+
+def _checked(
+    responses: Iterator[reading_pb2.QueryResponse], asked: reading_pb2.QueryRequest
+) -> Iterator[reading_pb2.QueryResponse]:
+    """Refuse the answer of a node that did not understand the step. It would have put everything into one window."""
+    for response in responses:
+        if asked.step and not response.calendar:
+            raise NotServed(
+                f"the node that answered is of an earlier version, which knows no windows of {asked.step} in "
+                f"{asked.time_zone}: ask a node that was upgraded (--endpoint)"
+            )
+        yield response
+
+
+def _explain_nothing(connection: Connection, asked: reading_pb2.QueryRequest) -> None:
+    """Say why there is no result. Raises NotFound if there is no such series."""
+    request = reading_pb2.ListSeriesRequest(
+        sensor=asked.sensor, metric=asked.metric, consistency=asked.consistency
+    )
+    if not any(response.series for response in connection.stream(LIST_SERIES, request)):
+        raise NotFound(f"no series matches {asked.sensor!r} {asked.metric!r}")
+    if not asked.aggregations:
+        note("no readings in this span")
+    elif _has_results(connection, asked, [reading_pb2.AGGREGATION_COUNT]):
+        note(_TOO_FEW)
+    elif _has_results(connection, asked, []):
+        note(_WITHOUT_VALUE)
+    else:
+        note("no readings in this span")
+
+
+def _has_results(
+    connection: Connection, asked: reading_pb2.QueryRequest, aggregations: list[reading_pb2.Aggregation]
+) -> bool:
+    """Return whether the same span has a result of another aggregation, or any reading."""
+    request = reading_pb2.QueryRequest()
+    request.CopyFrom(asked)
+    request.aggregations[:] = aggregations
+    request.step_nano = 0
+    request.step = ""
+    request.time_zone = ""
+    request.limit = 1
+    return any(response.readings for response in connection.stream(QUERY, request))
+
+
+def _query_rows(responses: Iterator[reading_pb2.QueryResponse]) -> Iterator[Row]:
+    for response in responses:
+        aggregation = reading_pb2.Aggregation.Name(response.aggregation)
+        name = aggregation.removeprefix("AGGREGATION_").lower() if response.aggregation else "raw"
+        for readings in response.readings:
+            for row in reading_rows(readings):
+                yield {**row, "aggregation": name} if response.aggregation else row
+
+
+def _first(rows: Iterator[Row], count: int | None) -> Iterator[Row]:
+    """Yield at most `count` rows. Does not wait for one more."""
+    for number, row in enumerate(rows, start=1):
+        yield row
+        if number == count:
+            return

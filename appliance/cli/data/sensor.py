@@ -1,0 +1,96 @@
+"""sensor: streams the measurements of this machine into the cluster."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+import click
+
+from appliance.cli.common import DurationType, connect, connection_options, note
+from appliance.client.writer import Batch, ResumingWriter
+from appliance.host.machine_id import host_name
+from appliance.host.sensors import read_sensors
+from appliance.util.units import Duration
+from raftberry.v1 import reading_pb2
+
+NAME_FILE: Final = "~/.local/state/raftberry/sensor-name"
+
+
+@click.command()
+@click.option("--name", help="Sensor to write as.  [default: the host name at the first run]")
+@click.option(
+    "--interval", type=DurationType(), default="1s", show_default=True, help="Between two readings."
+)
+@click.option("--count", type=click.IntRange(min=1), help="End after so many.  [default: never]")
+@connection_options
+def sensor(
+    name: str | None, interval: Duration, count: int | None, endpoints: tuple[str, ...], timeout: Duration
+) -> None:
+    """Stream CPU temperature (where there is a sensor), load, memory, disk and network of this machine.
+
+    Goes on through the next endpoint when a node is lost; what was measured meanwhile follows.
+
+    \b
+    Example: raftberry sensor --name pi-1 --interval 5s
+    """
+    if interval < 10**6:
+        raise click.UsageError("--interval is at least 1ms.")
+    name = name or usual_name(Path(NAME_FILE))
+    note(f"streaming as {name!r} every {interval / 1e9:g} s to {', '.join(endpoints)}; ctrl-C ends it")
+    with connect(endpoints, timeout) as connection:
+        # Each run has a new id, because writes of an earlier run may still arrive.
+        producer_id = f"sensor-{secrets.token_hex(8)}"
+        writer = ResumingWriter(connection, producer_id=producer_id, on_trouble=note)
+        acknowledged_at = ""
+        with closing(writer.acknowledgements(_measure(name, interval, count))) as acknowledgements:
+            for one in acknowledgements:
+                if one.endpoint != acknowledged_at:
+                    acknowledged_at = one.endpoint
+                    note(f"{acknowledged_at} acknowledges, at index {one.index}")
+
+
+def usual_name(file: Path) -> str:
+    """Return the sensor name of this machine. It stays as it was in this user's first run."""
+    present = host_name()
+    try:
+        file = file.expanduser()
+        if file.exists():
+            usual = file.read_text().strip()
+            if usual and usual != present:
+                note(
+                    f"this machine is called {present!r} now; --name {present} begins new series of that name"
+                )
+            return usual or present
+        file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        file.write_text(f"{present}\n")
+    except (OSError, RuntimeError, UnicodeError) as error:
+        note(f"the name is not remembered for the next run, give it with --name: {error}")
+    return present
+
+
+def _measure(name: str, interval: Duration, count: int | None) -> Iterator[Batch]:
+    """Yield a batch every interval, without drift.
+
+    A batch that is late does not delay the next, and missed ones are left out.
+    """
+    sequence = 0
+    due_ns = time.monotonic_ns()
+    while count is None or sequence < count:
+        now_ns = time.monotonic_ns()
+        if now_ns < due_ns:
+            time.sleep((due_ns - now_ns) / 1e9)
+        due_ns = max(due_ns, now_ns - interval) + interval
+        sequence += 1
+        yield Batch(sequence, _take(name, time.time_ns()))
+
+
+def _take(name: str, time_unix_nano: int) -> list[reading_pb2.Readings]:
+    return [
+        reading_pb2.Readings(sensor=name, metric=metric, time_unix_nano=[time_unix_nano], value=[value])
+        for metric, value in sorted(read_sensors().items())
+    ]

@@ -1,0 +1,1 @@
+"""Commands that run nodes on this machine, or examine and measure them."""

@@ -1,0 +1,76 @@
+"""Tokens on InfluxDB's routes: where its clients put them, and refusals that fit the route. Loop thread only."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from typing import Literal, Protocol
+
+from appliance.errors import PermissionDenied, Unauthenticated
+from appliance.ingest.interfaces import Access
+from appliance.node.access.access import Caller, TokenCaller
+
+
+class RequestHead(Protocol):
+    """A request of Starlette, or the head of a plain one (web/plain_posts.py)."""
+
+    @property
+    def headers(self) -> Mapping[str, str]: ...
+    @property
+    def query_params(self) -> Mapping[str, str]: ...
+
+
+class HttpAccess:
+    """The node's check of tokens. Its refusals advise a token with the right that the route needs."""
+
+    def __init__(self, access: Access, right: Literal["read", "write"]) -> None:
+        self._access = access
+        self._right = right
+
+    def authorize(self, authorization: str | None) -> Caller:
+        """Return the token's owner. Raises what the node's own access raises."""
+        try:
+            return self._access.authorize(authorization)
+        except Unauthenticated as error:
+            # The node's messages say the reason first, and then give advice for commands.
+            reason = error.message.partition("; ")[0]
+            if authorization is None:
+                reason = "this cluster asks for a token: send it as the password, or as `Authorization: Token TOKEN`"
+            raise Unauthenticated(f"{reason}; {_how_to_get(self._right)}") from None
+
+
+def check_may_write(caller: Caller) -> None:
+    """Raise PermissionDenied if the caller may write no series at all. Programs test a token with an empty write."""
+    if isinstance(caller, TokenCaller) and not caller.record.write:
+        raise PermissionDenied(
+            f"token {caller.name} may not write: it has no --write; {_how_to_get('write')}"
+        )
+
+
+def _how_to_get(right: str) -> str:
+    return f"on a node, `sudo raftberry token create NAME --{right} '*'` makes one that may {right} all"
+
+
+def authorization_of(request: RequestHead) -> str | None:
+    """Return the token as `Bearer TOKEN`, or None if there is none. Cookies are ignored."""
+    scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
+    credentials = credentials.strip()
+    match scheme.lower():
+        case "bearer":
+            token = credentials
+        case "token":
+            # InfluxDB 1 with authentication: USER:PASSWORD. No token of ours has a colon.
+            token = credentials.rpartition(":")[2]
+        case "basic":
+            token = _password(credentials)
+        case _:
+            token = request.query_params.get("p", "")
+    return f"Bearer {token}" if token else None
+
+
+def _password(credentials: str) -> str:
+    try:
+        text = base64.b64decode(credentials, validate=True).decode()
+    except ValueError:
+        return ""
+    return text.partition(":")[2].strip()

@@ -1,0 +1,1 @@
+"""InfluxDB's line protocol, and the endpoints through which programs write it."""

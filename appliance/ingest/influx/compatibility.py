@@ -1,0 +1,85 @@
+"""Answers to what InfluxDB's clients ask before they write: about the server, its health and the database.
+
+Nothing here changes anything, or shows anything that is stored.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+from urllib.parse import parse_qsl
+
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+
+from appliance.ingest.influx.responses import HEADERS, VERSION, answer, json_answer
+
+_DATABASE: Final = "raftberry"
+_CREATE: Final = re.compile(r"\s*create\s+database\s", re.IGNORECASE)
+_SHOW: Final = re.compile(r"\s*show\s+databases\s*;?\s*", re.IGNORECASE)
+_USE_INFLUXQL: Final = "choose InfluxDB 1.x and the language InfluxQL, which is answered at /query"
+QUERY_BYTES_MAX: Final = 16 << 10
+
+
+async def ping(request: Request) -> Response:
+    """Answer that the server is reachable."""
+    if request.query_params.get("verbose", "") in ("", "false", "0"):
+        return answer(204)
+    return JSONResponse({"version": VERSION}, headers=HEADERS)
+
+
+async def health(_request: Request) -> Response:
+    """Answer while the process lives."""
+    content = {"name": "influxdb", "status": "pass", "message": "", "checks": [], "version": VERSION}
+    return JSONResponse(content, headers=HEADERS)
+
+
+async def ready(_request: Request) -> Response:
+    """Answer while the process lives."""
+    return JSONResponse({"status": "ready"}, headers=HEADERS)
+
+
+async def query(request: Request) -> Response:
+    """Answer the two statements that programs send before they write. Every name refers to the same database."""
+    text = request.query_params.get("q", "")
+    database = request.query_params.get("db", "")
+    if request.method == "POST" and not text:
+        form = await _form(request)
+        text = form.get("q", "")
+        database = form.get("db", database)
+    result: dict[str, object] = {"statement_id": 0}
+    if _SHOW.fullmatch(text):
+        names = sorted({_DATABASE, database or _DATABASE}, key=lambda name: name != _DATABASE)
+        result["series"] = [{"name": "databases", "columns": ["name"], "values": [[name] for name in names]}]
+    elif not _CREATE.match(text):
+        return json_answer(400, "this port understands CREATE DATABASE and SHOW DATABASES")
+    return JSONResponse({"results": [result]}, headers=HEADERS)
+
+
+async def flux(_request: Request) -> Response:
+    """Refuse a query in Flux."""
+    return json_answer(400, f"Raftberry does not understand Flux: {_USE_INFLUXQL}")
+
+
+async def query_v3(_request: Request) -> Response:
+    """Refuse a query at the routes of InfluxDB 3."""
+    return json_answer(400, f"Raftberry answers neither SQL nor other queries of InfluxDB 3: {_USE_INFLUXQL}")
+
+
+async def unknown(_request: Request) -> Response:
+    """Refuse the other routes of InfluxDB 2 and 3."""
+    return json_answer(
+        404,
+        "of the API of InfluxDB 2 and 3, Raftberry has /api/v2/write and /api/v3/write_lp only; "
+        "any name of a bucket or database may be written to without creating it",
+    )
+
+
+async def _form(request: Request) -> dict[str, str]:
+    """Return the fields of an application/x-www-form-urlencoded body; none if it is too large."""
+    body = b""
+    async for part in request.stream():
+        body += part
+        if len(body) > QUERY_BYTES_MAX:
+            return {}
+    return dict(parse_qsl(body.decode("utf-8", "replace")))

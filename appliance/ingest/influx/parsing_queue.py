@@ -1,0 +1,73 @@
+"""The queue in which bodies wait to be parsed. Parsed readings take up to 200 times the bytes of their lines.
+
+Invariant: at most PARSERS_MAX bodies above SMALL_BODY_BYTES are parsed at once, and none begins a part while
+UNSTORED_BYTES_MAX of parsed readings wait for the cluster. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
+from typing import Final
+
+from appliance.errors import NoLeader, OutcomeUnknown, Overloaded
+from appliance.ingest.influx.parser import READING_BYTES, SERIES_BYTES
+from appliance.limits import KIB, MIB, SERIES_PER_REQUEST_MAX
+
+PART_BYTES: Final = SERIES_PER_REQUEST_MAX * (SERIES_BYTES + READING_BYTES)
+"""A part of a body ends when its readings take more memory than this. A body with a sequence is always one part."""
+
+UNSTORED_BYTES_MAX: Final = 8 * MIB
+
+PARSERS_MAX: Final = 2
+"""With two, one slow body does not hold up the others."""
+
+SMALL_BODY_BYTES: Final = 2 * KIB
+"""Bodies up to this size never wait. The limit on the number of bodies bounds their memory."""
+
+_AT_ONCE: Final = nullcontext()
+
+
+class ParsingQueue:
+    """The queue of a node. All its ports share it."""
+
+    def __init__(self) -> None:
+        self._parsers = asyncio.Semaphore(PARSERS_MAX)
+        self._unstored_bytes = 0
+        self._has_shrunk = asyncio.Event()
+        self._failure_count = 0
+        self._failure = ""
+
+    def turn(self, body_bytes: int) -> AbstractAsyncContextManager[None]:
+        """Return the context in which a body parses one part.
+
+        Entering it raises Overloaded if the cluster failed to store another part meanwhile. So without a majority, a
+        body in the queue is answered no later than the one before it.
+        """
+        return _AT_ONCE if body_bytes <= SMALL_BODY_BYTES else self._turn()
+
+    @asynccontextmanager
+    async def _turn(self) -> AsyncIterator[None]:
+        failure_count = self._failure_count
+        async with self._parsers:
+            while self._unstored_bytes >= UNSTORED_BYTES_MAX and self._failure_count == failure_count:
+                self._has_shrunk.clear()
+                await self._has_shrunk.wait()
+            if self._failure_count != failure_count:
+                raise Overloaded(f"this write waited for another, which failed: {self._failure}")
+            yield
+
+    @contextmanager
+    def storing(self, size_bytes: int) -> Iterator[None]:
+        """Count the memory of a part while it is stored. Enter this as soon as the part's turn has ended."""
+        self._unstored_bytes += size_bytes
+        try:
+            yield
+        except (NoLeader, OutcomeUnknown, Overloaded) as error:
+            self._failure_count += 1
+            self._failure = error.message
+            raise
+        finally:
+            self._unstored_bytes -= size_bytes
+            self._has_shrunk.set()

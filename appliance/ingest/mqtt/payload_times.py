@@ -1,0 +1,92 @@
+"""The time that a message names. Pure functions.
+
+Invariant: a time is used only if it is plausible, and has a zone or counts from 1970.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping
+from datetime import UTC
+from decimal import Decimal
+from typing import Final, NamedTuple
+
+from appliance.times.iso import lacks_zone, parse_iso_time
+
+ONLY_TIME_KEYS: Final = ("last_seen", "received_at", "ts", "tst")
+"""Keys that hold nothing but a time. A number at one of the other keys may be a reading, such as a duration."""
+
+TIME_KEYS: Final = ("last_seen", "received_at", "time", "Time", "timestamp", "Timestamp", "ts", "tst")
+"""The first of these keys with a plausible time counts."""
+
+EARLIEST_NS: Final = 1_735_689_600_000_000_000
+"""2025-01-01T00:00:00Z. The clock of a device that sends an earlier time was never set."""
+
+DURATION_NS_MAX: Final = 1_000_000_000_000_000_000
+"""A number that would be a time before 2001 may be a duration."""
+
+AHEAD_NS_MAX: Final = 300_000_000_000
+TEXT_CHARACTERS_MAX: Final = 64
+
+_UNITS_NS: Final = {10: 1_000_000_000, 13: 1_000_000, 16: 1_000}
+_COUNT: Final = re.compile(r"(\d{1,19})(?:\.\d+)?", re.ASCII)
+
+
+class OwnTime(NamedTuple):
+    """The time that a message names or None, the keys with a plausible time, and why other keys are not used."""
+
+    time_ns: int | None
+    keys: list[str]
+    unusable: dict[str, str]
+
+
+def own_time(content: Mapping[str, object], now_ns: int) -> OwnTime:
+    plausible: dict[str, int] = {}
+    unusable: dict[str, str] = {}
+    for key in TIME_KEYS:
+        value = content.get(key)
+        if value is None:
+            continue
+        time_ns = _time(value)
+        if time_ns is not None and is_plausible(time_ns, now_ns):
+            plausible[key] = time_ns
+        elif reason := _why_unusable(key, value, time_ns):
+            unusable[key] = reason
+    return OwnTime(next(iter(plausible.values()), None), list(plausible), unusable)
+
+
+def _why_unusable(key: str, value: object, time_ns: int | None) -> str:
+    """Return why a value is not used as the time, or an empty text if it may be no time at all."""
+    if isinstance(value, str) and len(value) <= TEXT_CHARACTERS_MAX and lacks_zone(value):
+        return "it has no zone"
+    if time_ns is None:
+        return "it is unreadable" if key in ONLY_TIME_KEYS else ""
+    is_count = not isinstance(value, str) or _COUNT.fullmatch(value.strip())
+    if is_count and time_ns < DURATION_NS_MAX and key not in ONLY_TIME_KEYS:
+        return ""
+    return "it is before 2025" if time_ns < EARLIEST_NS else "it is over five minutes ahead"
+
+
+def is_plausible(time_ns: int, now_ns: int) -> bool:
+    return EARLIEST_NS <= time_ns <= now_ns + AHEAD_NS_MAX
+
+
+def unit_ns(digit_count: int) -> int:
+    """Return the unit of a present time since 1970 with so many digits: a second, down to a nanosecond."""
+    return _UNITS_NS.get(digit_count, 1)
+
+
+def _time(value: object) -> int | None:
+    if isinstance(value, float) and math.isfinite(value):
+        count = Decimal(repr(value))
+        return int(count * unit_ns(count.adjusted() + 1))
+    if not isinstance(value, str) or len(value) > TEXT_CHARACTERS_MAX or lacks_zone(value):
+        return None
+    text = value.strip()
+    if match := _COUNT.fullmatch(text):
+        return int(Decimal(text) * unit_ns(len(match[1])))
+    try:
+        return parse_iso_time(text, UTC)
+    except (ValueError, OverflowError):
+        return None

@@ -1,0 +1,85 @@
+"""The widths of roll-ups, and the names of the series that hold them. Pure functions, called on any thread.
+
+    temperature@1m.mean                 windows of a fixed length, counted from the epoch
+    temperature@1mo-Europe.Rome.mean    windows of the calendar in a time zone
+
+The zone is part of the name, so a series never holds windows of two zones. Dots stand for its slashes, because a slash
+divides sensor from metric in patterns.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from appliance.times.calendar_windows import DAY_NS, Step, parse_step
+from appliance.util.units import DURATION_UNITS, format_duration
+
+ROLL_UP_FIGURES: Final = ("mean", "min", "max", "count")
+
+_ROLLED: Final = re.compile(
+    rf"(.+)@([0-9]+)([a-z]+)(?:-([A-Z][\w.+-]*))?\.(?:{'|'.join(ROLL_UP_FIGURES)})", re.ASCII
+)
+_CALENDAR_BIT: Final = 1 << 63
+
+
+class CalendarWidth(NamedTuple):
+    """The width of windows that follow the calendar. zone: a name such as `Europe/Rome`."""
+
+    step: Step
+    zone: str
+
+
+Width = int | CalendarWidth
+"""Nanoseconds, or a step of the calendar."""
+
+
+def usual_ns(width: Width) -> int:
+    """Return the usual length of a window. A month has 30 days, a year 365."""
+    if isinstance(width, int):
+        return width
+    return width.step.nano or width.step.months * 365 // 12 * DAY_NS
+
+
+@lru_cache(maxsize=256)
+def format_width(width: Width) -> str:
+    """Return the width as it stands in names."""
+    if isinstance(width, int):
+        return format_duration(width)
+    return f"{width.step}-{width.zone.replace('/', '.')}"
+
+
+@lru_cache(maxsize=256)
+def width_key(width: Width) -> int:
+    """Return the 64 bits that stand for a width in the log and in the progress of a series.
+
+    They are its nanoseconds, or the highest bit and a hash of a calendar's name.
+    """
+    if isinstance(width, int):
+        return width
+    return _CALENDAR_BIT | int.from_bytes(hashlib.sha256(format_width(width).encode()).digest()[:8], "big")
+
+
+def roll_up_metric(metric: str, width: Width, figure: str) -> str:
+    return f"{metric}@{format_width(width)}.{figure}"
+
+
+def is_roll_up(metric: str) -> bool:
+    return rolled_from(metric)[1] is not None
+
+
+@lru_cache(maxsize=1_024)
+def rolled_from(metric: str) -> tuple[str, Width | None]:
+    """Return the metric from which a roll-up was made, and its width. Others give (metric, None)."""
+    match = _ROLLED.fullmatch(metric) if "@" in metric else None
+    if match is None:
+        return metric, None
+    source, count, unit, zone = match.groups()
+    if zone is None:
+        return (source, int(count) * DURATION_UNITS[unit]) if unit in DURATION_UNITS else (metric, None)
+    try:
+        return source, CalendarWidth(parse_step(count + unit), zone.replace(".", "/"))
+    except ValueError:
+        return metric, None

@@ -1,0 +1,126 @@
+"""Heartbeats: the leader regularly tells alarm targets that the cluster works, so that an outage is noticed.
+
+A monitoring service (Healthchecks, Uptime Kuma) raises an alarm when heartbeats stop. ntfy gets a delayed warning,
+and each heartbeat delays it again. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from appliance.errors import InvalidArgument
+from appliance.model import hex_id
+from appliance.node.alarms.interfaces import Delivery, Message, NoticeSender, Verdict
+from appliance.node.alarms.notification_queue import RETRY_AFTER_MAX_NS
+from appliance.node.parts import NodeParts
+from appliance.state.alarms.rules import Target
+from appliance.state.alarms.texts import duration_text
+from appliance.state.alarms.urls import parse_url
+
+SECOND_NS: Final = 1_000_000_000
+RETRY_NS: Final = 30 * SECOND_NS
+MISSED_COUNT: Final = 3
+"""Missed heartbeats after which the warning is delivered."""
+
+DAY_NS: Final = 86_400 * SECOND_NS
+NTFY_DELAY_MAX_NS: Final = 3 * DAY_NS
+"""The longest time for which ntfy holds a message back."""
+
+NTFY_SH_MESSAGES_PER_DAY: Final = 250
+"""The limit of the public server ntfy.sh without an account. Messages about alarms count too."""
+
+
+class Heartbeats:
+    def __init__(self, node: NodeParts, sender: NoticeSender, may_send: Callable[[], bool]) -> None:
+        """Send heartbeats with `sender`. may_send: returns whether this node is certainly the leader. Any thread."""
+        self._node = node
+        self._sender = sender
+        self._may_send = may_send
+        self._next_ns: dict[Target, int] = {}
+        """Time of the next heartbeat by target. Empty on a node that does not lead, so that a new leader sends at
+        once."""
+
+        self._failures: dict[Target, str] = {}
+        """The reason why the last heartbeat to a target failed."""
+
+    def cycle(self) -> None:
+        node = self._node
+        if not node.engine.has_committed_in_term:
+            self._next_ns.clear()
+            self._failures.clear()
+            return
+        targets = node.state.alarms.targets
+        now_ns = node.clock.monotonic_ns()
+        for target in targets.values():
+            if target.heartbeat_ns and now_ns >= self._next_ns.get(target, 0) and self._may_send():
+                self._next_ns[target] = now_ns + interval_ns(target)
+                self._sender.send(heartbeat(node, target), self._may_send, partial(self._sent, target))
+
+    def problem(self) -> str:
+        """Return a line about the targets whose last heartbeat failed, or an empty text. Only the leader knows them."""
+        return "; ".join(
+            f"the heartbeat to {name} failed ({self._failures[target]}): it may report that the cluster is down"
+            for name, target in sorted(self._node.state.alarms.targets.items())
+            if target in self._failures
+        )
+
+    def announce(self, target: Target, done: Callable[[Delivery], None]) -> None:
+        """Send the message that heartbeats begin. Any node may send it."""
+        note = "Heartbeats begin: if the cluster falls silent, a message says so."
+        self._sender.send(Message(target, note=note, sequence=sequence_of(self._node)), lambda: True, done)
+
+    def _sent(self, target: Target, delivery: Delivery) -> None:
+        if delivery.verdict is Verdict.SENT:
+            self._failures.pop(target, None)
+        elif target in self._next_ns:
+            if delivery.verdict is Verdict.FAILED:
+                self._failures[target] = delivery.reason
+            wait_ns = max(RETRY_NS, min(delivery.retry_after_ns, RETRY_AFTER_MAX_NS))
+            self._next_ns[target] = min(self._next_ns[target], self._node.clock.monotonic_ns() + wait_ns)
+
+
+def interval_ns(target: Target) -> int:
+    """Return the time between two heartbeats. A stored target may ask for more than ntfy can hold back."""
+    if target.kind == "ntfy":
+        return min(target.heartbeat_ns, NTFY_DELAY_MAX_NS // MISSED_COUNT)
+    return target.heartbeat_ns
+
+
+def check_interval(target: Target) -> None:
+    """Refuse a heartbeat that the receiver cannot take. Raises InvalidArgument."""
+    if interval_ns(target) < target.heartbeat_ns:
+        raise InvalidArgument(
+            "heartbeat_nano",
+            f"ntfy holds a warning back for {duration_text(NTFY_DELAY_MAX_NS)} at most, and it is due after "
+            f"{MISSED_COUNT} heartbeats: take {duration_text(interval_ns(target))} or less",
+        )
+    per_day = DAY_NS // target.heartbeat_ns
+    if target.kind == "ntfy" and per_day >= NTFY_SH_MESSAGES_PER_DAY:
+        url = parse_url(target.url)
+        if url.host == "ntfy.sh" and not url.authorization:
+            raise InvalidArgument(
+                "heartbeat_nano",
+                f"these are {per_day} messages a day, and ntfy.sh takes {NTFY_SH_MESSAGES_PER_DAY} without an account, "
+                "alarms included: take 15m",
+            )
+
+
+def sequence_of(node: NodeParts) -> str:
+    """Return the name of this cluster's heartbeats. Several clusters may use one topic."""
+    return f"raftberry-{hex_id(node.me.cluster_id)}"
+
+
+def heartbeat(node: NodeParts, target: Target) -> Message:
+    """Make the message of one heartbeat."""
+    if target.kind != "ntfy":
+        return Message(target, note="The cluster works.")
+    silence_ns = MISSED_COUNT * interval_ns(target)
+    return Message(
+        target,
+        note=f"The cluster has been silent for {duration_text(silence_ns)}: look after it.",
+        sequence=sequence_of(node),
+        delay_s=silence_ns // SECOND_NS,
+        is_problem=True,
+    )

@@ -1,0 +1,65 @@
+"""Interface through which the node sends messages about alarms."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import Enum
+from typing import Protocol
+
+from appliance.state.alarms.rules import Target
+from raftberry.internal.v1 import command_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """One request to one target, with all events that wait for it, the oldest first.
+
+    ages_ns: the age of each event. note: text that is sent instead of events. sequence: name of a note; the next note
+    with the same name replaces it. delay_s: time for which the receiver holds the note back. is_problem: the note is
+    bad news.
+    """
+
+    target: Target
+    events: tuple[command_pb2.AlarmEvent, ...] = ()
+    ages_ns: tuple[int, ...] = ()
+    note: str = ""
+    sequence: str = ""
+    delay_s: int = 0
+    is_problem: bool = False
+
+
+class Verdict(Enum):
+    SENT = "sent"
+    FAILED = "failed"
+    WITHHELD = "withheld"
+    """Nothing was sent, because the node no longer led when the connection was open."""
+
+
+@dataclass(frozen=True, slots=True)
+class Delivery:
+    """Result of a request.
+
+    reason: text for the operator. retry_after_ns: delay that the receiver asked for, or 0. is_replaceable: whether
+    the receiver can replace the message by its sequence.
+    """
+
+    verdict: Verdict
+    reason: str = ""
+    retry_after_ns: int = 0
+    is_replaceable: bool = False
+
+
+class NoticeSender(Protocol):
+    def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
+        """Send a message. Call `may_send`, from any thread, after the connection is open.
+
+        done: called once, on the loop thread.
+        """
+
+
+class NoSender:
+    """Sender of nodes that send nothing, such as those of tests without alarms."""
+
+    def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
+        done(Delivery(Verdict.FAILED, "this node sends no messages"))

@@ -1,0 +1,88 @@
+"""Start and end of alarms: the leader proposes both when they are due.
+
+Invariant: this module holds no state that must survive. The replicated state says which alarms are active and since
+when, and a new leader continues from there. An idle cluster without a problem writes nothing. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from appliance import limits
+from appliance.node.parts import NodeParts
+from appliance.state.alarms.operations import turn_alarms
+from appliance.state.alarms.texts import duration_text
+from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
+
+TURNS_MAX: Final = 1_000
+"""Alarms that start or end with one entry. The others follow in the next entry."""
+
+OUTAGE_NS: Final = 10 * 1_000_000_000
+"""Length of an outage after which sensors get time to return before one of them counts as silent."""
+
+
+class AlarmKeeper:
+    def __init__(self, node: NodeParts) -> None:
+        self._node = node
+        self._proposed_at = 0
+        self._confirmed_ns: int | None = None
+        self._outage_ended_ns = node.clock.monotonic_ns()
+
+    def cycle(self) -> None:
+        """Propose the alarms that are due, or an empty entry, which brings the elapsed time into the log."""
+        node = self._node
+        node.state.alarms.check_patterns()
+        if not self._has_majority():
+            return
+        alarms = node.state.alarms
+        if not alarms.watches or not node.engine.has_committed_in_term or node.writes.is_held:
+            return
+        if self._proposed_at >= node.state.position.index:
+            return
+        idle_ns = node.writes.idle_ns()
+        elapsed_ns = node.state.elapsed_ns + idle_ns
+        schedule = alarms.schedule
+        if elapsed_ns < schedule.next_ns and idle_ns < schedule.entry_every_ns:
+            return
+        majority_for_ns = node.clock.monotonic_ns() - self._outage_ended_ns
+        review = schedule.review(elapsed_ns, silences_from_ns=elapsed_ns - majority_for_ns)
+        if review.due:
+            self._proposed_at = node.log.last_index
+            node.writes.propose_own([turn_alarms(review.due[:TURNS_MAX], node.me.member_id)])
+        elif idle_ns >= review.entry_every_ns:
+            self._proposed_at = node.log.last_index
+            node.writes.propose_own([])
+
+    def problems(self) -> list[str]:
+        """Return a line for each alarm that misses series or readings."""
+        return (
+            list(self._node.state.alarms.pattern_warnings().values())
+            + [
+                f"alarm {name} ignores the readings of {'/'.join(series)}: they are dated more than "
+                f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes"
+                for name, series in sorted(self._node.state.alarms.ahead.items())
+            ]
+            + [
+                f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: "
+                f"there are {limits.ALARM_WATCHES_MAX} watched series, the limit; set it with a narrower pattern"
+                for name, state in sorted(self._node.state.alarms.rules.items())
+                if state.left_out is not None
+            ]
+        )
+
+    def _has_majority(self) -> bool:
+        """Return whether a majority was confirmed within an election timeout, and note when an outage ended.
+
+        A leader without a majority leads on for a while. Its proposals from that time may be committed after the
+        outage, so it must not take the time in which sensors could not write for a silence.
+
+        The same leader may have committed again after an outage before it knows that the outage is over.
+        """
+        confirmed_ns = self._node.engine.confirmed_ns()
+        if confirmed_ns is None:
+            return False
+        if self._confirmed_ns is None or confirmed_ns - self._confirmed_ns > OUTAGE_NS:
+            self._outage_ended_ns = confirmed_ns
+        self._confirmed_ns = max(confirmed_ns, self._confirmed_ns or 0)
+        timeout_ns = self._node.consensus_options.election_timeout_min_ns
+        return self._node.clock.monotonic_ns() - self._confirmed_ns <= timeout_ns

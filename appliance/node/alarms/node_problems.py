@@ -1,0 +1,196 @@
+"""Tells alarm targets of nodes that are down, full or quarantined, and when they are well again.
+
+The leader writes a node that is down or full to the log, so these messages are delivered like those of alarms. A node
+that is quarantined or has no majority cannot use the log, and sends a note by itself. Nothing is written while no
+target wants to be told. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from appliance import features
+from appliance.model import Member, MemberId
+from appliance.node.alarms.direct_notes import DirectNotes
+from appliance.node.alarms.interfaces import NoticeSender
+from appliance.node.parts import NodeParts
+from appliance.state.alarms.node_problems import DOWN, FULL, ProblemKey, report_node
+from appliance.state.alarms.texts import duration_text
+
+SECOND_NS: Final = 1_000_000_000
+LOOK_EVERY_NS: Final = SECOND_NS
+
+TELL_AFTER_NS: Final = 120 * SECOND_NS
+"""The time for which a problem must last. A node that only reboots is back by then."""
+
+ANSWERS_WITHIN_NS: Final = 10 * SECOND_NS
+"""The time in which a leader hears from each node that runs. A new leader listens for so long before it judges."""
+
+END_AFTER_NS: Final = 60 * SECOND_NS
+"""The time for which a disk must have space again, or a node must be no member. A rebuild removes one for a moment."""
+
+Change = tuple[ProblemKey, str, int]
+"""A problem that may begin or end, the text of its message, and the time for which that must be true."""
+
+
+class NodeProblems:
+    def __init__(
+        self,
+        node: NodeParts,
+        sender: NoticeSender,
+        is_leading: Callable[[], bool],
+        lack_of_space: Callable[[MemberId], str],
+    ) -> None:
+        """Watch the nodes.
+
+        is_leading: returns whether this node is certainly the leader. lack_of_space: returns why a member refuses
+        writes, or an empty text.
+        """
+        self._node = node
+        self._is_leading = is_leading
+        self._lack_of_space = lack_of_space
+        self._answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
+        self._own = DirectNotes(node, sender)
+        self._rebuilds = DirectNotes(node, sender)
+        self._looked_ns = node.clock.monotonic_ns()
+        self._leading_since_ns = self._looked_ns
+        self._majority_ns = self._looked_ns
+        self._is_outage_told = False
+        self._true_since_ns: dict[ProblemKey, int] = {}
+        self._ids: dict[str, MemberId] = {}
+        self._connected_ns: dict[str, int] = {}
+        """When each node was last connected while this one did not lead. Followers send each other nothing."""
+
+        self._rebuilt: set[str] = set()
+        self._proposed_at = 0
+
+    def cycle(self) -> None:
+        """Look for problems once a second."""
+        node = self._node
+        now_ns = node.clock.monotonic_ns()
+        if now_ns - self._looked_ns < LOOK_EVERY_NS:
+            return
+        was_paused = now_ns - self._looked_ns > self._answers_within_ns
+        self._looked_ns = now_ns
+        self._own.cycle()
+        if node.quarantine_reason:
+            return
+        self._rebuilds.cycle()
+        self._follow_members(now_ns)
+        self._check_majority(now_ns)
+        if was_paused or not (self._is_on() and node.engine.has_committed_in_term and self._is_leading()):
+            self._leading_since_ns = now_ns
+            self._true_since_ns.clear()
+        elif now_ns - self._leading_since_ns >= self._answers_within_ns:
+            self._report(now_ns)
+
+    def quarantined(self, reason: str) -> None:
+        """Tell the targets that this node has stepped aside."""
+        if self._is_on():
+            name = self._node.me.name
+            text = (
+                f"Node {name} is quarantined: {reason}. `raftberry status` on {name} says what happens next."
+            )
+            self._own.tell(text, is_problem=True)
+
+    def _is_on(self) -> bool:
+        state = self._node.state
+        return state.feature_level >= features.NODE_PROBLEMS and (
+            bool(state.alarms.node_problems)
+            or any(target.wants_node_problems for target in state.alarms.targets.values())
+        )
+
+    def _follow_members(self, now_ns: int) -> None:
+        """Note who is connected. Tell of a node that votes again under a new id, unless it was told as down."""
+        node = self._node
+        for member in node.members.values():
+            known = self._ids.get(member.name)
+            if known != member.member_id or (
+                not node.engine.is_leader and node.engine.is_connected(member.member_id)
+            ):
+                self._connected_ns[member.name] = now_ns
+            if known != member.member_id:
+                self._ids[member.name] = member.member_id
+                if known is not None and (member.name, DOWN) not in node.state.alarms.node_problems:
+                    self._rebuilt.add(member.name)
+            if member.name in self._rebuilt and member.is_voter:
+                self._rebuilt.remove(member.name)
+                if self._is_on() and node.engine.is_leader:
+                    self._rebuilds.tell(
+                        f"Node {member.name} is back, with the data of its peers.", is_problem=False
+                    )
+
+    def _check_majority(self, now_ns: int) -> None:
+        """Tell of an outage. Of the nodes that still reach each other, the first by name does."""
+        node = self._node
+        name = node.me.name
+        self._majority_ns = max(self._majority_ns, node.engine.confirmed_ns() or 0)
+        if self._is_outage_told:
+            confirmed_ns = node.engine.confirmed_ns()
+            if confirmed_ns is not None and now_ns - confirmed_ns < self._answers_within_ns:
+                self._is_outage_told = False
+                self._own.end(f"Node {name} has a majority again.")
+            return
+        if now_ns - self._majority_ns < TELL_AFTER_NS or node.engine.silence() is None or not self._is_on():
+            return
+        others = [member for member in node.members.values() if member.member_id != node.me.member_id]
+        missing = sorted(one.name for one in others if not node.engine.is_connected(one.member_id))
+        if all(one.name in missing or one.name > name for one in others):
+            self._is_outage_told = True
+            text = (
+                f"Node {name} has had no majority for {duration_text(TELL_AFTER_NS)}: it stores no readings"
+            )
+            unreached = f" Not connected: {', '.join(missing)}." if missing else ""
+            self._own.tell(f"{text} and watches no alarms.{unreached}", is_problem=True)
+
+    def _report(self, now_ns: int) -> None:
+        """Propose the changes that have been true for long enough."""
+        node = self._node
+        changes = list(self._changes(now_ns))
+        self._true_since_ns = {key: self._true_since_ns.get(key, now_ns) for key, _, _ in changes}
+        if node.writes.is_held or self._proposed_at >= node.state.position.index:
+            return
+        begun = node.state.alarms.node_problems
+        due = [
+            report_node(key, text, is_ringing=key not in begun, taker=node.me.member_id)
+            for key, text, after_ns in changes
+            if now_ns - self._true_since_ns[key] >= after_ns
+        ]
+        if due:
+            for operation in due:
+                del self._true_since_ns[
+                    operation.report_node.problem.node, operation.report_node.problem.kind
+                ]
+            self._proposed_at = node.log.last_index
+            node.writes.propose_own(due)
+
+    def _changes(self, now_ns: int) -> Iterator[Change]:
+        """Yield the problems whose state is not what the log says."""
+        node = self._node
+        begun = node.state.alarms.node_problems
+        members = {member.name: member for member in node.members.values()}
+        for key in sorted(begun):
+            if key[0] not in members:
+                yield key, f"Node {key[0]} was removed from the cluster", END_AFTER_NS
+        for name, member in sorted(members.items()):
+            heard_ns = (
+                now_ns if member.member_id == node.me.member_id else node.heard_ns.get(member.member_id)
+            )
+            if heard_ns is not None and now_ns - heard_ns <= self._answers_within_ns:
+                yield from self._changes_of_running(member)
+            elif (name, DOWN) not in begun and now_ns - max(
+                heard_ns or 0, self._connected_ns[name]
+            ) >= TELL_AFTER_NS:
+                yield (name, DOWN), f"Node {name} has not answered for {duration_text(TELL_AFTER_NS)}", 0
+
+    def _changes_of_running(self, member: Member) -> Iterator[Change]:
+        begun = self._node.state.alarms.node_problems
+        name = member.name
+        if (name, DOWN) in begun:
+            yield (name, DOWN), f"Node {name} is back", 0
+        reason = self._lack_of_space(member.member_id)
+        if reason and (name, FULL) not in begun:
+            yield (name, FULL), f"The disk of node {name} is full: {reason}", TELL_AFTER_NS
+        elif not reason and (name, FULL) in begun:
+            yield (name, FULL), f"The disk of node {name} has space again", END_AFTER_NS

@@ -1,0 +1,46 @@
+"""Time of the next message to one target. Pure: no clock, no network."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.times.retry_delay import RetryDelay
+
+SECOND_NS: Final = 1_000_000_000
+NEXT_AFTER_NS: Final = 30 * SECOND_NS
+RETRY_MIN_NS: Final = 5 * SECOND_NS
+RETRY_MAX_NS: Final = 300 * SECOND_NS
+RETRY_AFTER_MAX_NS: Final = 3_600 * SECOND_NS
+
+
+class TargetQueue:
+    """Queue of one target. One request runs at a time, and events that happen meanwhile share the next one."""
+
+    def __init__(self) -> None:
+        self.is_busy = False
+        self.failure = ""
+        """Reason why the last request failed. Empty if it succeeded."""
+
+        self._next_ns = 0
+        self._retry_delay_ns = RetryDelay(RETRY_MIN_NS, RETRY_MAX_NS)
+
+    def is_free(self, now_ns: int) -> bool:
+        return not self.is_busy and now_ns >= self._next_ns
+
+    def begin(self) -> None:
+        self.is_busy = True
+
+    def ended(self, delivery: Delivery, now_ns: int) -> None:
+        """Set the time of the next request: 30 s after a successful one, longer after each failure."""
+        self.is_busy = False
+        if delivery.verdict is Verdict.WITHHELD:
+            return
+        if delivery.verdict is Verdict.SENT:
+            self.failure = ""
+            self._next_ns = now_ns + NEXT_AFTER_NS
+            self._retry_delay_ns.reset()
+            return
+        self.failure = delivery.reason
+        asked_ns = min(delivery.retry_after_ns, RETRY_AFTER_MAX_NS)
+        self._next_ns = now_ns + max(self._retry_delay_ns.take(), asked_ns)

@@ -1,0 +1,223 @@
+"""Delivery of messages about alarms. The leader sends them, and the log records which were sent.
+
+Invariant: a message is sent only by the node that the log names as its taker, and only while that node leads and a
+majority confirmed it within an election timeout. A new leader waits before it takes over messages that another node
+may have sent a moment ago. So a message is sent twice only if its sender died, froze or was disconnected before it
+could report. Loop thread only, except `may_send`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Final
+
+from appliance.errors import NotApplied, NotFound, RateLimited
+from appliance.node.alarms.interfaces import Delivery, Message, NoticeSender, Verdict
+from appliance.node.alarms.notification_queue import SECOND_NS, TargetQueue
+from appliance.node.parts import NodeParts
+from appliance.node.writes.outcome import Outcome
+from appliance.state.alarms.operations import NoticeKey, close_notices, take_notices
+from raftberry.internal.v1 import command_pb2
+
+REPORTS_WITHIN_NS: Final = 15 * SECOND_NS
+"""Time that a new leader waits for reports of messages that another node took."""
+
+GIVE_UP_AFTER_NS: Final = 24 * 3_600 * SECOND_NS
+UNREACHED_AFTER_NS: Final = 600 * SECOND_NS
+LOOK_EVERY_NS: Final = SECOND_NS // 10
+"""Time between two passes over the open messages. A thousand of them must not slow down every cycle."""
+
+TEST_EVERY_NS: Final = 10 * SECOND_NS
+"""Time between two tests of one target, so that tests cannot flood it."""
+
+REPORT_TIMEOUT_NS: Final = 10 * SECOND_NS
+REPORT_AGAIN_NS: Final = SECOND_NS
+
+Event = command_pb2.AlarmEvent
+
+
+class NoticeDelivery:
+    def __init__(self, node: NodeParts, sender: NoticeSender) -> None:
+        self._node = node
+        self._sender = sender
+        self._queues: dict[str, TargetQueue] = {}
+        self._closing: dict[NoticeKey, bool] = {}
+        """Finished messages that the log does not record yet, and whether each was given up. They are never sent
+        again."""
+
+        self._sending: dict[str, tuple[NoticeKey, ...]] = {}
+        """Messages in the running request, by target."""
+
+        self._reporting = False
+        self._report_ns = 0
+        self._led_term = 0
+        self._led_since_ns = 0
+        self._inherited_to = 0
+        """Number of the newest event from before this node led. Another node may have sent its messages."""
+
+        self._taken_at = 0
+        self._tested_ns: dict[str, int] = {}
+        self._next_look_ns = 0
+        self.counts: Counter[str] = Counter()
+        """Number of requests by outcome: sent, failed, given_up."""
+
+    def cycle(self) -> None:
+        """Report sent messages, take over those without a sender, and send those that wait."""
+        node = self._node
+        self._note_leadership()
+        now_ns = node.clock.monotonic_ns()
+        if now_ns < self._next_look_ns or not (node.state.alarms.events.open_count or self._closing):
+            return
+        self._next_look_ns = now_ns + LOOK_EVERY_NS
+        self._report(now_ns)
+        if node.engine.has_committed_in_term and self.may_send():
+            self._go_through(now_ns)
+
+    def _go_through(self, now_ns: int) -> None:
+        """Take, send or give up each open message."""
+        node = self._node
+        mine: dict[str, list[Event]] = {}
+        to_take: list[NoticeKey] = []
+        for event, notice in node.state.alarms.events.open_notices():
+            key = event.id, notice.target
+            if key in self._closing or key in self._sending.get(notice.target, ()):
+                continue
+            if self._age_ns(event) > GIVE_UP_AFTER_NS:
+                self._closing[key] = True
+            elif notice.taker and event.id <= self._inherited_to and not self._is_settled(now_ns):
+                continue
+            elif notice.taker != node.me.member_id:
+                to_take.append(key)
+            else:
+                mine.setdefault(notice.target, []).append(event)
+        self._take(to_take)
+        for target, waiting in mine.items():
+            self._send(target, waiting, now_ns)
+
+    def problems(self) -> list[str]:
+        """Return a line for each target that has not been reached for a long time. Only the leader knows them."""
+        if not self._node.engine.is_leader:
+            return []
+        oldest_ns: dict[str, int] = {}
+        waiting: Counter[str] = Counter()
+        for event, notice in self._node.state.alarms.events.open_notices():
+            waiting[notice.target] += 1
+            oldest_ns.setdefault(notice.target, self._age_ns(event))
+        return [
+            f"{target}: not reached for {age_ns // (60 * SECOND_NS)} min ({self._queues[target].failure}); "
+            f"{waiting[target]} messages about alarms wait"
+            for target, age_ns in sorted(oldest_ns.items())
+            if age_ns >= UNREACHED_AFTER_NS and target in self._queues and self._queues[target].failure
+        ]
+
+    def _note_leadership(self) -> None:
+        engine = self._node.engine
+        if not engine.has_committed_in_term:
+            self._led_term = 0
+        elif self._led_term != engine.term:
+            self._led_term = engine.term
+            self._led_since_ns = self._node.clock.monotonic_ns()
+            self._inherited_to = self._node.state.alarms.events.last_id
+
+    def _is_settled(self, now_ns: int) -> bool:
+        return now_ns - self._led_since_ns >= REPORTS_WITHIN_NS
+
+    def may_send(self) -> bool:
+        """Return whether this node is certainly the leader. Any thread."""
+        engine = self._node.engine
+        confirmed_ns = engine.confirmed_ns()
+        timeout_ns = self._node.consensus_options.election_timeout_min_ns
+        return (
+            engine.is_leader
+            and not self._node.quarantine_reason
+            and confirmed_ns is not None
+            and self._node.clock.monotonic_ns() - confirmed_ns <= timeout_ns
+        )
+
+    def _age_ns(self, event: Event) -> int:
+        """Return the age of an event in the elapsed time of the state, which wrong clocks do not change."""
+        return max(0, self._node.state.elapsed_ns + self._node.writes.idle_ns() - event.elapsed_nano)
+
+    def _take(self, keys: list[NoticeKey]) -> None:
+        node = self._node
+        if keys and not node.writes.is_held and self._taken_at < node.state.position.index:
+            self._taken_at = node.log.last_index
+            node.writes.propose_own([take_notices(keys, node.me.member_id)])
+
+    def _send(self, target: str, waiting: list[Event], now_ns: int) -> None:
+        queue = self._queues.setdefault(target, TargetQueue())
+        if not queue.is_free(now_ns):
+            return
+        receiver = self._node.state.alarms.targets[target]
+        message = Message(receiver, tuple(waiting), tuple(map(self._age_ns, waiting)))
+        queue.begin()
+        self._sending[target] = tuple((event.id, target) for event in waiting)
+        self._sender.send(message, self.may_send, partial(self._sent, target))
+
+    def _sent(self, target: str, delivery: Delivery) -> None:
+        keys = self._sending.pop(target)
+        self._queues[target].ended(delivery, self._node.clock.monotonic_ns())
+        if delivery.verdict is Verdict.SENT:
+            self._closing.update(dict.fromkeys(keys, False))
+        if delivery.verdict is not Verdict.WITHHELD:
+            self.counts[delivery.verdict.value] += 1
+        self._node.request_wake()
+
+    def test(self, name: str, done: Callable[[Delivery], None]) -> None:
+        """Send a test message. Any node may send it. Raises NotFound, RateLimited."""
+        now_ns = self._node.clock.monotonic_ns()
+        wait_ns = self._tested_ns.get(name, now_ns - TEST_EVERY_NS) + TEST_EVERY_NS - now_ns
+        if wait_ns > 0:
+            raise RateLimited(
+                f"{name} was tested a moment ago: nothing was sent; once in {TEST_EVERY_NS // SECOND_NS} s is enough",
+                retry_ms=wait_ns // 1_000_000 + 1,
+            )
+        self.tell(name, f"This is a test from {self._node.me.name}.", done)
+        self._tested_ns = {
+            one: at_ns for one, at_ns in self._tested_ns.items() if now_ns - at_ns < TEST_EVERY_NS
+        } | {name: now_ns}
+
+    def tell(self, name: str, note: str, done: Callable[[Delivery], None]) -> None:
+        """Send a message that belongs to no alarm. Any node may send it. Raises NotFound."""
+        target = self._node.state.alarms.targets.get(name)
+        if target is None:
+            raise NotFound(f"there is no alarm target {name}; `raftberry alarm target list` shows them all")
+        self._sender.send(Message(target, note=note), lambda: True, done)
+
+    # Reports
+
+    def _report(self, now_ns: int) -> None:
+        """Write the finished messages to the log, until it records them. Another node may be the leader by now."""
+        if self._reporting or not self._closing or now_ns < self._report_ns:
+            return
+        self._forget_closed()
+        if not self._closing:
+            return
+        is_given_up = next(iter(self._closing.values()))
+        keys = [key for key, was_given_up in self._closing.items() if was_given_up is is_given_up]
+        self._reporting = True
+        self._report_ns = now_ns + REPORT_AGAIN_NS
+        try:
+            self._node.submit(
+                close_notices(keys, is_given_up=is_given_up), now_ns + REPORT_TIMEOUT_NS, self._reported
+            )
+        except NotApplied:
+            self._reporting = False
+
+    def _reported(self, outcome: Outcome) -> None:
+        """Allow the next report after any outcome. It repeats the messages that the log does not record yet."""
+        self._reporting = False
+        self._node.request_wake()
+
+    def _forget_closed(self) -> None:
+        known = self._node.state.alarms.events
+        still_open = set(_keys(known.open_notices()))
+        for key in [key for key in self._closing if key not in still_open]:
+            if self._closing.pop(key):
+                self.counts["given_up"] += 1
+
+
+def _keys(notices: Iterable[tuple[Event, Event.Notice]]) -> Iterable[NoticeKey]:
+    return ((event.id, notice.target) for event, notice in notices)

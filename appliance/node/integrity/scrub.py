@@ -1,0 +1,153 @@
+"""Regular check of everything on disk, once per scrub_interval_ns, so that damage is found early.
+
+It verifies the checksum of every record in the journal and in the store, and decodes every block to its columns.
+Damage puts the node into quarantine: it reports the place, and is rebuilt from its peers.
+
+Invariant: the pool reads one slice at a time, at scrub_bytes_per_second on average. The scrub causes no writes of its
+own. Checkpoints store its progress and the time of its last end (record `scrub` of meta, for this member only), so
+that a restart repeats at most the work since the last checkpoint. Loop thread.
+
+    meta 'scrub': format 1, >QqB member id, ended (wall ns), running; >H table; key from which to go on
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, KIB
+from appliance.model import MemberId
+from appliance.node.parts import NodeParts
+from appliance.storage.journal import Journal
+from appliance.storage.store import TABLES, Record, StoreReader
+from appliance.tsdb.query.reader import check_record
+
+SLICE_BYTES: Final = 256 * KIB
+SECOND_NS: Final = 1_000_000_000
+SCRUB_KEY: Final = b"scrub"
+_FORMAT: Final = b"\x01"
+_RECORD: Final = struct.Struct(">QqBH")
+_JOURNAL: Final = len(TABLES)
+"""Number of the journal, which is read after the store's tables."""
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """Position of the scrub.
+
+    table: index in TABLES, or _JOURNAL. key: next key, or for the journal the index before the next entry.
+    """
+
+    table: int = 0
+    key: bytes = b""
+
+
+class Scrub:
+    def __init__(self, node: NodeParts, member: MemberId, journal: Journal) -> None:
+        self._node = node
+        self._member = member
+        self._journal = journal
+        self._place: Place | None = None
+        self._due_ns = node.clock.monotonic_ns()
+        self._is_reading = False
+        self._read_bytes = 0
+        self.ended_wall_ns = 0
+        """Time when the last complete scrub ended without damage. 0 if there was none yet."""
+
+        with node.store.snapshot() as reader:
+            self._restore(reader.get("meta", SCRUB_KEY))
+
+    def percent(self, used_bytes: int) -> int:
+        """Return the approximate progress of the running scrub. 0 if none is running."""
+        if self._place is None:
+            return 0
+        return min(99, 100 * self._read_bytes // max(used_bytes, 1))
+
+    def record(self) -> Record:
+        """Return the progress of the scrub as a record for a checkpoint."""
+        place = self._place or Place()
+        figures = _RECORD.pack(self._member, self.ended_wall_ns, self._place is not None, place.table)
+        return "meta", SCRUB_KEY, _FORMAT + figures + place.key
+
+    def cycle(self) -> None:
+        options = self._node.options
+        clock = self._node.clock
+        if self._is_reading or not options.scrub_interval_ns or clock.monotonic_ns() < self._due_ns:
+            return
+        if self._place is None:
+            if not self._is_due(clock.wall_ns()):
+                return
+            self._place = Place()
+            self._read_bytes = 0
+        self._is_reading = True
+        place = self._place
+        reader = self._node.store.snapshot()
+        journal = self._journal
+        log = self._node.log
+        anchor = log.anchor.index
+        last = log.durable_index
+        self._node.workers.read(lambda: read_slice(reader, journal, place, anchor, last), self._was_read)
+
+    def _is_due(self, now_wall_ns: int) -> bool:
+        ended_ns = self.ended_wall_ns
+        if now_wall_ns < CLOCK_EARLIEST_UNIX_NANO <= ended_ns:
+            # This machine's clock is not set yet, so every start would begin another scrub.
+            return False
+        # An end in the future was noted with a wrong clock, so its real time is not known.
+        return not ended_ns or not 0 <= now_wall_ns - ended_ns < self._node.options.scrub_interval_ns
+
+    def _was_read(self, result: tuple[Place | None, int]) -> None:
+        self._place, size = result
+        self._is_reading = False
+        self._read_bytes += size
+        self._due_ns = (
+            self._node.clock.monotonic_ns() + size * SECOND_NS // self._node.options.scrub_bytes_per_second
+        )
+        if self._place is None:
+            self.ended_wall_ns = self._node.clock.wall_ns()
+            self._node.events.record(
+                "scrubbed", self._node.log.term, self._node.log.last_index, read_bytes=self._read_bytes
+            )
+
+    def _restore(self, record: bytes | None) -> None:
+        """Restore the progress. A record of another member came with a snapshot or a backup, and is ignored."""
+        if record is None or record[:1] != _FORMAT or len(record) < 1 + _RECORD.size:
+            return
+        member, ended_wall_ns, is_running, table = _RECORD.unpack_from(record, 1)
+        if member == self._member and table <= _JOURNAL:
+            self.ended_wall_ns = ended_wall_ns
+            self._place = Place(table, record[1 + _RECORD.size :]) if is_running else None
+
+
+def read_slice(
+    store: StoreReader, journal: Journal, place: Place, anchor: int, last: int
+) -> tuple[Place | None, int]:
+    """Check SLICE_BYTES from `place`. Return the next place, or None at the end, and the bytes read.
+
+    store: opened on the loop, where stores are replaced, and closed here. anchor, last: indexes of the journal, read
+    on the loop. If nothing is found before `last`, the entries were trimmed meanwhile, and the next slice starts at
+    the new anchor. Raises CorruptData.
+    """
+    size = 0
+    with store as reader:
+        if place.table < _JOURNAL:
+            for table, key, record in _records(reader, place):
+                check_record(table, key, record)
+                size += len(key) + len(record)
+                if size >= SLICE_BYTES:
+                    return Place(TABLES.index(table), key + b"\0"), size
+            return Place(_JOURNAL, b""), size
+    index = max(int.from_bytes(place.key, "big"), anchor)
+    entries = journal.read(index + 1, count_max=1_024, bytes_max=SLICE_BYTES)
+    if not entries:
+        return (None if index >= last else place), size
+    return Place(_JOURNAL, entries[-1][1].to_bytes(8, "big")), sum(len(entry[0]) for entry in entries)
+
+
+def _records(reader: StoreReader, place: Place) -> Iterator[Record]:
+    for number in range(place.table, len(TABLES)):
+        start = place.key if number == place.table else b""
+        for key, record in reader.scan(TABLES[number], start):
+            yield TABLES[number], key, record

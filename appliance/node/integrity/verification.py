@@ -1,0 +1,195 @@
+"""Check that all nodes hold the same state. Each hashes its state at the same entry and sends the others the hash.
+
+Invariant: a node enters quarantine only when a majority of the voters, not counting itself, agrees on another hash
+for an entry that it hashed too. That majority continues without it. If no majority agrees, no node enters quarantine,
+and an alarm reports the difference.
+
+One hash is computed at a time. The newest entry that was requested meanwhile waits with its state captured. A
+replayed entry is hashed too, for members that get the answer late. A new request cancels that hash, because its
+caller has probably gone. Loop thread only.
+
+While a node computes, it tells the others how far it is, in frames without a hash.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from appliance.model import MemberId, hex_id
+from appliance.node.integrity.hash_run import HashRun
+from appliance.node.parts import NodeParts
+from appliance.state import Applied
+from raftberry.internal.v1 import peer_pb2
+
+HASH_BYTES: Final = 32
+
+ROUNDS_KEPT: Final = 16
+"""Entries whose hashes are kept. A slow node may answer many seconds later."""
+
+
+PROGRESS_EVERY_NS: Final = 1_000_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class HashProgress:
+    """How far a member is with the hash that it computes now."""
+
+    readings_hashed: int = 0
+    readings_total: int = 0
+
+
+@dataclass(slots=True)
+class Round:
+    """The hashes of one entry, by member."""
+
+    hashes: dict[MemberId, bytes] = field(default_factory=dict)
+
+    def agreed(self, voters: Iterable[MemberId]) -> bytes | None:
+        """Return the hash that a majority of the voters has, or None if there is none yet."""
+        counted = list(voters)
+        found = Counter(self.hashes[member] for member in counted if member in self.hashes)
+        return next((digest for digest, count in found.items() if count > len(counted) // 2), None)
+
+    @property
+    def is_equal(self) -> bool:
+        return len(set(self.hashes.values())) <= 1
+
+
+class Verification:
+    def __init__(self, node: NodeParts) -> None:
+        self._node = node
+        self._self_id = node.me.member_id
+        self._rounds: OrderedDict[int, Round] = OrderedDict()
+        self._current: HashRun | None = None
+        self._is_computing = False
+        """True while the pool computes the current hash."""
+
+        self._waiting: HashRun | None = None
+        self._replayed_until = node.log.last_index
+        self._told_ns = node.clock.monotonic_ns()
+        self.progress: dict[MemberId, HashProgress] = {}
+        """Last report of each member that computes a hash."""
+
+        self.alarm = ""
+        """Text of the alarm that nodes differ. Empty if the last round found no difference, or there was none."""
+
+        self.listeners: list[Callable[[int], None]] = []
+        """Callbacks that get the index of a round with a new hash."""
+
+    def round(self, index: int) -> Round:
+        return self._rounds.get(index, Round())
+
+    def answered_by(self, index: int, members: Collection[MemberId]) -> int | None:
+        """Return the first round at or after `index` with a hash of each of these members.
+
+        None if there is none yet.
+        """
+        complete = (
+            at for at, found in self._rounds.items() if at >= index and found.hashes.keys() >= set(members)
+        )
+        return min(complete, default=None)
+
+    def cycle(self) -> None:
+        """Capture the next slice of each state. Captured states are hashed in the pool."""
+        for run in (self._current, self._waiting):
+            if run is not None and not run.is_captured:
+                run.capture_some()
+                self._node.request_wake()
+        run = self._current
+        if run is not None and run.is_captured and not self._is_computing:
+            self._is_computing = True
+            self._node.workers.read(run.compute, self._computed)
+        if run is not None and self._node.clock.monotonic_ns() - self._told_ns >= PROGRESS_EVERY_NS:
+            self._told_ns = self._node.clock.monotonic_ns()
+            self._tell_progress(run)
+
+    def applied(self, applied: Applied) -> None:
+        if applied.command is None or applied.has_only_writes:
+            return
+        if any(operation.HasField("verify_state") for operation in applied.command.operations):
+            self._begin(HashRun(applied.index, self._node.state, self._node.store.snapshot()))
+            self._node.request_wake()
+
+    def _begin(self, run: HashRun) -> None:
+        if self._current is None:
+            self._current = run
+            return
+        if self._current.index <= self._replayed_until:
+            self._current.abandon()
+        if self._waiting is not None:
+            self._waiting.close()
+        self._waiting = run
+
+    def _computed(self, digest: bytes | None) -> None:
+        assert self._current is not None
+        index = self._current.index
+        self._current = self._waiting
+        self._waiting = None
+        self._is_computing = False
+        self._node.request_wake()
+        if digest is not None:
+            self._hashed(index, digest)
+
+    def on_hash(self, member: MemberId, message: peer_pb2.StateHash) -> None:
+        if member not in self._node.members:
+            return
+        if len(message.hash) == HASH_BYTES:
+            self._note(message.index, member, message.hash)
+        elif not message.hash:
+            self.progress[member] = HashProgress(message.readings_hashed, message.readings_total)
+
+    def _tell_progress(self, run: HashRun) -> None:
+        told = HashProgress(run.readings_hashed, run.readings_total)
+        self.progress[self._self_id] = told
+        self._send(
+            peer_pb2.StateHash(
+                index=run.index, readings_hashed=told.readings_hashed, readings_total=told.readings_total
+            )
+        )
+
+    def _hashed(self, index: int, digest: bytes) -> None:
+        self._send(peer_pb2.StateHash(index=index, hash=digest))
+        self._note(index, self._self_id, digest)
+
+    def _send(self, message: peer_pb2.StateHash) -> None:
+        for member in sorted(self._node.members):
+            if member != self._self_id:
+                self._node.send_frame(member, lambda frame: frame.state_hash.CopyFrom(message))
+
+    def _note(self, index: int, member: MemberId, digest: bytes) -> None:
+        found = self._rounds.setdefault(index, Round())
+        found.hashes[member] = digest
+        self.progress.pop(member, None)
+        while len(self._rounds) > ROUNDS_KEPT:
+            self._rounds.popitem(last=False)
+        self._judge(index, found)
+        for listener in list(self.listeners):
+            listener(index)
+
+    def _judge(self, index: int, found: Round) -> None:
+        if index == max(self._rounds):
+            self.alarm = "" if found.is_equal else self._describe(index, found)
+        own = found.hashes.get(self._self_id)
+        members = self._node.members
+        agreed = found.agreed(member.member_id for member in members.values() if member.is_voter)
+        if own is None or agreed is None or own == agreed:
+            return
+        others = sorted(self._name(member) for member, digest in found.hashes.items() if digest == agreed)
+        self._node.quarantine(
+            f"the state of this node at index {index} differs from that of {', '.join(others)}, which are a majority: "
+            "it does not vote or serve any more; it must be rebuilt from its peers as a new member"
+        )
+
+    def _describe(self, index: int, found: Round) -> str:
+        by_hash: dict[bytes, list[str]] = {}
+        for member, digest in sorted(found.hashes.items()):
+            by_hash.setdefault(digest, []).append(self._name(member))
+        groups = " from ".join("(" + ", ".join(names) + ")" for names in by_hash.values())
+        return f"nodes hold different states at index {index}: {groups} differ; see `raftberry verify`"
+
+    def _name(self, member: MemberId) -> str:
+        known = self._node.members.get(member)
+        return hex_id(member) if known is None else known.name

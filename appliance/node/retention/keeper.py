@@ -1,0 +1,348 @@
+"""The leader's part of retention: it finds readings that are too old, or too many, and proposes to drop them.
+
+Invariant: while clocks are in doubt, no readings are dropped because of their age. One proposal is pending at a time,
+and one turn of the loop examines SERIES_AT_ONCE series. The log decides each proposal, so a new leader simply starts
+its search again. An idle cluster writes nothing, because a search that finds nothing proposes nothing.
+
+A roll-up marks some series, computes their windows in the pool from the state after the mark, and proposes the
+results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import Enum, auto
+from typing import Final
+
+from appliance.model import Verdict
+from appliance.names.roll_ups import format_width
+from appliance.node.parts import NodeParts
+from appliance.node.retention.clocks import Clocks
+from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
+from appliance.node.retention.roll_ups import RollUpJob, RollUpPhase, compute, prepare
+from appliance.node.retention.zone_rules import amended
+from appliance.node.space import Space
+from appliance.state import Applied
+from appliance.state.retention.policies import Policy, drop_readings, mark_roll_ups
+from appliance.state.retention.zones import set_zone
+from appliance.times.retry_delay import RetryDelay
+from appliance.tsdb.compaction.oldest_readings import Oldest, Survey, choose_oldest
+from appliance.tsdb.series.row import Series
+from raftberry.internal.v1 import command_pb2
+
+SERIES_AT_ONCE: Final = 200
+DROPS_PER_ENTRY: Final = 32
+"""Series per entry. A head that contains the time is decoded when the entry is applied. The other series follow in
+the next entry."""
+
+ROLL_UPS_AT_ONCE: Final = 25
+"""Series of one round of roll-ups: 4 figures of some thousand windows each."""
+
+STEPS: Final = 64
+"""Steps in which readings are dropped, per retention time. Each step rewrites one block of a series."""
+
+ROLL_UP_DELAY_NS: Final = 60_000_000_000
+"""Delay between the end of a window and its roll-up. Later readings cause the window to be computed again."""
+
+FREED_PER_STEP: Final = 0.05
+"""Part of a full store's bytes that `drop_oldest` frees in one step."""
+
+FREED_MIN: Final = FREED_PER_STEP / 10
+"""Least part that a successful round frees."""
+
+PAUSE_NS_MIN: Final = 1_000_000_000
+PAUSE_NS_MAX: Final = 600_000_000_000
+"""Longest pause after an unsuccessful round. Each pause is twice as long as the one before."""
+
+Name = tuple[str, str]
+Drop = tuple[str, str, int]
+"""Sensor, metric, and the time before which readings are dropped."""
+
+
+class FreeingPhase(Enum):
+    """Phases of a round that drops the oldest readings of a full store, in their order."""
+
+    IDLE = auto()
+    SURVEYING = auto()
+    """The series are captured, some in each cycle."""
+
+    CHOOSING = auto()
+    """The pool chooses the time before which readings are dropped."""
+
+    DROPPING = auto()
+    """The drops are proposed. The next round begins with a look at what they freed."""
+
+
+class RetentionKeeper:
+    """Search for readings to drop or to roll up. The next checkpoint removes dropped readings from the store."""
+
+    def __init__(self, node: NodeParts, clocks: Clocks, space: Space) -> None:
+        self._node = node
+        self._clocks = clocks
+        self._space = space
+        self._next_look_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
+        self._names: Iterator[Name] | None = None
+        self._zones: list[str] = []
+        """Zones that the running search has yet to compare with this machine's rules."""
+
+        self._drops: list[Drop] = []
+        """Drops because of age."""
+
+        self._oldest: list[Drop] = []
+        """Drops because the store is full."""
+
+        self._freeing = FreeingPhase.IDLE
+        self._survey: Survey | None = None
+        self._deleted_bytes = 0
+        """Bytes of whole series that the last round dropped."""
+
+        self._retry_delay_ns = RetryDelay(PAUSE_NS_MIN, PAUSE_NS_MAX)
+        self._paused_until_ns = 0
+        self._rolling: list[Name] = []
+        self._proposed_at = 0
+        self._job: RollUpJob | None = None
+        self._generation = 0
+        self.refusals = RollUpRefusals(node.clock)
+        self.doubt = ""
+        """Reason why nothing is dropped because of its age or rolled up now. Empty if it may be, or without a
+        policy."""
+
+    def cycle(self, doubt: str) -> None:
+        """Do the next step. doubt: the result of `Clocks.doubt` for the present members."""
+        node = self._node
+        self.doubt = doubt if node.state.retention.policies.policies else ""
+        if not node.engine.has_committed_in_term or node.writes.is_held:
+            self._forget()
+            return
+        if self.is_waiting:
+            return
+        if self.doubt:
+            self._drops = []
+        if len(self._drops) >= DROPS_PER_ENTRY or (self._drops and self._names is None):
+            self._drops = self._propose_drops(self._drops)
+        elif self._oldest:
+            self._oldest = self._propose_drops(self._oldest)
+        elif self._job is not None:
+            self._go_on_rolling()
+        elif self._space.wants_less() and not self._is_paused():
+            self._drop_oldest()
+        elif self._names is not None:
+            self._look_on()
+        elif node.clock.monotonic_ns() >= self._next_look_ns:
+            self._next_look_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
+            policies = node.state.retention.policies
+            if policies.policies:
+                self._zones = sorted(policies.zones.offsets)
+                self._names = self._search()
+                node.request_wake()
+            else:
+                self.refusals.clear()
+
+    def _search(self) -> Iterator[Name]:
+        self.refusals.begin_search()
+        yield from self._node.state.series_names()
+        self.refusals.end_search()
+
+    def _forget(self) -> None:
+        """Forget all work, because this node does not lead or transfers its leadership.
+
+        The new leader searches again.
+        """
+        self._names = None
+        self._job = None
+        self._rolling = []
+        self._drops = []
+        self._oldest = []
+        self._survey = None
+        if self._freeing is not FreeingPhase.DROPPING:
+            self._freeing = FreeingPhase.IDLE
+        self._proposed_at = 0
+        self._generation += 1
+        self.refusals.clear()
+
+    @property
+    def is_waiting(self) -> bool:
+        """True while the last proposal is not applied yet."""
+        return self._proposed_at > self._node.state.position.index
+
+    # by age ----------------------------------------------------------------------------------------------
+
+    def _look_on(self) -> None:
+        assert self._names is not None
+        if self.doubt:
+            self._forget()
+            return
+        now = self._node.clock.wall_ns()
+        if self._zones:
+            self._look_at_zone(self._zones.pop(), now)
+            return
+        for _ in range(SERIES_AT_ONCE):
+            name = next(self._names, None)
+            if name is None:
+                self._names = None
+                break
+            self._look_at(name, now)
+            if len(self._drops) >= DROPS_PER_ENTRY or len(self._rolling) >= ROLL_UPS_AT_ONCE:
+                break
+        if self._rolling and (self._names is None or len(self._rolling) >= ROLL_UPS_AT_ONCE):
+            names = self._rolling
+            self._rolling = []
+            self._job = RollUpJob(names, now - ROLL_UP_DELAY_NS)
+            self._propose([mark_roll_ups(names)])
+            return
+        self._node.request_wake()
+
+    def _look_at_zone(self, name: str, now: int) -> None:
+        zone = amended(self._node.state.retention.policies.zones.offsets[name], now)
+        if zone is not None:
+            self._propose([set_zone(zone, replaces=True)])
+        self._node.request_wake()
+
+    def _look_at(self, name: Name, now: int) -> None:
+        state = self._node.state
+        series = state.find_series(*name)
+        policy = state.retention.policies.find(*name)
+        if series is None or policy is None or series.integer is None:
+            return
+        width = state.retention.policies.rolled_from(name[1])[1]
+        if width is None and self._can_roll_up(series, policy, now - ROLL_UP_DELAY_NS):
+            self._rolling.append(name)
+        keep_ns = policy.keep_ns_of(width)
+        if keep_ns:
+            step_ns = max(keep_ns // STEPS, 1)
+            before = (now - keep_ns) // step_ns * step_ns
+            if series.first_time < before and (
+                width is not None or series.first_time < state.retention.droppable_before(series)
+            ):
+                self._drops.append((*name, before))
+
+    # roll-ups --------------------------------------------------------------------------------------------
+
+    def _can_roll_up(self, series: Series, policy: Policy, limit: int) -> bool:
+        """Return whether a window has ended whose roll-up is not known to be refused."""
+        is_due = False
+        retention = self._node.state.retention
+        for width, start in retention.unrolled(series, policy):
+            if start < retention.policies.zones.windows_of(width).begin_of(limit):
+                name = RollUpName(*series.names, format_width(width))
+                self.refusals.foresee(name, retention.roll_up_obstacle(series, width))
+                is_due |= not self.refusals.holds(name)
+        return is_due
+
+    def applied(self, applied: Applied) -> None:
+        """Note which of the leader's own roll-ups were refused."""
+        if applied.index != self._proposed_at or self._job is None or applied.command is None:
+            return
+        for operation, result in zip(applied.command.operations, applied.results, strict=True):
+            if operation.HasField("roll_up") and result.verdict is Verdict.REFUSED:
+                self._job.give_up(operation.roll_up)
+                if self._is_marked_still(operation.roll_up):
+                    self.refusals.add(self._job.name_of(operation.roll_up), str(result.error))
+
+    def _is_marked_still(self, rolled: command_pb2.RollUpReadings) -> bool:
+        """Return whether the mark is still valid. If not, it caused the refusal, and the next search corrects it."""
+        series = self._node.state.find_series(rolled.sensor, rolled.metric)
+        return (
+            series is not None
+            and series.roll_up is not None
+            and series.roll_up.marked_index == rolled.mark_index
+        )
+
+    def _go_on_rolling(self) -> None:
+        """Compute the roll-ups after their mark was applied, or propose the results."""
+        job = self._job
+        node = self._node
+        assert job is not None
+        if job.phase is RollUpPhase.MARKING:
+            self._compute_roll_ups(job)
+        elif job.phase is RollUpPhase.WRITING and job.results:
+            self._propose(job.take())
+        elif job.phase is RollUpPhase.WRITING:
+            self._job = None
+            self._paused_until_ns = 0  # readings that were rolled up may be dropped
+            if job.again:
+                self._rolling += job.again
+                self._names = self._names or iter(())
+            node.request_wake()
+
+    def _compute_roll_ups(self, job: RollUpJob) -> None:
+        node = self._node
+        job.phase = RollUpPhase.COMPUTING
+        generation = self._generation
+        prepared = prepare(job, node.state, node.store, self.refusals)
+
+        def done(results: list[command_pb2.Operation]) -> None:
+            if generation == self._generation:
+                job.results = results
+                job.phase = RollUpPhase.WRITING
+                node.request_wake()
+
+        node.workers.read(lambda: compute(job, prepared), done)
+
+    # by size ---------------------------------------------------------------------------------------------
+
+    def _is_paused(self) -> bool:
+        """Return whether to wait, because the last round freed nothing or almost nothing."""
+        if self._freeing is FreeingPhase.DROPPING:
+            self._freeing = FreeingPhase.IDLE
+            freed_bytes = self._space.freed_bytes + self._deleted_bytes
+            if freed_bytes < FREED_MIN * self._space.used_bytes:
+                self._pause()
+            else:
+                self._retry_delay_ns.reset()
+        return self._node.clock.monotonic_ns() < self._paused_until_ns
+
+    def _pause(self) -> None:
+        self._paused_until_ns = self._node.clock.monotonic_ns() + self._retry_delay_ns.take()
+
+    def _drop_oldest(self) -> None:
+        """Choose a time, and drop the readings of all series before it. It is chosen to free FREED_PER_STEP."""
+        if self._freeing is FreeingPhase.CHOOSING:
+            return
+        if self._survey is None:
+            self._freeing = FreeingPhase.SURVEYING
+            self._survey = self._node.state.begin_survey()
+        if not self._survey.capture_some():
+            self._node.request_wake()
+            return
+        survey = self._survey.results()
+        self._survey = None
+        self._freeing = FreeingPhase.CHOOSING
+        generation = self._generation
+
+        def chosen(oldest: Oldest) -> None:
+            if generation == self._generation:
+                self._freeing = FreeingPhase.IDLE
+                self._drop(oldest)
+
+        reader = self._node.store.snapshot()
+        now = self._node.clock.wall_ns()
+        self._node.workers.read(lambda: choose_oldest(survey, reader, share=FREED_PER_STEP, now=now), chosen)
+
+    def _drop(self, oldest: Oldest) -> None:
+        node = self._node
+        if not self._space.weigh(oldest, node.state.key_bytes):
+            self._pause()
+            return
+        self._freeing = FreeingPhase.DROPPING
+        self._oldest = oldest.drops
+        self._deleted_bytes = oldest.size_bytes
+        node.events.record(
+            "dropped_oldest", node.engine.term, node.log.last_index, before_unix_nano=oldest.before
+        )
+        self._space.dropped()
+        node.request_wake()
+
+    def _propose_drops(self, drops: list[Drop]) -> list[Drop]:
+        """Propose the drops of one entry, and return the others."""
+        self._propose([drop_readings(drops[:DROPS_PER_ENTRY])])
+        return drops[DROPS_PER_ENTRY:]
+
+    @property
+    def is_dropping(self) -> bool:
+        """True while some drops are not proposed or not applied yet."""
+        return bool(self._drops or self._oldest) or self.is_waiting
+
+    def _propose(self, operations: list[command_pb2.Operation]) -> None:
+        self._node.writes.propose_own(operations)
+        self._proposed_at = self._node.log.last_index

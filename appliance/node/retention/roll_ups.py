@@ -1,0 +1,277 @@
+"""One round of roll-ups. It turns the readings of some marked series into the operations that hold their windows.
+
+Invariant: windows are computed from one state, at or after the mark. They are written only while the mark is the last
+one of the series, because readings written since then count as new. `prepare` runs on the loop, `compute` in the
+pool.
+
+A late reading causes all later windows to be computed again, but only windows that changed are written. A window
+whose values were all corrected to NaN gets count 0 and NaN if it was written before
+(state/retention/emptied_windows.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final
+
+from appliance.limits import KIB
+from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, format_width, roll_up_metric, width_key
+from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
+from appliance.state import StateMachine
+from appliance.state.operations import encode_columns
+from appliance.state.retention.changed_windows import changed_windows, only_windows
+from appliance.state.retention.emptied_windows import Windows, emptied_windows, windows_before, with_emptied
+from appliance.state.retention.policies import RollUp
+from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
+from appliance.storage.store import Store, StoreReader
+from appliance.tsdb.encoding.chunks import TIME_MIN
+from appliance.tsdb.encoding.columns import Columns, concatenate
+from appliance.tsdb.query.aggregate import Aggregator
+from appliance.tsdb.query.engine import QUERY_CHUNK_READINGS
+from appliance.tsdb.query.iterator import read_ascending, rechunk
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.query.spec import Aggregation
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.view import SeriesView, view_series
+from raftberry.internal.v1 import command_pb2
+
+WINDOWS_READ_MAX: Final = 64_000
+"""Windows that are computed for one series and width in a round. The others follow in the next round."""
+
+WINDOWS_MAX: Final = 4_000
+"""The most computed windows that are written for one series and width in a round."""
+
+RESULT_BYTES_PER_ENTRY: Final = 128 * KIB
+"""Size of some 40,000 windows, which are decoded when the entry is applied."""
+
+_AGGREGATIONS: Final = tuple(Aggregation[figure.upper()] for figure in ROLL_UP_FIGURES)
+
+
+class RollUpPhase(Enum):
+    """Phases of a round of roll-ups, in their order."""
+
+    MARKING = auto()
+    """The mark of the series is proposed."""
+
+    COMPUTING = auto()
+    """The pool computes the windows."""
+
+    WRITING = auto()
+    """The windows are proposed, one entry after the other."""
+
+
+@dataclass(slots=True)
+class RollUpJob:
+    """Roll-ups of one round.
+
+    names: sensor and metric of each series. limit_ns: only windows that end by this time are rolled up. results: the
+    operations that are not proposed yet.
+    """
+
+    names: list[tuple[str, str]]
+    limit_ns: int
+    phase: RollUpPhase = RollUpPhase.MARKING
+    results: list[command_pb2.Operation] = field(default_factory=list)
+    again: list[tuple[str, str]] = field(default_factory=list)
+    """Series with more windows than one round computes, whose computed windows were all written."""
+    reader: StoreReader | None = None
+    """Reader for the series views of `prepare`."""
+    widths: dict[int, Width] = field(default_factory=dict)
+    """The widths of the results, by their keys."""
+
+    def name_of(self, result: command_pb2.RollUpReadings) -> RollUpName:
+        return RollUpName(result.sensor, result.metric, format_width(self.widths[result.width_nano]))
+
+    def take(self) -> list[command_pb2.Operation]:
+        """Return the results for one entry."""
+        assert self.results
+        taken = 0
+        size = 0
+        while taken < len(self.results) and (not taken or size < RESULT_BYTES_PER_ENTRY):
+            size += self.results[taken].ByteSize()
+            taken += 1
+        operations = self.results[:taken]
+        self.results = self.results[taken:]
+        return operations
+
+    def give_up(self, refused: command_pb2.RollUpReadings) -> None:
+        """Remove a refused series from `again`. Otherwise it would be refused again without end."""
+        self.again = [name for name in self.again if name != (refused.sensor, refused.metric)]
+
+
+@dataclass(slots=True)
+class Prepared:
+    """One width of one series.
+
+    written: the series of the roll-up that have windows from `start` on. ahead: the time of the first reading at or
+    after `end`, once it is found.
+    """
+
+    rolled: command_pb2.RollUpReadings
+    width: Width
+    windows: RollUpWindows
+    start: int
+    end: int
+    raw: SeriesView
+    written: dict[Aggregation, SeriesView] = field(default_factory=dict)
+    emptiable: tuple[SeriesView, SeriesView] | None = None
+    """The series and its counts, if windows may have to be emptied. A view that is read twice sorts the readings of all
+    series in memory, so these are views of their own."""
+
+    ahead: int | None = None
+
+    @property
+    def name(self) -> tuple[str, str]:
+        return self.rolled.sensor, self.rolled.metric
+
+    def end_with(self, window: int) -> None:
+        """End the round with this window. Later ones follow in the next round."""
+        self.rolled.rolled_to_unix_nano = self.windows.end_of(window)
+
+
+def prepare(job: RollUpJob, state: StateMachine, store: Store, refusals: RollUpRefusals) -> list[Prepared]:
+    """Capture the series. Those that were deleted or lost their policy meanwhile are left out."""
+    prepared: list[Prepared] = []
+    job.reader = store.snapshot()
+    for name in job.names:
+        series = state.find_series(*name)
+        policy = state.retention.policies.find(*name)
+        if series is None or policy is None:
+            continue
+        for roll_up in policy.roll_ups:
+            job.widths[width_key(roll_up.width)] = roll_up.width
+            is_refused = refusals.holds(RollUpName(*name, format_width(roll_up.width)))
+            if not is_refused and (one := _prepare(state, series, roll_up, job.limit_ns)):
+                prepared.append(one)
+    return prepared
+
+
+def _prepare(state: StateMachine, series: Series, roll_up: RollUp, limit_ns: int) -> Prepared | None:
+    """Capture one width of a series. Return None if it is not marked, or no window is due."""
+    sensor, metric = series.names
+    width = roll_up.width
+    progress = series.roll_up
+    if progress is None or (start := dict(progress.rolled_from).get(width_key(width))) is None:
+        return None
+    written = {
+        aggregation: found
+        for figure, aggregation in zip(ROLL_UP_FIGURES, _AGGREGATIONS, strict=True)
+        if (found := state.find_series(sensor, roll_up_metric(metric, width, figure)))
+    }
+    windows = state.retention.policies.zones.windows_of(width)
+    end = windows.begin_of(limit_ns)
+    if roll_up.keep_ns:
+        start = max(start, _kept_from(windows, written.get(Aggregation.COUNT), roll_up.keep_ns, end))
+    if start >= end:
+        return None
+    rolled = command_pb2.RollUpReadings(
+        sensor=sensor,
+        metric=metric,
+        width_nano=width_key(width),
+        mark_index=progress.marked_index,
+        rolled_to_unix_nano=end,
+    )
+    one = Prepared(rolled, width, windows, start, end, view_series(series))
+    one.written = {kind: view_series(found) for kind, found in written.items() if found.last_time >= start}
+    if not series.integer and Aggregation.COUNT in one.written:
+        one.emptiable = view_series(series), view_series(written[Aggregation.COUNT])
+    return one
+
+
+def _kept_from(windows: RollUpWindows, counts: Series | None, keep_ns: int, end: int) -> int:
+    """Return the window before which new ones would be dropped at once. It is the last window at the latest."""
+    dropped_before = counts.dropped_before if counts is not None else TIME_MIN
+    return windows.begin_of(min(max(end - keep_ns, first_whole(windows, dropped_before)), end - 1))
+
+
+def compute(job: RollUpJob, prepared: list[Prepared]) -> list[command_pb2.Operation]:
+    """Compute the windows, and return one operation per width and series."""
+    assert job.reader is not None
+    operations: list[command_pb2.Operation] = []
+    with job.reader as reader:
+        # Use two readers: each caches its last decoded records, and series and roll-ups are in different records.
+        raw_store = StoredReadings(reader)
+        written_store = StoredReadings(reader)
+        for one in prepared:
+            computed = _with_emptied(one, _compute_windows(one, raw_store), written_store)
+            changed = _only_changed(one, computed, written_store)
+            for figure, aggregation in zip(ROLL_UP_FIGURES, _AGGREGATIONS, strict=True):
+                if aggregation in changed:
+                    one.rolled.columns.append(_encoded(one, figure, changed[aggregation]))
+            if one.rolled.rolled_to_unix_nano < one.end:
+                if one.name not in job.again:
+                    job.again.append(one.name)
+            elif one.ahead is not None:
+                one.rolled.rolled_to_unix_nano = one.windows.begin_of(one.ahead)
+            operations.append(command_pb2.Operation(roll_up=one.rolled))
+    return operations
+
+
+def _readings(one: Prepared, store: StoredReadings) -> Iterator[Columns]:
+    """Yield the readings from `start` until `end`, and note the first later one."""
+    raw = one.raw
+    for piece in read_ascending(raw, store, first=max(one.start, raw.first_time), last=raw.last_time):
+        cut = int(piece.times.searchsorted(one.end))
+        yield Columns(piece.times[:cut], piece.values[:cut])
+        if cut < len(piece.times):
+            one.ahead = int(piece.times[cut])
+            return
+
+
+def _compute_windows(one: Prepared, store: StoredReadings) -> Windows:
+    results: list[Windows] = []
+    count = 0
+    aggregator = Aggregator(_AGGREGATIONS, one.windows.grid())
+    for result in aggregator.run(rechunk(_readings(one, store), QUERY_CHUNK_READINGS)):
+        times = result[Aggregation.COUNT].times
+        if count + len(times) >= WINDOWS_READ_MAX:
+            one.end_with(int(times[WINDOWS_READ_MAX - count - 1]))
+            results.append(windows_before(result, one.rolled.rolled_to_unix_nano))
+            break
+        results.append(result)
+        count += len(times)
+    if not results:
+        return {}
+    return {kind: concatenate([result[kind] for result in results]) for kind in _AGGREGATIONS}
+
+
+def _with_emptied(one: Prepared, computed: Windows, store: StoredReadings) -> Windows:
+    if one.emptiable is None:
+        return computed
+    end = one.rolled.rolled_to_unix_nano
+    emptied, looked_to = emptied_windows(
+        *one.emptiable,
+        store,
+        computed,
+        start=one.start,
+        end=end,
+        windows=one.windows,
+        windows_max=WINDOWS_READ_MAX,
+    )
+    if looked_to < end:
+        one.rolled.rolled_to_unix_nano = looked_to
+        computed = windows_before(computed, looked_to)
+    return with_emptied(computed, emptied, _AGGREGATIONS) if len(emptied) else computed
+
+
+def _only_changed(one: Prepared, computed: Windows, store: StoredReadings) -> Windows:
+    if not one.written and all(len(columns.times) <= WINDOWS_MAX for columns in computed.values()):
+        return computed
+    changed = changed_windows(computed, one.written, store)
+    if len(changed) > WINDOWS_MAX:
+        changed = changed[:WINDOWS_MAX]
+        one.end_with(int(changed[-1]))
+    return only_windows(computed, changed)
+
+
+def _encoded(one: Prepared, figure: str, columns: Columns) -> command_pb2.SeriesColumns:
+    sensor, metric = one.name
+    return encode_columns(
+        sensor,
+        roll_up_metric(metric, one.width, figure),
+        columns.times,
+        columns.values,
+        integer=columns.values.dtype.kind == "i",
+    )

@@ -1,0 +1,136 @@
+"""Makes the request for a message in the form that each kind of receiver expects. Pure functions."""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Final
+
+from appliance.node.alarms.interfaces import Message
+from appliance.notify.texts import text_of, title_of
+from raftberry.internal.v1 import command_pb2
+
+NTFY_BYTES_MAX: Final = 4_000
+"""The longest text for ntfy. It turns a text of more than 4,096 bytes into a file."""
+
+DISCORD_CHARACTERS_MAX: Final = 2_000
+_MARKDOWN: Final = re.compile(r"([\\`*_~|>#\[\]()<:@-])")
+_SUPPRESS_EMBEDS: Final = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Body:
+    """The body of a request. headers: those that this kind of receiver needs beside the usual ones."""
+
+    content: bytes
+    content_type: str = "application/json"
+    headers: dict[str, str] = field(default_factory=dict)
+
+
+def body_of(message: Message) -> Body:
+    return _BODIES[message.target.kind](message)
+
+
+def message_id(message: Message) -> str:
+    """Return an id made from the message's newest event. A repeated message keeps its id, and one with a newer event
+    has another.
+
+    Receivers silently replace a message that has the same id. So the id is unique across clusters too. If it is
+    empty, the message replaces none.
+    """
+    return event_id(message.events[-1]) if message.events else message.sequence
+
+
+def event_id(event: command_pb2.AlarmEvent) -> str:
+    return f"{event.id}-{event.time_unix_nano // 1_000_000_000}"
+
+
+def is_ringing(message: Message) -> bool:
+    return message.is_problem or any(event.ringing for event in message.events)
+
+
+def header_text(text: str) -> str:
+    """Return a text in the form that a header may carry: plain ASCII, or else RFC 2047."""
+    if text.isascii() and text.isprintable() and "=?" not in text:
+        return text
+    return f"=?UTF-8?B?{base64.b64encode(text.encode()).decode()}?="
+
+
+def _ntfy(message: Message) -> Body:
+    ringing = is_ringing(message)
+    text = text_of(message, fits=lambda text: len(text.encode()) <= NTFY_BYTES_MAX)
+    headers = {
+        "Title": header_text(title_of(message)),
+        "Priority": "4" if ringing else "3",
+        "Tags": "rotating_light" if ringing else "white_check_mark",
+    }
+    if name := message_id(message):
+        headers["X-Sequence-ID"] = name
+    if message.delay_s:
+        headers["X-Delay"] = f"{message.delay_s}s"
+    return Body(text.encode(), "text/plain; charset=utf-8", headers)
+
+
+def _slack(message: Message) -> Body:
+    text = f"{title_of(message)}\n{text_of(message)}"
+    for character, escaped in (("&", "&amp;"), ("<", "&lt;"), (">", "&gt;")):
+        text = text.replace(character, escaped)
+    return _json({"text": text, "mrkdwn": False})
+
+
+def _discord(message: Message) -> Body:
+    def content(text: str) -> str:
+        return _MARKDOWN.sub(r"\\\1", f"{title_of(message)}\n{text}")
+
+    text = text_of(message, fits=lambda text: len(content(text)) <= DISCORD_CHARACTERS_MAX)
+    return _json(
+        {"content": content(text), "allowed_mentions": {"parse": []}, "flags": _SUPPRESS_EMBEDS},
+    )
+
+
+def plain_json(message: Message, ringing: bool) -> Body:
+    """Return a message for programs."""
+    return _json(
+        {
+            "id": message_id(message),
+            "title": title_of(message),
+            "ringing": ringing,
+            "text": text_of(message),
+            "alarms": [event_fields(event) for event in message.events],
+        }
+    )
+
+
+def event_fields(event: command_pb2.AlarmEvent) -> dict[str, object]:
+    """Return the fields of an event for programs."""
+    fields: dict[str, object] = {
+        "id": event_id(event),
+        "alarm": event.rule.name,
+        "sensor": event.sensor,
+        "metric": event.metric,
+        "state": "ringing" if event.ringing else "over",
+    }
+    kind = event.WhichOneof("newest")
+    if kind == "integer_value":
+        fields["value"] = event.integer_value
+    elif kind == "value" and math.isfinite(event.value):
+        fields["value"] = event.value
+    moment = datetime.fromtimestamp(event.time_unix_nano // 1_000_000_000, tz=UTC)
+    return fields | {"unit": event.unit, "time": moment.strftime("%Y-%m-%dT%H:%M:%SZ")}
+
+
+def _json(content: object) -> Body:
+    return Body(json.dumps(content, ensure_ascii=False).encode())
+
+
+_BODIES: Final[dict[str, Callable[[Message], Body]]] = {
+    "ntfy": _ntfy,
+    "slack": _slack,
+    "discord": _discord,
+    "json": lambda message: plain_json(message, is_ringing(message)),
+}

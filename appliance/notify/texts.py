@@ -1,0 +1,53 @@
+"""The text of messages about alarms. Pure functions."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from appliance.node.alarms.interfaces import Message
+from appliance.state.alarms.node_problems import NODES_ALARM
+from appliance.state.alarms.texts import duration_text, sentence
+
+LINES_MAX: Final = 20
+LATE_FROM_NS: Final = 120 * 1_000_000_000
+"""The age from which an event is marked as late.
+
+A shorter delay may just be the wait for other events to share the request."""
+
+
+def title_of(message: Message) -> str:
+    """Return the name of the alarm, or the number of alarms."""
+    names = {event.rule.name for event in message.events}
+    if message.note or names == {NODES_ALARM}:
+        return "Raftberry"
+    return names.pop() if len(names) == 1 else f"{len(names)} alarms"
+
+
+def text_of(message: Message, fits: Callable[[str], bool] = lambda _: True) -> str:
+    """Return a line for each event, and how many more there are.
+
+    At most 20 lines, or fewer if the text would not fit.
+    """
+    if message.note:
+        return message.note
+    lines = lines_of(message)
+    for shown_count in range(min(len(lines), LINES_MAX), 0, -1):
+        hidden_count = len(lines) - shown_count
+        shown = lines[:shown_count] + ([f"and {hidden_count} more"] if hidden_count else [])
+        if fits("\n".join(shown)):
+            return "\n".join(shown)
+    return f"{len(lines)} alarms began or ended"
+
+
+def lines_of(message: Message) -> list[str]:
+    """Return a line for each event. If there are several alarms, each line begins with the name of its alarm."""
+    has_one_alarm = len({event.rule.name for event in message.events}) == 1
+    return [
+        ("" if has_one_alarm or event.text else f"{event.rule.name}: ") + sentence(event) + _lateness(age_ns)
+        for event, age_ns in zip(message.events, message.ages_ns, strict=True)
+    ]
+
+
+def _lateness(age_ns: int) -> str:
+    return f" ({duration_text(age_ns)} ago)" if age_ns >= LATE_FROM_NS else ""

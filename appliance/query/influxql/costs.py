@@ -1,0 +1,50 @@
+"""The limits of one request to `/query`, and what a statement needs to keep them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from appliance.limits import MIB
+from appliance.node.budget import Budget, Limit, Reservation
+from appliance.query.influxql.lexer import StatementError
+from appliance.query.interfaces import IsVisible, Node
+
+TIME_S: Final = 120
+"""Two years of a hundred sensors take a Pi less than a minute."""
+
+MEMORY_BYTES: Final = 64 * MIB
+"""The memory of all queries together, with the answers that wait for their clients. The largest statement fits."""
+
+ROWS_MAX: Final = 100_000
+VALUES_MAX: Final = 1_000_000
+"""The most values of one statement's answer: rows times columns."""
+
+STEPS: Final = Limit(
+    20_000_000,
+    "the request computes more than 20000000 values; take wider windows, a shorter time or fewer statements",
+)
+"""A step makes one value, or does one calculation with it."""
+
+ANSWER_BYTES: Final = Limit(
+    32 * MIB, "the answer has more than 32 MiB; take wider windows, a shorter time or fewer statements"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """The surroundings of one statement."""
+
+    node: Node
+    is_visible: IsVisible | None
+    budget: Budget
+    memory: Reservation
+    """It is given back when the statement's answer is encoded."""
+
+
+def check_size(row_count: int, column_count: int) -> None:
+    """Raise StatementError if a statement's answer is too large."""
+    if row_count > ROWS_MAX or row_count * column_count > VALUES_MAX:
+        raise StatementError(
+            f"the answer has more than {ROWS_MAX} rows or {VALUES_MAX} values; take wider windows or a shorter time"
+        )

@@ -1,0 +1,171 @@
+"""The endpoint `/query`: statements of InfluxQL from programs that were made for InfluxDB. Loop thread only.
+
+Invariant: only CREATE DATABASE and SHOW DATABASES are answered without a token. They show nothing that is stored, and
+take no turn. A query has its turn while it computes, and not while its answer waits for the client.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Mapping
+from typing import Final
+from urllib.parse import parse_qsl
+
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.types import Receive, Scope, Send
+
+from appliance.errors import NotApplied, Overloaded, PermissionDenied, Unauthenticated
+from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
+from appliance.query.influxql import costs
+from appliance.query.influxql.lexer import StatementError
+from appliance.query.influxql.parser import parse_query
+from appliance.query.influxql.select import answer
+from appliance.query.influxql.statements import CreateDatabase, ShowDatabases, Statement
+from appliance.query.interfaces import Access, Node
+
+QUERIES_AT_ONCE: Final = 2
+WAIT_S: Final = 10
+"""The time that a query waits for its turn, and that its body may take."""
+
+SEND_S: Final = 60
+"""The time that a client may take to accept its answer."""
+
+FORM_BYTES_MAX: Final = 64 << 10
+
+SHORT_QUERY_CHARACTERS_MAX: Final = 500
+"""A query of this length is parsed at once, in less than a millisecond. A longer one needs a token and a turn first."""
+
+DATABASE_CHARACTERS_MAX: Final = 1_000
+"""SHOW DATABASES repeats the name, also for a client without a token."""
+
+log = logging.getLogger(__name__)
+
+
+class Queries:
+    """Answers queries, a few at once."""
+
+    def __init__(
+        self,
+        node: Node,
+        access: Access,
+        authorization_of: Callable[[Request], str | None],
+        headers: Mapping[str, str],
+        *,
+        wall_ns: Callable[[], int] = time.time_ns,
+    ) -> None:
+        """Create the endpoint. `authorization_of` finds a request's token. `headers` are added to every answer."""
+        self._node = node
+        self._access = access
+        self._authorization_of = authorization_of
+        self._headers = headers
+        self._wall_ns = wall_ns
+        self._turns = asyncio.Semaphore(QUERIES_AT_ONCE)
+        self._memory = MemoryPool(costs.MEMORY_BYTES, "queries")
+
+    async def respond(self, request: Request) -> Response:
+        """Answer one request."""
+        try:
+            return await self._answer(request)
+        except StatementError as error:
+            return self._refusal(400, f"error parsing query: {error}")
+        except OverBudget as error:
+            return self._refusal(400, error.message)
+        except RequestEnded:
+            raise ClientDisconnect from None
+        except PermissionDenied as error:
+            return self._refusal(403, error.message)
+        except Unauthenticated as error:
+            # A node that was away, or stands by, may not know the present tokens.
+            return self._refusal(401 if self._node.is_serving() else 503, error.message)
+        except NotApplied as error:
+            return self._refusal(503, error.message)
+
+    async def _answer(self, request: Request) -> Response:
+        fields = dict(request.query_params)
+        if request.method == "POST":
+            fields |= await _form(request)
+        query = fields.get("q", "")
+        if not query.strip():
+            return self._refusal(400, 'missing required parameter "q"')
+        budget = Budget(memory=self._memory, time_s=costs.TIME_S)
+        try:
+            pieces = await budget.run(self._results(request, query, fields, budget), request.receive)
+        except BaseException:
+            budget.close()
+            raise
+        return _Answer(pieces, self._headers, budget)
+
+    async def _results(
+        self, request: Request, query: str, fields: Mapping[str, str], budget: Budget
+    ) -> list[bytearray]:
+        now_ns = self._wall_ns()
+        statements: list[Statement] = []
+        if len(query) <= SHORT_QUERY_CHARACTERS_MAX:
+            statements = parse_query(query, now_ns)
+            is_public = all(isinstance(each, CreateDatabase | ShowDatabases) for each in statements)
+            if is_public and len(fields.get("db", "")) <= DATABASE_CHARACTERS_MAX:
+                return await answer(self._node, None, budget, statements, fields, now_ns)
+        is_visible = self._access.authorize(self._authorization_of(request)).check_read("*", "*")
+        await self._take_turn()
+        try:
+            statements = statements or await budget.in_thread(lambda: parse_query(query, now_ns))
+            return await answer(self._node, is_visible, budget, statements, fields, now_ns)
+        finally:
+            self._turns.release()
+
+    async def _take_turn(self) -> None:
+        try:
+            async with asyncio.timeout(WAIT_S):
+                await self._turns.acquire()
+        except TimeoutError as error:
+            raise Overloaded(
+                f"{QUERIES_AT_ONCE} queries run on this node already; ask again, or another node"
+            ) from error
+
+    def _refusal(self, status: int, error: str) -> Response:
+        return JSONResponse({"error": error}, status, dict(self._headers))
+
+
+class _Answer(StreamingResponse):
+    """An answer that ends its request's budget when it is sent."""
+
+    def __init__(self, pieces: list[bytearray], headers: Mapping[str, str], budget: Budget) -> None:
+        super().__init__(_taken(pieces, budget), headers=dict(headers), media_type="application/json")
+        self._budget = budget
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        try:
+            async with asyncio.timeout(SEND_S):
+                await super().__call__(scope, receive, send)
+        except TimeoutError:
+            # Logging is enough: the server closes the connection of an incomplete answer.
+            log.warning("a client did not accept its answer within %d s", SEND_S)
+        finally:
+            self._budget.close()
+
+
+async def _taken(pieces: list[bytearray], budget: Budget) -> AsyncIterator[bytes]:
+    """Yield the pieces, one in a turn of the loop, and give back the memory of each."""
+    pieces.reverse()
+    while pieces:
+        budget.reserve(-len(pieces[-1]))
+        yield bytes(pieces.pop())
+        if pieces:
+            await asyncio.sleep(0)
+
+
+async def _form(request: Request) -> dict[str, str]:
+    """Return the fields of an application/x-www-form-urlencoded body. Raises StatementError if it is too large."""
+    body = bytearray()
+    try:
+        async with asyncio.timeout(WAIT_S):
+            async for part in request.stream():
+                body += part
+                if len(body) > FORM_BYTES_MAX:
+                    raise StatementError(f"the form has more than {FORM_BYTES_MAX} bytes")
+    except TimeoutError as error:
+        raise StatementError(f"the form did not arrive within {WAIT_S} s") from error
+    return dict(parse_qsl(body.decode("utf-8", "replace")))

@@ -1,0 +1,179 @@
+"""The words of InfluxQL: names, texts, numbers, durations, signs and regular expressions.
+
+Invariant: reading takes time in proportion to the text. Only patterns of this module are matched here.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from enum import Enum
+from math import isfinite
+from typing import Final
+
+from appliance.query.influxql.statements import LATEST_NS, Pattern
+
+
+class StatementError(ValueError):
+    """A query that is not understood. The text says where, and what is understood there."""
+
+
+class Kind(Enum):
+    """The kinds of tokens. A word is a keyword or a name without quotes."""
+
+    WORD = "word"
+    NAME = "name"
+    TEXT = "text"
+    NUMBER = "number"
+    DURATION = "duration"
+    SIGN = "sign"
+    END = "end"
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """One token: its text without quotes, and its characters in the query."""
+
+    kind: Kind
+    text: str
+    start: int
+    end: int
+
+
+_BLANK: Final = re.compile(r"[ \t\r\n]*")
+_TOKEN: Final = re.compile(
+    r"""(?P<word>[A-Za-z_][A-Za-z0-9_]*)
+    |"(?P<name>(?:[^"\\\n]|\\[^\n])*)"
+    |'(?P<text>(?:[^'\\\n]|\\[^\n])*)'
+    |(?P<duration>[0-9]+[A-Za-zµ][A-Za-zµ0-9]*)
+    |(?P<number>[0-9]+(?:\.[0-9]*)?|\.[0-9]+)
+    |(?P<sign>=~|!~|!=|<>|<=|>=|::|--|/\*|[-+*/=<>(),.;])""",
+    re.VERBOSE,
+)
+_PATTERN: Final = re.compile(r"/((?:[^/\\\n]|\\/|\\(?!/))*)/")
+"""A regular expression. As in InfluxDB, a slash after a backslash never ends it."""
+
+_ESCAPE: Final = re.compile(r"\\(.)")
+_ESCAPED: Final = {"n": "\n", "\\": "\\", "'": "'", '"': '"'}
+_DURATION_PART: Final = re.compile(r"([0-9]+)(ns|ms|[uµsmhdw])")
+_DURATION: Final = re.compile(r"(?:[0-9]+(?:ns|ms|[uµsmhdw]))+")
+UNITS_NS: Final = {
+    "ns": 1,
+    "u": 1_000,
+    "µ": 1_000,
+    "ms": 1_000_000,
+    "s": 1_000_000_000,
+    "m": 60_000_000_000,
+    "h": 3_600_000_000_000,
+    "d": 86_400_000_000_000,
+    "w": 604_800_000_000_000,
+}
+_DIGITS_MAX: Final = 19
+"""The digits of the largest integer. Python refuses to read numbers of many thousands."""
+
+
+class Tokens:
+    """A query, read token by token."""
+
+    def __init__(self, query: str) -> None:
+        self._query = query
+        self.next = self._read(0)
+
+    def take(self) -> Token:
+        """Return the next token and go on to the one after it."""
+        token = self.next
+        self.next = self._read(token.end)
+        return token
+
+    def take_word(self, *words: str) -> bool:
+        """Take the next token if it is one of the keywords, in upper or lower case."""
+        is_there = self.next.kind is Kind.WORD and self.next.text.upper() in words
+        if is_there:
+            self.take()
+        return is_there
+
+    def take_sign(self, sign: str) -> bool:
+        """Take the next token if it is the sign."""
+        is_there = self.next.kind is Kind.SIGN and self.next.text == sign
+        if is_there:
+            self.take()
+        return is_there
+
+    def take_pattern(self) -> Pattern | None:
+        """Return the regular expression that begins here and go on; None: none begins here."""
+        if self.next.kind is not Kind.SIGN or self.next.text not in {"/", "/*"}:
+            return None
+        match = _PATTERN.match(self._query, self.next.start)
+        if match is None:
+            raise StatementError(f"the regular expression at character {self.next.start + 1} has no end")
+        self.next = self._read(match.end())
+        return Pattern(match[1].replace("\\/", "/"))
+
+    def refusal(self, understood: str, token: Token | None = None) -> StatementError:
+        """Return the error for a token, by default the next: where it is, and what is understood there."""
+        token = token or self.next
+        if token.kind is Kind.END:
+            return StatementError(f"the query ends where there should be {understood}")
+        found = self._query[token.start : token.end][:40]
+        return StatementError(f"{found} at character {token.start + 1}: understood here is {understood}")
+
+    def _read(self, position: int) -> Token:
+        """Return the token at a position, after blanks."""
+        blank = _BLANK.match(self._query, position)
+        assert blank is not None
+        start = blank.end()
+        if start == len(self._query):
+            return Token(Kind.END, "", start, start)
+        match = _TOKEN.match(self._query, start)
+        if match is None:
+            found = self._query[start]
+            if found in "'\"":
+                raise StatementError(f"the text at character {start + 1} has no closing {found}")
+            raise StatementError(
+                f"{found} at character {start + 1}: names with such characters need double quotes"
+            )
+        assert match.lastgroup is not None
+        kind = Kind(match.lastgroup)
+        text = match[match.lastgroup]
+        if kind in {Kind.NAME, Kind.TEXT}:
+            text = _ESCAPE.sub(lambda escape: _unescaped(escape, start), text)
+        return Token(kind, text, start, match.end())
+
+
+def duration_ns(text: str) -> int:
+    """Return the nanoseconds of a duration such as `1h30m`."""
+    if _DURATION.fullmatch(text) is None:
+        raise StatementError(
+            f"{text[:40]} is no duration: understood are 10s, 1h30m and the units ns u ms s m h d w"
+        )
+    parts = _DURATION_PART.findall(text)
+    total = sum(integer(amount) * UNITS_NS[unit] for amount, unit in parts)
+    if total > LATEST_NS:
+        raise StatementError(f"{text[:40]} is longer than 292 years")
+    return total
+
+
+def number(text: str) -> int | float:
+    """Return the value of a number without a sign."""
+    if "." not in text:
+        return integer(text)
+    value = float(text)
+    if not isfinite(value):
+        raise StatementError(f"{text[:40]} is too large")
+    return value
+
+
+def integer(text: str) -> int:
+    """Return the value of digits, at most 63 bits."""
+    digits = text.lstrip("0")
+    if len(digits) > _DIGITS_MAX or int(digits or "0") > LATEST_NS:
+        raise StatementError(f"{text[:40]} is too large")
+    return int(digits or "0")
+
+
+def _unescaped(escape: re.Match[str], start: int) -> str:
+    """Return the character that an escape stands for."""
+    character = _ESCAPED.get(escape[1])
+    if character is None:
+        raise StatementError(f"{escape[0]} in the text at character {start + 1}: write \\\\ for a backslash")
+    return character

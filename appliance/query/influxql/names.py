@@ -1,0 +1,46 @@
+"""Names in a query: of measurements, fields and tags."""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+from appliance.query.influxql.lexer import Kind, Tokens, integer
+from appliance.query.influxql.statements import Pattern
+
+NAME_SYNTAX: Final = "name, in double quotes if it has other characters than letters, digits and _"
+
+_RESERVED: Final = frozenset(
+    {"AND", "AS", "ASC", "BY", "DESC", "FROM", "GROUP", "IN", "LIMIT", "ON", "OR", "ORDER"}
+    | {"SELECT", "SHOW", "SLIMIT", "WHERE", "WITH"}
+)
+"""The keywords that end the preceding clause. They need quotes to be used as names."""
+
+
+def take_name(tokens: Tokens, understood: str, role: Literal["tag", "field", ""] = "") -> str:
+    """Return a name and go on. Its role may follow it, as in `host::tag`; another role is refused."""
+    token = tokens.next
+    if token.kind is not Kind.NAME and (token.kind is not Kind.WORD or token.text.upper() in _RESERVED):
+        raise tokens.refusal(understood)
+    tokens.take()
+    if role and tokens.take_sign("::") and not tokens.take_word(role.upper()):
+        raise tokens.refusal(f"{role}, as this is the place of a {role}")
+    return token.text
+
+
+def take_measurement(tokens: Tokens) -> str | Pattern:
+    """Return a measurement's name or pattern. A database and a retention policy before it mean nothing here."""
+    understood = f"a measurement's {NAME_SYNTAX}, or a regular expression between slashes"
+    measurement = tokens.take_pattern() or take_name(tokens, understood)
+    while isinstance(measurement, str) and tokens.take_sign("."):
+        tokens.take_sign(".")
+        measurement = tokens.take_pattern() or take_name(tokens, understood)
+    return measurement
+
+
+def take_count(tokens: Tokens, keyword: str) -> int | None:
+    """Return the number after a keyword such as LIMIT; None: no keyword, or 0, which means no limit."""
+    if not tokens.take_word(keyword):
+        return None
+    if tokens.next.kind is not Kind.NUMBER or not tokens.next.text.isdecimal():
+        raise tokens.refusal("a whole number")
+    return integer(tokens.take().text) or None

@@ -1,0 +1,159 @@
+"""Statements of InfluxQL as the parser understands them."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from appliance.query.functions import Aggregate, Calculation, Fill, Transform
+
+Operator = Literal["=", "!=", "=~", "!~"]
+
+EARLIEST_NS: Final = -(1 << 63)
+LATEST_NS: Final = (1 << 63) - 1
+
+
+@dataclass(frozen=True, slots=True)
+class Pattern:
+    """A regular expression of the user, as text. Never for Python's `re`: its time may be exponential."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class TagCondition:
+    """A comparison of one tag. The value is a pattern for `=~` and `!~`."""
+
+    tag: str
+    operator: Operator
+    value: str | Pattern
+
+
+@dataclass(frozen=True, slots=True)
+class AllOf:
+    """Conditions joined by AND."""
+
+    conditions: tuple[Condition, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AnyOf:
+    """Conditions joined by OR."""
+
+    conditions: tuple[Condition, ...]
+
+
+Condition = TagCondition | AllOf | AnyOf
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """One column of SELECT: a field with its aggregate, transformation and arithmetic, applied in that order."""
+
+    field: str
+    aggregate: Aggregate | None = None
+    transform: Transform | None = None
+    unit_ns: int | None = None
+    """The time to which a derivative refers. None: the width of GROUP BY time, or a second without it."""
+    calculations: tuple[Calculation, ...] = ()
+    alias: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Select:
+    """SELECT: readings, or aggregates of them.
+
+    Times are half-open. InfluxDB ends an open range at the present if there is GROUP BY time.
+    """
+
+    items: tuple[Item, ...]
+    measurement: str | Pattern
+    condition: Condition | None = None
+    start_ns: int = EARLIEST_NS
+    end_ns: int = LATEST_NS
+    window_ns: int | None = None
+    group_tags: tuple[str, ...] = ()
+    groups_by_every_tag: bool = False
+    fill: Fill | int | float = "null"
+    newest_first: bool = False
+    row_limit: int | None = None
+    series_limit: int | None = None
+    timezone: str = "UTC"
+
+    def column_names(self) -> list[str]:
+        """Return the names of the items' columns. Like InfluxDB, number those that would come twice."""
+        taken = {item.alias: 1 for item in self.items if item.alias is not None}
+        names = []
+        for item in self.items:
+            name = item.alias or item.transform or item.aggregate or item.field
+            if item.alias is None:
+                base = name
+                while name in taken:
+                    name = f"{base}_{taken[base]}"
+                    taken[base] += 1
+                taken[name] = 1
+            names.append(name)
+        return names
+
+
+@dataclass(frozen=True, slots=True)
+class ShowDatabases:
+    """SHOW DATABASES."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShowRetentionPolicies:
+    """SHOW RETENTION POLICIES."""
+
+
+@dataclass(frozen=True, slots=True)
+class CreateDatabase:
+    """CREATE DATABASE. Programs send it before they write."""
+
+
+@dataclass(frozen=True, slots=True)
+class ShowMeasurements:
+    """SHOW MEASUREMENTS. Without `measurement`: all of them."""
+
+    measurement: str | Pattern | None = None
+    condition: Condition | None = None
+    limit: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ShowFieldKeys:
+    """SHOW FIELD KEYS, of one measurement or of all."""
+
+    measurement: str | Pattern | None = None
+    limit: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ShowTagKeys:
+    """SHOW TAG KEYS, of one measurement or of all."""
+
+    measurement: str | Pattern | None = None
+    condition: Condition | None = None
+    limit: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class KeyChoice:
+    """The tags for SHOW TAG VALUES: those in a list of names, those not in it, or those that match a pattern."""
+
+    operator: Operator
+    keys: tuple[str, ...] | Pattern
+
+
+@dataclass(frozen=True, slots=True)
+class ShowTagValues:
+    """SHOW TAG VALUES of the tags chosen, of one measurement or of all."""
+
+    key: KeyChoice
+    measurement: str | Pattern | None = None
+    condition: Condition | None = None
+    limit: int | None = None
+
+
+Show = ShowDatabases | ShowRetentionPolicies | ShowMeasurements | ShowFieldKeys | ShowTagKeys | ShowTagValues
+Statement = Select | Show | CreateDatabase

@@ -1,0 +1,1 @@
+"""Alarms in the replicated state: rules, targets, instances and events."""

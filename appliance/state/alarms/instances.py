@@ -1,0 +1,181 @@
+"""One series or sensor that an alarm rule watches, with the state of its alarm.
+
+All times are the state's elapsed time. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.state.alarms.rules import END_AFTER_MIN_NS, Rule
+from raftberry.internal.v1 import command_pb2
+
+NEVER: Final = (1 << 63) - 1
+UNTIL_OVER: Final = NEVER
+"""The value of muted_until_ns for a watch that is muted until its alarm is over."""
+
+ENTRY_EVERY_MIN_NS: Final = 5 * 1_000_000_000
+
+WatchKey = tuple[str, str, str]
+"""Names of the rule, the sensor and the metric. The metric of a silence is empty."""
+
+
+class Now(NamedTuple):
+    """The time of an entry: the state's elapsed time, and the time of the leader's clock."""
+
+    elapsed_ns: int
+    unix_ns: int
+
+
+@dataclass(slots=True)
+class AlarmState:
+    """A rule with the state that all of its watches share. left_out: see AlarmRecord."""
+
+    rule: Rule
+    muted_until_ns: int = 0
+    left_out: tuple[str, str] | None = None
+
+
+class Watch:
+    """The state of one watched series or sensor.
+
+    `is_bad` says whether the newest value is bad, and `since_ns` when that last changed. For a silence, `is_bad`
+    means that the alarm rang and no reading has come since, and `since_ns` is the time of the last reading.
+    `is_told` says whether a message announced the alarm. `place` is its place in AlarmBounds, once it has one.
+
+    `silent_before_ns` is how long a sensor had been silent when its alarm was set: NEVER if it had no reading, and 0
+    once a reading has come.
+    """
+
+    __slots__ = (
+        "is_bad", "is_ringing", "is_told", "key", "muted_until_ns", "place", "rule", "silent_before_ns", "since",
+    )  # fmt: skip
+
+    def __init__(self, rule: Rule, sensor: str, metric: str, now: Now) -> None:
+        self.rule = rule
+        self.key: WatchKey = (rule.name, sensor, "" if rule.is_silence else metric)
+        self.is_bad = False
+        self.since: NDArray[np.object_] = np.array(now, object)
+        """The two times of a Now. While the watch has a place, this is a view of its row in AlarmBounds."""
+
+        self.is_ringing = False
+        self.is_told = False
+        self.muted_until_ns = 0
+        self.silent_before_ns = 0
+        self.place = -1
+
+    def set_bad(self, is_bad: bool, now: Now) -> None:
+        self.is_bad = is_bad
+        self.since[0] = now.elapsed_ns
+        self.since[1] = now.unix_ns
+
+    @property
+    def since_ns(self) -> int:
+        return int(self.since[0])
+
+    @property
+    def since_unix_ns(self) -> int:
+        return int(self.since[1])
+
+    @property
+    def is_never_heard(self) -> bool:
+        return self.silent_before_ns == NEVER
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether the alarm still rings, although the value is good again or the sensor has sent."""
+        return self.is_ringing and not self.is_bad
+
+    @property
+    def shown_since_unix_ns(self) -> int:
+        """The time of `since`, or that of the last reading of a sensor that was silent before its alarm was set."""
+        return self.since_unix_ns - (0 if self.is_never_heard else self.silent_before_ns)
+
+    def is_muted(self, elapsed_ns: int) -> bool:
+        return elapsed_ns < self.muted_until_ns
+
+    def state(self, elapsed_ns: int) -> str:
+        """Return quiet, running (bad, but not for long enough), ringing or muted."""
+        if self.is_ringing:
+            return "muted" if self.is_muted(elapsed_ns) else "ringing"
+        return "running" if self.is_bad else "quiet"
+
+    @property
+    def is_plain_silence(self) -> bool:
+        """Whether the watch only waits for readings, as most silences do all the time."""
+        return self.rule.is_silence and not self.is_ringing
+
+    @property
+    def turns_at_ns(self) -> int:
+        """When the alarm begins, ends, or is reported again after a mute, if no reading comes before.
+
+        It may be NEVER.
+        """
+        rule = self.rule
+        if self.is_ringing and self.is_bad:
+            return self.muted_until_ns or NEVER
+        if self.is_ringing:
+            return self.since_ns + (0 if rule.is_silence else max(rule.for_ns, END_AFTER_MIN_NS))
+        if self.is_bad or rule.is_silence:
+            return self.since_ns + rule.for_ns
+        return NEVER
+
+    @property
+    def entry_every_ns(self) -> int:
+        """How often time must be written to the log while this watch's time runs.
+
+        A restart of all nodes loses the time that was not written. A mute may last longer because of that, and causes
+        no entries.
+        """
+        if self.is_ringing and self.is_bad:
+            return NEVER
+        span_ns = max(self.rule.for_ns, END_AFTER_MIN_NS) if self.is_ringing else self.rule.for_ns
+        return max(span_ns // 10, ENTRY_EVERY_MIN_NS)
+
+    def turn(self) -> command_pb2.TurnAlarms.Turn:
+        """Return the change of this alarm's state that is due."""
+        alarm, sensor, metric = self.key
+        return command_pb2.TurnAlarms.Turn(
+            alarm=alarm,
+            sensor=sensor,
+            metric=metric,
+            since_nano=self.since_ns,
+            ringing=self.is_bad or not self.is_ringing,
+        )
+
+
+def watch_record_key(key: WatchKey) -> bytes:
+    """Return a digest of the names, because three names can be longer than a key of the store."""
+    return sha256("\0".join(key).encode()).digest()[:16]
+
+
+def watch_record(watch: Watch) -> bytes:
+    alarm, sensor, metric = watch.key
+    return command_pb2.WatchRecord(
+        alarm=alarm,
+        sensor=sensor,
+        metric=metric,
+        bad=watch.is_bad,
+        since_nano=watch.since_ns,
+        since_unix_nano=watch.since_unix_ns,
+        ringing=watch.is_ringing,
+        told=watch.is_told,
+        muted_until_nano=watch.muted_until_ns,
+        silent_before_nano=0 if watch.is_never_heard else watch.silent_before_ns,
+        never_heard=watch.is_never_heard,
+    ).SerializeToString(deterministic=True)
+
+
+def load_watch(rule: Rule, record: command_pb2.WatchRecord) -> Watch:
+    watch = Watch(rule, record.sensor, record.metric, Now(record.since_nano, record.since_unix_nano))
+    watch.is_bad = record.bad
+    watch.is_ringing = record.ringing
+    watch.is_told = record.told
+    watch.muted_until_ns = record.muted_until_nano
+    watch.silent_before_ns = NEVER if record.never_heard else record.silent_before_nano
+    return watch

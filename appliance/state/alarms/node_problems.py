@@ -1,0 +1,49 @@
+"""Problems of nodes that alarm targets were told of: a node that is down, and a full disk.
+
+The leader finds them (node/alarms/node_problems.py). The state remembers which have begun, so that each is told once
+and its end is told too, whichever node leads by then. Pure functions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from appliance.state.alarms.instances import Now
+from appliance.state.alarms.rules import Target
+from raftberry.internal.v1 import command_pb2
+
+NODES_ALARM: Final = "[nodes]"
+"""The name of the alarm in events about nodes. No rule can have it, because names hold no `[`."""
+
+DOWN: Final = "down"
+FULL: Final = "full"
+
+ProblemKey = tuple[str, str]
+"""The name of the node, and the kind of its problem."""
+
+
+def report_node(key: ProblemKey, text: str, *, is_ringing: bool, taker: int) -> command_pb2.Operation:
+    """Return an operation that begins or ends a problem. taker: the member that sends the messages."""
+    problem = command_pb2.NodeProblem(node=key[0], kind=key[1])
+    report = command_pb2.ReportNode(problem=problem, ringing=is_ringing, text=text, taker=taker)
+    return command_pb2.Operation(report_node=report)
+
+
+def problem_event(
+    report: command_pb2.ReportNode, targets: Mapping[str, Target], now: Now
+) -> command_pb2.AlarmEvent:
+    """Return the event of a report, with a message to each target that wants it."""
+    event = command_pb2.AlarmEvent(
+        rule=command_pb2.AlarmRule(name=NODES_ALARM),
+        sensor=report.problem.node,
+        metric=report.problem.kind,
+        ringing=report.ringing,
+        text=report.text,
+        time_unix_nano=now.unix_ns,
+        elapsed_nano=now.elapsed_ns,
+    )
+    for name, target in sorted(targets.items()):
+        if target.wants_node_problems:
+            event.notices.add(target=name, taker=report.taker)
+    return event

@@ -1,0 +1,59 @@
+"""Constructors of operations on alarms, one function for each kind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from appliance.state.alarms.instances import Watch
+from appliance.state.alarms.rules import Rule, Target, rule_message, target_message
+from raftberry.internal.v1 import command_pb2
+
+NoticeKey = tuple[int, str]
+"""One message: the number of its event and the name of its target."""
+
+
+def set_alarm(rule: Rule) -> command_pb2.Operation:
+    return command_pb2.Operation(set_alarm=command_pb2.SetAlarm(rule=rule_message(rule)))
+
+
+def delete_alarm(name: str) -> command_pb2.Operation:
+    return command_pb2.Operation(delete_alarm=command_pb2.DeleteAlarm(name=name))
+
+
+def set_alarm_target(target: Target) -> command_pb2.Operation:
+    return command_pb2.Operation(set_alarm_target=command_pb2.SetAlarmTarget(target=target_message(target)))
+
+
+def delete_alarm_target(name: str) -> command_pb2.Operation:
+    return command_pb2.Operation(delete_alarm_target=command_pb2.DeleteAlarmTarget(name=name))
+
+
+def mute_alarm(
+    alarm: str, *, sensor: str = "", metric: str = "", for_ns: int = 0, unmute: bool = False
+) -> command_pb2.Operation:
+    """Return an operation that mutes an alarm or one of its series. A `for_ns` of 0 mutes until it is over."""
+    return command_pb2.Operation(
+        mute_alarm=command_pb2.MuteAlarm(
+            alarm=alarm, sensor=sensor, metric=metric, for_nano=for_ns, unmute=unmute
+        )
+    )
+
+
+def turn_alarms(due: Iterable[Watch], taker: int) -> command_pb2.Operation:
+    """Return an operation that begins or ends alarms. taker: the member that sends the messages."""
+    turns = [watch.turn() for watch in due]
+    return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(turns=turns, taker=taker))
+
+
+def take_notices(notices: Iterable[NoticeKey], taker: int) -> command_pb2.Operation:
+    return command_pb2.Operation(take_notices=command_pb2.TakeNotices(notices=_names(notices), taker=taker))
+
+
+def close_notices(notices: Iterable[NoticeKey], *, is_given_up: bool = False) -> command_pb2.Operation:
+    return command_pb2.Operation(
+        close_notices=command_pb2.CloseNotices(notices=_names(notices), given_up=is_given_up)
+    )
+
+
+def _names(notices: Iterable[NoticeKey]) -> list[command_pb2.NoticeName]:
+    return [command_pb2.NoticeName(event=event, target=target) for event, target in notices]

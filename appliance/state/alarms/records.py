@@ -1,0 +1,123 @@
+"""Records of alarms in the store. Pure functions.
+
+table alarms: key: one letter for the kind, then the name, the event's number or a digest of the watch's names
+              value: format 1, then an encoded AlarmRecord, AlarmTarget, AlarmEvent, NodeProblem or WatchRecord,
+              deterministic; for a group of present readings, see tsdb/series/present_readings.py
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from appliance.errors import CorruptData, InvalidArgument, WrittenByNewer
+from appliance.state.alarms.events import GIVEN_UP, OPEN
+from appliance.state.alarms.instances import AlarmState, Watch, WatchKey, watch_record, watch_record_key
+from appliance.state.alarms.node_problems import ProblemKey
+from appliance.state.alarms.rules import Target, rule_message, rule_of, target_message, target_of
+from appliance.tsdb.series.present_readings import Kept, decode_group
+from raftberry.internal.v1 import command_pb2
+
+_FORMAT: Final = b"\x01"
+_RULE: Final = b"r"
+_TARGET: Final = b"t"
+_EVENT: Final = b"e"
+_PRESENT: Final = b"n"
+_PROBLEM: Final = b"p"
+_WATCH: Final = b"w"
+"""The letters are in the order of loading: events, rules and targets come before the watches."""
+
+Stored = (
+    command_pb2.AlarmEvent
+    | command_pb2.WatchRecord
+    | command_pb2.NodeProblem
+    | AlarmState
+    | Target
+    | dict[int, Kept]
+)
+
+
+def rule_key(name: str) -> bytes:
+    return _RULE + name.encode()
+
+
+def target_key(name: str) -> bytes:
+    return _TARGET + name.encode()
+
+
+def event_key(number: int) -> bytes:
+    return _EVENT + number.to_bytes(8, "big")
+
+
+def watch_key(key: WatchKey) -> bytes:
+    return _WATCH + watch_record_key(key)
+
+
+def present_key(group: int) -> bytes:
+    return _PRESENT + group.to_bytes(8, "big")
+
+
+def stored_problem(key: ProblemKey) -> tuple[bytes, bytes]:
+    message = command_pb2.NodeProblem(node=key[0], kind=key[1])
+    return _PROBLEM + "\0".join(key).encode(), _FORMAT + message.SerializeToString(deterministic=True)
+
+
+def stored_rule(state: AlarmState) -> tuple[bytes, bytes]:
+    message = command_pb2.AlarmRecord(rule=rule_message(state.rule), muted_until_nano=state.muted_until_ns)
+    if state.left_out is not None:
+        message.left_out.sensor, message.left_out.metric = state.left_out
+    return rule_key(state.rule.name), _FORMAT + message.SerializeToString(deterministic=True)
+
+
+def stored_target(target: Target) -> tuple[bytes, bytes]:
+    return target_key(target.name), _FORMAT + target_message(target).SerializeToString(deterministic=True)
+
+
+def stored_event(event: command_pb2.AlarmEvent) -> tuple[bytes, bytes]:
+    return event_key(event.id), _FORMAT + event.SerializeToString(deterministic=True)
+
+
+def stored_watch(watch: Watch) -> tuple[bytes, bytes]:
+    return watch_key(watch.key), _FORMAT + watch_record(watch)
+
+
+def decode_record(key: bytes, value: bytes) -> Stored:
+    """Decode a record. Raises CorruptData, WrittenByNewer."""
+    if value[:1] != _FORMAT:
+        raise WrittenByNewer(
+            f"store alarms {key!r}: format {value[:1].hex()} is not known to this version; start the version "
+            "that wrote it, or a later one"
+        )
+    if key[:1] == _PRESENT:
+        return decode_group(key, value)
+    try:
+        return _decode(key[:1], value[1:])
+    except (DecodeError, InvalidArgument) as error:
+        raise CorruptData(f"store alarms {key!r}", f"{error}; rebuild this node from its peers") from error
+
+
+def without_open_messages(key: bytes, value: bytes) -> bytes:
+    """Return the record with every open message given up."""
+    if key[:1] != _EVENT:
+        return value
+    event = decode_record(key, value)
+    assert isinstance(event, command_pb2.AlarmEvent)
+    for notice in event.notices:
+        if notice.outcome == OPEN:
+            notice.outcome = GIVEN_UP
+    return stored_event(event)[1]
+
+
+def _decode(kind: bytes, value: bytes) -> Stored:
+    if kind == _EVENT:
+        return command_pb2.AlarmEvent.FromString(value)
+    if kind == _TARGET:
+        return target_of(command_pb2.AlarmTarget.FromString(value))
+    if kind == _PROBLEM:
+        return command_pb2.NodeProblem.FromString(value)
+    if kind == _WATCH:
+        return command_pb2.WatchRecord.FromString(value)
+    record = command_pb2.AlarmRecord.FromString(value)
+    left_out = (record.left_out.sensor, record.left_out.metric) if record.HasField("left_out") else None
+    return AlarmState(rule_of(record.rule), record.muted_until_nano, left_out)

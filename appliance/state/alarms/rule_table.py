@@ -1,0 +1,72 @@
+"""The rules and targets of alarms. Loop thread only."""
+
+from __future__ import annotations
+
+from appliance import limits
+from appliance.errors import (
+    ConditionFailed,
+    NotFound,
+    Overloaded,
+)
+from appliance.names.glob_index import GlobIndex
+from appliance.state.alarms.events import AlarmEvents
+from appliance.state.alarms.instances import AlarmState, Now
+from appliance.state.alarms.rules import Target, target_of
+from raftberry.internal.v1 import command_pb2
+
+
+class RuleTable:
+    """The rules by name and by globs, and the targets. The dirty names changed since the last checkpoint."""
+
+    def __init__(self, events: AlarmEvents) -> None:
+        self._events = events
+        self.states: dict[str, AlarmState] = {}
+        self.by_globs: GlobIndex[tuple[str, ...]] = GlobIndex()
+        self.targets: dict[str, Target] = {}
+        self.dirty_rules: set[str] = set()
+        self.dirty_targets: set[str] = set()
+
+    def state_of(self, name: str) -> AlarmState:
+        if name not in self.states:
+            raise NotFound(
+                f"there is no alarm {name}: nothing was changed; `raftberry alarm list` shows them all"
+            )
+        return self.states[name]
+
+    def put(self, state: AlarmState) -> None:
+        rule = state.rule
+        self.states[rule.name] = state
+        self.dirty_rules.add(rule.name)
+        globs = rule.sensor, rule.metric
+        others = self.by_globs.values.get(globs, ())
+        self.by_globs.put(globs, tuple(sorted({*others, rule.name})))
+
+    def remove(self, name: str) -> None:
+        rule = self.states.pop(name).rule
+        self.dirty_rules.add(name)
+        globs = rule.sensor, rule.metric
+        if others := tuple(one for one in self.by_globs.values[globs] if one != name):
+            self.by_globs.put(globs, others)
+        else:
+            self.by_globs.remove(globs)
+
+    def set_target(self, operation: command_pb2.Operation, now: Now) -> None:
+        target = target_of(operation.set_alarm_target.target)
+        if target.name not in self.targets and len(self.targets) >= limits.ALARM_TARGETS_MAX:
+            raise Overloaded(
+                f"there are {limits.ALARM_TARGETS_MAX} alarm targets, the limit: delete one first"
+            )
+        self.targets[target.name] = target
+        self.dirty_targets.add(target.name)
+
+    def delete_target(self, operation: command_pb2.Operation, now: Now) -> None:
+        name = operation.delete_alarm_target.name
+        if name not in self.targets:
+            raise NotFound(f"there is no alarm target {name}: nothing was changed")
+        if users := [state.rule.name for state in self.states.values() if name in state.rule.to]:
+            raise ConditionFailed(
+                f"alarm {min(users)} sends to {name}: nothing was changed; set that alarm anew first"
+            )
+        del self.targets[name]
+        self.dirty_targets.add(name)
+        self._events.give_up_target(name)

@@ -1,0 +1,179 @@
+"""Alarm rules and targets: the series to watch, the values that are bad, and where messages go.
+
+Pure functions and immutable values. Any thread may use them.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Final
+
+from appliance import limits
+from appliance.errors import InvalidArgument
+from appliance.names.globs import check_name, check_pattern, is_pattern
+from appliance.names.roll_ups import is_roll_up
+from raftberry.internal.v1 import command_pb2
+
+END_AFTER_MIN_NS: Final = 60 * 1_000_000_000
+"""The least time for which a value must be good before its alarm ends, even if the alarm begins at once."""
+
+TARGET_KINDS: Final = ("ntfy", "slack", "discord", "json", "mqtt")
+TARGET_URL_BYTES_MAX: Final = 2_000
+HEARTBEAT_MIN_NS: Final = 60 * 1_000_000_000
+
+
+class Condition(IntEnum):
+    """The condition of a rule, with the numbers of AlarmRule."""
+
+    ABOVE = 1
+    BELOW = 2
+    SILENT = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """A rule that watches all series that two globs match. A value beyond `limit` is bad.
+
+    A bad value is good again when it reaches `until`. to: names of targets. Empty: all targets.
+    """
+
+    name: str
+    sensor: str
+    metric: str
+    condition: Condition
+    limit: float = 0.0
+    until: float = 0.0
+    for_ns: int = 0
+    to: tuple[str, ...] = ()
+
+    @property
+    def is_silence(self) -> bool:
+        return self.condition is Condition.SILENT
+
+    @property
+    def names_one_sensor(self) -> bool:
+        """Whether the rule watches for the silence of one named sensor, even if that sensor never writes."""
+        return self.is_silence and not is_pattern(self.sensor)
+
+    def is_bad(self, value: float, *, was_bad: bool) -> bool:
+        """Return whether a value is bad. Between `until` and `limit`, and for NaN, the answer is `was_bad`."""
+        if self.condition is Condition.ABOVE:
+            return value > self.limit or (was_bad and not value <= self.until)
+        return value < self.limit or (was_bad and not value >= self.until)
+
+    def steady_range(self, *, was_bad: bool) -> tuple[float, float]:
+        """Return the least and the greatest value for which `is_bad` returns `was_bad`.
+
+        For a silence, the range is empty.
+        """
+        if self.is_silence:
+            return math.inf, -math.inf
+        if self.condition is Condition.ABOVE:
+            return (math.nextafter(self.until, math.inf), math.inf) if was_bad else (-math.inf, self.limit)
+        return (-math.inf, math.nextafter(self.until, -math.inf)) if was_bad else (self.limit, math.inf)
+
+    def means_metric(self, metric: str) -> bool:
+        """Return whether the rule watches a metric that its glob matches.
+
+        Only a glob that holds an @ watches roll-ups.
+        """
+        return "@" in self.metric or not is_roll_up(metric)
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A receiver of messages. It gets no heartbeats if `heartbeat_ns` is 0.
+
+    url may hold a password. It is used in requests and shown nowhere.
+    """
+
+    name: str
+    kind: str
+    url: str
+    heartbeat_ns: int = 0
+    wants_node_problems: bool = True
+
+
+def rule_of(message: command_pb2.AlarmRule) -> Rule:
+    """Decode a rule. Raises InvalidArgument if it makes no sense."""
+    check_name("name", message.name)
+    for field, pattern in (("sensor", message.sensor), ("metric", message.metric)):
+        check_pattern(field, pattern)
+        if not pattern:
+            raise InvalidArgument(field, "an alarm names a glob; * means all")
+    if int(message.condition) not in tuple(Condition):
+        raise InvalidArgument("condition", "an alarm has one condition: above, below or silent")
+    rule = Rule(
+        name=message.name,
+        sensor=message.sensor,
+        metric=message.metric,
+        condition=Condition(message.condition),
+        limit=message.limit,
+        until=message.until,
+        for_ns=message.for_nano,
+        to=tuple(message.to),
+    )
+    _check_times(rule)
+    _check_values(rule)
+    return rule
+
+
+def _check_times(rule: Rule) -> None:
+    if not rule.for_ns and not rule.is_silence:
+        return
+    if not limits.ALARM_TIME_MIN_NS <= rule.for_ns <= limits.ALARM_TIME_MAX_NS:
+        raise InvalidArgument("for_nano", "an alarm waits 10 s to 30 days before it rings")
+
+
+def _check_values(rule: Rule) -> None:
+    if rule.is_silence:
+        return
+    if not (math.isfinite(rule.limit) and math.isfinite(rule.until)):
+        raise InvalidArgument("limit", "the limits of an alarm are finite numbers")
+    if rule.condition is Condition.ABOVE and rule.until > rule.limit:
+        raise InvalidArgument(
+            "until", f"the alarm rings above {rule.limit:g}: it ends at that value or below"
+        )
+    if rule.condition is Condition.BELOW and rule.until < rule.limit:
+        raise InvalidArgument(
+            "until", f"the alarm rings below {rule.limit:g}: it ends at that value or above"
+        )
+
+
+def rule_message(rule: Rule) -> command_pb2.AlarmRule:
+    return command_pb2.AlarmRule(
+        name=rule.name,
+        sensor=rule.sensor,
+        metric=rule.metric,
+        condition=int(rule.condition),  # type: ignore[arg-type]
+        limit=rule.limit,
+        until=rule.until,
+        for_nano=rule.for_ns,
+        to=rule.to,
+    )
+
+
+def target_of(message: command_pb2.AlarmTarget) -> Target:
+    """Decode a target. Raises InvalidArgument. The URL is checked where it is set and where it is used."""
+    check_name("name", message.name)
+    if message.kind not in TARGET_KINDS:
+        raise InvalidArgument("kind", f"a target is one of {', '.join(TARGET_KINDS)}")
+    if not 0 < len(message.url.encode()) <= TARGET_URL_BYTES_MAX:
+        raise InvalidArgument("url", f"a URL has 1 to {TARGET_URL_BYTES_MAX} bytes")
+    if message.heartbeat_nano and not HEARTBEAT_MIN_NS <= message.heartbeat_nano <= limits.ALARM_TIME_MAX_NS:
+        raise InvalidArgument("heartbeat_nano", "a heartbeat comes every minute to every 30 days")
+    return Target(
+        message.name, message.kind, message.url, message.heartbeat_nano, not message.no_node_problems
+    )
+
+
+def target_message(target: Target) -> command_pb2.AlarmTarget:
+    return command_pb2.AlarmTarget(
+        name=target.name,
+        kind=target.kind,
+        url=target.url,
+        heartbeat_nano=target.heartbeat_ns,
+        no_node_problems=not target.wants_node_problems,
+    )

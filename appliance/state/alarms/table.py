@@ -1,0 +1,280 @@
+"""Alarms on readings, replicated: rules, targets, watches, events and open messages.
+
+Invariant: every node judges a reading when it applies it, so all nodes have the same watches at the same index.
+
+An alarm begins and ends by the operation `turn_alarms`. The leader proposes it when `schedule` says that it is due.
+Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable
+from typing import Final
+
+from appliance import limits
+from appliance.errors import (
+    CorruptData,
+    NotFound,
+    Overloaded,
+)
+from appliance.names.globs import matcher
+from appliance.state.alarms.events import AlarmEvents
+from appliance.state.alarms.instances import AlarmState, Now, Watch, load_watch
+from appliance.state.alarms.node_problems import NODES_ALARM, ProblemKey, problem_event
+from appliance.state.alarms.patterns import PatternCheck
+from appliance.state.alarms.readings import AlarmReadings
+from appliance.state.alarms.records import (
+    decode_record,
+    event_key,
+    present_key,
+    rule_key,
+    stored_event,
+    stored_problem,
+    stored_rule,
+    stored_target,
+    target_key,
+    watch_key,
+)
+from appliance.state.alarms.ringing import AlarmRinging
+from appliance.state.alarms.rule_table import RuleTable
+from appliance.state.alarms.rules import Target, rule_of
+from appliance.state.alarms.series import first_watches, sensors_heard
+from appliance.state.alarms.watch_table import WatchTable
+from appliance.tsdb.encoding.series_keys import Names
+from appliance.tsdb.series.present_readings import Reading
+from appliance.tsdb.series.ref_cache import SeriesList
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.table import SeriesTable
+from raftberry.internal.v1 import command_pb2
+
+ALARM_KINDS: Final = (
+    "set_alarm",
+    "delete_alarm",
+    "set_alarm_target",
+    "delete_alarm_target",
+    "mute_alarm",
+    "turn_alarms",
+    "take_notices",
+    "close_notices",
+    "report_node",
+)
+
+
+class AlarmTable:
+    """The alarms of the cluster. Other modules only read its public attributes."""
+
+    def __init__(self, series: SeriesTable) -> None:
+        self._series = series
+        self._present = series.present
+        self.events = AlarmEvents()
+        self._rules = RuleTable(self.events)
+        self._watches = WatchTable(series)
+        self._readings = AlarmReadings(series, self._rules, self._watches)
+        self._ringing = AlarmRinging(series, self._rules, self._watches, self.events)
+        self.rules = self._rules.states
+        self.targets = self._rules.targets
+        self.watches = self._watches.by_key
+        self.moments = self._watches.moments
+        self.schedule = self._watches.schedule
+        self.ahead = self._readings.ahead
+        self._patterns = PatternCheck(series, self.rules)
+        self.node_problems: set[ProblemKey] = set()
+        self._dirty_problems: set[ProblemKey] = set()
+        self._appliers: dict[str, Callable[[command_pb2.Operation, Now], None]] = {
+            "set_alarm": self._set_alarm,
+            "delete_alarm": self._delete_alarm,
+            "set_alarm_target": self._rules.set_target,
+            "delete_alarm_target": self._rules.delete_target,
+            "mute_alarm": self._ringing.mute,
+            "turn_alarms": self._ringing.turn,
+            "take_notices": self._take_notices,
+            "close_notices": self._close_notices,
+            "report_node": self._report_node,
+        }
+
+    def apply(self, operation: command_pb2.Operation, now: Now) -> None:
+        """Apply an operation. Raises NotApplied, with nothing changed."""
+        self._appliers[operation.WhichOneof("kind") or ""](operation, now)
+
+    def series_of(self, watch: Watch) -> Series | None:
+        """Return the watched series, or None for a silence, which watches a sensor."""
+        _, sensor, metric = watch.key
+        return self._series.find(sensor, metric)
+
+    def present_of(self, series: Series | None) -> Reading | None:
+        """Return the reading that alarms judge: the newest one outside the future."""
+        return None if series is None else self._present.of(series)
+
+    def state_counts(self, elapsed_ns: int) -> Counter[str]:
+        """Count the watches by state: see Watch.state."""
+        return Counter(watch.state(elapsed_ns) for watch in self.watches.values())
+
+    def told_names(self) -> set[str]:
+        """Return the names of the alarms that ring and whose beginning was reported in a message."""
+        names = {watch.rule.name for watch in self.watches.values() if watch.is_told}
+        return names | {NODES_ALARM} if self.node_problems else names
+
+    def check_patterns(self) -> None:
+        """Do one turn's share of the search behind `pattern_warnings`."""
+        self._patterns.advance(self._readings.version)
+
+    def pattern_warnings(self) -> dict[str, str]:
+        """Return a warning by the name of each alarm that matches series only if its pattern is read another way."""
+        return self._patterns.warnings()
+
+    # Readings
+
+    def written(self, names: Iterable[Names], now: Now) -> None:
+        """Update the watches of these series, which have just been written."""
+        self._readings.written(names, now)
+
+    def written_listed(self, found: SeriesList, now: Now) -> None:
+        """Update the watches of a list of series."""
+        self._readings.written_listed(found, now)
+
+    def series_deleted(self, sensors: Collection[str], now: Now) -> None:
+        """End the alarms of deleted series. sensors: their names, or one glob."""
+        is_sensor = matcher(next(iter(sensors))) if len(sensors) == 1 else sensors.__contains__
+        watches = [watch for key, watch in sorted(self.watches.items()) if is_sensor(key[1])]
+        heard = sensors_heard(self._series, [watch for watch in watches if watch.rule.is_silence])
+        for watch in watches:
+            _, of_sensor, metric = watch.key
+            is_there = (
+                watch.key in heard
+                if watch.rule.is_silence
+                else self._series.find(of_sensor, metric) is not None
+            )
+            if not is_there:
+                if watch.is_ringing:
+                    watch.set_bad(False, now)
+                    self._ringing.record(watch, now, is_deleted=True)
+                self._watches.drop(watch)
+        self._readings.forget_found()
+
+    # Rules
+
+    def _set_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
+        rule = rule_of(operation.set_alarm.rule)
+        if unknown := [name for name in rule.to if name not in self.targets]:
+            raise NotFound(f"there is no alarm target {unknown[0]}: nothing was changed")
+        if rule.name not in self.rules and len(self.rules) >= limits.ALARM_RULES_MAX:
+            raise Overloaded(f"there are {limits.ALARM_RULES_MAX} alarms, the limit: delete one first")
+        watches = first_watches(self._series, rule, now)
+        kept_count = sum(1 for key in self.watches if key[0] != rule.name)
+        if kept_count + len(watches) > limits.ALARM_WATCHES_MAX:
+            raise Overloaded(
+                f"this alarm would watch {len(watches)} series, and there is room for "
+                f"{limits.ALARM_WATCHES_MAX - kept_count}: nothing was changed; use a narrower pattern"
+            )
+        if rule.name in self.rules:
+            self._remove(rule.name)
+        self._put(AlarmState(rule))
+        for watch in watches.values():
+            self._watches.add(watch)
+            if not rule.is_silence:
+                self._watches.judge(watch, self._series.get(watch.key[1:]), now)
+
+    def _delete_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
+        self._rules.state_of(operation.delete_alarm.name)
+        self._remove(operation.delete_alarm.name)
+
+    def _put(self, state: AlarmState) -> None:
+        self._rules.put(state)
+        self._present.notes_life = True
+        self._readings.clear_cache()
+
+    def _remove(self, name: str) -> None:
+        """Remove a rule and its watches. Alarms that ring end without a message."""
+        self._rules.remove(name)
+        self._present.notes_life = bool(self.rules)
+        for watch in [watch for key, watch in self.watches.items() if key[0] == name]:
+            self._watches.drop(watch)
+        self._readings.forget_found()
+
+    # Messages
+
+    def _report_node(self, operation: command_pb2.Operation, now: Now) -> None:
+        report = operation.report_node
+        key = report.problem.node, report.problem.kind
+        if report.ringing == (key in self.node_problems):
+            return
+        self.node_problems ^= {key}
+        self._dirty_problems.add(key)
+        self.events.add(problem_event(report, self.targets, now))
+
+    def _take_notices(self, operation: command_pb2.Operation, now: Now) -> None:
+        self.events.take(operation.take_notices.notices, operation.take_notices.taker)
+
+    def _close_notices(self, operation: command_pb2.Operation, now: Now) -> None:
+        close = operation.close_notices
+        self.events.close(close.notices, is_given_up=close.given_up)
+
+    # Records
+
+    def records(self) -> list[tuple[bytes, bytes]]:
+        """Return all records except the watches as they are stored, sorted by key."""
+        return sorted(
+            [
+                *map(stored_rule, self.rules.values()),
+                *map(stored_target, self.targets.values()),
+                *map(stored_event, self.events.by_id.values()),
+                *map(stored_problem, self.node_problems),
+                *((present_key(group), record) for group, record in self._present.records().items()),
+            ]
+        )
+
+    def take_changes(self) -> tuple[list[tuple[bytes, bytes]], list[bytes], list[Watch]]:
+        """Return the changes since the last call, for a checkpoint: records, deleted keys and watches."""
+        found: dict[bytes, bytes | None] = {}
+        for name in self._rules.dirty_rules:
+            state = self.rules.get(name)
+            found[rule_key(name)] = stored_rule(state)[1] if state else None
+        for name in self._rules.dirty_targets:
+            target = self.targets.get(name)
+            found[target_key(name)] = stored_target(target)[1] if target else None
+        for number in self.events.dirty:
+            event = self.events.by_id.get(number)
+            found[event_key(number)] = stored_event(event)[1] if event else None
+        for problem in self._dirty_problems:
+            record_key, record = stored_problem(problem)
+            found[record_key] = record if problem in self.node_problems else None
+        for group, changed in self._present.take_changes().items():
+            found[present_key(group)] = changed
+        watches = [self.watches[key] for key in self._watches.dirty if key in self.watches]
+        deletes = [key for key in sorted(found) if found[key] is None]
+        deletes += [watch_key(key) for key in self._watches.dirty if key not in self.watches]
+        self._forget_changes()
+        self.events.dirty = {}
+        return [(key, value) for key, value in sorted(found.items()) if value is not None], deletes, watches
+
+    def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """Load the records of a checkpoint, in the order of keys. Raises CorruptData, WrittenByNewer."""
+        for key, value in records:
+            stored = decode_record(key, value)
+            if isinstance(stored, command_pb2.AlarmEvent):
+                self.events.load(stored)
+            elif isinstance(stored, AlarmState):
+                self._put(stored)
+            elif isinstance(stored, Target):
+                self.targets[stored.name] = stored
+            elif isinstance(stored, command_pb2.NodeProblem):
+                self.node_problems.add((stored.node, stored.kind))
+            elif isinstance(stored, dict):
+                self._present.load(stored)
+            elif stored.alarm not in self.rules:
+                raise CorruptData(
+                    f"store alarms {key!r}",
+                    f"there is no alarm {stored.alarm}; rebuild this node from its peers",
+                )
+            else:
+                watch = load_watch(self.rules[stored.alarm].rule, stored)
+                self._watches.add(watch)
+        self._forget_changes()
+
+    def _forget_changes(self) -> None:
+        self._rules.dirty_rules = set()
+        self._rules.dirty_targets = set()
+        self._dirty_problems = set()
+        self._watches.dirty = {}
+        self._watches.bounds.is_renewable.fill(False)

@@ -1,0 +1,121 @@
+"""Addresses of webhooks as users write them. Pure functions.
+
+Invariant: a URL is a secret, and so is its path. Lists, pages, messages and logs show only the result of `shown`.
+"""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import dataclass
+from typing import Final
+from urllib.parse import quote, unquote, urlsplit
+
+from appliance import limits
+from appliance.errors import InvalidArgument
+from appliance.util.addresses import join_address
+
+MQTT_PREFIX: Final = "mqtt:"
+_PORTS: Final = {"http": 80, "https": 443}
+
+
+@dataclass(frozen=True, slots=True)
+class TargetUrl:
+    """The parts of a URL. path includes the query. authorization: the value of that header, or empty for none."""
+
+    scheme: str
+    host: str
+    port: int
+    path: str
+    authorization: str = ""
+
+    @property
+    def is_encrypted(self) -> bool:
+        return self.scheme == "https"
+
+    @property
+    def host_header(self) -> str:
+        is_usual = self.port == _PORTS[self.scheme]
+        return (
+            join_address(self.host, self.port).rpartition(":")[0]
+            if is_usual
+            else join_address(self.host, self.port)
+        )
+
+
+def parse_url(url: str) -> TargetUrl:
+    """Parse a URL. Raises InvalidArgument, whose message quotes no more of the URL than `shown` does."""
+    try:
+        parts = urlsplit(url.strip())
+        port = parts.port
+        host = (
+            (parts.hostname or "").encode("idna").decode()
+            if ":" not in (parts.hostname or "")
+            else parts.hostname
+        )
+    except (ValueError, UnicodeError) as error:
+        raise InvalidArgument("url", "this is no URL like https://ntfy.sh/TOPIC") from error
+    if parts.scheme not in _PORTS or not host:
+        raise InvalidArgument(
+            "url",
+            "a target is a URL that begins with https:// or http://, as in https://ntfy.sh/TOPIC",
+        )
+    if port == 0:
+        raise InvalidArgument("url", "port 0 is no port to connect to")
+    path = quote(parts.path or "/", safe="/%:@!$&'()*+,;=~-._")
+    query = "?" + quote(parts.query, safe="/%?:@!$&'()*+,;=~-._") if parts.query else ""
+    return TargetUrl(
+        parts.scheme, host, port or _PORTS[parts.scheme], path + query, _basic(parts.username, parts.password)
+    )
+
+
+def guess_kind(url: str) -> str:
+    """Return the kind of target that an address probably has, judged by its host."""
+    if url.startswith(MQTT_PREFIX):
+        return "mqtt"
+    host = parse_url(url).host
+    if host.startswith("ntfy"):
+        return "ntfy"
+    if host == "hooks.slack.com":
+        return "slack"
+    if host in ("discord.com", "discordapp.com"):
+        return "discord"
+    return "json"
+
+
+def check_url(url: str, kind: str) -> None:
+    """Check that nodes can send to a target of this kind at this address. Raises InvalidArgument."""
+    if (kind == "mqtt") != url.startswith(MQTT_PREFIX):
+        raise InvalidArgument("url", "a target at the MQTT broker is mqtt:TOPIC, as in mqtt:home/alarms")
+    if kind == "mqtt":
+        _check_topic(url.removeprefix(MQTT_PREFIX))
+    else:
+        parse_url(url)
+
+
+def _check_topic(topic: str) -> None:
+    if topic.startswith("//"):
+        raise InvalidArgument("url", "the broker is that of mqtt.url: write only mqtt:TOPIC")
+    if not topic or topic.startswith("$") or topic.endswith("/") or not topic.isprintable():
+        raise InvalidArgument("url", "after mqtt: comes a topic like home/alarms")
+    if "+" in topic or "#" in topic:
+        raise InvalidArgument("url", "+ and # are for reading: name one topic, as in mqtt:home/alarms")
+    if len(topic.encode()) > limits.NAME_BYTES_MAX:
+        raise InvalidArgument("url", f"the topic has more than {limits.NAME_BYTES_MAX} bytes")
+
+
+def shown(url: str) -> str:
+    """Return the part of a URL that may be shown: the scheme and the host."""
+    if url.startswith(MQTT_PREFIX):
+        return url
+    try:
+        target = parse_url(url)
+    except InvalidArgument:
+        return "(not a URL)"
+    return f"{target.scheme}://{target.host_header}"
+
+
+def _basic(user: str | None, password: str | None) -> str:
+    if user is None and password is None:
+        return ""
+    pair = f"{unquote(user or '')}:{unquote(password or '')}"
+    return "Basic " + base64.b64encode(pair.encode()).decode()

@@ -1,0 +1,1 @@
+"""Retention in the replicated state: policies, roll-ups and their time zones."""

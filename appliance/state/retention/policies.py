@@ -1,0 +1,484 @@
+"""Replicated retention policies: how long readings are kept, and to which windows they are rolled up.
+
+Invariant: commands name the readings to drop, so every node drops the same ones, and no clock is read here. If a
+policy rolls up a series, a reading is never dropped before its window is rolled up.
+
+A roll-up of `kitchen/temperature` to minutes creates four series: `kitchen/temperature@1m.mean`, `.min`, `.max`,
+`.count`. They are read like any other series. Policies match them by the name of the original series, and keep them
+for the time that the roll-up sets. Windows may also follow the calendar of a time zone (zones.py).
+
+The leader marks a series, computes its windows from the state after the mark, and writes them. Readings written
+between mark and result count as new, so late readings cause their windows to be computed again. Loop thread only.
+
+    table policies: key sensor, byte 0, metric; value: format 1, then an encoded Policy, deterministic
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from appliance import features, limits
+from appliance.errors import (
+    ConditionFailed,
+    CorruptData,
+    InvalidArgument,
+    NotFound,
+    Overloaded,
+    WrittenByNewer,
+)
+from appliance.names.globs import check_pattern, literal_prefix, matcher
+from appliance.names.roll_ups import (
+    ROLL_UP_FIGURES,
+    CalendarWidth,
+    Width,
+    roll_up_metric,
+    rolled_from,
+    usual_ns,
+    width_key,
+)
+from appliance.state.retention.roll_up_windows import first_whole
+from appliance.state.retention.zones import ZoneTable, zone_message, zone_of
+from appliance.times.calendar_windows import ZoneOffsets, parse_step
+from appliance.tsdb.query.aggregate import has_integer_results
+from appliance.tsdb.query.spec import Aggregation
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
+from appliance.tsdb.series.table import SeriesTable, decode_columns_of, is_lone
+from raftberry.internal.v1 import command_pb2
+
+RETENTION_KINDS: Final = (
+    "set_policy",
+    "delete_policy",
+    "drop_readings",
+    "mark_roll_ups",
+    "roll_up",
+    "set_zone",
+)
+
+_FORMAT: Final = b"\x01"
+_ZONE: Final = ""
+"""The sensor in the key of a zone. No policy has it."""
+
+_TIME_MIN: Final = -(1 << 63)
+
+
+@dataclass(frozen=True, slots=True)
+class RollUp:
+    """One roll-up of a policy. A `keep_ns` of 0 keeps it for ever."""
+
+    width: Width
+    keep_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """A retention policy for the series that two non-empty globs match.
+
+    A `keep_ns` of 0 keeps readings for ever. `roll_ups` are in ascending order of width.
+    """
+
+    sensor: str
+    metric: str
+    keep_ns: int = 0
+    roll_ups: tuple[RollUp, ...] = ()
+
+    def keep_ns_of(self, width: Width | None) -> int:
+        """Return how long readings (None) or a roll-up of this width are kept. 0: for ever."""
+        if width is None:
+            return self.keep_ns
+        return next((one.keep_ns for one in self.roll_ups if one.width == width), 0)
+
+
+class _Compiled(NamedTuple):
+    """A policy with its compiled globs and their literal prefixes. The matching policy with the lowest `rank` wins."""
+
+    policy: Policy
+    rank: tuple[int, str, str]
+    begins: tuple[str, str]
+    is_sensor: Callable[[str], object]
+    is_metric: Callable[[str], object]
+
+    @classmethod
+    def of(cls, policy: Policy) -> _Compiled:
+        sensor = policy.sensor
+        metric = policy.metric
+        rank = -len(sensor + metric), sensor, metric
+        begins = literal_prefix(sensor), literal_prefix(metric)
+        return cls(policy, rank, begins, matcher(sensor), matcher(metric))
+
+
+class PolicyTable:
+    """The policies and zones of the cluster. Other modules only read them.
+
+    A search tries only policies whose prefix fits the name, because trying a thousand globs takes 2 ms. The index of
+    prefixes is rebuilt at the next search, not at each change: a start loads a thousand policies one by one.
+    """
+
+    def __init__(self) -> None:
+        self.policies: dict[tuple[str, str], Policy] = {}
+        self.zones = ZoneTable()
+        self._found: dict[tuple[str, str], Policy | None] = {}
+        self._dirty: set[tuple[str, str]] = set()
+        self._compiled: dict[tuple[str, str], _Compiled] = {}
+        self._by_begin: dict[tuple[str, str], list[_Compiled]] | None = None
+        self._begin_lengths: set[tuple[int, int]] = set()
+
+    def copy(self) -> PolicyTable:
+        """Return a table with the same policies, to try changes on."""
+        table = PolicyTable()
+        table.policies = dict(self.policies)
+        table._compiled = dict(self._compiled)
+        return table
+
+    def rolled_from(self, metric: str) -> tuple[str, Width | None]:
+        """Return the source and the width of a roll-up, or (metric, None).
+
+        A name with a zone that no policy ever had is that of an ordinary series, as at lower feature levels.
+        """
+        source, width = rolled_from(metric)
+        return (source, width) if width is None or self.zones.knows(width) else (metric, None)
+
+    def find(self, sensor: str, metric: str) -> Policy | None:
+        """Return the policy of the longest pattern that matches. A roll-up has the policy of its source."""
+        name = sensor, self.rolled_from(metric)[0]
+        if name not in self._found:
+            if len(self._found) >= limits.SERIES_MAX:
+                self._found.clear()
+            matching = [
+                one for one in self._candidates(*name) if one.is_sensor(name[0]) and one.is_metric(name[1])
+            ]
+            best = min(matching, key=lambda one: one.rank, default=None)
+            self._found[name] = best.policy if best else None
+        return self._found[name]
+
+    def set(self, policy: Policy) -> None:
+        """Set a policy. Raises NotApplied, with nothing changed."""
+        check_policy(policy)
+        key = policy.sensor, policy.metric
+        if key not in self.policies and len(self.policies) >= limits.POLICIES_MAX:
+            raise Overloaded(f"there are {limits.POLICIES_MAX} policies, the limit: delete one first")
+        self._put(policy)
+        self._dirty.add(key)
+
+    def set_zone(self, zone: ZoneOffsets) -> None:
+        self.zones.put(zone)
+        self._dirty.add((_ZONE, zone.key))
+
+    def delete(self, sensor: str, metric: str) -> None:
+        if self.policies.pop((sensor, metric), None) is None:
+            raise NotFound(f"there is no policy for {sensor}/{metric}: nothing was changed")
+        del self._compiled[sensor, metric]
+        self._dirty.add((sensor, metric))
+        self._forget_found()
+
+    def load(self, key: bytes, value: bytes) -> None:
+        """Load a record of a checkpoint, in order of keys: zones come first. Raises CorruptData, WrittenByNewer."""
+        if value[:1] != _FORMAT:
+            raise WrittenByNewer(
+                f"store policies {key!r}: format {value[:1].hex()} is not known to this version; start the version "
+                "that wrote it, or a later one"
+            )
+        try:
+            if key.startswith(_key((_ZONE, ""))):
+                self.zones.put(zone_of(command_pb2.Zone.FromString(value[1:])))
+            else:
+                policy = policy_of(command_pb2.Policy.FromString(value[1:]))
+                self.check_zone(policy)
+                self._put(policy)
+        except (DecodeError, InvalidArgument) as error:
+            raise CorruptData(
+                f"store policies {key!r}", f"{error}; rebuild this node from its peers"
+            ) from error
+
+    def check_zone(self, policy: Policy) -> None:
+        """Raise InvalidArgument unless the zone of the policy was set."""
+        if not all(self.zones.knows(one.width) for one in policy.roll_ups):
+            raise InvalidArgument("time_zone", "the cluster does not know the zone of the policy")
+
+    def records(self) -> list[tuple[bytes, bytes]]:
+        """Return all records as they are stored, sorted by key."""
+        keys = [*((_ZONE, name) for name in self.zones.offsets), *self.policies]
+        return [self._record(key) for key in sorted(keys)]
+
+    def take_changes(self) -> tuple[list[tuple[bytes, bytes]], list[bytes]]:
+        """Return the records to put and the keys to delete since the last call, for a checkpoint."""
+        deleted = {key for key in self._dirty if key[0] != _ZONE and key not in self.policies}
+        puts = [self._record(key) for key in sorted(self._dirty - deleted)]
+        self._dirty = set()
+        return puts, [_key(key) for key in sorted(deleted)]
+
+    def _record(self, key: tuple[str, str]) -> tuple[bytes, bytes]:
+        if key[0] == _ZONE:
+            return _key(key), _FORMAT + zone_message(self.zones.offsets[key[1]]).SerializeToString(
+                deterministic=True
+            )
+        return _key(key), encode_policy(self.policies[key])
+
+    def _put(self, policy: Policy) -> None:
+        key = policy.sensor, policy.metric
+        known = self._compiled.get(key)
+        self._compiled[key] = known._replace(policy=policy) if known else _Compiled.of(policy)
+        self.policies[key] = policy
+        self._forget_found()
+
+    def _forget_found(self) -> None:
+        self._found.clear()
+        self._by_begin = None
+
+    def _candidates(self, sensor: str, metric: str) -> Iterator[_Compiled]:
+        """Return the policies that may match. All that match are among them."""
+        if self._by_begin is None:
+            self._by_begin = {}
+            for one in self._compiled.values():
+                self._by_begin.setdefault(one.begins, []).append(one)
+            self._begin_lengths = {(len(begins[0]), len(begins[1])) for begins in self._by_begin}
+        for of_sensor, of_metric in self._begin_lengths:
+            yield from self._by_begin.get((sensor[:of_sensor], metric[:of_metric]), ())
+
+
+class Retention:
+    """Applies the operations of retention to the series."""
+
+    def __init__(self, series: SeriesTable) -> None:
+        self.policies = PolicyTable()
+        self._series = series
+
+    def apply(self, operation: command_pb2.Operation, *, index: int, feature_level: int) -> None:
+        """Apply an operation. Raises NotApplied, with nothing changed. feature_level: that of the state."""
+        match operation.WhichOneof("kind"):
+            case "set_policy":
+                policy = policy_of(operation.set_policy.policy)
+                self.policies.check_zone(policy)
+                self.policies.set(policy)
+            case "set_zone":
+                zone = zone_of(operation.set_zone.zone)
+                if operation.set_zone.replaces or zone.key not in self.policies.zones.offsets:
+                    self.policies.set_zone(zone)
+            case "delete_policy":
+                self.policies.delete(operation.delete_policy.sensor, operation.delete_policy.metric)
+            case "drop_readings":
+                for drop in operation.drop_readings.series:
+                    self._drop(drop, index if feature_level >= features.ROLL_UPS_OUTLIVE else 0)
+            case "mark_roll_ups":
+                for name in operation.mark_roll_ups.series:
+                    self._mark(name, index)
+            case _:
+                self._roll_up(operation.roll_up)
+
+    def _drop(self, drop: command_pb2.DropBefore, index: int) -> None:
+        """Drop readings of a series. With index 0, do not record the drop, as some members would not remember it."""
+        series = self._series.find(drop.sensor, drop.metric)
+        if series is None or series.integer is None:
+            return
+        before = min(drop.before_unix_nano, self.droppable_before(series))
+        if series.last_time < before:
+            if index:
+                self._remember(series, before, index)
+            self._series.delete(series)
+        elif series.first_time < before:
+            self._series.drop_before(series, before)
+
+    def _remember(self, series: Series, before: int, index: int) -> None:
+        """Record the drop of a whole series in its roll-ups, which outlive it.
+
+        A late reading creates the series again, but not the dropped readings.
+        """
+        for width, counts in self._counts_of(series):
+            self._series.begin_change(counts)
+            counts.roll_up = RollUpProgress(index, ((width_key(width), before),))
+
+    def _dropped_with_an_earlier(self, series: Series) -> int:
+        """Return the time before which an earlier series of this name was dropped, or NOTHING_DROPPED."""
+        progress = [counts.roll_up for _, counts in self._counts_of(series) if counts.roll_up is not None]
+        return max((before for one in progress for _, before in one.rolled_from), default=NOTHING_DROPPED)
+
+    def _counts_of(self, series: Series) -> Iterator[tuple[Width, Series]]:
+        """Yield each width of the series' policy with the series of its windows' counts."""
+        sensor, metric = series.names
+        policy = self.policies.find(sensor, metric)
+        if policy is None or self.policies.rolled_from(metric)[1] is not None:
+            return
+        for one in policy.roll_ups:
+            if counts := self._series.find(sensor, roll_up_metric(metric, one.width, "count")):
+                yield one.width, counts
+
+    def droppable_before(self, series: Series) -> int:
+        """Return the time from which on readings wait to be rolled up, or NOTHING_WRITTEN if none do."""
+        sensor, metric = series.names
+        policy = self.policies.find(sensor, metric)
+        if policy is None or not policy.roll_ups or self.policies.rolled_from(metric)[1] is not None:
+            return NOTHING_WRITTEN
+        return min(time for _, time in self.unrolled(series, policy))
+
+    def unrolled(self, series: Series, policy: Policy) -> Iterator[tuple[Width, int]]:
+        """Yield for each width the beginning of the first window to compute, or NOTHING_WRITTEN if there is none."""
+        known = dict(series.roll_up.rolled_from) if series.roll_up else {}
+        for one in policy.roll_ups:
+            earliest = min(known.get(width_key(one.width), series.first_time), series.written_from)
+            if earliest == NOTHING_WRITTEN:
+                yield one.width, NOTHING_WRITTEN
+                continue
+            windows = self.policies.zones.windows_of(one.width)
+            # A window whose readings were dropped in part must not be computed from what came late.
+            complete = max(windows.begin_of(earliest), first_whole(windows, series.dropped_before))
+            yield one.width, max(complete, _TIME_MIN)
+
+    def each_series(self) -> Iterator[Series | None]:
+        """Return the series that exist now. Each is looked up when it is taken, and is None if it was deleted."""
+        return map(self._series.by_key, list(self._series.rows))
+
+    @property
+    def roll_ups_left(self) -> int:
+        """The number of series that roll-ups may still create."""
+        return self._series.limit.roll_ups_left
+
+    @property
+    def exempt_series_count(self) -> int:
+        """The number of series that hold roll-ups and do not count towards the limit."""
+        return self._series.limit.exempt_count
+
+    def roll_up_obstacle(self, series: Series, width: Width) -> str:
+        """Return the reason why windows of this width could not be written, or an empty text if they could."""
+        missing, obstacle = self.roll_up_needs(series, width)
+        if missing > (left := self.roll_ups_left):
+            return (
+                f"it needs {missing} more series, there is room for {left}: delete series that nobody needs"
+            )
+        return obstacle
+
+    def roll_up_needs(self, series: Series, width: Width) -> tuple[int, str]:
+        """Return how many series a roll-up has to create, or 0 and the reason why its names cannot be used."""
+        sensor, source = series.names
+        missing = 0
+        for figure in ROLL_UP_FIGURES:
+            metric = roll_up_metric(source, width, figure)
+            found = self._series.find(sensor, metric)
+            if found is None:
+                missing += 1
+                if (size := len(metric.encode())) > limits.NAME_BYTES_MAX:
+                    return 0, (
+                        f"the name {metric} would have {size} bytes (limit {limits.NAME_BYTES_MAX}): write to a metric "
+                        "with a shorter name"
+                    )
+            elif found.integer is not None and found.integer is not _is_integer(figure, series):
+                holds, now = ("integers", "floats") if found.integer else ("floats", "integers")
+                return 0, (
+                    f"{found.name} holds {holds} of an earlier series, the readings are {now} now: delete it "
+                    f"(raftberry series delete {sensor} '{source}@*')"
+                )
+        return missing, ""
+
+    def _mark(self, name: command_pb2.SeriesName, index: int) -> None:
+        series = self._series.find(name.sensor, name.metric)
+        policy = self.policies.find(name.sensor, name.metric)
+        if series is None or series.integer is None or policy is None:
+            return
+        self._series.begin_change(series)
+        if series.roll_up is None:
+            series.dropped_before = max(series.dropped_before, self._dropped_with_an_earlier(series))
+        waiting = tuple((width_key(width), time) for width, time in self.unrolled(series, policy))
+        series.roll_up = RollUpProgress(index, waiting)
+        series.written_from = NOTHING_WRITTEN
+
+    def _roll_up(self, rolled: command_pb2.RollUpReadings) -> None:
+        series = self._series.find(rolled.sensor, rolled.metric)
+        if series is None or series.roll_up is None or series.roll_up.marked_index != rolled.mark_index:
+            raise ConditionFailed(
+                "the series was marked again, or deleted, since these windows were computed"
+            )
+        is_written = is_lone(rolled) and self._series.write_lone(rolled.columns)
+        if rolled.columns and not is_written:
+            self._series.write(decode_columns_of(rolled.columns))
+        next_time = (
+            rolled.rolled_to_unix_nano if series.last_time >= rolled.rolled_to_unix_nano else NOTHING_WRITTEN
+        )
+        self._series.begin_change(series)
+        progress = dict(series.roll_up.rolled_from) | {rolled.width_nano: next_time}
+        series.roll_up = RollUpProgress(rolled.mark_index, tuple(sorted(progress.items())))
+
+
+def _is_integer(figure: str, series: Series) -> bool:
+    return has_integer_results(Aggregation[figure.upper()], integer=bool(series.integer))
+
+
+def set_policy(policy: Policy) -> command_pb2.Operation:
+    return command_pb2.Operation(set_policy=command_pb2.SetPolicy(policy=policy_message(policy)))
+
+
+def delete_policy(sensor: str, metric: str) -> command_pb2.Operation:
+    return command_pb2.Operation(delete_policy=command_pb2.DeletePolicy(sensor=sensor, metric=metric))
+
+
+def drop_readings(drops: Iterable[tuple[str, str, int]]) -> command_pb2.Operation:
+    """Return an operation that drops readings. drops: sensor, metric, and the time before which they go."""
+    series = [
+        command_pb2.DropBefore(sensor=sensor, metric=metric, before_unix_nano=before)
+        for sensor, metric, before in drops
+    ]
+    return command_pb2.Operation(drop_readings=command_pb2.DropReadings(series=series))
+
+
+def mark_roll_ups(names: Iterable[tuple[str, str]]) -> command_pb2.Operation:
+    series = [command_pb2.SeriesName(sensor=sensor, metric=metric) for sensor, metric in names]
+    return command_pb2.Operation(mark_roll_ups=command_pb2.MarkRollUps(series=series))
+
+
+def policy_of(message: command_pb2.Policy) -> Policy:
+    """Return the policy of a message. Raises InvalidArgument."""
+    roll_ups = [RollUp(_width_of(one), one.keep_nano) for one in message.roll_ups]
+    roll_ups.sort(key=lambda one: usual_ns(one.width))
+    return Policy(message.sensor, message.metric, message.keep_nano, tuple(roll_ups))
+
+
+def _width_of(message: command_pb2.RollUp) -> Width:
+    if not message.step:
+        return message.width_nano
+    try:
+        return CalendarWidth(parse_step(message.step), message.time_zone)
+    except ValueError as error:
+        raise InvalidArgument("roll_ups", str(error)) from error
+
+
+def _roll_up_message(one: RollUp) -> command_pb2.RollUp:
+    if isinstance(one.width, int):
+        return command_pb2.RollUp(width_nano=one.width, keep_nano=one.keep_ns)
+    return command_pb2.RollUp(step=str(one.width.step), time_zone=one.width.zone, keep_nano=one.keep_ns)
+
+
+def policy_message(policy: Policy) -> command_pb2.Policy:
+    roll_ups = [_roll_up_message(one) for one in policy.roll_ups]
+    return command_pb2.Policy(
+        sensor=policy.sensor, metric=policy.metric, keep_nano=policy.keep_ns, roll_ups=roll_ups
+    )
+
+
+def encode_policy(policy: Policy) -> bytes:
+    return _FORMAT + policy_message(policy).SerializeToString(deterministic=True)
+
+
+def _key(name: tuple[str, str]) -> bytes:
+    return f"{name[0]}\0{name[1]}".encode()
+
+
+def check_policy(policy: Policy) -> None:
+    """Raise InvalidArgument unless the policy is valid."""
+    for field, pattern in (("sensor", policy.sensor), ("metric", policy.metric)):
+        check_pattern(field, pattern)
+        if not pattern:
+            raise InvalidArgument(field, "a policy names a glob; * means all")
+    for keep_ns in (policy.keep_ns, *(one.keep_ns for one in policy.roll_ups)):
+        if 0 < keep_ns < limits.KEEP_MIN_NS or keep_ns >= 1 << 63:
+            raise InvalidArgument("keep_nano", "readings are kept for a minute to 292 years, or 0: for ever")
+    widths = [usual_ns(one.width) for one in policy.roll_ups]
+    if len(widths) > limits.ROLL_UPS_MAX or len({one.width for one in policy.roll_ups}) < len(widths):
+        raise InvalidArgument("roll_ups", f"at most {limits.ROLL_UPS_MAX} roll-ups, each of another width")
+    if any(not limits.ROLL_UP_WIDTH_MIN_NS <= width <= limits.ROLL_UP_WIDTH_MAX_NS for width in widths):
+        raise InvalidArgument("roll_ups", "a window is a second to 366 days wide")
+    if not policy.keep_ns and not widths:
+        raise InvalidArgument("keep_nano", "the policy neither ends readings nor rolls them up")
+    if policy.keep_ns and any(width > policy.keep_ns for width in widths):
+        raise InvalidArgument("roll_ups", "a window is wider than the time its readings are kept")

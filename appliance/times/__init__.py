@@ -1,0 +1,1 @@
+"""Clocks, times as text, calendar windows, and delays."""

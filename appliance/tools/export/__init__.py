@@ -1,0 +1,1 @@
+"""Writes readings as CSV files, for `import` or for a spreadsheet."""

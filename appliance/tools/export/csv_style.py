@@ -1,0 +1,118 @@
+"""How times, names and numbers are written in CSV: exactly, or as a spreadsheet opens them by a double click."""
+
+from __future__ import annotations
+
+import csv
+import io
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta, tzinfo
+from functools import partial
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.times.iso import NANO, TIME_UNIX_NANO_MIN
+from appliance.times.text import format_time
+from appliance.tools.export.spreadsheet_locales import Marks
+from appliance.util.spreadsheet_text import to_spreadsheet
+
+BYTE_ORDER_MARK: Final = "\ufeff"
+"""The mark by which Excel recognises UTF-8."""
+
+QUARTER_NS: Final = 15 * 60 * NANO
+"""A quarter of an hour. Time zones change their offset by multiples of it."""
+
+HOUR_MS: Final = 3_600_000
+
+_NO_TIME: Final = np.iinfo(np.int64).min
+"""The value that numpy uses for a missing time."""
+
+
+@dataclass(frozen=True, slots=True)
+class CsvStyle:
+    """How the cells of a file are written."""
+
+    format_times: Callable[[Sequence[int]], list[str]]
+    format_number: Callable[[int | float], str] = repr
+    separator: str = ","
+    beginning: str = ""
+    """The text before the header."""
+
+    def name(self, text: str) -> str:
+        """Return a name as a cell. Quotes keep the spaces at its ends."""
+        buffer = io.StringIO()
+        csv.writer(buffer, delimiter=self.separator, lineterminator="").writerow([to_spreadsheet(text)])
+        cell = buffer.getvalue()
+        return cell if text == text.strip() or cell.startswith('"') else f'"{cell}"'
+
+    def row(self, cells: Iterable[str]) -> str:
+        """Return cells as a line."""
+        return f"{self.separator.join(cells)}\n"
+
+
+def spreadsheet_style(marks: Marks, zone: tzinfo) -> CsvStyle:
+    """Return the style of a spreadsheet that uses these marks, with times as clocks in the zone show them."""
+    number = _format_with_comma if marks.decimal == "," else repr
+    times = partial(_local_times, zone=zone, decimal=marks.decimal)
+    return CsvStyle(times, number, marks.separator, BYTE_ORDER_MARK)
+
+
+def _short_times(times_unix_nano: Sequence[int]) -> list[str]:
+    return [format_time(time, separator=" ", suffix="") for time in times_unix_nano]
+
+
+def _exact_times(times_unix_nano: Sequence[int]) -> list[str]:
+    """Return each time with nine decimals. If their number varied, pandas would read the column as text."""
+    times = np.array(times_unix_nano, np.int64)
+    texts: list[str] = times.astype("datetime64[ns]").astype(str).tolist()
+    if _NO_TIME in times:
+        first = format_time(TIME_UNIX_NANO_MIN, suffix="")
+        texts = [first if text == "NaT" else text for text in texts]
+    return [f"{text}Z" for text in texts]
+
+
+def _local_times(times_unix_nano: Sequence[int], *, zone: tzinfo, decimal: str) -> list[str]:
+    """Return ascending times to the millisecond, without a zone. Spreadsheets recognise no other form as a time.
+
+    A time gets its offset only if the clock shows it for the second time, and the rows before it do not reveal this.
+    """
+    times, rows = np.unique(np.array(times_unix_nano, np.int64), return_inverse=True)
+    quarters, places = np.unique(times // QUARTER_NS, return_inverse=True)
+    moments = [datetime.fromtimestamp(quarter * (QUARTER_NS // NANO), zone) for quarter in quarters.tolist()]
+    offsets = [(moment.utcoffset() or timedelta()) // timedelta(milliseconds=1) for moment in moments]
+    local = times // 1_000_000 + np.array(offsets, np.int64)[places]
+    written: list[str] = local.astype("datetime64[ms]").astype(str).tolist()
+    texts = [text.replace("T", " ").replace(".", decimal) for text in written]
+    for place in _ambiguous(local, np.array([moment.fold for moment in moments], np.bool_)[places]):
+        texts[place] += f"{moments[places[place]]:%z}"
+    return [texts[row] for row in rows.tolist()]
+
+
+def _ambiguous(local_ms: NDArray[np.int64], is_second: NDArray[np.bool_]) -> Iterator[int]:
+    """Yield the places of times in the second pass of a repeated hour that `import` would take for the first."""
+    steps_ms = np.diff(local_ms, prepend=local_ms[:1] - 1)
+    is_revealed = False
+    for place in np.flatnonzero(is_second).tolist():
+        step_ms = steps_ms[place]
+        if not is_second[place - 1] or step_ms >= HOUR_MS:
+            is_revealed = step_ms < 0 or (step_ms == 0 and steps_ms[place - 1] >= HOUR_MS)
+        if not is_revealed:
+            yield place
+
+
+def _format_with_comma(value: int | float) -> str:
+    """Return a number with a decimal comma. Three decimals get a fourth, because `1,013` could mean a thousand."""
+    mantissa, exponent, power = repr(value).partition("e")
+    whole, point, decimals = mantissa.partition(".")
+    if not point:
+        return f"{whole}{exponent}{power}"
+    return f"{whole},{decimals}{'0' if len(decimals) == 3 else ''}{exponent}{power}"
+
+
+SHORT_STYLE: Final = CsvStyle(_short_times)
+"""The style for one series: times in UTC with as many decimals as they need."""
+
+EXACT_STYLE: Final = CsvStyle(_exact_times)
+"""The style for many series."""

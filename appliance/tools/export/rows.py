@@ -1,0 +1,60 @@
+"""Readings as rows of a CSV file that `import` reads back equal."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import IO, NamedTuple
+
+from appliance.tools.export.csv_style import CsvStyle
+from raftberry.v1 import reading_pb2
+
+
+class Written(NamedTuple):
+    """How much a file holds, without its header."""
+
+    readings: int
+    rows: int
+
+
+def write_plain_rows(
+    responses: Iterable[reading_pb2.QueryResponse], out: IO[str], style: CsvStyle
+) -> Written:
+    """Write the readings of one series. Writes nothing, not even a header, if there are none."""
+    count = 0
+    for readings in pieces_of(responses):
+        if count == 0:
+            out.write(style.beginning + style.row(("timestamp", "value")))
+        pairs = zip(style.format_times(readings.time_unix_nano), values_of(readings), strict=True)
+        out.write(
+            "".join([f"{time}{style.separator}{style.format_number(value)}\n" for time, value in pairs])
+        )
+        count += len(readings.time_unix_nano)
+    return Written(count, count)
+
+
+def write_series_rows(
+    responses: Iterable[reading_pb2.QueryResponse], out: IO[str], style: CsvStyle
+) -> Written:
+    """Write the readings of many series, one series after the other. Writes nothing if there are none."""
+    count = 0
+    for readings in pieces_of(responses):
+        if count == 0:
+            out.write(style.beginning + style.row(("time", "sensor", "metric", "value")))
+        names = style.separator.join(("", style.name(readings.sensor), style.name(readings.metric), ""))
+        pairs = zip(style.format_times(readings.time_unix_nano), values_of(readings), strict=True)
+        out.write("".join([f"{time}{names}{style.format_number(value)}\n" for time, value in pairs]))
+        count += len(readings.time_unix_nano)
+    return Written(count, count)
+
+
+def pieces_of(responses: Iterable[reading_pb2.QueryResponse]) -> Iterator[reading_pb2.Readings]:
+    """Yield the readings of all answers, without empty ones."""
+    for response in responses:
+        for readings in response.readings:
+            if readings.time_unix_nano:
+                yield readings
+
+
+def values_of(readings: reading_pb2.Readings) -> Iterable[int | float]:
+    """Return the values, whole numbers where the series holds them."""
+    return readings.int_value or readings.value

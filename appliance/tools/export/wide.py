@@ -1,0 +1,89 @@
+"""Readings as a table with a row for each time and a column for each series.
+
+The cluster sends one series after the other, but the table needs one time after the other. So all readings are sorted
+first, on disk if there are many.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from typing import IO, Final
+
+import numpy as np
+
+from appliance.tools.export.csv_style import CsvStyle
+from appliance.tools.export.rows import Written, pieces_of
+from appliance.tools.importer.readings import Readings
+from appliance.tools.importer.sorted_runs import SortedRuns
+from raftberry.v1 import reading_pb2
+
+_SERIES_BITS: Final = 24
+"""The bits for the number of a series, beside the low half of a time."""
+
+_HALF_BITS: Final = 32
+_HALF: Final = (1 << _HALF_BITS) - 1
+_SIGN: Final = 1 << (_HALF_BITS - 1)
+"""Added to the high half, so that times before 1970 come first."""
+
+
+def write_wide_rows(responses: Iterable[reading_pb2.QueryResponse], out: IO[str], style: CsvStyle) -> Written:
+    """Write a row for each time, below two rows that name the series. Writes nothing if there are no readings."""
+    names: dict[tuple[str, str], int] = {}
+    runs = SortedRuns()
+    with closing(runs):
+        for readings in pieces_of(responses):
+            number = names.setdefault((readings.sensor, readings.metric), len(names))
+            runs.add(_by_time(readings, number))
+        if not names:
+            return Written(0, 0)
+        out.write(style.beginning)
+        out.write(style.row(("sensor", *(style.name(sensor) for sensor, _ in names))))
+        out.write(style.row(("time", *(style.name(metric) for _, metric in names))))
+        row_count = 0
+        for part in _rows(runs.merged(), len(names), style):
+            out.write(part)
+            row_count += 1
+        return Written(runs.count, row_count)
+
+
+def _by_time(readings: reading_pb2.Readings, number: int) -> Readings:
+    """Return readings of a series so that SortedRuns puts them in the order of time, then of series.
+
+    It sorts by a number of 32 bits, then by one of 64: the high half of the time, then its low half with the series.
+    """
+    times = np.array(readings.time_unix_nano, np.int64)
+    is_integer = bool(readings.int_value)
+    bits = (
+        np.array(readings.int_value, np.int64)
+        if is_integer
+        else np.array(readings.value, np.float64).view(np.int64)
+    )
+    high = ((times >> _HALF_BITS) + _SIGN).astype(np.uint32)
+    low = ((times & _HALF) << _SERIES_BITS) | number
+    return Readings(high, low, bits, np.full(len(times), is_integer))
+
+
+def _rows(sorted_readings: Iterable[Readings], width: int, style: CsvStyle) -> Iterator[str]:
+    """Yield the line of each time. The readings of one time may come in two parts."""
+    cells = [""] * (width + 1)
+    present: int | None = None
+    for part in sorted_readings:
+        times = ((part.series.astype(np.int64) - _SIGN) << _HALF_BITS) | (part.times >> _SERIES_BITS)
+        numbers = (part.times & ((1 << _SERIES_BITS) - 1)).tolist()
+        values = zip(
+            part.bits.tolist(), part.bits.view(np.float64).tolist(), part.is_exact.tolist(), strict=True
+        )
+        texts = style.format_times(times.tolist())
+        for time, text, number, (whole, value, is_whole) in zip(
+            times.tolist(), texts, numbers, values, strict=True
+        ):
+            if time != present:
+                if present is not None:
+                    yield style.row(cells)
+                    cells = [""] * (width + 1)
+                present = time
+                cells[0] = text
+            cells[number + 1] = style.format_number(whole if is_whole else value)
+    if present is not None:
+        yield style.row(cells)

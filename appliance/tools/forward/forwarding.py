@@ -1,0 +1,350 @@
+"""Forwards a cluster's readings: first the stored ones by time, then new ones from the log.
+
+Invariant: each reading is sent at least once. A receiver that may have restarted gets all again that has not settled
+(`progress.py`), and so it does from the next process if this one is stopped.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from appliance import errors
+from appliance.client.connection import Connection
+from appliance.client.methods import GET_STATUS, LIST_SERIES, QUERY
+from appliance.names.roll_ups import is_roll_up
+from appliance.tools.forward.delivery import Delivery
+from appliance.tools.forward.leader_check import OffDuty
+from appliance.tools.forward.lines import LineFormat
+from appliance.tools.forward.log_tail import LogTail
+from appliance.tools.forward.node_outages import is_outage, wait_for_cluster
+from appliance.tools.forward.position import HOUR_NS, Position, PositionStore, SentTimes
+from appliance.tools.forward.progress import Progress, SeriesName
+from raftberry.v1 import cluster_pb2, reading_pb2
+
+OVERLAP_NS: Final = 24 * HOUR_NS
+"""Readings may be stored late. Those that are at most a day older than the last one sent are sent again."""
+
+LINES_PER_REQUEST: Final = 10_000
+SAVE_INTERVAL_S: Final = 10.0
+TIMES_INTERVAL_S: Final = 3_600.0
+TELL_INTERVAL_S: Final = 10.0
+TAKE_TIMEOUT_S: Final = 1.0
+REACH_INTERVAL_S: Final = 2.0
+"""The time between two positions while stored readings are sent. Each one waits for the receiver."""
+
+PROBE_INTERVAL_S: Final = 2.0
+"""The longest pause between requests while readings have not settled. Servers keep an idle connection longer."""
+
+ENTRIES_PASSED_MAX: Final = 10_000
+"""The number of entries without a matching reading after which the position is stored too. Storing it is an entry
+itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The series whose readings are sent."""
+
+    sensor: str = "*"
+    metric: str = "*"
+
+    def has(self, metric: str) -> bool:
+        """Return whether a matching series is sent. Roll-ups are sent only if the pattern names them."""
+        return "@" in self.metric or not is_roll_up(metric)
+
+
+class ReceiverRestarted(Exception):
+    """The receiver was away. The last lines that it took may be lost."""
+
+
+class Forwarding:
+    """Sends readings from the stored position on."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        open_tail: Callable[[reading_pb2.WatchRequest], LogTail],
+        store: PositionStore,
+        delivery: Delivery,
+        line_format: LineFormat,
+        selection: Selection,
+        *,
+        start_ns: int | None,
+        say: Callable[[str], None],
+        check_duty: Callable[[], None],
+    ) -> None:
+        """start_ns: sends everything again from this time on."""
+        self._connection = connection
+        self._open_tail = open_tail
+        self._store = store
+        self._delivery = delivery
+        self._format = line_format
+        self._selection = selection
+        self._say = say
+        self._check_duty = check_duty
+        """Raises when this process shall not send any more."""
+
+        self._stored, times = store.load()
+        self._are_times_due = True
+        self._saved_s = self._times_saved_s = self._told_s = time.monotonic()
+        self._saved_count = 0
+        """The progress's `settled_count` when the position was stored."""
+
+        self._lines: list[str] = []
+        self._held: dict[SeriesName, int] = {}
+        """The last time of each series in `_lines`."""
+
+        self._under_way: tuple[Future[None], dict[SeriesName, int]] | None = None
+        """The lines that the receiver works on while the next ones are read, and their last times."""
+
+        self._break_count = delivery.break_count
+        self._first_status = self._status()
+        self._start = _first_position(self._stored, self._first_status, start_ns)
+        self._progress = Progress(self._start, times, time.monotonic())
+
+    def run(self, *, until_now: bool) -> None:
+        """Send readings for ever, or until everything is sent that is stored at the start."""
+        self._save(self._start, self._progress.settled_times)
+        try:
+            self._send_all(self._first_status.commit_index if until_now else None)
+        except (OffDuty, errors.ConditionFailed):
+            # The position belongs to another process now.
+            raise
+        except BaseException:
+            self._save_settled(is_urgent=True)
+            raise
+        self._are_times_due = True
+        self._save(self._progress.final_position(), self._progress.taken_times)
+        if self._format.left_out:
+            self._say(f"readings left out for being NaN or infinite: {self._format.left_out:,}")
+        if self._delivery.refused_count:
+            self._say(
+                f"requests that the receiver refused, wholly or in part: {self._delivery.refused_count:,}"
+            )
+
+    def _send_all(self, end: int | None) -> None:
+        """Send up to the index `end`. Without one, send for ever, and wait during outages of the cluster."""
+        find_start: Callable[[], Position] | None = None
+        while True:
+            try:
+                position = find_start() if find_start else self._progress.settled
+                if position.sensor is not None:
+                    position = self._send_past(position, position.sensor)
+                self._follow(position, end)
+            except ReceiverRestarted:
+                self._say("the receiver may have restarted: sending again what it may have lost")
+                find_start = self._rewind
+            except (errors.HistoryGone, errors.IndexNotReached):
+                self._say("the log does not reach back to the last reading sent: going on by time")
+                find_start = self._start_by_time
+            except errors.RaftberryError as error:
+                if end is not None or not is_outage(error):
+                    raise
+                wait_for_cluster(self._connection, error, say=self._say, check_duty=self._check_duty)
+                find_start = self._rewind
+            else:
+                return
+
+    def _rewind(self) -> Position:
+        """Forget all that has not settled, and store and return the position from which to send again."""
+        with suppress(ReceiverRestarted):
+            self._finish_request()
+        self._forget_lines()
+        position = self._progress.rewind()
+        self._are_times_due |= position.sensor is not None
+        self._save(position, self._progress.settled_times)
+        return position
+
+    def _start_by_time(self) -> Position:
+        status = self._status()
+        return Position(status.cluster_id, status.applied_index, "")
+
+    def _status(self) -> cluster_pb2.GetStatusResponse:
+        return self._connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
+
+    def _send_past(self, position: Position, after: str) -> Position:
+        """Send readings by time, one sensor after the other, and return the position from which the log goes on."""
+        metrics = self._metrics_by_sensor()
+        waiting = sorted(sensor for sensor in metrics if sensor > after)
+        reached_s = time.monotonic()
+        for number, sensor in enumerate(waiting, 1):
+            self._check_duty()
+            for metric, start_ns in self._spans(sensor, metrics[sensor], position.start_ns):
+                self._send_span(sensor, metric, start_ns)
+            self._tell(f"{self._delivery.line_count:,} readings sent; sensor {number:,} of {len(waiting):,}")
+            if time.monotonic() >= reached_s + REACH_INTERVAL_S:
+                self._flush()
+                reached_s = time.monotonic()
+                self._progress.reach(replace(position, sensor=sensor), reached_s)
+                self._save_settled()
+        self._flush()
+        position = Position(position.cluster_id, position.after_index)
+        self._progress.reach(position, time.monotonic())
+        self._say(
+            f"all stored readings were sent, {self._delivery.line_count:,} in this run: following new ones"
+        )
+        return position
+
+    def _metrics_by_sensor(self) -> dict[str, list[str]]:
+        request = reading_pb2.ListSeriesRequest(sensor=self._selection.sensor, metric=self._selection.metric)
+        metrics: dict[str, list[str]] = defaultdict(list)
+        for response in self._connection.stream(LIST_SERIES, request):
+            for one in response.series:
+                if self._selection.has(one.metric):
+                    metrics[one.sensor].append(one.metric)
+        return metrics
+
+    def _spans(
+        self, sensor: str, metrics: Sequence[str], start_ns: int | None
+    ) -> list[tuple[str, int | None]]:
+        """Return the queries to make, each as a metric or the pattern, and a start time.
+
+        A known series starts a day before its last sent reading. A new series is sent whole.
+        """
+        if start_ns is not None:
+            return [(self._selection.metric, start_ns)]
+        last_hours = {metric: self._last_hour_ns(sensor, metric) for metric in metrics}
+        known = [hour for hour in last_hours.values() if hour is not None]
+        if not known:
+            return [(self._selection.metric, None)]
+        new: list[tuple[str, int | None]] = [
+            (metric, None) for metric, hour in last_hours.items() if hour is None
+        ]
+        return [(self._selection.metric, min(known) - OVERLAP_NS), *new]
+
+    def _last_hour_ns(self, sensor: str, metric: str) -> int | None:
+        """Return the hour up to which a series was sent. An hour of the future says nothing about today's readings."""
+        hour_ns = self._progress.taken_times.last_hour_ns(sensor, metric)
+        return None if hour_ns is None or hour_ns > time.time_ns() + OVERLAP_NS else hour_ns
+
+    def _send_span(self, sensor: str, metric: str, start_ns: int | None) -> None:
+        request = reading_pb2.QueryRequest(sensor=sensor, metric=metric)
+        if start_ns is not None:
+            request.start_time_unix_nano = max(start_ns, -(1 << 63))
+        for response in self._connection.stream(QUERY, request):
+            self._add(response.readings)
+
+    def _follow(self, position: Position, end: int | None) -> None:
+        """Send what the log brings, up to the index `end` if there is one."""
+        request = reading_pb2.WatchRequest(
+            sensor=self._selection.sensor, metric=self._selection.metric, after_index=position.after_index
+        )
+        with self._open_tail(request) as tail:
+            while end is None or position.after_index < end:
+                self._check_duty()
+                entries = tail.take(TAKE_TIMEOUT_S)
+                for entry in entries:
+                    self._add(entry.readings)
+                self._flush()
+                if entries:
+                    position = Position(position.cluster_id, entries[-1].last_index)
+                    self._progress.reach(position, time.monotonic())
+                self._watch_receiver()
+                self._save_settled()
+
+    def _watch_receiver(self) -> None:
+        """Keep asking the receiver until the readings have settled, also if there are no new ones."""
+        if not self._progress.is_settled and time.monotonic() >= self._delivery.alive_s + PROBE_INTERVAL_S:
+            self._delivery.probe()
+            self._wait_for_receiver()
+        if self._progress.is_settled:
+            self._delivery.disconnect()
+
+    def _forget_lines(self) -> None:
+        self._lines.clear()
+        self._held.clear()
+
+    def _add(self, found: Iterable[reading_pb2.Readings]) -> None:
+        now_ns = time.time_ns()
+        for readings in found:
+            if not readings.time_unix_nano or not self._selection.has(readings.metric):
+                continue
+            name = readings.sensor, readings.metric
+            # A reading of the future must not make later ones look as if they were sent.
+            last_time_ns = min(max(readings.time_unix_nano), now_ns)
+            self._held[name] = max(self._held.get(name, last_time_ns), last_time_ns)
+            left_out = self._format.left_out
+            self._lines += self._format.lines(readings)
+            if self._format.left_out and not left_out:
+                self._say(f"NaN and infinity cannot be sent, and are left out: first in {'/'.join(name)}")
+            if len(self._lines) >= LINES_PER_REQUEST:
+                self._send_lines()
+
+    def _flush(self) -> None:
+        """Wait until all lines were taken. Raise ReceiverRestarted if the receiver was away meanwhile."""
+        if self._held:
+            self._send_lines()
+        self._wait_for_receiver()
+
+    def _send_lines(self) -> None:
+        """Begin to send the lines, once those before them were taken."""
+        self._wait_for_receiver()
+        starts = range(0, len(self._lines), LINES_PER_REQUEST)
+        requests = [self._lines[first : first + LINES_PER_REQUEST] for first in starts]
+        self._under_way = self._delivery.begin(requests), dict(self._held)
+        self._forget_lines()
+
+    def _wait_for_receiver(self) -> None:
+        self._finish_request()
+        self._progress.confirm(self._delivery.alive_s)
+
+    def _finish_request(self) -> None:
+        if self._under_way is not None:
+            done, last_times = self._under_way
+            self._under_way = None
+            done.result()
+            self._progress.take(last_times)
+        if self._delivery.break_count != self._break_count:
+            self._break_count = self._delivery.break_count
+            raise ReceiverRestarted
+
+    def _save_settled(self, *, is_urgent: bool = False) -> None:
+        """Store the settled position, but only when needed, so that an idle cluster writes nothing."""
+        assert self._stored is not None
+        settled = self._progress.settled
+        has_ended_past = self._stored.sensor is not None and settled.sensor is None
+        has_sent = self._progress.settled_count != self._saved_count
+        is_due = is_urgent or time.monotonic() >= self._saved_s + SAVE_INTERVAL_S
+        passed = settled.after_index - self._stored.after_index
+        if has_ended_past or (has_sent and is_due) or passed > ENTRIES_PASSED_MAX:
+            self._are_times_due |= has_ended_past
+            self._save(settled, self._progress.settled_times)
+
+    def _save(self, position: Position, times: SentTimes) -> None:
+        """Store the position, and once an hour the last times of all series."""
+        if position == self._stored:
+            return
+        now_s = time.monotonic()
+        if self._are_times_due or now_s >= self._times_saved_s + TIMES_INTERVAL_S:
+            self._store.save_times(times)
+            self._are_times_due = False
+            self._times_saved_s = now_s
+        self._store.save(position)
+        self._stored = position
+        self._saved_count = self._progress.settled_count
+        self._saved_s = now_s
+
+    def _tell(self, text: str) -> None:
+        now_s = time.monotonic()
+        if now_s >= self._told_s + TELL_INTERVAL_S:
+            self._told_s = now_s
+            self._say(text)
+
+
+def _first_position(
+    stored: Position | None, status: cluster_pb2.GetStatusResponse, start_ns: int | None
+) -> Position:
+    """Return the position at which a run begins. A start time does not skip log entries that wait."""
+    # A restored cluster has a new log, so the old position is not valid.
+    if stored is None or stored.cluster_id != status.cluster_id:
+        return Position(status.cluster_id, status.applied_index, "", start_ns)
+    if start_ns is None:
+        return stored
+    return Position(stored.cluster_id, stored.after_index, "", start_ns)

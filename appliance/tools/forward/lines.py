@@ -1,0 +1,82 @@
+"""Readings as lines of InfluxDB's line protocol: `METRIC,sensor=SENSOR value=21.5 TIME`.
+
+Invariant: a name that arrives whole is spelled the same in every version. A change here would make new series at
+every receiver.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Mapping
+from enum import Enum, auto
+from functools import cache, lru_cache
+from typing import Final
+
+from appliance.tools.export.rows import values_of
+from raftberry.v1 import reading_pb2
+
+SERIES_REMEMBERED: Final = 100_000
+
+_LOST_BACKSLASH: Final = re.compile(r'\\(?=[, ="])')
+
+
+class Dialect(Enum):
+    """How a receiver reads a backslash in a name."""
+
+    INFLUXDB = auto()
+    """No spelling keeps it in a measurement before a comma, a space, an equals sign or a double quote."""
+
+    VICTORIAMETRICS = auto()
+    """It must be doubled. Otherwise a line may be dropped without an error."""
+
+    RAFTBERRY = auto()
+    """It stays as it is."""
+
+
+class LineFormat:
+    """Writes readings as lines, with fixed additional tags. Counts the readings that are not finite."""
+
+    def __init__(self, tags: Mapping[str, str], find_dialect: Callable[[], Dialect]) -> None:
+        """find_dialect: called once, at the first name with a backslash."""
+        self._tags = sorted(tags.items())
+        self._dialect = cache(find_dialect)
+        self._head = lru_cache(SERIES_REMEMBERED)(self._head_of)
+        self.left_out = 0
+
+    def lines(self, readings: reading_pb2.Readings) -> list[str]:
+        """Return a line for each reading. InfluxDB has no NaN and no infinity, so these are left out.
+
+        All numbers are written as floats, because InfluxDB refuses a measurement whose numbers are whole for some
+        sensors only.
+        """
+        head = self._head(readings.sensor, readings.metric)
+        pairs = list(zip(values_of(readings), readings.time_unix_nano, strict=True))
+        if not readings.int_value and not all(map(math.isfinite, readings.value)):
+            count = len(pairs)
+            pairs = [pair for pair in pairs if math.isfinite(pair[0])]
+            self.left_out += count - len(pairs)
+        return [f"{head}{value!r} {time}\n" for value, time in pairs]
+
+    def _head_of(self, sensor: str, metric: str) -> str:
+        pairs = [("sensor", sensor), *self._tags]
+        tags = "".join(f",{self._tag(name)}={self._tag(value)}" for name, value in pairs)
+        return f"{self._measurement(metric)}{tags} value="
+
+    def _measurement(self, name: str) -> str:
+        # A line that begins with # is a comment.
+        text = self._escaped_backslashes(f"%23{name[1:]}" if name.startswith("#") else name)
+        if "\\" in text and self._dialect() is Dialect.INFLUXDB:
+            text = _LOST_BACKSLASH.sub("%5C", text)
+        return text.replace(",", "\\,").replace(" ", "\\ ")
+
+    def _tag(self, text: str) -> str:
+        return self._escaped_backslashes(text).replace(",", "\\,").replace(" ", "\\ ").replace("=", "\\=")
+
+    def _escaped_backslashes(self, text: str) -> str:
+        # A final backslash would escape the separator after the name.
+        if text.endswith("\\"):
+            text = f"{text[:-1]}%5C"
+        if "\\" in text and self._dialect() is Dialect.VICTORIAMETRICS:
+            return text.replace("\\", "\\\\")
+        return text

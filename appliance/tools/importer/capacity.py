@@ -1,0 +1,73 @@
+"""Refuses an import that the cluster has no room for, before its first reading is written.
+
+Invariant: an import that would fit is never refused. New readings count with their packed size, and stored ones do
+not count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import numpy as np
+
+from appliance.client.connection import Connection
+from appliance.client.methods import GET_STATUS
+from appliance.errors import PermissionDenied
+from appliance.limits import MIB, SERIES_MAX
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tsdb.encoding.chunks import pack_chunk
+from appliance.tsdb.encoding.columns import Columns
+from raftberry.v1 import cluster_pb2, reading_pb2
+
+CHUNK_READINGS: Final = 4_096
+READING_BYTES_MAX: Final = 20
+"""The largest size of a reading. If an import fits at this size, its packed size need not be computed."""
+
+
+def check_room(
+    connection: Connection, collected: Collected, known: Mapping[tuple[str, str], reading_pb2.Series]
+) -> None:
+    """Raise FileRefused if there are too many series or readings. known: those of the cluster."""
+    try:
+        status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
+    except PermissionDenied:
+        return
+    new_count = sum((series.sensor, series.metric) not in known for series in collected.present())
+    counted = status.series_count - status.exempt_series_count
+    if new_count and counted + new_count > SERIES_MAX:
+        raise FileRefused(f"there are {counted} series, and this would add {new_count}: {SERIES_MAX} at most")
+    if not status.store_limit_bytes:
+        return
+    room_bytes = status.store_limit_bytes - status.store_size_bytes
+    needed_bytes = _packed_bytes(collected, known, room_bytes)
+    if needed_bytes > room_bytes:
+        raise FileRefused(
+            f"it needs {needed_bytes // MIB} MiB, and {status.name} has room for {max(0, room_bytes) // MIB} MiB: "
+            "raise storage.size_max, or leave out old readings with --start"
+        )
+
+
+def _packed_bytes(
+    collected: Collected, known: Mapping[tuple[str, str], reading_pb2.Series], room_bytes: int
+) -> int:
+    """Return the packed size of the readings that are not stored yet, or 0 if they fit even at the largest size."""
+    missing_shares = np.ones(len(collected.series))
+    missing_count = 0
+    for number, series in enumerate(collected.series):
+        one = known.get((series.sensor, series.metric))
+        missing = max(0, series.count - (one.reading_count if one else 0))
+        missing_count += missing
+        missing_shares[number] = missing / max(1, series.count)
+    if missing_count * READING_BYTES_MAX <= room_bytes:
+        return 0
+    size = 0.0
+    for piece in collected.readings():
+        starts = np.flatnonzero(np.diff(piece.series, prepend=piece.series[:1] + 1)).tolist()
+        for start, end in zip(starts, [*starts[1:], piece.size], strict=True):
+            for first in range(start, end, CHUNK_READINGS):
+                readings = piece.at(slice(first, min(end, first + CHUNK_READINGS)))
+                chunk = pack_chunk(Columns(readings.times, readings.numbers()))
+                size += (len(chunk.times) + len(chunk.values)) * missing_shares[int(readings.series[0])]
+    return int(size)

@@ -1,0 +1,243 @@
+"""Reads the history of Home Assistant: the SQLite database that its recorder writes.
+
+The database holds each state of the last days, and hourly statistics of all years. Statistics are read only for the
+time before the first state of their series.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import sqlite3
+from array import array
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.home_assistant_fields import (
+    ABSENT,
+    Form,
+    attribute_numbers,
+    name_field,
+    read_state,
+    unit_of,
+)
+from appliance.tools.importer.opening import SQLITE_MARK
+from appliance.tools.importer.refusal import FileRefused, quoted
+
+_TABLES: Final = frozenset(("states", "states_meta", "state_attributes", "statistics", "statistics_meta"))
+_ROWS_AT_ONCE: Final = 10_000
+_KNOWN_STATES_MAX: Final = 50_000
+"""The number of attribute sets that are cached. Some entities have a new set with each state."""
+
+_HOUR_S: Final = 3_600
+_TIME_S_MAX: Final = 9e9
+"""Later times do not fit into 64 bits as nanoseconds."""
+
+
+@dataclass(slots=True)
+class HistoryReport:
+    """The numbers of states and statistics that were read from a database."""
+
+    state_count: int = 0
+    """States that are numbers, or words such as on and off."""
+
+    statistic_count: int = 0
+    """Hours whose statistics were read."""
+
+    text_count: int = 0
+    """States that are text. They are not imported."""
+
+    first_text: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _Target:
+    """The series that receive the values of all states with one set of attributes."""
+
+    series: int
+    """The series of the state itself. It is not used if the state is text."""
+
+    others: tuple[tuple[int, float], ...]
+    """The series and the value of each numeric attribute."""
+
+
+class _Column:
+    """Readings that were read, but not yet added to the import."""
+
+    def __init__(self) -> None:
+        self.series = array("I")
+        self.times_s = array("d")
+        self.values = array("d")
+
+    def add(self, series: int, time_s: float, value: float) -> None:
+        """Add one reading."""
+        self.series.append(series)
+        self.times_s.append(time_s)
+        self.values.append(value)
+
+    def pass_on(self, collected: Collected) -> None:
+        """Add the readings to the import."""
+        if self.series:
+            collected.add_numbers(
+                np.array(self.series, np.uint32), _times_ns(np.array(self.times_s)), np.array(self.values)
+            )
+
+
+def is_sqlite(path: Path) -> bool:
+    """Return whether a file is an SQLite database."""
+    with path.open("rb") as file:
+        return file.read(len(SQLITE_MARK)) == SQLITE_MARK
+
+
+def read_history(path: Path, collected: Collected, on_progress: Callable[[float], None]) -> HistoryReport:
+    """Read a whole database into `collected`. Call `on_progress` with the share that was read."""
+    try:
+        with _open(path) as database:
+            reader = _HistoryReader(database, collected)
+            reader.read_states(on_progress)
+            reader.read_statistics()
+            return reader.report
+    except sqlite3.Error as error:
+        raise FileRefused(
+            f"the database cannot be read: {error}; copy it while Home Assistant is stopped, or import a backup's"
+        ) from error
+
+
+@contextmanager
+def _open(path: Path) -> Iterator[sqlite3.Connection]:
+    """Open a database for reading, in the state of this moment."""
+    # Without `immutable`, SQLite leaves files beside a database that no program has open. Home Assistant may
+    # be unable to write to these files.
+    is_at_rest = not path.with_name(f"{path.name}-wal").exists()
+    options = "mode=ro&immutable=1" if is_at_rest else "mode=ro"
+    before = path.stat()
+    address = f"file:{quote(str(path.absolute()))}?{options}"
+    with closing(sqlite3.connect(address, uri=True, isolation_level=None)) as database:
+        database.execute("BEGIN")
+        yield database
+    after = path.stat()
+    if is_at_rest and (after.st_size, after.st_mtime_ns) != (before.st_size, before.st_mtime_ns):
+        raise FileRefused("it was changed while it was read: nothing was written; try again")
+
+
+class _HistoryReader:
+    """Reads one database."""
+
+    def __init__(self, database: sqlite3.Connection, collected: Collected) -> None:
+        self.report = HistoryReport()
+        self._database = database
+        self._collected = collected
+        tables = {name for (name,) in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+        if not tables >= _TABLES:
+            raise FileRefused(
+                "this is no database of Home Assistant 2023.4 or later; a newer Home Assistant converts an older one"
+                if "states" in tables
+                else "this database is not Home Assistant's"
+            )
+        self._entities: dict[int, str] = dict(
+            database.execute("SELECT metadata_id, entity_id FROM states_meta WHERE entity_id IS NOT NULL")
+        )
+        self._targets: dict[tuple[int, int | None, Form], _Target] = {}
+        self._first_s: dict[int, float] = {}
+        """The time of the first state of each series."""
+
+    def read_states(self, on_progress: Callable[[float], None]) -> None:
+        """Read all states."""
+        first, last = self._database.execute("SELECT min(state_id), max(state_id) FROM states").fetchone()
+        rows = self._database.execute(
+            "SELECT state_id, metadata_id, attributes_id, state, last_updated_ts FROM states ORDER BY state_id"
+        )
+        while block := rows.fetchmany(_ROWS_AT_ONCE):
+            found = _Column()
+            for _, entity, attributes, state, time_s in block:
+                if state in ABSENT:
+                    self._collected.gap_count += 1
+                else:
+                    self._take_state(found, entity, attributes, str(state), time_s)
+            found.pass_on(self._collected)
+            on_progress((block[-1][0] - first + 1) / (last - first + 1))
+
+    def _take_state(
+        self, found: _Column, entity: int, attributes: int | None, state: str, time_s: float | None
+    ) -> None:
+        if entity not in self._entities or time_s is None:
+            raise FileRefused("Home Assistant is still converting it after an update: let it finish first")
+        form, value = read_state(state)
+        key = (entity, attributes, form)
+        target = self._targets.get(key) or self._find_target(*key)
+        if form is Form.TEXT:
+            self.report.text_count += 1
+            self.report.first_text = self.report.first_text or f"{quoted(state)} of {self._entities[entity]}"
+        elif math.isfinite(value):
+            self.report.state_count += 1
+            found.add(target.series, time_s, value)
+            if time_s < self._first_s.get(target.series, math.inf):
+                self._first_s[target.series] = time_s
+        for series, number in target.others:
+            found.add(series, time_s, number)
+
+    def _find_target(self, entity_id: int, attributes_id: int | None, form: Form) -> _Target:
+        """Return the series that receive the values of states with these attributes."""
+        row = self._database.execute(
+            "SELECT shared_attrs FROM state_attributes WHERE attributes_id = ?", (attributes_id,)
+        ).fetchone()
+        try:
+            attributes = json.loads(row[0]) if row and row[0] else {}
+        except ValueError as error:
+            raise FileRefused(f"attributes {attributes_id} are damaged: {error}") from error
+        entity = self._entities[entity_id]
+        unit = unit_of(attributes)
+
+        def series(field: str) -> int:
+            return self._collected.number_of(*name_field(entity, unit, field))
+
+        others = tuple((series(field), value) for field, value in attribute_numbers(attributes, form).items())
+        target = _Target(0 if form is Form.TEXT else series("value"), others)
+        if len(self._targets) >= _KNOWN_STATES_MAX:
+            self._targets.clear()
+        self._targets[entity_id, attributes_id, form] = target
+        return target
+
+    def read_statistics(self) -> None:
+        """Read the hourly statistics from before the first state of each series.
+
+        A measurement gives its mean at the start of the hour. A meter gives its reading at the end of the hour.
+        """
+        series = {
+            number: self._collected.number_of(*name_field(name, unit or "", "value"))
+            for number, name, unit in self._database.execute(
+                "SELECT id, statistic_id, unit_of_measurement FROM statistics_meta"
+            )
+        }
+        rows = self._database.execute(
+            "SELECT metadata_id, start_ts, mean, coalesce(state, sum) FROM statistics ORDER BY id"
+        )
+        while block := rows.fetchmany(_ROWS_AT_ONCE):
+            found = _Column()
+            for number, start_s, mean, total in block:
+                value, time_s = (total, start_s + _HOUR_S) if mean is None else (mean, start_s)
+                if value is None or number not in series:
+                    continue
+                if time_s < self._first_s.get(series[number], math.inf):
+                    found.add(series[number], time_s, value)
+            self.report.statistic_count += len(found.series)
+            found.pass_on(self._collected)
+
+
+def _times_ns(times_s: NDArray[np.float64]) -> NDArray[np.int64]:
+    """Return nanoseconds, rounded as in the lines that Home Assistant sends. So a reading in both counts once.
+
+    The InfluxDB client of Home Assistant multiplies seconds as a double. The result differs from the exact
+    microsecond by up to 128 ns.
+    """
+    if not (np.abs(times_s) < _TIME_S_MAX).all():
+        raise FileRefused("a time in it is beyond the year 2255: the database is damaged")
+    return (np.rint(times_s * 1e6) / 1e6 * 1e9).astype(np.int64)

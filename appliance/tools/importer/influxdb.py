@@ -1,0 +1,228 @@
+"""Readings of a running InfluxDB 1, asked for by measurement and day.
+
+Invariant: only one piece of one answer is in memory, and numbers keep their type. JSON writes 21.0 as 21, so each
+field's type is queried.
+"""
+
+from __future__ import annotations
+
+import http.client
+from base64 import b64encode
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Any, Final
+from urllib.parse import unquote, urlencode, urlsplit
+
+import msgspec
+import numpy as np
+
+from appliance.names.from_tags import series_name
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.refusal import FileRefused, quoted
+
+DAY_NS: Final = 86_400 * 10**9
+PORT: Final = 8086
+ROWS_AT_ONCE: Final = 10_000
+ANSWER_S_MAX: Final = 300
+"""The longest wait for an answer. An old Pi may search for long before it sends the first row of a day."""
+
+LINE_BYTES_MAX: Final = 64 << 20
+FIRST_TIME: Final = -(1 << 63) + 2
+"""The earliest time that InfluxDB accepts."""
+
+_INTEGER_END: Final = 1 << 63
+
+
+@dataclass(frozen=True, slots=True)
+class Database:
+    """Address of a database."""
+
+    host: str
+    port: int
+    name: str
+    user: str = ""
+    is_encrypted: bool = False
+
+    def __str__(self) -> str:
+        """Return the address as messages show it."""
+        return f"{self.host}:{self.port}/{self.name}"
+
+
+@dataclass(slots=True)
+class DatabaseReport:
+    """Counts of what was read, and of what was left out."""
+
+    policy: str
+    other_policies: tuple[str, ...] = ()
+    reading_count: int = 0
+    text_count: int = 0
+    first_text: str = ""
+
+
+def parse_address(text: str) -> Database:
+    """Return the database of `http://USER@HOST:PORT/DATABASE`. Raise ValueError."""
+    parts = urlsplit(text)
+    name = unquote(parts.path.strip("/"))
+    if parts.scheme not in ("http", "https") or not parts.hostname or not name:
+        raise ValueError(f"{text!r} is not http://USER@HOST:8086/DATABASE")
+    if parts.password:
+        raise ValueError("a password in an address is seen by others: set INFLUX_PASSWORD")
+    user = unquote(parts.username or "")
+    return Database(parts.hostname, parts.port or PORT, name, user, parts.scheme == "https")
+
+
+def read_database(
+    database: Database,
+    collected: Collected,
+    *,
+    password: str,
+    policy: str,
+    on_measurement: Callable[[float], None],
+) -> DatabaseReport:
+    """Read one retention policy into `collected`, the default one if `policy` is empty."""
+    try:
+        with closing(_Server(database, password)) as server:
+            reader = _Reader(server, database, collected, policy)
+            start = collected.start_unix_nano
+            reader.read(FIRST_TIME if start is None else max(start, FIRST_TIME), on_measurement)
+            return reader.report
+    except (OSError, http.client.HTTPException) as error:
+        raise FileRefused(f"InfluxDB does not answer: {error or type(error).__name__}") from error
+
+
+class _Series(msgspec.Struct):
+    """Rows that have the same tags."""
+
+    columns: list[str]
+    values: list[list[Any]] = []
+    tags: dict[str, str] = {}
+
+
+class _Result(msgspec.Struct):
+    """Answer to one query."""
+
+    series: list[_Series] = []
+    error: str = ""
+
+
+class _Answer(_Result):
+    """A line of an answer."""
+
+    results: list[_Result] = []
+
+
+_ANSWERS: Final = msgspec.json.Decoder(_Answer)
+
+
+class _Server:
+    """Asks InfluxDB."""
+
+    def __init__(self, database: Database, password: str) -> None:
+        kind = http.client.HTTPSConnection if database.is_encrypted else http.client.HTTPConnection
+        self._connection = kind(database.host, database.port, timeout=ANSWER_S_MAX)
+        self._headers: dict[str, str] = {}
+        if database.user:
+            secret = b64encode(f"{database.user}:{password}".encode()).decode()
+            self._headers["Authorization"] = f"Basic {secret}"
+
+    def close(self) -> None:
+        """End the connection."""
+        self._connection.close()
+
+    def ask(self, query: str) -> Iterator[_Series]:
+        """Yield the series of an answer, each with at most ROWS_AT_ONCE rows. Read all before the next question."""
+        parameters = urlencode({"q": query, "epoch": "ns", "chunked": "true", "chunk_size": ROWS_AT_ONCE})
+        self._connection.request("GET", f"/query?{parameters}", headers=self._headers)
+        answer = self._connection.getresponse()
+        if answer.status == HTTPStatus.UNAUTHORIZED:
+            raise FileRefused(
+                "InfluxDB wants http://USER@HOST:PORT/DATABASE and the password in INFLUX_PASSWORD"
+            )
+        while line := answer.readline(LINE_BYTES_MAX):
+            try:
+                content = _ANSWERS.decode(line)
+            except ValueError as error:
+                raise FileRefused(
+                    f"this is no answer of InfluxDB: {quoted(line.decode(errors='replace'))}"
+                ) from error
+            for result in (content, *content.results):
+                if result.error:
+                    raise FileRefused(f"InfluxDB says: {result.error}")
+                yield from result.series
+
+    def rows(self, query: str) -> list[dict[str, Any]]:
+        """Return the rows of a short answer by column."""
+        return [
+            dict(zip(series.columns, row, strict=True)) for series in self.ask(query) for row in series.values
+        ]
+
+
+class _Reader:
+    """Reads one retention policy."""
+
+    def __init__(self, server: _Server, database: Database, collected: Collected, policy: str) -> None:
+        self._server = server
+        self._collected = collected
+        self._database = _identifier(database.name)
+        known = server.rows(f"SHOW RETENTION POLICIES ON {self._database}")
+        names = [one["name"] for one in known if (one["name"] == policy if policy else one["default"])]
+        if not names:
+            listed = ", ".join(one["name"] for one in known) or "none"
+            raise FileRefused(f"it has no such retention policy: choose one with --policy: {listed}")
+        others = tuple(one["name"] for one in known if one["name"] != names[0])
+        self.report = DatabaseReport(names[0], others)
+
+    def read(self, start: int, on_measurement: Callable[[float], None]) -> None:
+        """Read everything from a time on. on_measurement: called with the share that was read."""
+        names = [one["name"] for one in self._server.rows(f"SHOW MEASUREMENTS ON {self._database}")]
+        for place, name in enumerate(names):
+            self._read_measurement(name, start)
+            on_measurement((place + 1) / len(names))
+
+    def _read_measurement(self, name: str, start: int) -> None:
+        kinds: dict[str, str] = {}
+        for row in self._server.rows(f"SHOW FIELD KEYS ON {self._database} FROM {_identifier(name)}"):
+            # A field that has had several types is read as float, because not all its values are integers.
+            kinds[row["fieldKey"]] = row["fieldType"] if row["fieldKey"] not in kinds else "float"
+        source = f"{self._database}.{_identifier(self.report.policy)}.{_identifier(name)}"
+        while first := self._server.rows(
+            f"SELECT * FROM {source} WHERE time >= {start} ORDER BY time LIMIT 1"
+        ):
+            start = first[0]["time"]
+            is_there = True
+            while is_there:
+                end = min((start // DAY_NS + 1) * DAY_NS, _INTEGER_END - 1)
+                is_there = False
+                query = f"SELECT * FROM {source} WHERE time >= {start} AND time < {end} GROUP BY *"
+                for series in self._server.ask(query):
+                    self._take(name, series, kinds)
+                    is_there = True
+                start = end
+
+    def _take(self, name: str, series: _Series, kinds: Mapping[str, str]) -> None:
+        """Take in rows of one set of tags."""
+        tags = {key: value for key, value in series.tags.items() if value}
+        columns: list[Sequence[Any]] = list(zip(*series.values, strict=True))
+        times = np.array(columns[0], np.int64)
+        for field, column in zip(series.columns[1:], columns[1:], strict=True):
+            is_there = np.array([value is not None for value in column])
+            values = [value for value in column if value is not None]
+            if not values:
+                continue
+            if isinstance(values[0], str):
+                self.report.text_count += len(values)
+                self.report.first_text = self.report.first_text or f"{quoted(values[0])} of {name} {field}"
+                continue
+            is_exact = kinds.get(field) in ("integer", "unsigned") and max(values) < _INTEGER_END
+            number = self._collected.number_of(*series_name(name, tags, field))
+            numbers = np.array(values, np.int64) if is_exact else np.array(values, np.float64)
+            self._collected.add_numbers(np.full(len(values), number, np.uint32), times[is_there], numbers)
+            self.report.reading_count += len(values)
+
+
+def _identifier(name: str) -> str:
+    """Return a name as InfluxDB's queries write it."""
+    escaped = name.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return f'"{escaped}"'

@@ -1,0 +1,249 @@
+"""Files of InfluxDB's line protocol, as `influx_inspect export` and `influxd inspect export-lp` write them.
+
+Invariant: readings get the names that the same lines get on the way in, and memory does not grow with the file.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import chain, repeat
+from pathlib import Path
+from typing import IO, Final, NoReturn
+
+import numpy as np
+
+from appliance.ingest.builder import Columns
+from appliance.ingest.influx.parser import LineReader
+from appliance.ingest.influx.series_cache import SeriesCache
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.opening import LINE_CHARACTERS_MAX, head_of, open_bytes
+from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.table.number_times import EARLIEST_NS, EPOCH_UNITS, YEAR_NS
+
+PIECE_BYTES: Final = 1 << 20
+"""The bytes that are read at once, extended to the end of a line."""
+
+OPEN_TEXT_BYTES_MAX: Final = 1 << 20
+"""The length beyond which a quoted text counts as never closed. InfluxDB stores at most 64 KiB."""
+
+OWN_DATABASE: Final = "_internal"
+"""The database of InfluxDB's own statistics. An export of all databases includes it."""
+
+TRIAL_LINES_MAX: Final = 100
+"""A unit of time is given up after this many lines that cannot be read with it."""
+
+_MARK: Final = re.compile(rb"^# (DDL|DML|CONTEXT-DATABASE:|CONTEXT-RETENTION-POLICY:)(.*)\n?", re.MULTILINE)
+_INTEGER_END: Final = 1 << 63
+
+
+@dataclass(slots=True)
+class LinesReport:
+    """Counts of what was read of a file, and of what was left out."""
+
+    reading_count: int = 0
+    text_count: int = 0
+    first_text: str = ""
+    unreadable_count: int = 0
+    first_unreadable: str = ""
+    """The line, and the reason."""
+
+    time_unit: str = ""
+    """A key of EPOCH_UNITS. Empty until a line has shown it."""
+
+    cut_line: str = ""
+    """The last line, if it was left out because it is cut off."""
+
+    policies: dict[str, bool] = field(default_factory=dict)
+    """Whether each DATABASE/POLICY of the file was read."""
+
+
+def holds_lines(path: Path) -> bool:
+    """Return whether a file begins as line protocol does."""
+    head = head_of(path).removeprefix(codecs.BOM_UTF8)
+    if _MARK.search(head):
+        return True
+    lines = (line for line in head.splitlines() if line.strip() and not line.startswith(b"#"))
+    first = next(lines, b"")
+    trials = (_trial(first, unit) for unit in EPOCH_UNITS)
+    return any(reader.columns or reader.text_count or reader.rest for reader in trials)
+
+
+def read_lines(
+    path: Path,
+    collected: Collected,
+    *,
+    policy: str,
+    time_unit: str,
+    skips_bad: bool,
+    on_progress: Callable[[int], None],
+) -> LinesReport:
+    """Read a whole file into `collected`.
+
+    `policy` is the only one that is read, and may be empty if the file has one. If `time_unit` is empty, the first
+    lines decide it.
+    """
+    reader = _FileReader(collected, policy, time_unit, skips_bad=skips_bad)
+    with open_bytes(path) as (content, raw):
+        reader.read(content, lambda: on_progress(raw.tell()))
+    return reader.report
+
+
+def _trial(content: bytes, unit: str) -> LineReader:
+    """Return a reader that has read up to the first readings, if this unit gives any."""
+    reader = LineReader(content, EPOCH_UNITS[unit], SeriesCache(), lambda: 0, goes_on=True)
+    for _ in reader.read():
+        if reader.columns or reader.unreadable_count > TRIAL_LINES_MAX:
+            break
+    return reader
+
+
+def _likely_unit(content: bytes) -> str:
+    """Return the unit of the times in these lines. Empty if they do not show it."""
+    for unit in reversed(EPOCH_UNITS):
+        reader = _trial(content, unit)
+        times = [times[0] for times, _ in reader.columns.values()]
+        if times and (unit == "ns" or EARLIEST_NS <= max(times) <= time.time_ns() + YEAR_NS):
+            return unit
+    return ""
+
+
+class _FileReader:
+    """Reads one file."""
+
+    def __init__(self, collected: Collected, policy: str, time_unit: str, *, skips_bad: bool) -> None:
+        self.report = LinesReport(time_unit=time_unit)
+        self._collected = collected
+        self._policy = policy
+        self._skips_bad = skips_bad
+        self._cache = SeriesCache()
+        self._rest = b""
+        """A line whose text was not closed so far."""
+
+        self._are_commands = False
+        """Lines such as CREATE DATABASE follow."""
+
+        self._database = ""
+        self._is_wanted = True
+        self._chosen = policy
+        self._last_unix_nano = 0
+
+    def read(self, content: IO[bytes], on_piece: Callable[[], None]) -> None:
+        """Read everything."""
+        if content.read(len(codecs.BOM_UTF8)) != codecs.BOM_UTF8:
+            content.seek(0)
+        unfinished = b""
+        while piece := content.read(PIECE_BYTES):
+            piece = unfinished + piece + content.readline(LINE_CHARACTERS_MAX)
+            end = piece.rfind(b"\n") + 1
+            unfinished = piece[end:]
+            if len(unfinished) > LINE_CHARACTERS_MAX:
+                raise FileRefused("a line in it has more than 4 MiB")
+            self._take(piece[:end], goes_on=True)
+            on_piece()
+        unfinished = unfinished.rstrip(b"\0\r")
+        if unfinished and not self._rest and self._is_cut(unfinished):
+            self.report.cut_line = quoted(unfinished.decode("utf-8", "replace"))
+        else:
+            self._take(unfinished, goes_on=False)
+        if self._policy and True not in self.report.policies.values():
+            known = ", ".join(self.report.policies) or "none"
+            raise FileRefused(f"it has no retention policy {quoted(self._policy)}; it names: {known}")
+
+    def _is_cut(self, line: bytes) -> bool:
+        """Return whether a last line without a line end is cut off: it follows readings, and cannot be read."""
+        if not self.report.reading_count or self._are_commands:
+            return False
+        reader = _trial(line, self.report.time_unit or "ns")
+        times = [times[0] for times, _ in reader.columns.values()]
+        # A time that lacks its last digit lies in the 1970s, and a line without a time gets 0.
+        is_early = any(0 <= one < EARLIEST_NS <= self._last_unix_nano for one in times)
+        return bool(reader.unreadable_count or reader.rest or is_early)
+
+    def _take(self, piece: bytes, *, goes_on: bool) -> None:
+        """Read whole lines. Hold back a last line whose quoted text continues."""
+        content = self._rest + piece.replace(b"\r\n", b"\n")
+        start = 0
+        for mark in _MARK.finditer(content):
+            rest = self._read_lines(content[start : mark.start()], goes_on=True)
+            start = mark.start() - len(rest)
+            if not rest:
+                self._heed(mark[1], mark[2].decode("utf-8", "replace").strip())
+                start = mark.end()
+        goes_on = goes_on and len(content) - start < OPEN_TEXT_BYTES_MAX + len(piece)
+        self._rest = self._read_lines(content[start:], goes_on=goes_on)
+
+    def _heed(self, mark: bytes, name: str) -> None:
+        """Follow a comment that says what comes next."""
+        if mark == b"CONTEXT-DATABASE:":
+            self._database = name
+        elif mark == b"CONTEXT-RETENTION-POLICY:":
+            self._is_wanted = name == self._policy if self._policy else self._database != OWN_DATABASE
+            self.report.policies[f"{self._database}/{name}"] = self._is_wanted
+            if self._is_wanted and self._chosen not in ("", name):
+                raise FileRefused(
+                    f"it has the retention policies {quoted(self._chosen)} and {quoted(name)}: import one after the "
+                    "other with --policy NAME, and averages with a --prefix"
+                )
+            self._chosen = name if self._is_wanted else self._chosen
+        else:
+            self._are_commands = mark == b"DDL"
+
+    def _read_lines(self, content: bytes, *, goes_on: bool) -> bytes:
+        """Take in lines. Return the last one if its text goes on after the content."""
+        if self._are_commands or not content:
+            return b""
+        self.report.time_unit = self.report.time_unit or _likely_unit(content)
+        # Lines that hold only text show no unit, and any unit will do for them.
+        unit = self.report.time_unit or next(
+            (unit for unit in reversed(EPOCH_UNITS) if _trial(content, unit).text_count), "ns"
+        )
+        reader = LineReader(content, EPOCH_UNITS[unit], self._cache, _refuse_without_time, goes_on=goes_on)
+        for _ in reader.read():
+            pass
+        if self._is_wanted:
+            self._note_left_out(reader)
+            self._collect(reader.columns)
+        return reader.rest
+
+    def _note_left_out(self, reader: LineReader) -> None:
+        report = self.report
+        report.text_count += reader.text_count
+        if reader.first_text and not report.first_text:
+            report.first_text = quoted(reader.first_text.decode("utf-8", "replace"))
+        if reader.first_unreadable:
+            line, reason = reader.first_unreadable
+            complaint = f"{quoted(line.decode('utf-8', 'replace'))}: {reason}"
+            if not self._skips_bad:
+                raise FileRefused(f"{complaint}; --skip-bad leaves such lines out")
+            report.unreadable_count += reader.unreadable_count
+            report.first_unreadable = report.first_unreadable or complaint
+
+    def _collect(self, columns: Columns) -> None:
+        """Add readings. Whole numbers stay exact."""
+        exact: Columns = {}
+        others: Columns = {}
+        for series, column in columns.items():
+            self._last_unix_nano = column[0][-1]
+            is_exact = set(map(type, column[1])) == {int} and max(column[1]) < _INTEGER_END
+            (exact if is_exact else others)[series] = column
+        for part in (exact, others):
+            if not part:
+                continue
+            numbers = [
+                repeat(self._collected.number_of(*series), len(times)) for series, (times, _) in part.items()
+            ]
+            values = chain.from_iterable(column for _, column in part.values())
+            self._collected.add_numbers(
+                np.fromiter(chain.from_iterable(numbers), np.uint32),
+                np.fromiter(chain.from_iterable(times for times, _ in part.values()), np.int64),
+                np.fromiter(values, np.int64) if part is exact else np.fromiter(values, np.float64),
+            )
+            self.report.reading_count += sum(len(times) for times, _ in part.values())
+
+
+def _refuse_without_time() -> NoReturn:
+    raise FileRefused("a line in it has no time, so when it was measured is not known")

@@ -1,0 +1,262 @@
+"""Opens a file as text: compressed or not, in any encoding, and without the zero bytes that a power cut leaves.
+
+Invariant: a file that changes while it is read is refused.
+"""
+
+from __future__ import annotations
+
+import codecs
+import gzip
+import io
+import os
+import re
+import zipfile
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Final, cast
+
+from appliance.tools.importer.refusal import FileRefused
+
+HEAD_BYTES: Final = 4096
+
+LINE_CHARACTERS_MAX: Final = 1 << 22
+"""The greatest length of a line. A longer one is not a row of a table, and would fill the memory."""
+
+FALLBACK_ENCODING: Final = "cp1252"
+"""The encoding that spreadsheets on Windows use. No byte-order mark identifies it."""
+
+_MARKS: Final = (
+    (codecs.BOM_UTF8, "utf-8-sig"),
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+
+_ENCODING_NAMES: Final = {
+    "utf-8": "UTF-8",
+    "utf-8-sig": "UTF-8",
+    "utf-16": "UTF-16",
+    "cp1252": "Windows-1252",
+}
+
+SQLITE_MARK: Final = b"SQLite format 3\0"
+
+_FOREIGN: Final = (
+    (SQLITE_MARK, "a packed database: unpack it first"),
+    (
+        b"\xd0\xcf\x11\xe0",
+        "an .xls workbook, or one with a password: save it as .xlsx or CSV, without a password",
+    ),
+    (b"BZh", "packed with bzip2: unpack it first"),
+    (b"\xfd7zXZ", "packed with xz: unpack it first"),
+    (b"(\xb5/\xfd", "packed with zstd: unpack it first"),
+    (b"7z\xbc\xaf", "packed with 7-Zip: unpack it first"),
+    (b"%PDF", "a PDF: save the table as CSV"),
+)
+
+ZIP_MARK: Final = b"PK\x03\x04"
+_WORKBOOKS: Final = (".xlsx", ".xlsm")
+
+BYTE_ORDER_MARK: Final = "\ufeff"
+
+_LEADING_MARKS: Final = re.compile('^(?:\ufeff|ï»¿)+|(?<=^")(?:\ufeff|ï»¿)', re.MULTILINE)
+"""Byte-order marks at the start of a line, also as Windows-1252 shows them. Joined files have one for each part."""
+
+_ZERO_RUN: Final = re.compile("\0+")
+ZERO_RUN_MIN: Final = 4
+"""Fewer zero bytes in a row are no sign of a power cut."""
+
+_CUT_BY_ZEROS: Final = re.compile(r'^(.*[^\n\0])\0+(?=[\w"])', re.MULTILINE)
+"""The beginning of a line in which a logger was cut off. Behind the zero bytes it went on with a new row."""
+
+_CUT_CHARACTER: Final = "raftberry-cut-character"
+"""The name of the handler for errors of decoding."""
+
+
+def _replace_cut_character(error: UnicodeError) -> tuple[str, int]:
+    """Replace a character that the end of the file or zero bytes cut off. Raise all other errors."""
+    if isinstance(error, UnicodeDecodeError):
+        is_before_zeros = error.encoding == "utf-8" and error.object[error.end : error.end + 1] == b"\0"
+        if is_before_zeros or error.reason in ("unexpected end of data", "truncated data"):
+            return "\ufffd", error.end
+    raise error
+
+
+codecs.register_error(_CUT_CHARACTER, _replace_cut_character)
+
+
+@dataclass(slots=True)
+class OpenText:
+    """A text file that is read from its beginning."""
+
+    lines: IO[str]
+    encoding: str
+    raw: IO[bytes]
+    zero_count: int = 0
+    """The number of zero bytes that were left out."""
+    line_count: int = 0
+    """The number of lines that were read."""
+    drops_unfinished: bool = False
+    """Whether to leave out a last line that has no line end."""
+    unfinished: str = ""
+    """The last line of the file, if it was read and has no line end."""
+    drops_cut: bool = False
+    """Whether to leave out the beginning of a line that zero bytes part from the next row."""
+    cut_count: int = 0
+    first_cut: str = ""
+
+    def read(self, characters: int) -> str:
+        """Read whole lines, at least this many characters if the file has them. Return "" at the end of the file.
+
+        Each line ends with a line feed, except perhaps the last one.
+        """
+        try:
+            text = ""
+            # Keep reading past zero bytes. Otherwise a run of them would give empty text, which means the end of the
+            # file.
+            while len(text) < characters and (more := self.lines.read(characters - len(text))):
+                text += self._without_zeros(more)
+            while not text.endswith("\n") and (more := self.lines.readline(LINE_CHARACTERS_MAX)):
+                text += self._without_zeros(more)
+                self._check_last_line(text)
+        except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+            raise FileRefused(f"the packed file is damaged or cut off: {error}") from error
+        if "\0" in text:
+            text = _CUT_BY_ZEROS.sub(self._count_cut, text).replace("\0", "")
+        if BYTE_ORDER_MARK in text or "ï»¿" in text:
+            text = _LEADING_MARKS.sub("", text)
+        if text and not text.endswith("\n"):
+            self.unfinished = text[text.rfind("\n") + 1 :]
+            if self.drops_unfinished:
+                text = text.removesuffix(self.unfinished)
+        self.line_count += text.count("\n") + (text != "" and not text.endswith("\n"))
+        return text
+
+    def read_line(self) -> str:
+        """Return the next line. Empty at the end."""
+        return self.read(1)
+
+    def _count_cut(self, match: re.Match[str]) -> str:
+        self.cut_count += 1
+        self.first_cut = self.first_cut or match[1].replace("\0", "")
+        return ""
+
+    def _without_zeros(self, text: str) -> str:
+        """Remove zero bytes. With `drops_cut`, one stays of each long run."""
+        if "\0" not in text:
+            return text
+        self.zero_count += text.count("\0")
+        if not self.drops_cut:
+            return text.replace("\0", "")
+        return _ZERO_RUN.sub(lambda run: "\0" if len(run[0]) >= ZERO_RUN_MIN else "", text)
+
+    def _check_last_line(self, text: str) -> None:
+        if len(text) - text.rfind("\n", 0, -1) - 1 > LINE_CHARACTERS_MAX:
+            line = self.line_count + text.count("\n", 0, -1) + 1
+            raise FileRefused(f"line {line} has more than 4 MiB: this is no table of readings")
+
+
+@contextmanager
+def open_bytes(path: Path) -> Iterator[tuple[IO[bytes], IO[bytes]]]:
+    """Open a file for reading. Yield its content, decompressed if it is a gzip file, and the file itself."""
+    with path.open("rb") as raw:
+        before = _state(raw)
+        try:
+            yield _unpacked(raw), raw
+        except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+            raise FileRefused(f"the packed file is damaged or cut off: {error}") from error
+        _check_unchanged(raw, before)
+
+
+@contextmanager
+def open_text(
+    path: Path, encoding: str = "", *, drops_unfinished: bool = False, drops_cut: bool = False
+) -> Iterator[OpenText]:
+    """Open a file as text. If no encoding is given, use that of the byte-order mark, else UTF-8."""
+    with path.open("rb") as raw:
+        before = _state(raw)
+        content = _unpacked(raw)
+        chosen = encoding or _marked_encoding(content)
+        with io.TextIOWrapper(content, encoding=chosen, errors=_CUT_CHARACTER) as lines:
+            yield OpenText(lines, chosen, raw, drops_unfinished=drops_unfinished, drops_cut=drops_cut)
+            _check_unchanged(raw, before)
+
+
+def head_of(path: Path) -> bytes:
+    """Return the first bytes of a file, decompressed if it is a gzip file."""
+    with path.open("rb") as raw:
+        content = _unpacked(raw)
+        try:
+            return content.read(HEAD_BYTES)
+        except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+            raise FileRefused(f"the packed file is damaged or cut off: {error}") from error
+
+
+def check_is_text(path: Path) -> None:
+    """Refuse a file whose first bytes show that it is not text."""
+    head = head_of(path)
+    for mark, what in _FOREIGN:
+        if head.startswith(mark):
+            raise FileRefused(f"this is {what}")
+    if head.startswith(ZIP_MARK):
+        if _archive_names(path) & {"[Content_Types].xml", "content.xml"} or path.suffix.lower() == ".ods":
+            raise FileRefused("this is a document that is no .xlsx workbook: save the table as .xlsx or CSV")
+        raise FileRefused("this is a ZIP archive: unpack it first")
+
+
+def is_workbook(path: Path) -> bool:
+    """Return whether a file is an .xlsx workbook. If it is damaged, its name decides."""
+    with path.open("rb") as raw:
+        if raw.read(len(ZIP_MARK)) != ZIP_MARK:
+            return False
+    names = _archive_names(path)
+    return "xl/workbook.xml" in names or (path.suffix.lower() in _WORKBOOKS and "content.xml" not in names)
+
+
+def _archive_names(path: Path) -> set[str]:
+    """Return the names in a ZIP archive. A damaged one has none."""
+    try:
+        with zipfile.ZipFile(path) as archive:
+            return set(archive.namelist())
+    except (zipfile.BadZipFile, OSError, ValueError, NotImplementedError):
+        return set()
+
+
+def encoding_name(encoding: str) -> str:
+    """Return the usual name of an encoding."""
+    return _ENCODING_NAMES.get(encoding, encoding.upper())
+
+
+def _unpacked(raw: IO[bytes]) -> IO[bytes]:
+    is_gzip = raw.read(2) == b"\x1f\x8b"
+    raw.seek(0)
+    return cast("IO[bytes]", gzip.GzipFile(fileobj=raw)) if is_gzip else raw
+
+
+def _marked_encoding(content: IO[bytes]) -> str:
+    """Return the encoding that the first bytes show.
+
+    A byte-order mark names it. UTF-16 without a mark has a zero in every second byte.
+    """
+    head = content.read(4)
+    content.seek(0)
+    marked = next((encoding for mark, encoding in _MARKS if head.startswith(mark)), "")
+    if marked or len(head) < 4:
+        return marked or "utf-8"
+    if head[0] and head[2] and not head[1] and not head[3]:
+        return "utf-16-le"
+    return "utf-8"
+
+
+def _check_unchanged(raw: IO[bytes], before: tuple[int, int]) -> None:
+    if _state(raw) != before:
+        raise FileRefused("it was changed while it was read: nothing was written; try again")
+
+
+def _state(raw: IO[bytes]) -> tuple[int, int]:
+    found = os.fstat(raw.fileno())
+    return found.st_size, found.st_mtime_ns

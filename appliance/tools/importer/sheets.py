@@ -1,0 +1,156 @@
+"""The cells of an .xlsx workbook as text. This is the only module that uses openpyxl, which is slow to load.
+
+Invariant: a workbook that unpacks to something huge is refused before it is unpacked.
+"""
+
+from __future__ import annotations
+
+import re
+import warnings
+import zipfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from datetime import datetime, time, timedelta
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, Final
+
+import openpyxl
+
+from appliance.tools.importer.refusal import FileRefused, quoted
+
+MIB: Final = 1 << 20
+SHEETS_BYTES_MAX: Final = 512 * MIB
+"""The unpacked size of all sheets. They are read row by row."""
+
+OTHER_BYTES_MAX: Final = 64 * MIB
+"""The unpacked size of the texts, styles and other parts that are held in memory."""
+
+PACKING_MAX: Final = 100
+PACKING_FREE_BYTES: Final = 4 * MIB
+"""Tables shrink to between a fifth and a thirtieth. Beyond these bytes, a file may not shrink more than PACKING_MAX
+times."""
+
+ROWS_MAX: Final = 1 << 20
+"""The rows that a sheet can have."""
+
+EMPTY_CELLS_FREE: Final = 1 << 22
+EMPTY_CELLS_PER_CELL: Final = 200
+"""A workbook does not store empty cells, but the library fills them in up to the last cell of each row."""
+
+_NEVER_READ: Final = ("xl/media/", "xl/embeddings/", "xl/pivotCache/", "xl/calcChain.xml")
+
+NEVER_COMPUTED: Final = "formula without result: save it in Excel"
+"""The text that stands for a formula which no spreadsheet has computed."""
+
+_COMPUTES_ON_LOAD: Final = re.compile(rb'fullCalcOnLoad="(?:1|true)"')
+_FORMULA: Final = re.compile(rb"<f[ >]")
+_RESULT: Final = re.compile(rb"(?:</f>|<f [^<>]{0,200}/>)<v>(?:[^0<]|0[^<])")
+
+
+class Sheets:
+    """An open workbook. The caller closes it."""
+
+    def __init__(self, path: Path) -> None:
+        """Open the workbook. Raise FileRefused if it is damaged or too large."""
+        with _refusing_damage(), ExitStack() as stack:
+            file = stack.enter_context(path.open("rb"))
+            with zipfile.ZipFile(file) as archive:
+                _check_sizes(archive.infolist(), path.stat().st_size)
+                has_results = not _lacks_results(archive)
+            book = openpyxl.load_workbook(file, read_only=True, data_only=has_results, keep_links=False)
+            self._sheets: dict[str, Any] = {sheet.title: sheet for sheet in book.worksheets}
+            self.names = list(self._sheets)
+            self.hidden = [name for name, sheet in self._sheets.items() if sheet.sheet_state != "visible"]
+            self._open = stack.pop_all()
+
+    def close(self) -> None:
+        """Close the file."""
+        self._open.close()
+
+    def rows(self, name: str, *, decimal: str) -> Iterator[list[str]]:
+        """Yield each row of a sheet, also empty ones, up to its last filled cell. A formula gives its saved result."""
+        sheet = self._sheets[name]
+        # Some programs declare a wrong size, and the library would cut or fill all rows to it.
+        sheet.reset_dimensions()
+        free_cells = EMPTY_CELLS_FREE
+        with _refusing_damage():
+            for number, cells in enumerate(sheet.iter_rows(), start=1):
+                row = ["" if cell.value is None else _text(cell, decimal) for cell in cells]
+                free_cells += (len(row) - row.count("")) * EMPTY_CELLS_PER_CELL - len(row)
+                if number > ROWS_MAX or free_cells < 0:
+                    raise FileRefused(
+                        f"sheet {quoted(name)} has cells far below or beside its table: save the table as CSV"
+                    )
+                while row and not row[-1]:
+                    row.pop()
+                yield row
+
+
+@contextmanager
+def _refusing_damage() -> Iterator[None]:
+    """Turn the library's errors into a refusal, and silence its warnings about parts that it does not read."""
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            yield
+    except (FileRefused, PermissionError):
+        raise
+    except Exception as error:
+        # The library has no error class of its own: it passes on whatever a damaged part causes.
+        raise FileRefused(f"the workbook is damaged or cut off: {quoted(str(error))}") from error
+
+
+def _check_sizes(parts: list[zipfile.ZipInfo], packed_bytes: int) -> None:
+    """Refuse a workbook by the sizes that its archive declares. zipfile never unpacks more than these."""
+    read = [part for part in parts if not part.filename.startswith(_NEVER_READ)]
+    total = sum(part.file_size for part in read)
+    sheets = sum(part.file_size for part in read if part.filename.startswith("xl/worksheets/"))
+    is_dense = total > PACKING_FREE_BYTES + PACKING_MAX * packed_bytes
+    if sheets > SHEETS_BYTES_MAX or total - sheets > OTHER_BYTES_MAX or is_dense:
+        raise FileRefused(f"the workbook unpacks to {total // MIB} MiB, which is too much: save it as CSV")
+
+
+def _lacks_results(archive: zipfile.ZipFile) -> bool:
+    """Return whether a workbook has formulas and no results. Libraries that write formulas save 0, or nothing."""
+    if not _COMPUTES_ON_LOAD.search(archive.read("xl/workbook.xml")):
+        return False
+    has_formulas = False
+    for name in archive.namelist():
+        if name.startswith("xl/worksheets/"):
+            with archive.open(name) as part:
+                text = b""
+                while more := part.read(MIB):
+                    text = text[-256:] + more
+                    if _RESULT.search(text):
+                        return False
+                    has_formulas = has_formulas or bool(_FORMULA.search(text))
+    return has_formulas
+
+
+def _text(cell: Any, decimal: str) -> str:
+    """Return a cell as the reader of tables understands it without a doubt."""
+    value = cell.value
+    if cell.data_type == "f":
+        return NEVER_COMPUTED
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, int | float):
+        return _number(value, cell.number_format).replace(".", decimal)
+    if isinstance(value, datetime):
+        # A date may have its time of day in the next column.
+        is_date = value.time() == time() and "h" not in cell.number_format.rpartition("]")[2].lower()
+        return value.date().isoformat() if is_date else value.isoformat(" ")
+    if isinstance(value, timedelta) and timedelta(0) <= value <= timedelta(days=1):
+        return "24:00:00" if value.days else str(value)
+    # With one line per row, messages name the right row.
+    return str(value).replace("\r", " ").replace("\n", " ")
+
+
+def _number(value: float, number_format: str) -> str:
+    """Return a number with all its digits. A percentage is the number that the sheet shows."""
+    if "%" in number_format and '"' not in number_format and "\\%" not in number_format:
+        text, unit = f"{Decimal(repr(value)).scaleb(2):f}", " %"
+    else:
+        text, unit = repr(value).removesuffix(".0"), ""
+    # 1.013 could be read as 1013, if cells of text have decimal commas.
+    return f"{text}0{unit}" if text[-4:-3] == "." and text[-3:].isdecimal() else f"{text}{unit}"

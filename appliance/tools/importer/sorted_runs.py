@@ -1,0 +1,205 @@
+"""Sorts any number of readings by series and time, in constant memory.
+
+Readings that do not fit into memory are written to an unnamed temporary file, as runs that are each sorted. Reading
+them back merges the runs. If a series has several readings with the same time, the one that was added last is kept.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tools.importer.readings import NO_READINGS, Readings, join, sort_once
+
+_READING_BYTES: Final = sum(column.dtype.itemsize for column in NO_READINGS)
+
+RUN_READINGS: Final = 1 << 18
+"""The number of readings, of 21 bytes each, that are sorted in memory."""
+
+MERGED_READINGS: Final = 1 << 17
+"""The number of readings of all runs that are in memory during a merge."""
+
+PIECE_READINGS_MIN: Final = 1 << 10
+
+SPOOL_FOLDER: Final = Path("/var/tmp")
+"""The folder of the temporary file. It is not /tmp, which is held in memory on many systems."""
+
+
+class _Mark(NamedTuple):
+    """The state of SortedRuns at the time of `mark`."""
+
+    parts: int = 0
+    part_count: int = 0
+    runs: int = 0
+    reading_count: int = 0
+    first_repeated: tuple[int, int] | None = None
+
+
+class SortedRuns:
+    """Takes readings in any order, and returns them sorted, as often as needed."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        """The number of readings that were added."""
+
+        self.first_repeated: tuple[int, int] | None = None
+        """The series and time of the earliest reading that another one with the same time replaced."""
+
+        self._parts: list[Readings] = []
+        self._part_count = 0
+        self._runs: list[_Run] = []
+        self._file = -1
+        self._mark = _Mark()
+
+    def mark(self) -> None:
+        """Save the present state for `undo`."""
+        self._mark = _Mark(
+            len(self._parts), self._part_count, len(self._runs), self.count, self.first_repeated
+        )
+
+    def undo(self) -> None:
+        """Discard the readings that were added since the last `mark`."""
+        mark = self._mark
+        del self._parts[mark.parts :]
+        del self._runs[mark.runs :]
+        self._part_count = mark.part_count
+        self.count = mark.reading_count
+        self.first_repeated = mark.first_repeated
+        if self._file >= 0:
+            os.ftruncate(self._file, self._runs[-1].end if self._runs else 0)
+
+    def add(self, readings: Readings) -> None:
+        """Add readings."""
+        self.count += readings.size
+        self._parts.append(readings)
+        self._part_count += readings.size
+        if self._part_count >= RUN_READINGS:
+            self._spool()
+
+    def close(self) -> None:
+        """Close the temporary file, which deletes it."""
+        if self._file >= 0:
+            os.close(self._file)
+            self._file = -1
+
+    def merged(self) -> Iterator[Readings]:
+        """Yield all readings by series and time, only one for each time of a series."""
+        if not self._runs:
+            readings = self._sorted(self._parts)
+            self._parts = [readings]
+            for start in range(0, readings.size, MERGED_READINGS):
+                yield readings.at(slice(start, start + MERGED_READINGS))
+            return
+        if self._parts:
+            self._spool()
+        piece = max(PIECE_READINGS_MIN, MERGED_READINGS // len(self._runs))
+        cursors = [_Cursor(run, piece) for run in self._runs]
+        while cursors := [cursor for cursor in cursors if cursor.fill()]:
+            bound = min(cursor.last for cursor in cursors)
+            # Later runs come last here, so that `sort_once` keeps the reading that was added last.
+            yield self._sorted([cursor.take(bound) for cursor in cursors])
+
+    def _sorted(self, parts: list[Readings]) -> Readings:
+        """Return the sorted readings of all parts. Record the earliest one that was replaced."""
+        readings, replaced = sort_once(join(parts))
+        if replaced.size:
+            place = int(replaced.times.argmin())
+            found = int(replaced.series[place]), int(replaced.times[place])
+            if self.first_repeated is None or found[1] < self.first_repeated[1]:
+                self.first_repeated = found
+        return readings
+
+    def _spool(self) -> None:
+        """Write the readings in memory to the file. Those from before the last `mark` become a separate run."""
+        marked = self._parts[: self._mark.parts]
+        if marked:
+            self._write(marked)
+            self._mark = self._mark._replace(parts=0, part_count=0, runs=len(self._runs))
+        self._write(self._parts[len(marked) :])
+        self._parts = []
+        self._part_count = 0
+
+    def _write(self, parts: list[Readings]) -> None:
+        """Sort the readings and write them as one run."""
+        if self._file < 0:
+            folder = SPOOL_FOLDER if os.access(SPOOL_FOLDER, os.W_OK) else None
+            self._file, name = tempfile.mkstemp(prefix="raftberry-import-", dir=folder)
+            os.unlink(name)
+        self._runs.append(_Run.write(self._file, self._sorted(parts)))
+
+
+class _Run:
+    """A sorted run in the file, stored column by column."""
+
+    def __init__(self, file: int, start: int, count: int) -> None:
+        self.count = count
+        self._file = file
+        self._start = start
+
+    @property
+    def end(self) -> int:
+        """The offset in the file at which the run ends."""
+        return self._start + self.count * _READING_BYTES
+
+    @classmethod
+    def write(cls, file: int, readings: Readings) -> _Run:
+        """Append the readings to the file."""
+        start = os.lseek(file, 0, os.SEEK_END)
+        with open(file, "ab", buffering=0, closefd=False) as out:
+            for column in readings:
+                content = memoryview(column.tobytes())
+                while content:
+                    content = content[out.write(content) :]
+        return cls(file, start, readings.size)
+
+    def read(self, first: int, count: int) -> Readings:
+        """Return `count` readings of the run, from `first` on."""
+        columns: list[NDArray[Any]] = []
+        start = self._start
+        for empty in NO_READINGS:
+            size = empty.dtype.itemsize
+            content = os.pread(self._file, count * size, start + first * size)
+            columns.append(np.frombuffer(content, empty.dtype))
+            start += self.count * size
+        return Readings(*columns)
+
+
+class _Cursor:
+    """The position in a run during a merge."""
+
+    def __init__(self, run: _Run, piece: int) -> None:
+        self._run = run
+        self._piece = piece
+        self._next = 0
+        self._held = NO_READINGS
+
+    @property
+    def last(self) -> tuple[int, int]:
+        """The series and time of the last reading in memory."""
+        return int(self._held.series[-1]), int(self._held.times[-1])
+
+    def fill(self) -> bool:
+        """Load readings if none is in memory. Return False at the end of the run."""
+        if not self._held.size and self._next < self._run.count:
+            count = min(self._piece, self._run.count - self._next)
+            self._held = self._run.read(self._next, count)
+            self._next += count
+        return self._held.size > 0
+
+    def take(self, bound: tuple[int, int]) -> Readings:
+        """Remove and return the readings up to and including this series and time."""
+        series, time = bound
+        first, behind = np.searchsorted(self._held.series, np.array([series, series + 1]))
+        end = int(first) + int(np.searchsorted(self._times(first, behind), time, side="right"))
+        taken = self._held.at(slice(0, end))
+        self._held = self._held.at(slice(end, None))
+        return taken
+
+    def _times(self, first: np.intp, behind: np.intp) -> NDArray[np.int64]:
+        return self._held.times[first:behind]

@@ -1,0 +1,154 @@
+"""The messages of an import: how each file was read, and which series it makes. Pure functions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from itertools import zip_longest
+
+from appliance.times.text import format_time
+from appliance.tools.importer.collected import Collected, CollectedSeries
+from appliance.tools.importer.home_assistant import HistoryReport
+from appliance.tools.importer.influxdb import DatabaseReport
+from appliance.tools.importer.lines import LinesReport
+from appliance.tools.importer.numbers import COMMA
+from appliance.tools.importer.opening import encoding_name
+from appliance.tools.importer.refusal import listed, quoted
+from appliance.tools.importer.table.columns import Naming
+from appliance.tools.importer.table.number_times import BY_SIZE, SECONDS_OR_NANO
+from appliance.tools.importer.table.reader import TableReport
+from appliance.tools.importer.table.survey import TablePlan
+from appliance.tools.importer.workbook import WorkbookReport
+
+_SEPARATORS = {"\t": "tabs", ";": "';'", ",": "','"}
+_UNITS = {BY_SIZE: "s, ms, us or ns by their size", SECONDS_OR_NANO: "s or ns by their size"}
+
+
+@dataclass(frozen=True, slots=True)
+class SourceSummary:
+    """Summary of one file of an import."""
+
+    row_count: int
+    lines: tuple[str, ...]
+
+
+def describe_history(name: str, report: HistoryReport) -> Iterator[str]:
+    """Yield lines that say what was read of Home Assistant's database."""
+    yield f"{name}: {report.state_count} states, and {report.statistic_count} hourly statistics before them"
+    if report.text_count:
+        yield f"  {report.text_count} states left out because they are text, such as {report.first_text}"
+
+
+def describe_database(name: str, report: DatabaseReport) -> Iterator[str]:
+    """Yield lines that say what was read of a running InfluxDB."""
+    yield f"{name}: {report.reading_count} numbers of the retention policy {report.policy}"
+    if report.text_count:
+        yield f"  {report.text_count} texts left out, such as {report.first_text}"
+    if report.other_policies:
+        yield f"  not read: {', '.join(report.other_policies)}"
+
+
+def describe_lines(name: str, report: LinesReport) -> Iterator[str]:
+    """Yield lines that say what was read of an export of InfluxDB."""
+    yield f"{name}: {report.reading_count} numbers of InfluxDB"
+    if report.time_unit not in ("", "ns"):
+        yield f"  time: as {report.time_unit}"
+    if report.cut_line:
+        yield f"  the last line is cut off and left out: {report.cut_line}"
+    if report.text_count:
+        yield f"  {report.text_count} texts left out, such as {report.first_text}"
+    if report.unreadable_count:
+        yield f"  {report.unreadable_count} lines left out that cannot be read, such as {report.first_unreadable}"
+    if left_out := [policy for policy, was_read in report.policies.items() if not was_read]:
+        yield f"  not read: {', '.join(left_out)}"
+
+
+def describe_workbook(name: str, report: WorkbookReport) -> Iterator[str]:
+    """Yield lines that say how each sheet was understood, and which sheets are not read."""
+    for sheet, table in report.tables.items():
+        yield from describe_file(f"{name}, sheet {quoted(sheet)}", table, is_sheet=True)
+    for sheet, reason in report.left_out.items():
+        yield f"{name}, sheet {quoted(sheet)}: not read: {reason}"
+
+
+def describe_file(name: str, report: TableReport, *, is_sheet: bool = False) -> Iterator[str]:
+    """Yield lines that say how a file was understood, and which parts of it are not read."""
+    if not report.plans:
+        yield f"{name}: no rows"
+        return
+    first = report.plans[0]
+    separator = _SEPARATORS.get(first.layout.separator, repr(first.layout.separator))
+    decimal = ", decimal comma" if first.columns.decimal == COMMA else ""
+    text = f", {encoding_name(report.encoding)}, {separator} between columns{decimal}"
+    yield f"{name}: {report.row_count} rows{'' if is_sheet else text}"
+    yield from dict.fromkeys(line for plan in report.plans for line in _describe_plan(plan))
+    yield from (f"  {note}" for note in report.notes)
+    if report.rows_left_out:
+        yield f"  {report.rows_left_out} rows without readings left out: titles, units, comments, totals"
+    if report.zero_count:
+        yield f"  {report.zero_count} zero bytes left out: the file was cut by a power failure"
+    if report.bad.count:
+        yield f"  {report.bad.count} left out because they cannot be read:"
+        yield from (f"    {one}" for one in report.bad.listed)
+
+
+def _describe_plan(plan: TablePlan) -> Iterator[str]:
+    """Yield lines that say how the columns of a table are read."""
+    times = plan.times
+    columns = plan.columns
+
+    def names(places: Iterable[int]) -> list[str]:
+        return [plan.layout.names[place] or f"column {place + 1}" for place in places]
+
+    unit = f", as {_UNITS.get(times.unit, times.unit)}" if times.unit else ""
+    zone = f", in {times.zone.name} ({times.zone_source})" if times.zone_source else ""
+    yield f"  time: {' + '.join(names(times.columns))}{unit}{zone}"
+    if columns.naming is Naming.INFLUX_1 and (
+        tags := names(place for place in columns.keys if place > times.columns[0])
+    ):
+        yield f"  taken for tags: {listed(tags)}; leave out a field of text with --leave-out"
+    if not columns.values:
+        yield "  a table is left out because its fields hold text"
+    elif columns.left_out:
+        pairs = zip_longest(names(columns.left_out), columns.reasons)
+        yield f"  not read: {listed(f'{name} ({reason})' if reason else name for name, reason in pairs)}"
+    if columns.gap_number is not None:
+        yield f"  {columns.gap_number:g} is a missing reading"
+
+
+def describe_series(collected: Collected) -> Iterator[str]:
+    """Yield a line for each series, and lines about all of them."""
+    for one in collected.present():
+        unit = f" [{one.unit}]" if one.unit else ""
+        span = f"{format_time(one.first_unix_nano)} to {format_time(one.last_unix_nano)}"
+        yield f"  {one.name}{unit}: {one.count} readings, {span}"
+    yield from _describe_losses(collected)
+
+
+def describe_outcome(collected: Collected, present_count: int, dropped_count: int) -> Iterator[str]:
+    """Yield lines that say what is stored after an import, and what is not."""
+    before = f", {present_count} of them were before" if present_count else ""
+    yield f"{collected.reading_count} readings are there now{before}"
+    yield from _describe_losses(collected)
+    if dropped_count:
+        yield f"  {dropped_count} readings will be dropped by their retention policy"
+
+
+def _describe_losses(collected: Collected) -> Iterator[str]:
+    if collected.gap_count:
+        yield f"  {collected.gap_count} gaps: cells without a reading"
+    if repeated := describe_repeated(collected):
+        yield f"  {repeated}"
+
+
+def describe_repeated(collected: Collected) -> str:
+    """Return a warning if a series has the same time twice, else an empty text."""
+    count = collected.runs.count - collected.reading_count
+    if not count or collected.runs.first_repeated is None:
+        return ""
+    number, time_unix_nano = collected.runs.first_repeated
+    series: CollectedSeries = collected.series[number]
+    return (
+        f"warning: {count} readings have the time of another one of their series, the later row counts; the first is "
+        f"{series.name} at {format_time(time_unix_nano)}"
+    )

@@ -1,0 +1,1 @@
+"""Reads tables of readings, as spreadsheets and loggers write them."""

@@ -1,0 +1,92 @@
+"""Facts about the columns of a table: the shapes of their cells, collected block by block."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Final
+
+from appliance.tools.importer.cells import Distinct, Group, group_by_shape
+from appliance.tools.importer.numbers import COMMA, POINT, Kind, separator_in, value_shape
+from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.number_times import NUMBER_SHAPE, NumberRange
+
+SHAPES_MAX: Final = 500
+"""A column with more shapes is text."""
+
+
+@dataclass(frozen=True, slots=True)
+class Example:
+    """A cell, and the number of its line."""
+
+    cell: str
+    line: int
+
+
+@dataclass(slots=True)
+class ColumnFacts:
+    """The shapes of the cells of one column, each with its first cell as an example."""
+
+    shapes: dict[str, Example] = field(default_factory=dict)
+    is_text: bool = False
+    decimals: dict[str, Example] = field(default_factory=dict)
+    """Examples of cells that can be read in one way only, by POINT or COMMA."""
+
+    numbers: NumberRange = field(default_factory=NumberRange)
+    """The range of the numbers, in columns that may hold times."""
+
+    def add(self, column: Distinct[str], block: Block, *, is_time: bool, now_unix_nano: int) -> None:
+        """Add the cells of the next block."""
+        if self.is_text:
+            return
+        first_rows = cache(column.first_rows)
+
+        def example(place: int) -> Example:
+            return Example(column.cells[place].strip(), block.lines[first_rows()[place]])
+
+        for group in group_by_shape(column.cells):
+            if group.shape not in self.shapes:
+                self.shapes[group.shape] = example(int(group.places[0]))
+                self._note_decimals(group.shape, self.shapes[group.shape])
+            self._note_leading_zero(group, example)
+            if is_time and NUMBER_SHAPE.fullmatch(group.shape):
+                self.numbers.add(group.shape, group.cells, now_unix_nano=now_unix_nano)
+        if len(self.shapes) > SHAPES_MAX:
+            self.is_text = True
+
+    def shapes_of_kind(self, kind: Kind) -> dict[str, Example]:
+        """Return the shapes of this kind: numbers, gaps or text."""
+        return {shape: example for shape, example in self.shapes.items() if value_shape(shape).kind is kind}
+
+    def _note_decimals(self, shape: str, example: Example) -> None:
+        found = value_shape(shape)
+        if found.kind is Kind.NUMBER and len(found.decimals) == 1:
+            self.decimals.setdefault(next(iter(found.decimals)), example)
+
+    def _note_leading_zero(self, group: Group, example: Callable[[int], Example]) -> None:
+        """Record that the separator in `0.123` begins the decimals: groups of thousands do not begin with zero."""
+        separator = separator_in(group.shape)
+        decimal = POINT if separator == "." else COMMA
+        if not separator or decimal in self.decimals or len(value_shape(group.shape).decimals) != 2:
+            return
+        for place, cell in enumerate(group.cells):
+            if cell.lstrip("+-−").startswith("0"):
+                self.decimals[decimal] = example(int(group.places[place]))
+                return
+
+
+@dataclass(slots=True)
+class TableFacts:
+    """The columns of one table."""
+
+    columns: list[ColumnFacts]
+    time_places: frozenset[int]
+    """Columns whose names say that their numbers may be times."""
+
+    now_unix_nano: int
+
+    def add(self, block: Block) -> None:
+        """Add the next block."""
+        for place, (facts, column) in enumerate(zip(self.columns, block.columns, strict=True)):
+            facts.add(column, block, is_time=place in self.time_places, now_unix_nano=self.now_unix_nano)

@@ -1,0 +1,350 @@
+"""Finds the role of each column of a table: values, sensor names, row numbers or notes. Pure functions."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final
+
+from appliance.names.from_tags import switch_value
+from appliance.tools.importer.numbers import COMMA, POINT, Kind, separator_in, value_shape
+from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
+from appliance.tools.importer.table.column_stats import ColumnFacts, Example, TableFacts
+from appliance.tools.importer.table.influx_columns import Role, roles_of_version_1, roles_of_version_2
+from appliance.tools.importer.table.layout import Form, Layout
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.time_plan import TimePlan, may_be_epoch
+from appliance.tools.importer.table.written_times import time_shape
+from appliance.tools.importer.units_of_measure import split_unit, without_square_brackets
+from appliance.util.spreadsheet_text import from_spreadsheet
+
+_SENSOR_NAMES_TEXT: Final = """
+    entity_id entity sensor sensor_id sensor_name sensorname series device device_id device_name devicename
+    host hostname item station station_id station_name location room name node node_id mac thing
+"""
+SENSOR_NAMES: Final = frozenset(_SENSOR_NAMES_TEXT.split())
+"""Names of columns that hold the sensor of each row."""
+
+_METRIC_NAMES_TEXT: Final = """
+    metric measurement quantity parameter property variable attribute field
+"""
+METRIC_NAMES: Final = frozenset(_METRIC_NAMES_TEXT.split())
+"""Names of columns that hold the metric of each row."""
+
+UNIT_NAMES: Final = frozenset(("unit", "units", "unit_of_measurement"))
+
+ROW_NUMBERS: Final = frozenset(
+    ("", "#", "id", "entry_id", "table", "index", "no", "no.", "nr", "nr.", "row", "record")
+)
+"""Names of columns that number the rows."""
+
+AGGREGATION: Final = "aggregation"
+"""The column in which `raftberry query --aggregate` prints the aggregate. A mean belongs to another series than the
+readings."""
+
+KEY_NAMES: Final = SENSOR_NAMES | METRIC_NAMES | UNIT_NAMES | {AGGREGATION}
+
+EXPORTED_COLUMNS: Final = ("time", "sensor", "metric", "value")
+"""The columns of an export of many series, of `raftberry query`, and of a download from the web port."""
+
+DWD_TIMES: Final = frozenset(("mess_datum", "mess_datum_beginn", "mess_datum_ende", "mess_datum_woz"))
+DWD_GAP: Final = -999.0
+"""The number with which the German weather service marks a missing reading."""
+
+
+class Naming(Enum):
+    """How the rows of a table name their series."""
+
+    EXPORTED = auto()
+    """The columns `sensor` and `metric` hold the exact names. This is an export of this product."""
+
+    WIDE = auto()
+    """The header holds the exact names of the series of each column. This is an export of this product."""
+
+    COLUMNS = auto()
+    """Columns name the sensors and metrics, if there are such columns."""
+
+    INFLUX_1 = auto()
+    """The column `name`, and the column `tags` or one column per tag."""
+
+    INFLUX_2 = auto()
+    """The columns `_measurement` and `_field`, and one column per tag."""
+
+
+@dataclass(frozen=True, slots=True)
+class ValueColumn:
+    """A column of numbers. `name` is its header without the unit."""
+
+    place: int
+    name: str
+    unit: str
+    sensor: str = ""
+    """The sensor that the header names for this column, if it does."""
+
+    is_boolean: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ColumnPlan:
+    """The role of each column."""
+
+    naming: Naming
+    keys: tuple[int, ...]
+    """Columns whose cells decide to which series a row belongs."""
+
+    key_names: tuple[str, ...]
+    values: tuple[ValueColumn, ...]
+    left_out: tuple[int, ...]
+    decimal: str
+    gap_number: float | None = None
+    """The number that stands for a missing reading."""
+
+    reasons: tuple[str, ...] = field(default=(), compare=False)
+    """Why each column in `left_out` is not read. Empty if an option says so."""
+
+
+def plan_columns(layout: Layout, table: TableFacts, times: TimePlan, options: ImportOptions) -> ColumnPlan:
+    """Return the role of each column. Raise FileRefused if none holds numbers, or if they can be read in two ways.
+
+    One of InfluxDB's tables may hold only text. Its plan has no values.
+    """
+    names = layout.names
+    folded = [name.casefold() for name in names]
+    ignored = _named_columns(folded, options.left_out)
+    sensors = _named_columns(folded, options.sensor_columns)
+    naming = _naming(layout, folded, options)
+    free = [place for place in range(len(names)) if place not in times.columns and place not in ignored]
+    if naming in (Naming.INFLUX_1, Naming.INFLUX_2):
+        roles = (roles_of_version_1 if naming is Naming.INFLUX_1 else roles_of_version_2)(layout, table)
+        keys = {place for place in free if place in sensors or roles[place] is Role.KEY}
+        values = _fields(names, table, roles, [place for place in free if place not in keys], options)
+    else:
+        keys = {place for place in free if place in sensors or _is_key(folded[place], table.columns[place])}
+        values = _value_columns(
+            layout, _value_places(layout, table, [one for one in free if one not in keys], options)
+        )
+    if not values and layout.form is not Form.INFLUX:
+        _refuse_without_values(names, table, times, keys)
+    if options.metric and len(values) > 1:
+        columns = listed(quoted(names[one.place]) for one in values)
+        raise FileRefused(
+            f"the columns {columns} hold numbers, and --metric names one: leave it out, or the others with --leave-out"
+        )
+    used = {*times.columns, *keys, *(one.place for one in values)}
+    left_out = tuple(place for place in range(len(names)) if place not in used)
+    key_names = names if naming in (Naming.INFLUX_1, Naming.INFLUX_2) else folded
+    # InfluxDB's own columns need no reason.
+    reasons = tuple(
+        "" if place in ignored or layout.form is Form.INFLUX else _why_not_read(folded[place], table, place)
+        for place in left_out
+    )
+    return ColumnPlan(
+        naming,
+        tuple(sorted(keys)),
+        tuple(key_names[place] for place in sorted(keys)),
+        values,
+        left_out,
+        _decimal([table.columns[one.place] for one in values], options),
+        DWD_GAP if DWD_TIMES.intersection(folded) else None,
+        reasons,
+    )
+
+
+def check_named_columns(names: Sequence[str], options: ImportOptions) -> None:
+    """Raise FileRefused if an option names a column that is not among these."""
+    folded = {name.casefold() for name in names}
+    for option, wanted in (("--leave-out", options.left_out), ("--sensor-column", options.sensor_columns)):
+        for name in wanted:
+            if name.casefold() not in folded:
+                raise FileRefused(f"there is no column {quoted(name)} for {option}")
+
+
+def plan_wide_columns(
+    names: Sequence[str], sensors: Sequence[str], table: TableFacts, options: ImportOptions
+) -> ColumnPlan:
+    """Return the role of each column of a wide export.
+
+    Its header names the sensor and the metric of each column after the time.
+    """
+    if options.sensor_columns:
+        raise FileRefused("its first row names the sensors: leave out --sensor-column")
+    folded = [name.casefold() for name in names]
+    ignored = {name.casefold() for name in options.left_out}
+    left_out = tuple(place for place in range(1, len(names)) if folded[place] in ignored)
+    places = [place for place in range(1, len(names)) if folded[place] not in ignored]
+    if not places:
+        raise FileRefused("--leave-out names all its columns")
+    values = tuple(
+        ValueColumn(place, from_spreadsheet(names[place]), "", from_spreadsheet(sensors[place]))
+        for place in places
+    )
+    decimal = _decimal([table.columns[place] for place in places], options)
+    return ColumnPlan(Naming.WIDE, (), (), values, left_out, decimal)
+
+
+def _why_not_read(name: str, table: TableFacts, place: int) -> str:
+    """Return why a column gives no readings."""
+    facts = table.columns[place]
+    if texts := facts.shapes_of_kind(Kind.TEXT):
+        is_times = all(map(time_shape, texts))
+        return "times" if is_times else f"text such as {quoted(next(iter(texts.values())).cell)}"
+    if not facts.shapes_of_kind(Kind.NUMBER):
+        return "empty"
+    if name in ROW_NUMBERS:
+        return "row numbers" if name else "no name"
+    return "times" if may_be_epoch(facts, now_unix_nano=table.now_unix_nano) else ""
+
+
+def _named_columns(folded: Sequence[str], names: Sequence[str]) -> set[int]:
+    """Return the columns that an option names."""
+    return {folded.index(name.casefold()) for name in names if name.casefold() in folded}
+
+
+def _naming(layout: Layout, folded: Sequence[str], options: ImportOptions) -> Naming:
+    if layout.names == EXPORTED_COLUMNS:
+        return Naming.EXPORTED
+    if options.takes_plain_form(layout.names):
+        return Naming.COLUMNS
+    if "_measurement" in layout.names or "_field" in layout.names:
+        return Naming.INFLUX_2
+    if layout.form is Form.INFLUX or ("name" in folded and "tags" in folded):
+        return Naming.INFLUX_1
+    return Naming.COLUMNS
+
+
+def _is_key(name: str, facts: ColumnFacts) -> bool:
+    """Return whether the cells of a column decide to which series a row belongs."""
+    return name in KEY_NAMES and any(facts.shapes)
+
+
+def _fields(
+    names: Sequence[str],
+    table: TableFacts,
+    roles: Sequence[Role],
+    places: Sequence[int],
+    options: ImportOptions,
+) -> tuple[ValueColumn, ...]:
+    """Return the columns of InfluxDB's fields that give readings. Their names stay as they are."""
+
+    def gives_readings(place: int) -> bool:
+        if roles[place] is Role.TEXT and options.takes_switches:
+            return any(switch_value(shape) is not None for shape in table.columns[place].shapes)
+        if roles[place] is Role.MIXED and not options.skips_bad_cells and not options.takes_switches:
+            example = next(iter(table.columns[place].shapes_of_kind(Kind.TEXT).values()))
+            name = quoted(names[place])
+            raise Unreadable(
+                f"line {example.line}, column {name}: {quoted(example.cell)} is not a number, and other cells are; "
+                f"--sensor-column {name} if it is a tag, --leave-out {name} if it is text, else --skip-bad"
+            )
+        return roles[place] in (Role.NUMBER, Role.BOOLEAN, Role.MIXED)
+
+    return tuple(
+        ValueColumn(
+            place, names[place], "", is_boolean=roles[place] is Role.BOOLEAN or names[place] == "_value"
+        )
+        for place in places
+        if gives_readings(place)
+    )
+
+
+def _value_places(
+    layout: Layout, table: TableFacts, places: Sequence[int], options: ImportOptions
+) -> list[int]:
+    """Return those of the places whose columns hold readings."""
+    names = layout.names
+    if options.takes_plain_form(names):
+        places = [place for place in places if names[place].casefold() == "value"][:1]
+        if layout.form is Form.PLAIN and not any(
+            table.columns[one].shapes_of_kind(Kind.TEXT) for one in places
+        ):
+            return places
+    return [place for place in places if _is_value(names[place], table, place, options)]
+
+
+def _is_value(name: str, table: TableFacts, place: int, options: ImportOptions) -> bool:
+    """Return whether a column holds readings. Raise FileRefused if only some of its cells are numbers."""
+    facts = table.columns[place]
+    if name.casefold() in ROW_NUMBERS or may_be_epoch(facts, now_unix_nano=table.now_unix_nano):
+        return False
+    numbers = facts.shapes_of_kind(Kind.NUMBER)
+    texts = facts.shapes_of_kind(Kind.TEXT)
+    if options.takes_switches:
+        switches = {shape for shape in texts if switch_value(shape) is not None}
+        numbers |= {shape: texts[shape] for shape in switches}
+        texts = {shape: example for shape, example in texts.items() if shape not in switches}
+    if numbers and texts and not options.skips_bad_cells:
+        example = next(iter(texts.values()))
+        hint = "" if switch_value(example.cell) is None else "--on-off reads it as 1 or 0, "
+        raise Unreadable(
+            f"line {example.line}, {column_label(name)}: {quoted(example.cell)} is not a number; {hint}"
+            f"--skip-bad leaves such cells out, --leave-out {quoted(name)} the column"
+        )
+    return bool(numbers)
+
+
+def _refuse_without_values(names: Sequence[str], table: TableFacts, times: TimePlan, keys: set[int]) -> None:
+    for place, facts in enumerate(table.columns):
+        texts = facts.shapes_of_kind(Kind.TEXT)
+        if place in times.columns or place in keys or not texts:
+            continue
+        example = next(iter(texts.values()))
+        if switch_value(example.cell) is not None:
+            raise FileRefused(
+                f"line {example.line}, {column_label(names[place])}: {quoted(example.cell)} is not a number; "
+                "--on-off reads such words as 1 and 0"
+            )
+        raise FileRefused(
+            f"line {example.line}, {column_label(names[place])}: {quoted(example.cell)} is not a number"
+        )
+    raise FileRefused(f"no column holds numbers beside the time; the columns are {listed(names)}")
+
+
+def _value_columns(layout: Layout, places: Sequence[int]) -> tuple[ValueColumn, ...]:
+    """Return the columns of numbers, each with a different name."""
+    if not layout.header_line and len(places) == 1:
+        return (ValueColumn(places[0], "value", ""),)
+    whole = {place: from_spreadsheet(layout.names[place]) for place in places}
+    split = {place: split_unit(name) for place, name in whole.items()}
+    short = Counter(name for name, _ in split.values())
+    columns: list[ValueColumn] = []
+    numbers: Counter[str] = Counter()
+    taken: set[str] = set()
+    for place, (name, unit) in split.items():
+        # Only the unit distinguishes "Temperature (°C)" from "Temperature (°F)".
+        wanted = without_square_brackets(whole[place] if short[name] > 1 else name)
+        unique = wanted
+        while unique in taken:
+            numbers[wanted] += 1
+            unique = f"{wanted} {numbers[wanted] + 1}"
+        taken.add(unique)
+        columns.append(ValueColumn(place, unique, unit))
+    return tuple(columns)
+
+
+def _decimal(columns: Sequence[ColumnFacts], options: ImportOptions) -> str:
+    """Return POINT or COMMA for the whole file. One cell that can be read in only one way decides."""
+    if options.decimal:
+        return options.decimal
+    found: dict[str, Example] = {}
+    for facts in columns:
+        found = {**facts.decimals, **found}
+    if len(found) == 2:
+        point = found[POINT]
+        comma = found[COMMA]
+        raise FileRefused(
+            f"{quoted(point.cell)} in line {point.line} has a decimal point, {quoted(comma.cell)} in line {comma.line} "
+            "a decimal comma: --decimal comma|point, with --skip-bad for the others"
+        )
+    if found:
+        return next(iter(found))
+    for facts in columns:
+        for shape, example in facts.shapes_of_kind(Kind.NUMBER).items():
+            if separator_in(shape) == "," and len(value_shape(shape).decimals) == 2:
+                plain = example.cell.replace(",", "")
+                raise FileRefused(
+                    f"line {example.line}: {quoted(example.cell)} can be {example.cell.replace(',', '.')} or {plain}: "
+                    "--decimal comma|point"
+                )
+    return POINT

@@ -1,0 +1,101 @@
+"""Converts the rows of a table to readings, as a plan says."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from appliance.tools.importer.cells import Distinct
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.numbers import CellState, read_values
+from appliance.tools.importer.refusal import column_label
+from appliance.tools.importer.table.bad_cells import BadCells
+from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.layout import Form
+from appliance.tools.importer.table.mixing import MixingGuard
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.row_sources import Origins, RowSources
+from appliance.tools.importer.table.row_times import RowTimes
+from appliance.tools.importer.table.short_rows import ShortRows
+from appliance.tools.importer.table.survey import TablePlan
+
+_BOOLEANS: Final = {"true": "1", "True": "1", "TRUE": "1", "false": "0", "False": "0", "FALSE": "0"}
+
+
+class Converter:
+    """Converts blocks to readings, in the order of the file."""
+
+    def __init__(
+        self,
+        plan: TablePlan,
+        options: ImportOptions,
+        file_sensor: str,
+        collected: Collected,
+        bad: BadCells,
+        origins: Origins,
+    ) -> None:
+        """Take the plan of a table. All tables of a file share `bad` and `origins`."""
+        self.plan = plan
+        self.row_count = 0
+        self.bad = bad
+        self._options = options
+        self._collected = collected
+        self._sources = RowSources(
+            plan.columns,
+            options,
+            file_sensor,
+            collected,
+            bad,
+            origins,
+            is_plain=plan.layout.form is Form.PLAIN,
+        )
+        self._mixing = MixingGuard(plan, options)
+        self._short_rows = ShortRows(plan)
+        names = " + ".join(plan.layout.names[place] for place in plan.times.columns)
+        self._times = RowTimes(plan.times, column_label(names or "of times"), self.bad)
+
+    def add(self, block: Block) -> None:
+        """Convert the rows of the next block."""
+        if not self.plan.columns.values:
+            return
+        self._short_rows.check(block)
+        sources = self._sources.number(block)
+        times, is_good = self._times.read(block, sources)
+        is_good &= self._sources.has_names(sources)
+        self.row_count += int(is_good.sum())
+        good = np.flatnonzero(is_good)
+        self._mixing.check(block, good, sources, times)
+        self._sources.note_times(sources[good], times[good])
+        for number, column in enumerate(self.plan.columns.values):
+            cells = block.columns[column.place]
+            if cells.cells == [""]:
+                self._collected.gap_count += len(good)
+                continue
+            if column.is_boolean:
+                cells = Distinct([_BOOLEANS.get(cell, cell) for cell in cells.cells], cells.rows)
+            values = read_values(
+                cells, self.plan.columns.decimal, takes_switches=self._options.takes_switches
+            )
+            if self.plan.columns.gap_number is not None:
+                values.state[values.numbers == self.plan.columns.gap_number] = CellState.GAP
+            where = column_label(column.name)
+            self.bad.refuse_cells(values.are(CellState.TEXT), cells, block, where, "is not a number")
+            self.bad.refuse_cells(
+                values.are(CellState.TOO_LARGE),
+                cells,
+                block,
+                where,
+                "is beyond 1.8e308, the largest number that is kept; write inf if you mean it",
+            )
+            if self._options.is_integer:
+                self.bad.refuse_cells(
+                    values.have_fractions(), cells, block, where, "is not a whole number of 64 bits"
+                )
+            self._collected.add(
+                self._sources.series(sources[good], number), times[good], values.at(cells.rows[good])
+            )
+
+    def finish(self) -> tuple[str, ...]:
+        """Check what only all rows together show. Return notes for the user, which may be empty."""
+        return self._sources.check_spans(), self._short_rows.note()

@@ -1,0 +1,180 @@
+"""Decides if a date such as `04.08.21` begins with the day, the month or the year."""
+
+from __future__ import annotations
+
+import re
+from calendar import month_name
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tools.importer.cells import Distinct, group_by_shape
+from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.column_stats import Example
+from appliance.tools.importer.table.number_times import YEAR_NS
+from appliance.tools.importer.table.written_times import (
+    DATE_ORDERS,
+    DAY_FIRST,
+    MONTH_FIRST,
+    date_parts,
+    read_times,
+    time_shape,
+)
+from appliance.tools.importer.table.zones import NANO
+
+MUCH_CLOSER: Final = 10
+"""Another order is in question if it brings the rows at changes of the date this many times closer."""
+
+OVERNIGHT_S: Final = 6 * 3600
+"""Rows with different dates that are at most this far apart come from a logger that ran through midnight."""
+
+
+@dataclass(slots=True)
+class _Steps:
+    """The steps between neighbouring rows with different dates, read in one order."""
+
+    is_possible: bool = True
+    """Whether all these dates exist, and lie at most a year ahead."""
+
+    sum_s: float = 0
+    shortest_s: float = float("inf")
+
+
+class DateEvidence:
+    """Collects what the times of a table say about the order in their dates, block by block."""
+
+    def __init__(self, now_unix_nano: int) -> None:
+        self._now_unix_nano = now_unix_nano
+        self._steps = {order: _Steps() for order in DATE_ORDERS}
+        self._first_without_dots: Example | None = None
+        self._above_12: dict[int, Example] = {}
+        """A date whose part at this index cannot be the month."""
+
+        self._has_short_years = False
+        self._all_begin_with_1 = True
+        self._last: tuple[int, str] | None = None
+        """The date as a number, and the whole time, of the last row."""
+
+        self._first_change: tuple[str, Example] | None = None
+
+    def add(self, block: Block, places: tuple[int, ...]) -> None:
+        """Add the next block. `places` holds the column of the times, or those of the date and the time of day."""
+        dates = self._number_dates(block.columns[places[0]], block)
+        rows = np.flatnonzero(dates)
+        if not len(rows):
+            return
+
+        def cell(row: int) -> str:
+            return " ".join(block.cell(row, place).strip() for place in places)
+
+        changes = np.flatnonzero(np.diff(dates[rows])).tolist()
+        pairs = [(cell(rows[change]), rows[change + 1]) for change in changes]
+        if self._last and self._last[0] != dates[rows[0]]:
+            pairs.insert(0, (self._last[1], rows[0]))
+        self._last = int(dates[rows[-1]]), cell(rows[-1])
+        if pairs:
+            before, row = pairs[0]
+            self._first_change = self._first_change or (before, Example(cell(row), block.lines[row]))
+            self._add_steps([one for before, row in pairs for one in (before, cell(row))])
+
+    def decide(self) -> tuple[str, str]:
+        """Return the order, and a note if there is a slight doubt. Raise FileRefused if the user must choose."""
+        order = self._usual_order()
+        usual = self._steps[order]
+        for other, steps in self._steps.items():
+            if self._first_change and steps.is_possible and steps.sum_s * MUCH_CLOSER < usual.sum_s:
+                before, after = self._first_change
+                meanings = (
+                    f"{quoted(before)} and {quoted(after.cell)} are {_days(before, after.cell, order)} with --dates "
+                    f"{order}, but {_days(before, after.cell, other)} with --dates {other}"
+                )
+                # A meter is often read once a month, and dots with a year of four digits nearly always mean dmy.
+                may_be_monthly = self._all_begin_with_1 or not self._has_short_years
+                if may_be_monthly and steps.shortest_s > OVERNIGHT_S:
+                    return order, f"dates are read as {order}: {meanings}"
+                raise FileRefused(f"line {after.line}: {meanings}: choose with --dates dmy|mdy|ymd")
+        return order, ""
+
+    def _usual_order(self) -> str:
+        """Return the order that the dates suggest, each taken alone."""
+        day = self._above_12.get(0)
+        month = self._above_12.get(1)
+        if day and month:
+            raise FileRefused(
+                f"{quoted(day.cell)} in line {day.line} begins with a day, {quoted(month.cell)} in line {month.line} "
+                "with a month: --dates dmy|mdy and --skip-bad read one of both"
+            )
+        if self._first_without_dots is None or day:
+            return DAY_FIRST
+        if month:
+            return MONTH_FIRST
+        example = self._first_without_dots
+        options = "dmy|mdy|ymd" if self._has_short_years else "dmy|mdy"
+        raise FileRefused(f"line {example.line}: {_two_dates(example.cell)} --dates {options}")
+
+    def _number_dates(self, column: Distinct[str], block: Block) -> NDArray[np.int64]:
+        """Return for each row a number that stands for its date, or 0 if the date needs no order."""
+        numbers = np.zeros(len(column.cells), np.int64)
+        first_rows = column.first_rows()
+        for group in group_by_shape(column.cells):
+            shape = time_shape(group.shape)
+            if shape is None or not shape.needs_order:
+                continue
+            parts = date_parts(group.cells, shape)
+            numbers[group.places] = 1 + (parts[0] * 100 + parts[1]) * 10_000 + parts[2]
+            self._has_short_years |= bool((parts[2] < 100).any())
+            self._all_begin_with_1 &= bool((parts[0] == 1).all())
+            if shape.has_dots:
+                continue
+            rows = first_rows[group.places]
+            self._first_without_dots = self._first_without_dots or Example(
+                group.cells[0], block.lines[rows[0]]
+            )
+            for index, part in enumerate(parts[:2]):
+                if part[highest := int(part.argmax())] > 12:
+                    self._above_12.setdefault(
+                        index, Example(group.cells[highest], block.lines[rows[highest]])
+                    )
+        return numbers[column.rows]
+
+    def _add_steps(self, cells: list[str]) -> None:
+        """Add the steps from the first cell to the second, from the third to the fourth, and so on."""
+        for order, steps in self._steps.items():
+            seconds = _seconds(cells, order)
+            steps.is_possible &= bool((seconds <= (self._now_unix_nano + YEAR_NS) / NANO).all())
+            lengths = np.abs(seconds[1::2] - seconds[::2])
+            lengths = lengths[~np.isnan(lengths)]
+            steps.sum_s += float(lengths.sum())
+            steps.shortest_s = float(lengths.min(initial=steps.shortest_s))
+
+
+def _seconds(cells: list[str], order: str) -> NDArray[np.float64]:
+    """Return the times in seconds since 1970, and NaN for those that do not exist."""
+    seconds = np.full(len(cells), np.nan)
+    for group in group_by_shape(cells):
+        if shape := time_shape(group.shape):
+            times = read_times(group.cells, shape, order)
+            seconds[group.places] = np.where(times.is_good, times.nano // NANO, np.nan)
+    return seconds
+
+
+def _days(first: str, second: str, order: str) -> str:
+    """Return the days of two times, as this order reads them."""
+    return " and ".join(
+        "no date" if np.isnan(one) else datetime.fromtimestamp(one, UTC).date().isoformat()
+        for one in _seconds([first, second], order).tolist()
+    )
+
+
+def _two_dates(cell: str) -> str:
+    """Return a question with both meanings of a date: `03/04/2026: 3 April or 4 March?`."""
+    numbers = re.findall(r"\d+", cell)
+    first = int(numbers[0])
+    second = int(numbers[1])
+    if not (1 <= first <= 12 and 1 <= second <= 12):
+        return f"{quoted(cell)}: day or month first?"
+    return f"{quoted(cell)}: {first} {month_name[second]} or {second} {month_name[first]}?"

@@ -1,0 +1,59 @@
+"""Headers of several rows: names above units, and names in two parts. Pure functions on stripped cells."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Sequence
+from itertools import zip_longest
+from typing import Final
+
+from appliance.tools.importer.units_of_measure import known_unit
+
+_UNIT_OF_TIMES: Final = re.compile(r"(?:UTC|GMT)(?: ?[-+][\d:]{1,5})?|(?i:local time)")
+
+
+def holds_units(row: Sequence[str], header: Sequence[str]) -> bool:
+    """Return whether the row below a header holds its units, although one of its cells names a time."""
+    if len(row) != len(header):
+        return False
+    # Campbell's loggers take any text for a unit.
+    if (header[0], row[0]) == ("TIMESTAMP", "TS"):
+        return True
+    cells = [cell.strip("[]()") for cell in row if cell]
+    if not any(map(_UNIT_OF_TIMES.fullmatch, cells)) or any(cell[:1].isdigit() for cell in cells):
+        return False
+    return all(header) and 2 * sum(bool(known_unit(cell)) for cell in cells) >= max(len(cells) - 1, 1)
+
+
+def joined_names(
+    upper: Sequence[str], lower: Sequence[str], names_time: Callable[[str], bool]
+) -> tuple[str, ...] | None:
+    """Return the names that two rows give together. None if the rows are no two parts of names.
+
+    They are if only one of them names the times, and if together they tell more columns apart than that one alone.
+    """
+    pairs = list(zip_longest(upper, lower, fillvalue=""))
+    is_upper_header = not any(map(names_time, lower))
+    own = [pair[0 if is_upper_header else 1] for pair in pairs]
+    other = [pair[1 if is_upper_header else 0] for pair in pairs]
+    times = {place for place, name in enumerate(own) if names_time(name)}
+    if not times or other[min(times)] or not all(any(map(str.isalpha, cell)) for cell in other if cell):
+        return None
+    counts = Counter(second for _, second in pairs)
+    if is_upper_header:
+        is_needed = any(cell and not name for name, cell in pairs)
+    else:
+        is_needed = any(count > 1 for name, count in counts.items() if name)
+    if not is_needed:
+        return None
+    firsts = ["" if place in times else first for place, (first, _) in enumerate(pairs)]
+    # A merged cell has its text in its first column only.
+    if is_upper_header or any(second and counts[second] > 1 and not first for first, second in pairs):
+        for place in range(1, len(firsts)):
+            firsts[place] = firsts[place] or firsts[place - 1]
+    names = tuple(
+        own[place] if place in times or not second else f"{firsts[place]} {second}".strip()
+        for place, (_, second) in enumerate(pairs)
+    )
+    return names if len(set(names) - {""}) > len(set(own) - {""}) else None

@@ -1,0 +1,292 @@
+"""Finds the layout of a table: its separator, its header, and the rows above the header.
+
+The beginning of the file decides. Pure functions.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from typing import Final
+
+from appliance.tools.importer.cells import shapes_of
+from appliance.tools.importer.numbers import Kind, value_shape
+from appliance.tools.importer.refusal import FileRefused, NoTable, quoted
+from appliance.tools.importer.table.above_header import first_reading, is_fragment, note_left_out
+from appliance.tools.importer.table.blocks import Row, read_rows
+from appliance.tools.importer.table.header_rows import holds_units, joined_names
+from appliance.tools.importer.table.number_times import NUMBER_SHAPE, is_epoch
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.stated_zone import StatedZone, find_stated_zone
+from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape, words_hint
+
+COLUMNS_MAX: Final = 100_100
+"""The most series that a cluster can hold, and some columns for times and names."""
+
+SEPARATORS: Final = (";", "\t", ",")
+SEPARATOR_LINE: Final = re.compile(r"sep=(.)\n?", re.IGNORECASE)
+
+ROWS_BELOW_HEADER_MAX: Final = 3
+"""The most rows, such as one of units, between the header and the first reading."""
+
+_TIME_WORDS_TEXT: Final = """
+    time timestamp date datetime when created updated changed recorded measured epoch unixtime ts utc datum
+    zeit uhrzeit zeitstempel zeitpunkt datumzeit fecha hora heure horodatage tijd tijdstip tidspunkt aika
+    czas horodate yyyymmdd
+"""
+TIME_WORDS: Final = frozenset(_TIME_WORDS_TEXT.split())
+"""Words in column names that mark a column of times."""
+
+LOOSE_TIME_WORDS: Final = frozenset(
+    ("data", "ora", "dato", "tid", "start", "stop", "day", "tag", "jour", "dia", "día")
+)
+"""Words that mark a column of times only if the cells below are times."""
+
+SHORT_TIME_NAMES: Final = frozenset(("", "t", "dt", "unix", "s", "sec", "seconds", "ms"))
+"""Names that mark a first column as times only if its numbers can be times since 1970."""
+
+_WORDS: Final = re.compile(r"[^\W\d_]+")
+_CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
+
+
+class Form(Enum):
+    """The kinds of tables whose header says how to read them."""
+
+    OTHER = auto()
+    PLAIN = auto()
+    """See plain_form.py."""
+
+    INFLUX = auto()
+    """See influx_tables.py."""
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """The layout of a table. `names` holds the cells of the header. Without one, it holds `column 1` and so on."""
+
+    separator: str
+    names: tuple[str, ...]
+    header_line: int
+    """The number of the header's line. 0 if the file has no header."""
+
+    skipped_lines: int
+    """The number of lines up to and including the header."""
+
+    rows_above: int
+    """The number of rows above the header. They are left out."""
+
+    sensors: tuple[str, ...] = ()
+    """The sensor of each column, in an export that has a column for each series. They stand in the row above the
+    names."""
+
+    form: Form = Form.OTHER
+    time_place: int | None = None
+    """The column of the times, if the layout decides it."""
+
+    annotations: tuple[tuple[str, ...], ...] = ()
+    """The rows above the header in which InfluxDB declares its columns."""
+
+    stated_zone: StatedZone | None = None
+    repeated_names: tuple[str, ...] = ()
+    """The row that names the times in a header of two rows. A logger may repeat it."""
+
+    note: str = ""
+    """What the user should know about the rows above the header."""
+
+    def __post_init__(self) -> None:
+        if len(self.names) > COLUMNS_MAX:
+            raise FileRefused(f"it has {len(self.names)} columns, more than a cluster has series")
+
+
+def plain_layout(beginning: str, options: ImportOptions) -> Layout | None:
+    """Return the layout if the table has the plain form, else None."""
+    line, row = next(read_rows(beginning, ","), (0, []))
+    names = tuple(cell.strip() for cell in row)
+    return Layout(",", names, line, line, 0, form=Form.PLAIN) if options.takes_plain_form(names) else None
+
+
+def split_beginning(beginning: str, separator: str = "") -> tuple[str, list[Row]]:
+    """Return the separator and the rows of the beginning of a file. The text decides if no separator is given."""
+    declared = SEPARATOR_LINE.match(beginning)
+    if declared:
+        separator = declared[1]
+        # An empty line replaces the removed one, so that all lines keep their numbers.
+        beginning = "\n" + beginning[declared.end() :]
+    separator = separator or _likely_separator(beginning)
+    return separator, list(read_rows(beginning, separator))
+
+
+def find_layout(rows: Sequence[Row], separator: str, time_column: str = "") -> Layout:
+    """Return the layout of the table that begins with these rows. `time_column` is the value of --time."""
+    if _is_wide_export(rows):
+        (_, sensors), (line, metrics) = [row for row in rows if any(row[1])][:2]
+        return Layout(separator, tuple(metrics), line, line, 0, tuple(sensors))
+    filled = [(line, cells) for line, row in rows if any(cells := [cell.strip() for cell in row])]
+    header = _find_header(filled, time_column)
+    layout = _without_header(filled, separator) if header is None else _with_header(filled, header, separator)
+    skipped = [row for row in filled if row[0] <= layout.skipped_lines and row[0] != layout.header_line]
+    above = [row for row in skipped if not layout.header_line or row[0] < layout.header_line]
+    return replace(
+        layout,
+        stated_zone=find_stated_zone(above, skipped[len(above) :]),
+        note=layout.note or note_left_out(above, filled[len(above) :], separator),
+    )
+
+
+def names_time(name: str) -> bool:
+    """Return whether the name of a column says that it holds times."""
+    return bool(TIME_WORDS & _words_of(name))
+
+
+def _is_wide_export(rows: Sequence[Row]) -> bool:
+    """Return whether the first two rows name sensors and metrics, as `raftberry export --wide` writes them."""
+    first = [row for _, row in rows if any(row)][:2]
+    if len(first) < 2 or len(first[0]) != len(first[1]) or len(first[0]) < 2:
+        return False
+    return first[0][0] == "sensor" and first[1][0] == "time" and all(first[0]) and all(first[1])
+
+
+def _words_of(name: str) -> set[str]:
+    return {word.lower() for part in _CAMEL.split(name) for word in _WORDS.findall(part)}
+
+
+def _name(cell: str, place: int) -> str:
+    """Return the name in a header cell. The first cell may begin with #, because the header may be a comment."""
+    name = cell.strip()
+    return name.lstrip("#").strip() or name if place == 0 else name
+
+
+def _likely_separator(beginning: str) -> str:
+    """Return the separator with which the most rows have the same width."""
+    best = ","
+    most = 0
+    for separator in SEPARATORS:
+        widths = Counter(len(row) for _, row in read_rows(beginning, separator) if len(row) > 1)
+        count = max(widths.values(), default=0)
+        if count > most:
+            best = separator
+            most = count
+    return best
+
+
+def _with_header(rows: Sequence[Row], header: int, separator: str) -> Layout:
+    """Return the layout of filled rows whose header is at this index."""
+    line, row = rows[header]
+    names = _trimmed([_name(cell, place) for place, cell in enumerate(row)])
+    if (first := first_reading(rows, header)) is not None:
+        note = f"the rows above the header in line {line} are read as its columns"
+        return Layout(separator, names, line, rows[first][0] - 1, first, note=note)
+    next_line, below = rows[header + 1]
+    if holds_units(below, row):
+        return Layout(separator, names, line, next_line, header + 1)
+    if header and (joined := joined_names(rows[header - 1][1], names, names_time)):
+        return Layout(separator, _trimmed(joined), line, line, header - 1, repeated_names=names)
+    if joined := joined_names(names, below, names_time):
+        return Layout(separator, _trimmed(joined), line, next_line, header, repeated_names=names)
+    return Layout(separator, names, line, line, header)
+
+
+def _trimmed(names: Sequence[str]) -> tuple[str, ...]:
+    """Return the names up to the last one that is not empty."""
+    return tuple(names[: max((place for place, name in enumerate(names) if name), default=0) + 1])
+
+
+def _find_header(rows: Sequence[Row], time_column: str) -> int | None:
+    """Return the index of the first filled row that names a time, or of another one close below. None without one."""
+    shapes = [shapes_of(row) for _, row in rows]
+    chosen = {part.strip().casefold() for part in (time_column, *time_column.split("+"))} - {""}
+    found = None
+    for index, (line, row) in enumerate(rows):
+        if found is not None and line > rows[found][0] + ROWS_BELOW_HEADER_MAX:
+            break
+        if found is not None and index == found + 1 and holds_units(row, rows[found][1]):
+            continue
+        if found is not None and row == rows[found][1]:
+            # A logger repeats its header at each start. The readings above the repetition count too.
+            continue
+        below = shapes[index + 1 : index + ROWS_BELOW_HEADER_MAX + 2]
+        is_reading = any(time_shape(shape) for shape in shapes[index])
+        if not is_reading and any(
+            _is_time_header(name, column, below, chosen) for column, name in enumerate(row)
+        ):
+            found = index
+    return found
+
+
+def _is_time_header(name: str, column: int, below: Sequence[Sequence[str]], chosen: set[str]) -> bool:
+    """Return whether a header cell names a time and there are times below it."""
+    words = _words_of(name)
+    is_named = bool(words & TIME_WORDS) or name.casefold() in chosen
+    if not is_named and not words & LOOSE_TIME_WORDS:
+        return False
+    return any(column < len(cells) and _can_be_time(cells[column], is_named) for cells in below)
+
+
+def _can_be_time(shape: str, is_named: bool) -> bool:
+    if time_shape(shape) or is_date(shape) or is_clock(shape):
+        return True
+    return is_named and NUMBER_SHAPE.fullmatch(shape) is not None
+
+
+def _without_header(filled: Sequence[Row], separator: str) -> Layout:
+    """Return the layout of a file that has no header, or one that names no time."""
+    for index, (_, cells) in enumerate(filled):
+        times = [time_shape(shape) for shape in shapes_of(cells)]
+        # A date in words is a title unless the row also has a number.
+        if any(one and (not one.month or _has_number(cells)) for one in times):
+            first = index
+            while times[0] and first and is_epoch(filled[first - 1][1][0]):
+                first -= 1
+            return _from_first_reading(filled, first, separator, None)
+    for index, (_, cells) in enumerate(filled):
+        if len(cells) > 1 and is_epoch(cells[0]):
+            return _from_first_reading(filled, index, separator, 0)
+        if index > ROWS_BELOW_HEADER_MAX and NUMBER_SHAPE.fullmatch(shapes_of(cells)[0]):
+            break
+    raise _no_table(filled, separator)
+
+
+def _has_number(cells: list[str]) -> bool:
+    return any(value_shape(shape).kind is Kind.NUMBER for shape in shapes_of(cells))
+
+
+def _from_first_reading(rows: Sequence[Row], index: int, separator: str, time_place: int | None) -> Layout:
+    """Return the layout of rows whose first reading is at this index. The row above it may be a header."""
+    line, cells = rows[index]
+    header_line, header = rows[index - 1] if index else (0, [])
+    if _names_columns(header, cells):
+        if header[0].casefold() not in SHORT_TIME_NAMES:
+            # Large numbers below another name may be serial numbers. --time decides.
+            time_place = None
+        return Layout(separator, tuple(header), header_line, line - 1, index - 1, time_place=time_place)
+    names = tuple(f"column {place + 1}" for place in range(len(cells)))
+    return Layout(separator, names, 0, line - 1, index, time_place=time_place)
+
+
+def _names_columns(header: Sequence[str], reading: Sequence[str]) -> bool:
+    """Return whether a row has a name for each number of the reading below it. The first cell may have none."""
+    numbers = [
+        place
+        for place, shape in enumerate(shapes_of(list(reading)))
+        if value_shape(shape).kind is Kind.NUMBER
+    ]
+    is_named = all(place < len(header) and header[place] for place in numbers if place)
+    return len(header) > 1 and any(header[1:]) and is_named and not is_fragment(header)
+
+
+def _no_table(above: Sequence[Row], separator: str) -> NoTable:
+    """Return the refusal of rows without a time."""
+    if not above:
+        return NoTable("it holds no rows")
+    has_header = any(map(names_time, above[0][1]))
+    if has_header and len(above) == 1:
+        return NoTable("it has a header and no readings")
+    line, row = above[1] if has_header else above[0]
+    return NoTable(
+        f"line {line}: {quoted(separator.join(row))} has no time that can be read. Times are like "
+        "2026-01-31 12:00:00 or 31.01.2026 12:00, or seconds since 1970 in the first column or below the name timestamp"
+        f"{words_hint(separator.join(row))}"
+    )

@@ -1,0 +1,90 @@
+"""Names the series to which the rows of a table belong. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from appliance.names.from_tags import metric_name, sensor_name, series_name
+from appliance.tools.importer.table.columns import (
+    AGGREGATION,
+    METRIC_NAMES,
+    UNIT_NAMES,
+    ColumnPlan,
+    Naming,
+    ValueColumn,
+)
+from appliance.tools.importer.units_of_measure import known_unit
+from appliance.util.spreadsheet_text import from_spreadsheet
+
+PLAIN_VALUE: Final = "value"
+"""The name of a value column that adds nothing to the name of the metric, if another column holds metrics."""
+
+_BETWEEN_TAGS: Final = re.compile(r"(?<!\\),")
+_AFTER_KEY: Final = re.compile(r"(?<!\\)=")
+_ESCAPED: Final = re.compile(r"\\([,= ])")
+
+
+def name_series(
+    plan: ColumnPlan, keys: tuple[str, ...], column: ValueColumn, file_sensor: str
+) -> tuple[str, str, str]:
+    """Return the sensor, metric and unit of a column's readings, in rows with these keys.
+
+    The sensor is empty if the row names none although other rows do.
+    """
+    if plan.naming is Naming.WIDE:
+        return column.sensor, column.name, column.unit
+    if plan.naming is Naming.EXPORTED and len(keys) == 2 and all(keys):
+        return from_spreadsheet(keys[0]), from_spreadsheet(keys[1]), column.unit
+    if plan.naming in (Naming.INFLUX_1, Naming.INFLUX_2):
+        return *_name_as_line(plan, keys, column.name), ""
+    cells = {name: from_spreadsheet(cell.strip()) for name, cell in zip(plan.key_names, keys, strict=True)}
+    return _name_by_columns(cells, column, file_sensor)
+
+
+def _name_as_line(plan: ColumnPlan, keys: tuple[str, ...], field: str) -> tuple[str, str]:
+    """Return the sensor and the metric that `/write` gives to the line from which InfluxDB made this row."""
+    cells = list(zip(plan.key_names, (cell.strip() for cell in keys), strict=True))
+    if plan.naming is Naming.INFLUX_2:
+        tags = dict(cells)
+        field = tags.pop("_field", field)
+        measurement = tags.pop("_measurement", field)
+    else:
+        # A tag may also be called `name`. Its column comes later.
+        measurement = _take(cells, "name") or field
+        tags = {**_tags(_take(cells, "tags")), **dict(cells)}
+    return series_name(measurement, {key: value for key, value in tags.items() if value}, field)
+
+
+def _take(cells: list[tuple[str, str]], wanted: str) -> str:
+    """Remove and return the cell of the first column with this name. Return an empty text if there is none."""
+    place = next((place for place, (name, _) in enumerate(cells) if name.casefold() == wanted), None)
+    return "" if place is None else cells.pop(place)[1]
+
+
+def _name_by_columns(cells: Mapping[str, str], column: ValueColumn, file_sensor: str) -> tuple[str, str, str]:
+    known = METRIC_NAMES | UNIT_NAMES | {AGGREGATION}
+    sensors = [cell for name, cell in cells.items() if name not in known]
+    metrics = [cell for name, cell in cells.items() if name in METRIC_NAMES]
+    if not all(sensors) or not all(metrics):
+        return "", "", ""
+    if metrics and column.name.casefold() != PLAIN_VALUE:
+        metrics.append(column.name)
+    if aggregation := cells.get(AGGREGATION):
+        metrics.append(aggregation)
+    units = [known_unit(cell) or cell for name, cell in cells.items() if name in UNIT_NAMES and cell]
+    sensor = "/".join(sensors) or file_sensor
+    return sensor_name(sensor), metric_name(".".join(metrics) or column.name), (units or [column.unit])[0]
+
+
+def _tags(text: str) -> dict[str, str]:
+    """Parse tags such as `room=living\\ room,floor=1`. The shell `influx` prints them without backslashes."""
+    tags: list[tuple[str, list[str]]] = []
+    for part in _BETWEEN_TAGS.split(text):
+        key, *value = _AFTER_KEY.split(part, maxsplit=1)
+        if value:
+            tags.append((key.strip(), value))
+        elif tags:
+            tags[-1][1].append(part)
+    return {_ESCAPED.sub(r"\1", key): _ESCAPED.sub(r"\1", ",".join(parts)) for key, parts in tags}

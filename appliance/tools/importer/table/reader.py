@@ -1,0 +1,292 @@
+"""Reads the tables of readings in a text file, such as CSV. Only InfluxDB puts several into one file.
+
+The file is converted at once by the plan that its first block suggests. If the whole file leads to another plan, it
+is read a second time by that one. So no decision depends on the position of a cell in the file.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.opening import FALLBACK_ENCODING, OpenText, encoding_name, open_text
+from appliance.tools.importer.refusal import FileRefused, NoTable, Unreadable, quoted
+from appliance.tools.importer.table.bad_cells import BadCells
+from appliance.tools.importer.table.blocks import Block, read_blocks
+from appliance.tools.importer.table.columns import check_named_columns
+from appliance.tools.importer.table.conversion import Converter
+from appliance.tools.importer.table.influx_tables import influx_layout, read_tables
+from appliance.tools.importer.table.layout import Form, Layout, find_layout, plain_layout, split_beginning
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.row_sources import Origins
+from appliance.tools.importer.table.survey import Survey, TablePlan
+
+HEAD_CHARACTERS: Final = 1 << 16
+HEAD_LINES_MIN: Final = 5
+"""The beginning has at least this many filled lines, because a header with thousands of series is longer than
+HEAD_CHARACTERS."""
+
+HEAD_EMPTY_LINES_MAX: Final = 1 << 21
+_FILLED_LINE: Final = re.compile(r"[^\s,;].*")
+
+Progress = Callable[[int], None]
+"""A callback that gets the number of bytes read so far. It starts again at 0 if the file is read a second time."""
+
+
+class Grid(NamedTuple):
+    """What is known of a file that was made of a sheet."""
+
+    separator: str
+    width: int
+    """The number of cells in the longest row. Cells beside the header are not read."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableReport:
+    """The result of reading a file."""
+
+    plans: tuple[TablePlan, ...]
+    """The plan of each table that has rows."""
+
+    encoding: str
+    row_count: int
+    """The number of rows with a valid time."""
+
+    rows_left_out: int
+    """The number of rows without readings: titles, comments, units, totals."""
+
+    zero_count: int
+    bad: BadCells
+    notes: tuple[str, ...]
+    """Further things that the user should know."""
+
+
+def read_table(
+    path: Path,
+    collected: Collected,
+    options: ImportOptions,
+    *,
+    file_sensor: str,
+    now_unix_nano: int,
+    on_progress: Progress,
+    grid: Grid | None = None,
+) -> TableReport:
+    """Read a whole file into `collected`. Raise FileRefused if it cannot be read, or can be read in two ways."""
+    collected.begin_source()
+    source = _Source(path, options, file_sensor, now_unix_nano, on_progress, grid)
+    try:
+        return _read_whole_lines(source, collected, options.encoding)
+    except UnicodeDecodeError as error:
+        if options.encoding:
+            raise FileRefused(f"it is not {encoding_name(options.encoding)}: {error}") from error
+    except UnicodeError as error:
+        raise FileRefused(f"it is not {encoding_name(options.encoding)}: {error}") from error
+    collected.undo_source()
+    try:
+        return _read_whole_lines(source, collected, FALLBACK_ENCODING)
+    except UnicodeDecodeError as error:
+        raise FileRefused("it is neither UTF-8 nor Windows-1252: name its --encoding") from error
+
+
+def check_is_table(path: Path, options: ImportOptions, grid: Grid) -> None:
+    """Raise NoTable if the beginning of a sheet's file has no row with a time."""
+    with open_text(path) as text:
+        _first_layout(text, options, grid)
+
+
+def _first_layout(text: OpenText, options: ImportOptions, grid: Grid | None) -> Layout:
+    """Return the layout of the first table."""
+    head: list[str] = []
+    filled_count = 0
+    while filled_count < HEAD_LINES_MIN and (more := text.read(HEAD_CHARACTERS)):
+        if text.line_count - more.count("\n") > HEAD_EMPTY_LINES_MAX:
+            raise FileRefused(f"it begins with more than {HEAD_EMPTY_LINES_MAX} empty lines: delete them")
+        head.append(more if _FILLED_LINE.search(more) or not head else "\n" * more.count("\n"))
+        filled_count += len(_FILLED_LINE.findall(more))
+    beginning = "".join(head)
+    layout = plain_layout(beginning, options)
+    if layout is None:
+        separator, rows = split_beginning(beginning, grid.separator if grid else "")
+        layout = influx_layout(rows, separator) or find_layout(rows, separator, options.time_column)
+    if grid and not layout.sensors:
+        return replace(layout, names=layout.names + ("",) * (grid.width - len(layout.names)))
+    return layout
+
+
+@dataclass(frozen=True, slots=True)
+class _Source:
+    """A file, and what is needed to read it."""
+
+    path: Path
+    options: ImportOptions
+    file_sensor: str
+    """The sensor name for a file that names no sensor."""
+
+    now_unix_nano: int
+    on_progress: Progress
+    grid: Grid | None
+
+
+def _read_whole_lines(source: _Source, collected: Collected, encoding: str) -> TableReport:
+    """Read a file. If its last line has no line end and cannot be read, read the file again without that line."""
+    reader = _TableReader(source, collected, encoding, drops_unfinished=False)
+    try:
+        return reader.read()
+    except Unreadable as error:
+        if not reader.unfinished:
+            raise
+        refusal = error
+    collected.undo_source()
+    try:
+        report = _TableReader(source, collected, encoding, drops_unfinished=True).read()
+    except NoTable:
+        raise refusal from None
+    if not report.row_count:
+        raise refusal
+    note = f"the last line is cut off and left out: {quoted(reader.unfinished)}"
+    return replace(report, notes=(*report.notes, note))
+
+
+class _Conversion:
+    """Converts the tables of a file, each by its own plan."""
+
+    def __init__(self, source: _Source, collected: Collected) -> None:
+        self.converters: dict[Layout, Converter] = {}
+        self.bad = BadCells(skips=source.options.skips_bad_cells)
+        self._origins: Origins = {}
+        self._source = source
+        self._collected = collected
+
+    def add(self, layout: Layout, block: Block, survey: Survey) -> None:
+        """Convert a block. The first block of a table fixes its plan, by what the survey has seen so far."""
+        if layout not in self.converters:
+            source = self._source
+            self.converters[layout] = Converter(
+                survey.plan(), source.options, source.file_sensor, self._collected, self.bad, self._origins
+            )
+        self.converters[layout].add(block)
+
+
+class _TableReader:
+    """Reads one file in one encoding, once or twice."""
+
+    def __init__(
+        self, source: _Source, collected: Collected, encoding: str, *, drops_unfinished: bool
+    ) -> None:
+        """If `encoding` is empty, the byte-order mark decides."""
+        self.unfinished = ""
+        """The last line of the file, if it was reached and has no line end."""
+
+        self._source = source
+        self._collected = collected
+        self._encoding = encoding
+        self._drops_unfinished = drops_unfinished
+        self._surveys: dict[Layout, Survey] = {}
+        self._zero_count = 0
+        self._cut_note = ""
+
+    def read(self) -> TableReport:
+        """Read the file."""
+        with self._open() as text:
+            self._encoding = text.encoding
+            first = _first_layout(text, self._source.options, self._source.grid)
+        conversion = _Conversion(self._source, self._collected)
+        plans, failure = self._read_by_guess(first, conversion)
+        is_guess_right = all(plans[layout] == one.plan for layout, one in conversion.converters.items())
+        if failure and is_guess_right and failure[0] in conversion.converters:
+            raise failure[1]
+        if failure or not is_guess_right:
+            self._collected.undo_source()
+            conversion = _Conversion(self._source, self._collected)
+            for layout, block in self._blocks(first):
+                conversion.add(layout, block, self._surveys[layout])
+        converters = conversion.converters.values()
+        notes = [first.note, self._cut_note, *(plan.note for plan in plans.values())]
+        notes += [note for one in converters for note in one.finish()]
+        return TableReport(
+            tuple(plans.values()),
+            self._encoding,
+            sum(one.row_count for one in converters),
+            first.rows_above + sum(survey.rows_left_out for survey in self._surveys.values()),
+            self._zero_count,
+            conversion.bad,
+            tuple(filter(None, notes)),
+        )
+
+    def _open(self) -> AbstractContextManager[OpenText]:
+        return open_text(
+            self._source.path, self._encoding, drops_unfinished=self._drops_unfinished, drops_cut=True
+        )
+
+    def _read_by_guess(
+        self, first: Layout, conversion: _Conversion
+    ) -> tuple[dict[Layout, TablePlan], tuple[Layout, FileRefused] | None]:
+        """Survey the whole file, and convert each table at the same time as its first block suggests.
+
+        Return the plans by the whole file, and the table and the error at which the conversion stopped.
+        """
+        failure = None
+        filled: dict[Layout, Survey] = {}
+        for layout, block in self._blocks(first):
+            survey = filled[layout] = self._surveys[layout]
+            survey.add(block)
+            if failure is None:
+                try:
+                    conversion.add(layout, block, survey)
+                except FileRefused as error:
+                    failure = layout, error
+        check_named_columns([name for one in (first, *filled) for name in one.names], self._source.options)
+        plans = {layout: survey.plan() for layout, survey in filled.items()}
+        if not plans and first.form is not Form.PLAIN:
+            raise NoTable("it has a header and no readings")
+        if plans and not any(plan.columns.values for plan in plans.values()):
+            raise FileRefused(
+                "its fields hold no numbers; --on-off reads words such as on and off as 1 and 0"
+            )
+        return plans, failure
+
+    def _blocks(self, first: Layout) -> Iterator[tuple[Layout, Block]]:
+        """Yield the rows that hold readings, with the layout of their table."""
+        for survey in self._surveys.values():
+            survey.rows_left_out = 0
+        with self._open() as text:
+            try:
+                for layout, block in _tables(text, first):
+                    if kept := self._only_readings(layout, block, text):
+                        yield layout, kept
+                    self._source.on_progress(text.raw.tell())
+            finally:
+                self.unfinished = text.unfinished
+            self._zero_count = text.zero_count
+            if text.cut_count:
+                example = quoted(text.first_cut)
+                self._cut_note = (
+                    f"{text.cut_count} lines that zero bytes cut off are left out, such as {example}"
+                )
+
+    def _only_readings(self, layout: Layout, block: Block, text: OpenText) -> Block | None:
+        """Return the rows of a block that hold readings. None if there are none."""
+        if not block.row_count:
+            return None
+        if layout not in self._surveys:
+            self._surveys[layout] = Survey(layout, self._source.options, self._source.now_unix_nano)
+        is_unfinished = bool(text.unfinished) and not text.drops_unfinished
+        kept = self._surveys[layout].only_readings(block, is_unfinished=is_unfinished)
+        if self._source.grid:
+            # A sheet does not store the empty cells at the end of a row.
+            kept = replace(kept, short_rows={})
+        return kept if kept.row_count else None
+
+
+def _tables(text: OpenText, first: Layout) -> Iterator[tuple[Layout, Block]]:
+    if first.form is Form.INFLUX:
+        return read_tables(text, first)
+    blocks = read_blocks(
+        text, separator=first.separator, width=len(first.names), skipped_lines=first.skipped_lines
+    )
+    return ((first, block) for block in blocks)

@@ -1,0 +1,179 @@
+"""Finds the source of each row of a table, and the series of each source."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tools.importer.cells import Distinct, distinct_cells
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.table.bad_cells import BadCells
+from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.columns import UNIT_NAMES, ColumnPlan, Naming
+from appliance.tools.importer.table.naming import name_series
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.units_of_measure import known_unit
+
+Origins = dict[int, dict[str, str]]
+"""What tells the rows of each series from other rows of the file, by the number of the series."""
+
+
+class RowSources:
+    """Numbers the sources of rows. A source is a distinct combination of cells in the columns that name series.
+
+    Invariant: readings of two sources never go into one series. The exception is the plain form, where one source may
+    follow another, as when a device is replaced.
+    """
+
+    def __init__(
+        self,
+        plan: ColumnPlan,
+        options: ImportOptions,
+        file_sensor: str,
+        collected: Collected,
+        bad: BadCells,
+        origins: Origins,
+        *,
+        is_plain: bool,
+    ) -> None:
+        """Take the plan of a table. All tables of a file share `bad` and `origins`."""
+        self._plan = plan
+        self._options = options
+        self._file_sensor = file_sensor
+        self._collected = collected
+        self._bad = bad
+        self._number_of: dict[tuple[str, ...], int] = {}
+        self._series_of: list[list[int]] = []
+        """The series numbers of each source, one per value column. Empty if the source has no name."""
+
+        self._origins = origins
+        self._is_plain = is_plain
+        self._sources: list[tuple[dict[str, str], int]] = []
+        """In the plain form: the names that each source has, and its first line."""
+
+        self._spans = np.empty((2, 0), np.int64)
+        """In the plain form: the first and the last time of each source."""
+
+    def number(self, block: Block) -> NDArray[np.intp]:
+        """Return the number of the source of each row."""
+        keys = [block.columns[place] for place in self._plan.keys]
+        if not keys:
+            if not self._series_of[self._number((), block.lines[0])]:
+                raise FileRefused("it names no sensor, and a pipe has no name: give --sensor")
+            return np.zeros(block.row_count, np.intp)
+        if self._plan.naming is Naming.EXPORTED and _is_padded(block.columns[self._plan.values[0].place]):
+            keys = [Distinct([cell.strip() for cell in key.cells], key.rows) for key in keys]
+        if len(keys) == 1:
+            only = keys[0]
+            found: Distinct[tuple[str, ...]] = Distinct([(cell,) for cell in only.cells], only.rows)
+        else:
+            found = distinct_cells(list(zip(*(key.by_row() for key in keys), strict=True)))
+        first_rows = found.first_rows().tolist()
+        counts = np.bincount(found.rows).tolist()
+        numbers = [
+            self._number(cells, block.lines[row]) for cells, row in zip(found.cells, first_rows, strict=True)
+        ]
+        for place, number in enumerate(numbers):
+            if not self._series_of[number]:
+                self._bad.refuse(
+                    block.lines[first_rows[place]], "the row names no sensor, others do", counts[place]
+                )
+        return np.array(numbers, np.intp)[found.rows]
+
+    def has_names(self, sources: NDArray[np.intp]) -> NDArray[np.bool_]:
+        """Return which rows belong to a series."""
+        return np.array([bool(series) for series in self._series_of], np.bool_)[sources]
+
+    def series(self, sources: NDArray[np.intp], column: int) -> NDArray[np.uint32]:
+        """Return the series number of each row for one value column. Only rows with a series have a valid number."""
+        return np.array([series[column] if series else 0 for series in self._series_of], np.uint32)[sources]
+
+    def note_times(self, sources: NDArray[np.intp], times: NDArray[np.int64]) -> None:
+        """Widen the spans of these sources, for `check_spans`."""
+        if self._is_plain and self._plan.keys:
+            limits = np.iinfo(np.int64)
+            added = np.tile([[limits.max], [limits.min]], len(self._sources) - self._spans.shape[1])
+            self._spans = np.concatenate((self._spans, added), axis=1)
+            np.minimum.at(self._spans[0], sources, times)
+            np.maximum.at(self._spans[1], sources, times)
+
+    def check_spans(self) -> str:
+        """Raise FileRefused if two sources of the plain form ran at the same time. Return a note if there are two."""
+        note = ""
+        for column in self._plan.key_names if self._is_plain else ():
+            spans: dict[str, tuple[int, int, int]] = {}
+            for (names, line), (first, last) in zip(self._sources, self._spans.T.tolist(), strict=True):
+                if name := names.get(column):
+                    known = spans.get(name, (first, last, line))
+                    spans[name] = min(known[0], first), max(known[1], last), known[2]
+            for before, after in pairwise(sorted(spans, key=spans.__getitem__)):
+                if spans[after][0] <= spans[before][1]:
+                    self._refuse_mixed(
+                        {column: before}, {column: after}, max(spans[before][2], spans[after][2])
+                    )
+                note = f"{quoted(before)} and {quoted(after)} in column {quoted(column)} become one series"
+        return note
+
+    def _number(self, keys: tuple[str, ...], line: int) -> int:
+        """Return the number of a source. Name its series if the source is new."""
+        number = self._number_of.setdefault(keys, len(self._series_of))
+        if number == len(self._series_of):
+            self._series_of.append(self._name(keys, line))
+        return number
+
+    def _name(self, keys: tuple[str, ...], line: int) -> list[int]:
+        """Return the series of a source. The list is empty if its rows name no sensor although others do."""
+        cells = {name: cell.strip() for name, cell in zip(self._plan.key_names, keys, strict=True)}
+        if self._is_plain:
+            return [self._name_plain(cells, line)]
+        named = [name_series(self._plan, keys, one, self._file_sensor) for one in self._plan.values]
+        if not all(sensor for sensor, _, _ in named):
+            return []
+        found: dict[int, None] = {}
+        for sensor, metric, unit in named:
+            number = self._collected.number_of(
+                self._options.sensor or sensor, self._options.metric or metric, unit
+            )
+            if number in found:
+                raise FileRefused(
+                    f"two columns of numbers would be one series, {sensor} {metric}: leave one out with --leave-out"
+                )
+            origin = cells
+            if self._plan.naming in (Naming.INFLUX_1, Naming.INFLUX_2):
+                # Lines with different tags can have one name, as those of Home Assistant do.
+                origin = {"": f"{sensor} {metric}"}
+            other = self._origins.setdefault(number, origin)
+            if other is not origin and other != origin:
+                self._refuse_mixed(other, origin, line)
+            found[number] = None
+        return list(found)
+
+    def _name_plain(self, cells: dict[str, str], line: int) -> int:
+        """Return the one series of the plain form."""
+        self._sources.append((cells, line))
+        units = [known_unit(cell) for name, cell in cells.items() if name in UNIT_NAMES]
+        return self._collected.number_of(self._options.sensor, self._options.metric, next(iter(units), ""))
+
+    def _refuse_mixed(self, first: dict[str, str], second: dict[str, str], line: int) -> None:
+        """Refuse the file because two sources would share a series."""
+        column = next(name for name, cell in first.items() if cell != second.get(name))
+        both = f"{quoted(first[column])} from {quoted(second.get(column, ''))}"
+        option = "--sensor" if self._options.sensor else "--metric"
+        if not column:
+            raise FileRefused(
+                f"line {line}: the file tells {both}, and {option} would make one series of them: import without "
+                f"{option}"
+            )
+        name = quoted(column)
+        raise FileRefused(
+            f"line {line}: column {name} tells {both}, and {option} would make one series of them: import without "
+            f"{option}, or with --leave-out {name} if they are one"
+        )
+
+
+def _is_padded(values: Distinct[str]) -> bool:
+    """Return whether the writer of a file puts spaces beside its separators. They are no part of a name then."""
+    return any(cell != cell.strip() for cell in values.cells)

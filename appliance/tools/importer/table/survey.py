@@ -1,0 +1,117 @@
+"""Surveys a whole table to decide how to read it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from appliance.tools.importer.refusal import another_table
+from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.column_stats import ColumnFacts, TableFacts
+from appliance.tools.importer.table.columns import ColumnPlan, plan_columns, plan_wide_columns
+from appliance.tools.importer.table.date_order import DateEvidence
+from appliance.tools.importer.table.layout import Form, Layout, names_time
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.plain_form import with_usual_digits
+from appliance.tools.importer.table.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
+from appliance.tools.importer.table.written_times import time_shape
+
+
+@dataclass(frozen=True, slots=True)
+class TablePlan:
+    """The decisions on how to read a table."""
+
+    layout: Layout
+    times: TimePlan
+    columns: ColumnPlan
+    note: str = field(default="", compare=False)
+    """A doubt that the user should know of."""
+
+
+class Survey:
+    """Collects facts block by block, then decides by all of them."""
+
+    def __init__(self, layout: Layout, options: ImportOptions, now_unix_nano: int) -> None:
+        self.rows_left_out = 0
+        """The number of rows without readings: titles, comments, units, totals."""
+
+        self._layout = layout
+        self._names = frozenset(layout.repeated_names or layout.names)
+        self._options = options
+        self._now_unix_nano = now_unix_nano
+        self._facts = self._no_facts(frozenset())
+        self._time_columns: tuple[int, ...] = ()
+        self._dates = DateEvidence(now_unix_nano)
+
+    def only_readings(self, block: Block, *, is_unfinished: bool) -> Block:
+        """Return the rows that hold readings, and count the others.
+
+        The first block decides which columns hold the times. Its last row has no say if it may be cut off.
+        """
+        if not self._time_columns:
+            whole = block.at(range(block.row_count - 1)) if is_unfinished and block.row_count > 1 else block
+            facts = self._no_facts(frozenset())
+            facts.add(whole)
+            self._time_columns = find_time_columns(self._layout, facts, whole, self._options)
+            self._facts = self._no_facts(frozenset(self._time_columns[:1]))
+        if self._layout.form is Form.PLAIN:
+            place = [name.casefold() for name in self._layout.names].index("value")
+            block.columns[place] = with_usual_digits(block.columns[place])
+        column = block.columns[self._time_columns[0]]
+        cells = column.cells
+        # Fast path: all cells begin with a digit, so each counts as a time.
+        if cells and min(cells) >= "0" and max(cells)[0] <= "9":
+            return block
+        others = {
+            cell
+            for cell in cells
+            if not cell[:1].isdigit() and (is_no_reading(cell.strip()) or cell.strip() in self._names)
+        }
+        if not others:
+            return block
+        kept = []
+        filled = [place for place, one in enumerate(block.columns) if one.cells != [""]]
+        for place, cell in enumerate(column.by_row()):
+            if cell not in others:
+                kept.append(place)
+            elif any(block.cell(place, one).strip() for one in filled):
+                self._leave_out(block, place)
+        return block.at(kept)
+
+    def add(self, block: Block) -> None:
+        """Add the facts of the next block."""
+        self._facts.add(block)
+        shapes = map(time_shape, self._facts.columns[self._time_columns[0]].shapes)
+        if not self._options.dates and any(shape and shape.needs_order for shape in shapes):
+            self._dates.add(block, self._time_columns)
+
+    def plan(self) -> TablePlan:
+        """Return how to read the table. Raise FileRefused if there is no way, or more than one."""
+        names = self._layout.names
+        order, note = (self._options.dates, "") if self._options.dates else self._dates.decide()
+        times = plan_times(self._layout, self._facts, self._time_columns, order, self._options)
+        if self._layout.sensors:
+            columns = plan_wide_columns(names, self._layout.sensors, self._facts, self._options)
+        else:
+            columns = plan_columns(self._layout, self._facts, times, self._options)
+        return TablePlan(self._layout, times, columns, note)
+
+    def _leave_out(self, block: Block, place: int) -> None:
+        """Count a row without a reading. Raise FileRefused if it is the header of another table."""
+        names = self._layout.repeated_names or self._layout.names
+        cell = block.cell(place, self._time_columns[0]).strip()
+        if cell and cell in self._names and (cell == names[self._time_columns[0]] or not is_no_reading(cell)):
+            row = tuple(one.strip() for one in block.row(place))
+            if row[1 : len(names)] != names[1:]:
+                raise another_table(block.lines[place])
+        self.rows_left_out += 1
+
+    def _no_facts(self, time_places: frozenset[int]) -> TableFacts:
+        """Return empty facts. They will hold the range of numbers at these places, and below names of times."""
+        names = self._layout.names
+        chosen = self._options.time_column.casefold()
+        may_be_times = time_places | frozenset(
+            place
+            for place, name in enumerate(names)
+            if names_time(name) or (chosen and name.casefold() == chosen)
+        )
+        return TableFacts([ColumnFacts() for _ in names], may_be_times, self._now_unix_nano)

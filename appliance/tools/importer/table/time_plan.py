@@ -1,0 +1,266 @@
+"""Decides which column of a table holds the times, and in which format. One decision applies to all rows."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
+from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.column_stats import ColumnFacts, Example, TableFacts
+from appliance.tools.importer.table.layout import Form, Layout, names_time
+from appliance.tools.importer.table.number_times import (
+    BY_SIZE,
+    NUMBER_SHAPE,
+    SECONDS_OR_NANO,
+    WALL_UNITS,
+    choose_unit,
+    fitting_units,
+)
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.plain_form import plain_time_unit
+from appliance.tools.importer.table.stated_zone import PLACE, StatedZone
+from appliance.tools.importer.table.twin_times import find_twin
+from appliance.tools.importer.table.written_times import DAY_FIRST, is_clock, is_date, time_shape, words_hint
+from appliance.tools.importer.table.zones import UTC_ZONE, Zone, parse_zone
+
+_NO_READINGS_TEXT: Final = """
+    total totals sum average avg mean min max minimum maximum std count summe gesamt durchschnitt mittel
+    mittelwert moyenne somme media promedio totale totaal gemiddelde
+"""
+NO_READINGS: Final = frozenset(_NO_READINGS_TEXT.split())
+"""Words that stand in the time column of rows without readings."""
+
+_ZONE_IN_NAME: Final = re.compile(
+    r"(?:^|[^a-z])((?:UTC|GMT)(?:\s?[-+]\d{1,2}(?::?\d{2})?)?)(?![a-z])", re.IGNORECASE
+)
+
+_EXACT_NAMES: Final = ("_time", "timestamp", "time")
+"""Names that decide between several columns of times: the column with such a name holds the time of the reading."""
+
+
+@dataclass(frozen=True, slots=True)
+class TimePlan:
+    """How to read the time of each row. `columns` holds one column, or those of the date and the time of day."""
+
+    columns: tuple[int, ...]
+    unit: str = ""
+    """The unit of times that are numbers, as `read_number_times` takes it. Empty if no time is a number."""
+
+    order: str = DAY_FIRST
+    """The order in dates, one of written_times.DATE_ORDERS."""
+
+    takes_dates_in_zones: bool = False
+    """Whether `2026-01-05-0100` is midnight in the zone -01:00."""
+
+    zone: Zone = UTC_ZONE
+    """The zone of times that name none."""
+
+    zone_source: str = ""
+    """The source of the zone: a column, a line or `--timezone`. Empty if each time names its zone or counts from
+    1970."""
+
+
+def is_no_reading(cell: str) -> bool:
+    """Return whether this cell in the time column marks a row without a reading."""
+    return not cell or cell.startswith("#") or cell.lower().rstrip(":") in NO_READINGS
+
+
+def find_time_columns(
+    layout: Layout, table: TableFacts, block: Block, options: ImportOptions
+) -> tuple[int, ...]:
+    """Return the column of the times, or the columns of the date and the time of day. `table` describes `block`."""
+    names = layout.names
+    if options.time_column:
+        return _chosen(names, options.time_column)
+    if options.takes_plain_form(names):
+        return _chosen(names, "timestamp")
+    if layout.time_place is not None:
+        return (layout.time_place,)
+    candidates = _candidates(names, table.columns, table.now_unix_nano)
+    if len(candidates) == 2:
+        twins = {find_twin(one, names, table, block) for one in candidates}
+        if len(twins) == 1:
+            return twins.pop()
+    return _with_hour(find_twin(_preferred(names, candidates), names, table, block), names, table.columns)
+
+
+def plan_times(
+    layout: Layout, table: TableFacts, places: tuple[int, ...], order: str, options: ImportOptions
+) -> TimePlan:
+    """Return how to read the times in these columns. Raise FileRefused if there is no way, or more than one."""
+    facts = table.columns[places[0]]
+    is_plain = layout.form is Form.PLAIN and not options.skips_bad_cells
+    shapes = time_cells(facts)
+    numbers = [shape for shape in shapes if NUMBER_SHAPE.fullmatch(shape)]
+    others = [shape for shape in shapes if not _is_written(shape) and not NUMBER_SHAPE.fullmatch(shape)]
+    if others and not options.skips_bad_cells:
+        _refuse_cell(facts.shapes[others[0]], layout.names[places[0]])
+    if not numbers:
+        unit = ""
+    elif options.time_unit:
+        unit = options.time_unit
+    elif len(numbers) == len(shapes):
+        choose = plain_time_unit if is_plain else choose_unit
+        unit = choose(facts.numbers, now_unix_nano=table.now_unix_nano)
+    else:
+        unit = _unit_among_others(facts, table.now_unix_nano, is_plain=is_plain)
+    zone, source = _zone_of(
+        [layout.names[place] for place in places], layout.stated_zone, facts, unit, options
+    )
+    return TimePlan(places, unit, order, layout.form is Form.PLAIN, zone, source)
+
+
+def time_cells(facts: ColumnFacts) -> list[str]:
+    """Return the shapes in a time column, without those of rows that hold no reading."""
+    return [shape for shape in facts.shapes if not is_no_reading(shape)]
+
+
+def may_be_epoch(facts: ColumnFacts, *, now_unix_nano: int) -> bool:
+    """Return whether all numbers of a column can be times since 1970 in some unit."""
+    return len(fitting_units(facts.numbers, now_unix_nano=now_unix_nano)) == 1
+
+
+def _unit_among_others(facts: ColumnFacts, now_unix_nano: int, *, is_plain: bool) -> str:
+    """Return the unit of the numbers in a column that also has other cells."""
+    fitting = fitting_units(facts.numbers, now_unix_nano=now_unix_nano)
+    if is_plain and fitting not in (["ms"], ["us"]):
+        return SECONDS_OR_NANO
+    return fitting[0] if len(fitting) == 1 else BY_SIZE
+
+
+def _with_hour(
+    places: tuple[int, ...], names: Sequence[str], columns: Sequence[ColumnFacts]
+) -> tuple[int, ...]:
+    """Add the column `HH` behind a column of dates, as the Dutch weather service writes it."""
+    place = places[0]
+    has_dates = all(is_date(shape) or shape == "0" * 8 for shape in time_cells(columns[place]))
+    if len(places) == 1 and has_dates and tuple(names[place + 1 : place + 2]) == ("HH",):
+        return place, place + 1
+    return places
+
+
+def _is_written(shape: str) -> bool:
+    return time_shape(shape) is not None or is_clock(shape)
+
+
+def _chosen(names: Sequence[str], name: str) -> tuple[int, ...]:
+    """Return the columns that --time names: one, or two joined by a plus."""
+    folded = [one.casefold() for one in names]
+    if name.strip().casefold() in folded:
+        return (folded.index(name.strip().casefold()),)
+    parts = [part.strip().casefold() for part in name.split("+")]
+    if len(parts) == 2 and all(part in folded for part in parts):
+        return tuple(folded.index(part) for part in parts)
+    raise FileRefused(f"there is no column {quoted(name)} for --time; the columns are {listed(names)}")
+
+
+def _candidates(
+    names: Sequence[str], columns: Sequence[ColumnFacts], now_unix_nano: int
+) -> list[tuple[int, ...]]:
+    """Return the columns that hold times, and adjacent columns of the date and the time of day."""
+    joined = _date_and_clock(names, columns)
+    used = {place for pair in joined for place in pair}
+    whole = [
+        (place,)
+        for place, facts in enumerate(columns)
+        if place not in used and not facts.is_text and any(time_shape(shape) for shape in time_cells(facts))
+    ]
+    candidates: list[tuple[int, ...]] = [*joined, *whole]
+    # A date in words is a note, if another column holds times.
+    in_digits = [one for one in candidates if not _names_months(columns[one[0]])]
+    if in_digits or any(may_be_epoch(facts, now_unix_nano=now_unix_nano) for facts in columns):
+        candidates = in_digits
+    good = [one for one in candidates if all(_is_good(columns[place]) for place in one)]
+    if not candidates:
+        good = [
+            (place,)
+            for place, facts in enumerate(columns)
+            if facts.numbers.lowest and all(NUMBER_SHAPE.fullmatch(shape) for shape in time_cells(facts))
+        ]
+        candidates = [(place,) for place, facts in enumerate(columns) if facts.numbers.lowest]
+    return good or candidates
+
+
+def _names_months(facts: ColumnFacts) -> bool:
+    return all(found.month for shape in facts.shapes if (found := time_shape(shape)))
+
+
+def _is_good(facts: ColumnFacts) -> bool:
+    return all(_is_written(shape) for shape in time_cells(facts))
+
+
+def _date_and_clock(names: Sequence[str], columns: Sequence[ColumnFacts]) -> list[tuple[int, ...]]:
+    """Return pairs of adjacent columns, of which one holds dates and the other times of day."""
+
+    def holds(place: int, form: Callable[[str], bool]) -> bool:
+        shapes = time_cells(columns[place])
+        # One damaged cell must not turn a column of times into notes, which would leave all rows at midnight.
+        if names_time(names[place]):
+            shapes = [shape for shape in shapes if _is_written(shape)]
+        return bool(shapes) and all(form(shape) for shape in shapes)
+
+    return [
+        pair
+        for left in range(len(columns) - 1)
+        for pair in ((left, left + 1), (left + 1, left))
+        if holds(pair[0], is_date) and holds(pair[1], is_clock)
+    ]
+
+
+def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple[int, ...]:
+    """Return the only candidate, or the one whose name decides. Raise FileRefused if none does."""
+    if not candidates:
+        raise FileRefused(
+            f"no column holds times that can be read; the columns are {listed(filter(None, names))}. "
+            "Times are like 2026-01-31 12:00:00 or 31.01.2026 12:00; --time names their column"
+        )
+    if len(candidates) == 1:
+        return candidates[0]
+    for exact in _EXACT_NAMES:
+        called = [one for one in candidates if names[one[0]].casefold() == exact]
+        if len(called) == 1:
+            return called[0]
+    named = [one for one in candidates if any(names_time(names[place]) for place in one)]
+    if len(named) == 1:
+        return named[0]
+    choices = [" + ".join(names[place] for place in one) for one in candidates]
+    raise FileRefused(
+        f"{' and '.join(map(quoted, choices[:4]))} are times: name the readings' own with --time NAME"
+    )
+
+
+def _refuse_cell(example: Example, name: str) -> None:
+    raise Unreadable(
+        f"line {example.line}, {column_label(name or 'of times')}: {quoted(example.cell)} is not a time like "
+        f"2026-01-31 12:00:00; --skip-bad leaves such rows out{words_hint(example.cell)}"
+    )
+
+
+def _zone_of(
+    names: Sequence[str], stated: StatedZone | None, facts: ColumnFacts, unit: str, options: ImportOptions
+) -> tuple[Zone, str]:
+    """Return the zone of times that name none, and the source of this zone."""
+    has_local_times = unit in WALL_UNITS or any(
+        not found.has_zone for shape in time_cells(facts) if (found := time_shape(shape))
+    )
+    if not has_local_times:
+        return UTC_ZONE, ""
+    for name in names:
+        # A name such as `UTC+99` names no zone.
+        with suppress(ValueError):
+            if match := _ZONE_IN_NAME.search(name):
+                return parse_zone(match[1].replace(" ", "")), f"column {name}"
+            if (match := PLACE.search(name)) and options.zone is UTC_ZONE:
+                return parse_zone(match[0]), f"column {name}"
+    if stated and options.zone is UTC_ZONE:
+        if stated.zone is None:
+            raise FileRefused(
+                f"line {stated.line} states the time zone {quoted(stated.text)}, which leaves a doubt: name it with "
+                "--timezone, such as Europe/Rome, +01:00 or UTC"
+            )
+        return stated.zone, f"line {stated.line}"
+    return options.zone, "--timezone"

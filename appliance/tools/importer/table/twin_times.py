@@ -1,0 +1,96 @@
+"""Finds a column that holds the times of another one without their ambiguity. Pure functions.
+
+Netatmo's export has each time twice: in seconds since 1970, and as the local time of the station.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tools.importer.cells import group_by_shape
+from appliance.tools.importer.table.blocks import Block
+from appliance.tools.importer.table.column_stats import TableFacts
+from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, read_number_times
+from appliance.tools.importer.table.written_times import DATE_ORDERS, DAY_FIRST, read_times, time_shape
+from appliance.tools.importer.table.zones import GRID_NS, HOUR_NS, NANO
+
+SAMPLE_ROWS: Final = 64
+OFFSET_S_MAX: Final = 14 * HOUR_NS // NANO
+ROUNDING_S: Final = 60
+"""A local time may lack its seconds."""
+
+_OTHER_EVENT: Final = re.compile(
+    r"(?<![a-z])(?:to|bis)(?![a-z])|end|stop|start|begin|until|next|last|prev|expir"
+)
+"""Words in the name of a column that may lie a whole hour beside the readings' own times."""
+
+_NAMES_UTC: Final = re.compile(r"(?<![a-z])(?:utc|gmt)(?![a-z]|\s?[-+])")
+
+
+def find_twin(
+    local: tuple[int, ...], names: Sequence[str], table: TableFacts, block: Block
+) -> tuple[int, ...]:
+    """Return the column with the times of the columns `local` and a known zone. Return `local` if there is none."""
+    rows = np.unique(np.linspace(0, block.row_count - 1, SAMPLE_ROWS).astype(np.intp)).tolist()
+    cells = [" ".join(block.cell(row, place).strip() for place in local) for row in rows]
+    own_name = names[local[0]].casefold()
+    if _NAMES_UTC.search(own_name):
+        return local
+    readings = [_local_seconds(cells, order) for order in DATE_ORDERS]
+    if all(np.isnan(one).all() for one in readings):
+        return local
+    for place, facts in enumerate(table.columns):
+        name = names[place].casefold()
+        if (
+            place in local
+            or "" in facts.shapes
+            or _OTHER_EVENT.findall(name) != _OTHER_EVENT.findall(own_name)
+        ):
+            continue
+        if facts.numbers.lowest or any(map(time_shape, facts.shapes)):
+            other = _utc_seconds([block.cell(row, place) for row in rows], name)
+            if any(_differ_by_zone(one, other) for one in readings):
+                return (place,)
+    return local
+
+
+def _local_seconds(cells: list[str], order: str) -> NDArray[np.float64]:
+    """Return the times of cells that have a time of day and no zone, and NaN for the others."""
+    seconds = np.full(len(cells), np.nan)
+    for group in group_by_shape(cells):
+        shape = time_shape(group.shape)
+        if shape and not shape.has_zone and "H" in shape.parts:
+            times = read_times(group.cells, shape, order)
+            seconds[group.places] = np.where(times.is_good, times.nano // NANO, np.nan)
+    return seconds
+
+
+def _utc_seconds(cells: list[str], name: str) -> NDArray[np.float64]:
+    """Return the times of cells that allow one meaning only, and NaN for the others."""
+    seconds = np.full(len(cells), np.nan)
+    for group in group_by_shape(cells):
+        shape = time_shape(group.shape)
+        if NUMBER_SHAPE.fullmatch(group.shape):
+            times = read_number_times(group.cells, BY_SIZE)
+        elif shape and not shape.needs_order and (shape.has_zone or _NAMES_UTC.search(name)):
+            times = read_times(group.cells, shape, DAY_FIRST)
+        else:
+            continue
+        seconds[group.places] = np.where(times.is_good, times.nano // NANO, np.nan)
+    return seconds
+
+
+def _differ_by_zone(local: NDArray[np.float64], utc: NDArray[np.float64]) -> bool:
+    """Return whether each local time is the other time in one zone, with or without summer time."""
+    offsets = (local - utc)[~np.isnan(local)]
+    if not len(offsets):
+        return False
+    grid_s = GRID_NS // NANO
+    zones = np.rint(offsets / grid_s) * grid_s
+    is_zone = (np.abs(offsets - zones) < ROUNDING_S) & (np.abs(zones) <= OFFSET_S_MAX)
+    return bool(is_zone.all()) and np.ptp(zones) in (0, HOUR_NS // NANO)

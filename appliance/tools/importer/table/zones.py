@@ -1,0 +1,154 @@
+"""Converts local times to UTC, also in the hours when clocks change.
+
+Invariant: an hour that the clock repeats in autumn is resolved by the order of the rows, separately for each source.
+A time that the clock skips in spring is refused, because the file cannot be in that zone.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.times.calendar_windows import find_zone
+
+NANO: Final = 1_000_000_000
+GRID_NS: Final = 15 * 60 * NANO
+"""Clocks change only at multiples of a quarter of an hour."""
+
+HOUR_NS: Final = 3600 * NANO
+
+_EPOCH: Final = datetime(1970, 1, 1)
+_OFFSET: Final = re.compile(r"(?:UTC|GMT)?\s*([+-])(\d{1,2})(?::?(\d{2}))?", re.ASCII | re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Zone:
+    """A zone as the user or the file names it."""
+
+    name: str
+    rule: tzinfo
+
+    @property
+    def fixed_ns(self) -> int | None:
+        """The offset from UTC if it never changes, else None."""
+        offset = self.rule.utcoffset(None)
+        return None if offset is None else int(offset.total_seconds()) * NANO
+
+
+UTC_ZONE: Final = Zone("UTC", UTC)
+
+
+def parse_zone(text: str) -> Zone:
+    """Parse a zone such as `UTC`, `+01:00`, `UTC+1` or `Europe/Rome`. Raise ValueError if there is none."""
+    word = text.strip()
+    if word.upper() in ("UTC", "GMT", "Z"):
+        return UTC_ZONE
+    if match := _OFFSET.fullmatch(word):
+        offset = timedelta(hours=int(match[2]), minutes=int(match[3] or 0))
+        if offset >= timedelta(hours=24):
+            raise ValueError(f"{text!r} is no offset: a day has 24 hours")
+        return Zone(word, timezone(-offset if match[1] == "-" else offset))
+    zone = find_zone(word)
+    return Zone(zone.key, zone)
+
+
+@dataclass(slots=True)
+class _Wall:
+    """The local time in the last row of a source."""
+
+    wall_ns: int
+    step_ns: int = 0
+    """The difference from the last time that was different."""
+
+    is_repeated: bool = False
+    """Whether the clock shows this time twice."""
+
+    is_second: bool = False
+    """Whether this row is from the second of these times."""
+
+    descends: bool = False
+    """Whether the rows go from the newest to the oldest."""
+
+
+@dataclass
+class WallClock:
+    """Converts local times to nanoseconds since the epoch, one block after another."""
+
+    zone: Zone
+    _offsets: dict[int, tuple[int, int]] = field(default_factory=dict)
+    _last: dict[int, _Wall] = field(default_factory=dict)
+
+    def skipped(self, wall: NDArray[np.int64]) -> NDArray[np.bool_]:
+        """Return which of the times the clock skips in spring."""
+        first, second = self._offsets_of(wall)
+        return first < second
+
+    def to_utc(self, wall: NDArray[np.int64], sources: NDArray[np.intp]) -> NDArray[np.int64]:
+        """Return the times since the epoch. The rows must follow those of the previous call.
+
+        `sources` holds a number for each row. Rows with the same number are in ascending or descending order of time.
+        """
+        first, second = self._offsets_of(wall)
+        is_repeated = first > second
+        if not is_repeated.any():
+            if self.zone.fixed_ns is None and len(wall):
+                self._keep_last(wall, sources)
+            return wall - first
+        is_second = np.fromiter(
+            map(self._follow, sources.tolist(), wall.tolist(), is_repeated.tolist()), np.bool_, len(wall)
+        )
+        return wall - np.where(is_second, second, first)
+
+    def _offsets_of(self, wall: NDArray[np.int64]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+        """Return the offset from UTC at the first and at the second time that the clock shows each local time.
+
+        The first offset is larger for times that the clock repeats in autumn, and smaller for those that it skips in
+        spring. For all others both are equal.
+        """
+        if (fixed := self.zone.fixed_ns) is not None:
+            offsets = np.full(len(wall), fixed, np.int64)
+            return offsets, offsets
+        quarters, places = np.unique(wall // GRID_NS, return_inverse=True)
+        pairs = np.array([self._pair(int(quarter)) for quarter in quarters], np.int64).reshape(-1, 2)[places]
+        return pairs[:, 0], pairs[:, 1]
+
+    def _pair(self, quarter: int) -> tuple[int, int]:
+        if quarter not in self._offsets:
+            moment = _EPOCH + timedelta(seconds=quarter * (GRID_NS // NANO))
+            both = [self.zone.rule.utcoffset(moment.replace(fold=fold)) or timedelta(0) for fold in (0, 1)]
+            first, second = (int(offset.total_seconds()) * NANO for offset in both)
+            self._offsets[quarter] = first, second
+        return self._offsets[quarter]
+
+    def _keep_last(self, wall: NDArray[np.int64], sources: NDArray[np.intp]) -> None:
+        """Keep the last row of each source, because a repeated hour may begin with the next block."""
+        found, places = np.unique(sources[::-1], return_index=True)
+        for source, place in zip(found.tolist(), places.tolist(), strict=True):
+            self._last[source] = _Wall(int(wall[len(wall) - 1 - place]))
+
+    def _follow(self, source: int, wall_ns: int, is_repeated: bool) -> bool:
+        """Return whether this row is from the second time that the clock shows this local time."""
+        last = self._last.get(source)
+        step_ns = wall_ns - last.wall_ns if last else 0
+        descends = last is not None and last.descends
+        if not is_repeated:
+            is_second = False
+        elif last is None or not last.is_repeated or abs(step_ns) >= HOUR_NS:
+            # If the previous row is later, the rows go from the newest to the oldest.
+            descends = step_ns < 0
+            is_second = descends
+        elif step_ns == 0:
+            # With hourly readings, a repeated time means that the clock went back. With more frequent ones it may
+            # not.
+            is_second = not descends if abs(last.step_ns) >= HOUR_NS else last.is_second
+        else:
+            # The clock changed where the times go against their usual direction.
+            is_second = last.is_second if (step_ns < 0) == descends else not descends
+        kept_step_ns = step_ns or (last.step_ns if last else 0)
+        self._last[source] = _Wall(wall_ns, kept_step_ns, is_repeated, is_second, descends)
+        return is_second

@@ -1,0 +1,265 @@
+"""Writes those readings of an import that the cluster does not have yet.
+
+Each reading is compared with the stored one. So a repeated import writes exactly what is missing, whether the reason
+is an interruption, a deleted series or an overwritten value. A token without the right to read cannot compare. Its
+batches are numbered under a producer id made from the readings, so that the nodes skip what they have already
+applied.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import uuid
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.client.connection import Connection
+from appliance.client.methods import GET_PRODUCER, LIST_SERIES, QUERY, SET_SERIES
+from appliance.client.writer import Batch, ResumingWriter
+from appliance.errors import PermissionDenied
+from appliance.names.spelling import composed, is_same_unit
+from appliance.tools.importer.capacity import check_room
+from appliance.tools.importer.collected import Collected, CollectedSeries
+from appliance.tools.importer.readings import Readings
+from appliance.tools.importer.refusal import FileRefused
+from raftberry.v1 import reading_pb2
+
+BATCH_READINGS: Final = 8_000
+"""The size of a batch. Only one is on its way, so the write of a sensor waits behind one at most."""
+
+BATCH_SERIES: Final = 1_000
+"""The most series in a batch. A series costs a node far more than a reading."""
+
+Known = Mapping[tuple[str, str], reading_pb2.Series]
+
+
+@dataclass(slots=True)
+class Written:
+    """The number of readings by outcome. Each is counted once."""
+
+    present_before: int = 0
+    written: int = 0
+
+
+class ImportWriter:
+    """Writes collected readings through one connection. One use only."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        collected: Collected,
+        *,
+        is_integer: bool,
+        writes_all: bool,
+        give_up_s: float,
+        on_trouble: Callable[[str], None],
+    ) -> None:
+        """Compare the units and kinds of the series. writes_all: also writes readings that are stored already.
+
+        Raises FileRefused if a series cannot take the readings.
+        """
+        self.counts = Written()
+        self._connection = connection
+        self._collected = collected
+        known = _known_series(connection, collected)
+        self._may_read = known is not None
+        self._known: Known = known or {}
+        if known is not None:
+            check_room(connection, collected, known)
+        self._writes_all = writes_all
+        self._give_up_s = give_up_s
+        self._skipped = 0
+        self._on_trouble = on_trouble
+        self._are_integers = [
+            _holds_integers(series, self._known.get((series.sensor, series.metric)), is_integer=is_integer)
+            for series in collected.series
+        ]
+
+    def write(self, on_progress: Callable[[int], None]) -> None:
+        """Write what is missing. on_progress: called with the number of further readings that are stored now."""
+        producer_id = f"import-{uuid.uuid4().hex}"
+        if not self._may_read and not self._writes_all:
+            producer_id = self._producer_of_readings()
+            self._skip_applied(producer_id)
+        writer = ResumingWriter(
+            self._connection,
+            producer_id=producer_id,
+            capacity=1,
+            give_up_s=self._give_up_s,
+            on_trouble=self._on_trouble,
+        )
+        batches = (batch for batch in self._batches(on_progress) if not self._is_skipped(batch, on_progress))
+        with closing(writer.acknowledgements(batches)) as acknowledgements:
+            for one in acknowledgements:
+                count = sum(len(readings.time_unix_nano) for readings in one.batch.readings)
+                if one.is_duplicate:
+                    self.counts.present_before += count
+                else:
+                    self.counts.written += count
+                on_progress(count)
+        self._set_units()
+
+    def _producer_of_readings(self) -> str:
+        """Return an id that is the same for the same readings of the same series, in the same batches."""
+        digest = hashlib.sha256(f"{BATCH_READINGS} {BATCH_SERIES}".encode())
+        for series, is_integer in zip(self._collected.series, self._are_integers, strict=True):
+            digest.update(f"{series.sensor}\0{series.metric}\0{is_integer}\0".encode())
+        for readings in self._collected.readings():
+            for column in readings:
+                digest.update(column.tobytes())
+        return f"import-{digest.hexdigest()[:32]}"
+
+    def _skip_applied(self, producer_id: str) -> None:
+        """Skip the batches that were applied."""
+        request = reading_pb2.GetProducerRequest(producer_id=producer_id)
+        self._skipped = self._connection.call(GET_PRODUCER, request).highest_sequence
+        if self._skipped:
+            self._on_trouble(
+                "this import was begun before, and this token may not read: what was written then is not written "
+                "again, also if it was deleted since; --again writes all"
+            )
+
+    def _is_skipped(self, batch: Batch, on_progress: Callable[[int], None]) -> bool:
+        if batch.sequence > self._skipped:
+            return False
+        count = sum(len(readings.time_unix_nano) for readings in batch.readings)
+        self.counts.present_before += count
+        on_progress(count)
+        return True
+
+    def _batches(self, on_progress: Callable[[int], None]) -> Iterator[Batch]:
+        sequence = 1
+        held: list[reading_pb2.Readings] = []
+        room = BATCH_READINGS
+        for number, readings in self._missing(on_progress):
+            start = 0
+            while start < readings.size:
+                part = readings.at(slice(start, start + room))
+                held.append(self._message(number, part))
+                start += part.size
+                room -= part.size
+                if not room or len(held) == BATCH_SERIES:
+                    yield Batch(sequence, held)
+                    sequence += 1
+                    held = []
+                    room = BATCH_READINGS
+        if held:
+            yield Batch(sequence, held)
+
+    def _missing(self, on_progress: Callable[[int], None]) -> Iterator[tuple[int, Readings]]:
+        """Yield the readings that the cluster does not have, series by series."""
+        for piece in self._collected.readings():
+            starts = np.flatnonzero(np.diff(piece.series, prepend=piece.series[:1] + 1)).tolist()
+            for start, end in zip(starts, [*starts[1:], piece.size], strict=True):
+                readings = piece.at(slice(start, end))
+                number = int(readings.series[0])
+                series = self._collected.series[number]
+                known = self._known.get((series.sensor, series.metric))
+                if known is not None and known.reading_count and not self._writes_all:
+                    is_there = self._find(series, readings, is_integer=self._are_integers[number])
+                    count = int(is_there.sum())
+                    self.counts.present_before += count
+                    on_progress(count)
+                    readings = readings.at(~is_there)
+                if readings.size:
+                    yield number, readings
+
+    def _find(self, series: CollectedSeries, readings: Readings, *, is_integer: bool) -> NDArray[np.bool_]:
+        """Return which of the readings are stored with the same value."""
+        wanted = _integers(readings) if is_integer else readings.numbers().view(np.int64)
+        is_there = np.zeros(readings.size, np.bool_)
+        last = int(readings.times[-1])
+        request = reading_pb2.QueryRequest(
+            sensor=series.sensor, metric=series.metric, start_time_unix_nano=int(readings.times[0])
+        )
+        if last < 2**63 - 1:
+            request.end_time_unix_nano = last + 1
+        for response in self._connection.stream(QUERY, request):
+            for stored in response.readings:
+                times = np.array(stored.time_unix_nano, np.int64)
+                values = (
+                    np.array(stored.int_value, np.int64)
+                    if stored.int_value
+                    else np.array(stored.value, np.float64).view(np.int64)
+                )
+                places = np.minimum(np.searchsorted(readings.times, times), readings.size - 1)
+                is_same = (readings.times[places] == times) & (wanted[places] == values)
+                is_there[places[is_same]] = True
+        return is_there
+
+    def _message(self, number: int, readings: Readings) -> reading_pb2.Readings:
+        series = self._collected.series[number]
+        message = reading_pb2.Readings(sensor=series.sensor, metric=series.metric)
+        message.time_unix_nano.extend(readings.times.tolist())
+        if self._are_integers[number]:
+            message.int_value.extend(_integers(readings).tolist())
+        else:
+            message.value.extend(readings.numbers().tolist())
+        return message
+
+    def _set_units(self) -> None:
+        """Set the units that the file names, for series that have none."""
+        for series in self._collected.present():
+            known = self._known.get((series.sensor, series.metric))
+            if not series.unit or (known is not None and known.unit):
+                continue
+            request = reading_pb2.SetSeriesRequest(
+                sensor=series.sensor, metric=series.metric, unit=series.unit
+            )
+            try:
+                self._connection.call(SET_SERIES, request, is_repeatable=True)
+            except PermissionDenied as error:
+                self._on_trouble(f"the units were not set: {error}")
+                return
+
+
+def _known_series(connection: Connection, collected: Collected) -> Known | None:
+    """Return what the cluster knows of the series. None if this user may not read."""
+    sensors = {series.sensor for series in collected.series}
+    metrics = {series.metric for series in collected.series}
+    request = reading_pb2.ListSeriesRequest(
+        sensor=sensors.pop() if len(sensors) == 1 else "*", metric=metrics.pop() if len(metrics) == 1 else "*"
+    )
+    kept = {
+        (series.sensor, series.metric): (composed(series.sensor), composed(series.metric))
+        for series in collected.series
+    }
+    wanted = {*kept, *kept.values()}
+    try:
+        found = {
+            (one.sensor, one.metric): one
+            for response in connection.stream(LIST_SERIES, request)
+            for one in response.series
+            if (one.sensor, one.metric) in wanted
+        }
+    except PermissionDenied:
+        return None
+    stored = {names: names if names in found else other for names, other in kept.items()}
+    return {names: found[other] for names, other in stored.items() if other in found}
+
+
+def _holds_integers(series: CollectedSeries, known: reading_pb2.Series | None, *, is_integer: bool) -> bool:
+    """Return whether the readings are written as integers. Raises FileRefused if the series cannot take them."""
+    if known is None:
+        return is_integer or (series.needs_integers and series.is_whole)
+    if series.unit and known.unit and not is_same_unit(series.unit, known.unit):
+        raise FileRefused(
+            f"{series.name} is kept in {known.unit}, and the file has {series.unit}: convert it first"
+        )
+    if known.integer and not series.is_whole:
+        raise FileRefused(
+            f"{series.name} holds whole numbers, and the file has others: choose another --metric"
+        )
+    return is_integer or known.integer
+
+
+def _integers(readings: Readings) -> NDArray[np.int64]:
+    """Return whole numbers exactly."""
+    return np.where(
+        readings.is_exact, readings.bits, np.where(readings.is_exact, 0, readings.numbers()).astype(np.int64)
+    )

@@ -1,0 +1,1 @@
+"""Writes readings to the store: flushes the head, compacts segments, builds blocks and removes readings."""

@@ -1,0 +1,276 @@
+"""Builds blocks that fill the store's pages from a head's chunks. The committer calls it.
+
+Invariant: the blocks and the chunks that are kept hold exactly the readings given. Each time occurs once, with the
+value written last, and no time is in two of them.
+
+A large value takes whole pages of LMDB: blocks of 1,000 readings of 3.3 bytes took 4.1 bytes for each reading there.
+So blocks are cut by encoded size. Chunks that came large enough (batches of a client) are stored as they came,
+several to a block. Small chunks are merged and encoded again.
+
+A block does not reach across a gap of several blocks' lengths, so that a search for a range of time reads few blocks.
+Scattered readings go into blocks of their own. These are `late`, unless most blocks of the series are as long: then a
+long block costs a search nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from itertools import pairwise
+from statistics import median
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance import limits
+from appliance.tsdb.encoding.chunks import load_chunk, pack_chunk
+from appliance.tsdb.encoding.columns import CODEC_PCODEC, Chunk, Columns, Times, concatenate, sort_keep_last
+from appliance.tsdb.format.blocks import Block, block_bytes
+from appliance.tsdb.format.tails import HeadFigures
+
+AS_IS_READINGS_MIN: Final = 512
+"""The least size of a chunk that is stored as it came. Encoding a smaller one again saves more than it costs (3.4
+bytes a reading against 4.1)."""
+
+AS_IS_CHUNKS_MAX: Final = 16
+WASTE_MAX: Final = 0.02
+"""The share of a block's pages that may stay empty. A block with less waste is not improved further."""
+
+CUT_TRIES_MAX: Final = 5
+GAP_BLOCKS: Final = 4
+"""A gap that is this many times as long as a usual block ends a block."""
+
+KEPT_BLOCKS_MAX: Final = 3
+"""How many blocks' worth of readings a head keeps when they have no neighbours. More readings share blocks."""
+
+KEPT_CHUNKS_MAX: Final = 256
+"""The most chunks that a head keeps, as each costs 300 bytes of memory.
+
+More are made into blocks (state/checkpoint.py).
+"""
+
+
+@dataclass(slots=True)
+class Built:
+    """The result of a build: blocks for the store, and chunks for the head.
+
+    late: blocks that span a long time. kept: chunks that stay in the head, in order of time and without overlap.
+    """
+
+    blocks: list[Block] = field(default_factory=list)
+    late: list[Block] = field(default_factory=list)
+    kept: list[Chunk] = field(default_factory=list)
+
+    def span_max(self) -> int:
+        return max((block.max_time - block.min_time for block in self.blocks), default=0)
+
+
+class BlockBuilder:
+    """Builds the blocks of one series at one checkpoint."""
+
+    def __init__(self, series_id: int, figures: HeadFigures, *, integer: bool, page_bytes: int) -> None:
+        self._series_id = series_id
+        self._figures = figures
+        self._integer = integer
+        self._sequence = figures.next_sequence
+        self._page_bytes = page_bytes
+        self._target = block_target(page_bytes)
+        self._built = Built()
+        self._bytes_per_reading = 4.0
+
+    def build(self, chunks: Sequence[Chunk]) -> Built:
+        """Build blocks from chunks, which come in the order they were written."""
+        as_is, others = _sift(chunks)
+        rests = [rest for run in _runs(as_is) if (rest := self._store_as_is(run))]
+        if others:
+            where = f"readings of series {self._series_id}"
+            columns = [load_chunk(chunk, integer=self._integer, where=where) for chunk in others]
+            self._encode(sort_keep_last(concatenate(columns)))
+        self._keep_or_share(rests)
+        self._built.kept.sort(key=lambda chunk: chunk.min_time)
+        assert len(self._built.kept) <= KEPT_CHUNKS_MAX + 2 * AS_IS_CHUNKS_MAX
+        return self._built
+
+    @property
+    def next_sequence(self) -> int:
+        return self._sequence
+
+    def _store_as_is(self, chunks: list[Chunk]) -> list[Chunk]:
+        """Store chunks of one stretch of time as they came. Return those that fill no block."""
+        groups, rest = self._group(chunks)
+        for group in groups:
+            self._add(self._built.blocks, group)
+        return rest
+
+    def _group(self, chunks: list[Chunk]) -> tuple[list[list[Chunk]], list[Chunk]]:
+        """Return groups of chunks that fill a block's pages best, and the rest, which fills no block."""
+        groups: list[list[Chunk]] = []
+        while chunks:
+            sizes = [
+                block_bytes(chunks[:count]) for count in range(1, min(len(chunks), AS_IS_CHUNKS_MAX) + 1)
+            ]
+            wastes = [self._waste(size) for size in sizes]
+            place = next((place for place, waste in enumerate(wastes) if waste <= WASTE_MAX), None)
+            if place is None:
+                if len(chunks) < AS_IS_CHUNKS_MAX and sizes[-1] < self._target:
+                    break
+                place = wastes.index(min(wastes))
+            groups.append(chunks[: place + 1])
+            chunks = chunks[place + 1 :]
+        return groups, chunks
+
+    def _keep_or_share(self, runs: list[list[Chunk]]) -> None:
+        """Keep the runs that fill no block each. If they are too much for a head, they share blocks.
+
+        The last run is kept in any case, because it may go on.
+        """
+        chunks = [chunk for run in runs for chunk in run]
+        if len(runs) > 1 and self._is_too_much([*self._built.kept, *chunks]):
+            groups, rest = self._group(chunks[: -len(runs[-1])])
+            span_max = self._shared_span_max([*groups, runs[-1]])
+            for group in groups:
+                is_usual = group[-1].max_time - group[0].min_time <= span_max
+                self._add(self._built.blocks if is_usual else self._built.late, group)
+            chunks = [*rest, *runs[-1]]
+        self._built.kept.extend(chunks)
+
+    def _shared_span_max(self, groups: list[list[Chunk]]) -> float:
+        """Return the longest time that a usual block of shared runs may span.
+
+        A longer block is late: with it, every search would look at several blocks in vain.
+        """
+        figures = self._figures
+        block_size = max(self._target, sum(map(block_bytes, groups)) / len(groups))
+        distance = (figures.last_time - figures.first_time) / (figures.size_bytes / block_size + len(groups))
+        begins = [group[0].min_time for group in groups]
+        usual = median([after - before for before, after in pairwise(begins)] or [0])
+        return max(figures.span_max, GAP_BLOCKS * min(distance, usual))
+
+    def _is_too_much(self, kept: list[Chunk]) -> bool:
+        return block_bytes(kept) > KEPT_BLOCKS_MAX * self._target or len(kept) > KEPT_CHUNKS_MAX
+
+    def _encode(self, columns: Columns) -> None:
+        remainders: list[Columns] = []
+        for segment in self._segments(columns):
+            begin = self._cut(segment, self._built.blocks)
+            if begin < len(segment.times):
+                remainders.append(Columns(segment.times[begin:], segment.values[begin:]))
+        kept = [pack_chunk(remainder) for remainder in remainders]
+        if len(kept) > 1 and self._is_too_much(kept):
+            scattered = concatenate(remainders[:-1])
+            begin = self._cut(scattered, self._built.late)
+            kept = kept[-1:]
+            if begin < len(scattered.times):
+                kept.append(pack_chunk(Columns(scattered.times[begin:], scattered.values[begin:])))
+        self._built.kept.extend(kept)
+
+    def _segments(self, columns: Columns) -> list[Columns]:
+        times = columns.times
+        if len(times) < 2:
+            return [columns]
+        gaps = _gaps(times)
+        usual = float(np.median(gaps)) * self._target / self._bytes_per_reading
+        cuts = np.flatnonzero(gaps > GAP_BLOCKS * usual) + 1
+        bounds = [0, *cuts.tolist(), len(times)]
+        return [Columns(times[begin:end], columns.values[begin:end]) for begin, end in pairwise(bounds)]
+
+    def _cut(self, columns: Columns, blocks: list[Block]) -> int:
+        """Add full blocks from the front. Return the place where the rest begins."""
+        begin = 0
+        while (chunk := self._full(columns, begin)) is not None:
+            self._add(blocks, [chunk])
+            begin += chunk.count
+        return begin
+
+    def _full(self, columns: Columns, begin: int) -> Chunk | None:
+        """Return the longest chunk from begin on that fits into a block, or None if the readings do not fill a block.
+
+        It is the longest that a few tries find.
+        """
+        left = min(len(columns.times) - begin, limits.BLOCK_READINGS_MAX)
+        found: Chunk | None = None
+        count = min(int(self._target / self._bytes_per_reading) + 1, left)
+        above = left + 1
+        for _ in range(CUT_TRIES_MAX):
+            if count < 1:
+                break
+            chunk = pack_chunk(
+                Columns(columns.times[begin : begin + count], columns.values[begin : begin + count])
+            )
+            size = block_bytes([chunk])
+            self._bytes_per_reading = max(size / count, 0.05)
+            if size <= self._target:
+                if found is None or count > found.count:
+                    found = chunk
+                if count == left or self._waste(size) <= WASTE_MAX:
+                    break
+                # Aim half a percent below the estimate, because overshooting costs another try.
+                count = max(min(int(count * self._target / size * 0.995), above - 1, left), count + 1)
+            else:
+                above = min(above, count)
+                count = min(int(count * self._target / size * 0.995), count - 1)
+            if found is not None and not found.count < count < above:
+                break
+        if found is None:
+            return None
+        is_full = self._waste(block_bytes([found])) <= 4 * WASTE_MAX or found.count < left
+        return found if is_full or found.count == limits.BLOCK_READINGS_MAX else None
+
+    def _waste(self, size: int) -> float:
+        """Return the share of the pages that a record of such a block leaves empty."""
+        stored = size + limits.BLOCK_RECORD_OVERHEAD
+        pages = -(-stored // self._page_bytes)
+        return 1 - stored / (pages * self._page_bytes)
+
+    def _add(self, blocks: list[Block], chunks: Sequence[Chunk]) -> None:
+        blocks.append(Block(self._series_id, self._sequence, self._integer, tuple(chunks)))
+        self._sequence += 1
+
+
+def block_target(page_bytes: int) -> int:
+    """Return the size in bytes of a full block's value.
+
+    With the overhead of LMDB and of the record's envelope, it fills whole pages: 8 KiB or one page.
+    """
+    pages = max(1, 2 * limits.PAGE_BYTES // page_bytes) if page_bytes >= limits.PAGE_BYTES else 2
+    return pages * page_bytes - limits.BLOCK_RECORD_OVERHEAD
+
+
+def _sift(chunks: Sequence[Chunk]) -> tuple[list[Chunk], list[Chunk]]:
+    """Return the chunks that can be stored as they came, in order of time, and the others in the order of writing."""
+    order = sorted(range(len(chunks)), key=lambda place: chunks[place].min_time)
+    as_is: set[int] = set()
+    reach: int | None = None
+    for rank, place in enumerate(order):
+        chunk = chunks[place]
+        following = chunks[order[rank + 1]].min_time if rank + 1 < len(order) else None
+        is_apart = (reach is None or reach < chunk.min_time) and (
+            following is None or chunk.max_time < following
+        )
+        is_large = AS_IS_READINGS_MIN <= chunk.count <= limits.BLOCK_READINGS_MAX
+        if is_apart and is_large and chunk.codec == CODEC_PCODEC:
+            as_is.add(place)
+        reach = chunk.max_time if reach is None else max(reach, chunk.max_time)
+    return [chunks[place] for place in order if place in as_is], [
+        chunk for place, chunk in enumerate(chunks) if place not in as_is
+    ]
+
+
+def _runs(chunks: list[Chunk]) -> list[list[Chunk]]:
+    """Split the chunks where a gap is many times as long as the chunks beside it."""
+    runs: list[list[Chunk]] = []
+    for chunk in chunks:
+        if runs:
+            before = runs[-1][-1]
+            span = max(chunk.max_time - chunk.min_time, before.max_time - before.min_time)
+            if chunk.min_time - before.max_time <= GAP_BLOCKS * AS_IS_CHUNKS_MAX * span:
+                runs[-1].append(chunk)
+                continue
+        runs.append([chunk])
+    return runs
+
+
+def _gaps(times: Times) -> NDArray[np.float64]:
+    """Return the gaps as floats, because the distance of two int64 may not fit into an int64."""
+    return np.diff(times).view(np.uint64).astype(np.float64)

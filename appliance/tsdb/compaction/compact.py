@@ -1,0 +1,220 @@
+"""Merges segments, one strip of series in each transaction.
+
+Several segments of one level become one of the next. If they have many readings of a series, these go into the
+series' head and blocks, together with those in older segments. A merge changes where readings are stored, never which
+readings exist. So it may stop after any strip and continue after a restart.
+
+Invariant: no checkpoint is written meanwhile. `merge_some` runs on any thread.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterator
+from itertools import starmap
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.storage.store import StoreBatch, StoreReader
+from appliance.tsdb.compaction.block_builder import block_target
+from appliance.tsdb.compaction.tail_writer import HeadWriter, stored_series
+from appliance.tsdb.encoding.chunks import raw_chunk
+from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.format.row_groups import (
+    Readings,
+    cut_sheets,
+    extent_of,
+    join_readings,
+    sheet_key,
+    sort_readings,
+)
+from appliance.tsdb.format.segments import COMPLETE, LEVEL_FOLDED, LEVEL_MERGED, Segment, read_segments
+from appliance.tsdb.format.stats import GROUP_BITS, StoredFacts, facts_record
+from appliance.tsdb.options import TsdbOptions
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.series.stats import FOLDED_INDEX, PLACEMENT, SEGMENT_COUNT, SIZE_BYTES
+
+_IN_GROUP: Final = (1 << GROUP_BITS) - 1
+"""The bits of a series' number that differ within a group of facts."""
+
+
+class MergedStrip(NamedTuple):
+    """A part of a merge. batch: for the store.
+
+    numbers, placement: the series whose readings moved, and their new placement (columns of tsdb/series/stats.py).
+    """
+
+    batch: StoreBatch
+    numbers: NDArray[np.int64]
+    placement: NDArray[np.int64]
+
+
+def merge_some(
+    read: Callable[[], StoreReader], options: TsdbOptions, *, bytes_max: int | None = None
+) -> MergedStrip | None:
+    """Return the next strip, or None if no merge is due.
+
+    bytes_max: all segments are merged when they have more.
+    """
+    with read() as reader:
+        segments = read_segments(reader)
+        target = _target(segments, options.segments.merged_count, bytes_max)
+        if target is None:
+            return None
+        sources = [segment for segment in segments if target.merges(segment)]
+        return _Merge(reader, target, sources, options).next_strip()
+
+
+def _target(segments: list[Segment], merged_count: int, bytes_max: int | None) -> Segment | None:
+    """Return the merge in progress, or one that is due, or None."""
+    for segment in segments:
+        if not segment.is_complete:
+            return segment
+    for level in (0, LEVEL_MERGED):
+        found = [segment for segment in segments if segment.level == level]
+        if len(found) >= merged_count:
+            return Segment(level + 1, found[merged_count - 1].newest, reached=0)
+    if bytes_max is not None and sum(segment.size_bytes for segment in segments) > bytes_max:
+        return Segment(LEVEL_FOLDED, segments[-1].newest, reached=0)
+    return None
+
+
+class _Merge:
+    def __init__(
+        self, reader: StoreReader, target: Segment, sources: list[Segment], options: TsdbOptions
+    ) -> None:
+        self._reader = reader
+        self._target = target
+        self._sources = sources
+        self._sizes = options.segments
+        self._sheet_bytes = block_target(options.page_bytes)
+        self._store = StoredReadings(reader)
+        self._heads = HeadWriter(reader, page_bytes=options.page_bytes)
+
+    def next_strip(self) -> MergedStrip:
+        first = self._target.reached + 1
+        for key, record in self._reader.scan("facts", encode_id(first >> GROUP_BITS)):
+            facts = StoredFacts(key, record)
+            counts = facts.column(SEGMENT_COUNT)
+            places = np.flatnonzero((facts.numbers >= first) & (counts > 0))
+            if len(places):
+                return self._merge(facts, places[: self._fitting_count(facts, places)])
+        return self._end()
+
+    def _fitting_count(self, facts: StoredFacts, places: NDArray[np.intp]) -> int:
+        """Return how many of these series make a strip."""
+        count = self._foldable_count(facts, places)
+        if self._target.level == LEVEL_FOLDED or count == len(places):
+            return count
+        # Up to 15 of 16 readings are in segments that this merge leaves alone. Only the sheets tell.
+        numbers = facts.numbers[places]
+        room = self._sizes.strip_readings_max
+        reached = 0
+        extents = [self._extents(source, int(numbers[0]), int(numbers[-1])) for source in self._sources]
+        for last, reading_count in heapq.merge(*extents):
+            room -= reading_count
+            if room < 0:
+                return max(count, int(numbers.searchsorted(reached, side="right")))
+            reached = last
+        return len(places)
+
+    def _foldable_count(self, facts: StoredFacts, places: NDArray[np.intp]) -> int:
+        """Return how many of these series fit into a strip with their readings of all segments."""
+        totals = facts.column(SEGMENT_COUNT)[places].cumsum()
+        return max(int(totals.searchsorted(self._sizes.strip_readings_max, side="right")), 1)
+
+    def _extents(self, source: Segment, first: int, last: int) -> Iterator[tuple[int, int]]:
+        """Return last series and number of readings of the sheets that end with one of these series."""
+        start = sheet_key(source.level, source.newest, first, 0)
+        stop = sheet_key(source.level, source.newest, last + 1, 0)
+        return starmap(extent_of, self._reader.scan("sheets", start, stop))
+
+    def _merge(self, facts: StoredFacts, places: NDArray[np.intp]) -> MergedStrip:
+        columns = facts.columns()
+        numbers = facts.numbers[places]
+        found = self._readings_between(numbers, columns[FOLDED_INDEX, places])
+        readings = sort_readings(found)
+        counts = _counts(readings, numbers)
+        is_folded = counts >= (1 if self._target.level == LEVEL_FOLDED else self._sizes.own_head_readings_min)
+        older_count = (columns[SEGMENT_COUNT, places] - counts)[is_folded].sum()
+        if older_count > self._sizes.strip_readings_max and len(places) > 1:
+            # Series that get blocks take their readings of older segments along.
+            return self._merge(facts, places[: self._foldable_count(facts, places)])
+        columns[SEGMENT_COUNT, places] += np.where(is_folded, 0, counts - _counts(found, numbers))
+        for place in places[is_folded].tolist():
+            self._fold(columns[:, place])
+        target, sheets = self._add_sheets(readings, numbers[~is_folded])
+        target = target._replace(reached=int(numbers[-1]))
+        puts = [*self._heads.puts, *sheets, target.record]
+        puts.append(facts_record(int(numbers[0]) >> GROUP_BITS, columns, facts.roll_ups))
+        batch = StoreBatch(position=self._reader.position, puts=puts, deletes=self._heads.deletes)
+        return MergedStrip(batch, numbers, columns[PLACEMENT, places])
+
+    def _readings_between(self, numbers: NDArray[np.int64], folded: NDArray[np.int64]) -> Readings:
+        """Return the readings of some series in the sources, in the order of writing."""
+        parts = [
+            _only(
+                self._store.between(source, int(numbers[0]), int(numbers[-1])),
+                numbers[folded < source.newest],
+            )
+            for source in self._sources
+        ]
+        return join_readings(parts)
+
+    def _fold(self, column: NDArray[np.int64]) -> None:
+        """Move a series' readings from segments into its head and blocks, up to the newest merged segment."""
+        series = stored_series(column.tolist())
+        readings = self._store.readings_of(series.number, int(column[FOLDED_INDEX]), self._target.newest)
+        placed = self._heads.add(series, raw_chunk(readings.times, readings.bits))
+        column[SIZE_BYTES : SIZE_BYTES + len(placed)] = np.array(placed, np.uint64).view(np.int64)
+        column[SEGMENT_COUNT] -= len(readings.numbers)
+        column[FOLDED_INDEX] = self._target.newest
+
+    def _add_sheets(
+        self, readings: Readings, kept: NDArray[np.int64]
+    ) -> tuple[Segment, list[tuple[str, bytes, bytes]]]:
+        """Return the merge's segment after it took the readings of the kept series, and their sheets."""
+        target = self._target
+        readings = _only(readings, kept)
+        if not len(readings.numbers):
+            return target, []
+        sheets = [
+            ("sheets", sheet_key(target.level, target.newest, last, place), record)
+            for place, (last, record) in enumerate(cut_sheets(readings, self._sheet_bytes))
+        ]
+        target = target._replace(
+            reading_count=target.reading_count + len(readings.numbers),
+            size_bytes=target.size_bytes + sum(len(record) for _, _, record in sheets),
+            first_time=min(target.first_time, int(readings.times.min())),
+            last_time=max(target.last_time, int(readings.times.max())),
+        )
+        return target, sheets
+
+    def _end(self) -> MergedStrip:
+        """Return the last part of the merge, which deletes the merged segments."""
+        target = self._target._replace(reached=COMPLETE)
+        is_needed = target.reading_count > 0
+        gone = self._sources if is_needed else [*self._sources, target]
+        batch = StoreBatch(
+            position=self._reader.position,
+            puts=[target.record] if is_needed else [],
+            deletes=[("segments", segment.key) for segment in gone],
+            delete_prefixes=[("sheets", segment.key) for segment in self._sources],
+        )
+        nothing = np.empty(0, np.int64)
+        return MergedStrip(batch, nothing, np.empty((PLACEMENT.stop - PLACEMENT.start, 0), np.int64))
+
+
+def _counts(readings: Readings, numbers: NDArray[np.int64]) -> NDArray[np.int64]:
+    """Return the number of readings of each series. All are of one group of facts."""
+    return np.bincount(readings.numbers & _IN_GROUP, minlength=_IN_GROUP + 1).take(numbers & _IN_GROUP)
+
+
+def _only(readings: Readings, numbers: NDArray[np.int64]) -> Readings:
+    """Return the readings of some series. All are of one group of facts."""
+    is_wanted = np.zeros(_IN_GROUP + 1, np.bool_)
+    is_wanted[numbers & _IN_GROUP] = True
+    is_kept = is_wanted[readings.numbers & _IN_GROUP]
+    return readings if is_kept.all() else readings.select(is_kept)

@@ -1,0 +1,281 @@
+"""The series' part of a checkpoint: the readings and figures that changed since the last one.
+
+Below feature level 6, both are written to each series' record in `heads`. From level 6 on, the figures of all series
+are in `facts`. Series with few new readings share one segment (tsdb/format/segments.py). It is written in several
+transactions, and the last one makes it visible. Series with many new readings, or with dropped ones, get heads and
+blocks.
+
+Invariant: the records show the state at the moment when the checkpoint began. It is begun, captured and released on
+the loop thread, a slice per turn. Any thread can make the records while no other writes to the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from itertools import islice
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from appliance.storage.store import Record, StoreReader
+from appliance.tsdb.compaction.block_builder import block_target
+from appliance.tsdb.compaction.tail_writer import HeadWriter, StoredSeries, left_of, stored_series
+from appliance.tsdb.encoding.chunks import raw_chunk
+from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Times
+from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.format.row_groups import Readings, cut_sheets, sheet_key, sort_readings
+from appliance.tsdb.format.segments import COMPLETE, Segment, orphans
+from appliance.tsdb.format.series import encode_series
+from appliance.tsdb.format.stats import GROUP_BITS, bounds_of, facts_record
+from appliance.tsdb.head import Rows
+from appliance.tsdb.options import TsdbOptions
+from appliance.tsdb.query.reader import StoredReadings
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import (
+    DELETED,
+    GROUPS_PER_TURN,
+    KIND,
+    NUMBER,
+    PLACEMENT,
+    SEGMENT_COUNT,
+    SIZE_BYTES,
+)
+from appliance.tsdb.series.table import SeriesTable, Stored
+
+CUTS_PER_TURN: Final = 512
+
+
+class Slice(NamedTuple):
+    """Records that take effect only with the checkpoint's last transaction."""
+
+    puts: list[Record]
+    delete_prefixes: list[tuple[str, bytes]]
+
+
+class SeriesCapture:
+    """The series' changes for one checkpoint.
+
+    `purged_bytes` is the size of the blocks removed because of dropped readings. It is known once the records are
+    made.
+    """
+
+    def __init__(self, table: SeriesTable, options: TsdbOptions, *, index: int, is_segmented: bool) -> None:
+        """Begin the capture at the entry `index`. `is_segmented` says that all nodes can read segments."""
+        facts = table.facts
+        self._page_bytes = options.page_bytes
+        self._sizes = options.segments
+        self._index = index
+        self._is_segmented = is_segmented
+        self._facts = facts.begin_copy()
+        self._head = facts.head.freeze()
+        self._changed = np.flatnonzero(facts.changed[: facts.count])
+        facts.changed[self._changed] = False
+        self._renamed = table.renamed
+        table.renamed = set()
+        self._dropped = table.dropped
+        table.dropped = []
+        self._cut_rows = table.cut_rows
+        table.cut_rows = set()
+        self._stored = table.stored
+        self._next_id = table.next_id
+        self._segment: Segment | None = None
+        self._is_released = False
+        self.purged_bytes = 0
+
+    def capture_some(self, groups: int = GROUPS_PER_TURN) -> bool:
+        """Capture another slice. Return True when the records may be made."""
+        return self._facts.copy_some(groups)
+
+    def slices(self, read: Callable[[], StoreReader]) -> Iterator[Slice]:
+        """Yield what may be written before the rest, in order."""
+        if not self._is_segmented:
+            return
+        if not self._stored.is_clean:
+            with read() as reader:
+                if found := orphans(reader):
+                    yield Slice([], found)
+        yield from self._new_names()
+        yield from self._sheets()
+
+    def add_records(
+        self, reader: StoreReader, puts: list[Record], deletes: list[tuple[str, bytes]]
+    ) -> list[tuple[str, bytes]]:
+        """Add the remaining records. Return the key prefixes to delete. `reader` shows the current store."""
+        for row in sorted(self._renamed):
+            if not self._is_segmented or self._facts.number[row] < self._stored.next_id:
+                puts.append(self._name_record(row))
+        writer = HeadWriter(reader, page_bytes=self._page_bytes)
+        self._write_heads(writer, StoredReadings(reader))
+        puts.extend(writer.puts)
+        deletes.extend(writer.deletes)
+        self.purged_bytes = writer.purged_bytes
+        if self._segment is not None:
+            puts.append(self._segment.record)
+        if self._is_segmented:
+            self._add_facts(puts, deletes)
+        for number in self._dropped:
+            deletes.extend((table, encode_id(number)) for table in ("series", "heads"))
+        return [(table, encode_id(number)) for number in self._dropped for table in ("blocks", "late")]
+
+    def release_some(self, table: SeriesTable) -> bool:
+        """Release the memory of the stored records, one slice per turn. Return True when all is released."""
+        facts = table.facts
+        if not self._is_released:
+            self._is_released = True
+            facts.before_changes(self._changed)
+            if len(self._changed):
+                # No merge ran meanwhile, so the rows in between are equal. A slice is ten times as fast as a list.
+                rows = slice(self._changed[0], self._changed[-1] + 1)
+                facts.array[PLACEMENT, rows] = self._facts.array[PLACEMENT, rows]
+            facts.head.release()
+            table.stored = Stored(self._next_id, has_facts=self._is_segmented, is_clean=self._is_segmented)
+        for row in list(islice(self._cut_rows, CUTS_PER_TURN)):
+            self._cut_rows.remove(row)
+            facts.before_change(row)
+            facts.extras[row] = facts.extras[row]._replace(cuts=Series(facts, row).cuts)
+        return not self._cut_rows
+
+    # names and segment, which are not visible yet
+
+    def _new_names(self) -> Iterator[Slice]:
+        new = iter(sorted(row for row in self._renamed if self._facts.number[row] >= self._stored.next_id))
+        while rows := list(islice(new, self._sizes.names_per_slice)):
+            yield Slice([self._name_record(row) for row in rows], [])
+
+    def _name_record(self, row: int) -> Record:
+        series = Series(self._facts, row)
+        return "series", encode_id(series.series_id), encode_series(series)
+
+    def _sheets(self) -> Iterator[Slice]:
+        """Yield the readings of all series that have no head of their own to write."""
+        found = self._head.sorted()
+        array = self._facts.array
+        is_shared = np.zeros(self._facts.count, np.bool_)
+        is_shared[self._changed] = True
+        is_shared[self._own_heads] = False
+        is_kept = is_shared[found.rows]
+        by_row = Readings(found.rows, found.times, found.bits)
+        by_row = sort_readings(by_row if is_kept.all() else by_row.select(is_kept))
+        if not len(by_row.numbers):
+            return
+        array[SEGMENT_COUNT] += np.bincount(by_row.numbers, minlength=self._facts.count)
+        readings = by_row._replace(numbers=array[NUMBER][by_row.numbers])
+        size_bytes = 0
+        waiting_bytes = 0
+        puts: list[Record] = []
+        for place, (last, record) in enumerate(cut_sheets(readings, block_target(self._page_bytes))):
+            puts.append(("sheets", sheet_key(0, self._index, last, place), record))
+            waiting_bytes += len(record)
+            if waiting_bytes >= self._sizes.slice_bytes:
+                yield Slice(puts, [])
+                size_bytes += waiting_bytes
+                puts = []
+                waiting_bytes = 0
+        yield Slice(puts, [])
+        self._segment = Segment(
+            0,
+            self._index,
+            len(readings.numbers),
+            size_bytes + waiting_bytes,
+            COMPLETE,
+            int(readings.times.min()),
+            int(readings.times.max()),
+        )
+
+    @cached_property
+    def _own_heads(self) -> Rows:
+        """Return the changed rows whose readings go into heads and blocks."""
+        if not self._is_segmented:
+            return self._changed
+        counts = np.bincount(self._head.sorted().rows, minlength=self._facts.count)
+        is_own = counts >= self._sizes.own_head_readings_min
+        is_own[list(self._head.chunked_rows() | self._cut_rows)] = True
+        own: Rows = self._changed[is_own[self._changed]]
+        return own
+
+    # heads and blocks
+
+    def _write_heads(self, writer: HeadWriter, store: StoredReadings) -> None:
+        facts = self._facts
+        for row, fresh in self._fresh(self._own_heads):
+            extra = facts.extras[row]
+            dropped = Series(facts, row).dropped if extra.cuts else ()
+            stored = stored_series(facts.array[:, row].tolist(), extra.roll_up, dropped)
+            if facts.segment_count[row]:
+                fresh = [*_from_segments(stored, facts.folded_index[row], store), *fresh]
+            placed = writer.add(stored, fresh)
+            facts.array[SIZE_BYTES : SIZE_BYTES + len(placed), row] = np.array(placed, np.uint64).view(
+                np.int64
+            )
+            facts.segment_count[row] = 0
+            facts.folded_index[row] = self._index if self._is_segmented else 0
+
+    def _fresh(self, changed: Rows) -> Iterator[tuple[int, list[Chunk]]]:
+        """Yield each row with its readings in memory, in the order in which they were written."""
+        found = self._head.sorted()
+        chunked = self._head.chunked_rows()
+        extras = self._facts.extras
+        begins = np.searchsorted(found.rows, changed)
+        counts = np.searchsorted(found.rows, changed, side="right") - begins
+        earliest, latest = _least_and_greatest(found.times, begins, counts)
+        columns = (changed, begins, counts, earliest, latest)
+        for row, begin, count, min_time, max_time in zip(
+            *(column.tolist() for column in columns), strict=True
+        ):
+            if row in chunked or extras[row].cuts:
+                series = Series(self._facts, row)
+                yield row, self._head.chunks(row, series.cuts, integer=bool(series.integer))
+            elif count:
+                times = found.times[begin : begin + count].tobytes()
+                bits = found.bits[begin : begin + count].tobytes()
+                yield row, [Chunk(CODEC_RAW, count, times, bits, min_time, max_time)]
+            else:
+                yield row, []
+
+    # figures
+
+    def _add_facts(self, puts: list[Record], deletes: list[tuple[str, bytes]]) -> None:
+        """Write the figures of every group of series in which something changed."""
+        array = self._facts.array
+        extras = self._facts.extras
+        alive = np.flatnonzero(array[KIND] != DELETED)
+        numbers = array[NUMBER][alive]
+        if self._stored.has_facts:
+            changed = np.append(array[NUMBER][self._changed], np.array(self._dropped, np.int64))
+        else:
+            changed = numbers
+        groups = np.unique(changed >> GROUP_BITS).tolist()
+        for group, (begin, end) in zip(groups, bounds_of(numbers, groups), strict=True):
+            if begin == end:
+                deletes.append(("facts", encode_id(group)))
+                continue
+            rows = alive[begin:end]
+            roll_ups = {
+                self._facts.number[row]: progress
+                for row in rows.tolist()
+                if (progress := extras[row].roll_up) is not None
+            }
+            puts.append(facts_record(group, array.take(rows, axis=1), roll_ups))
+
+
+def _from_segments(series: StoredSeries, folded_index: int, store: StoredReadings) -> list[Chunk]:
+    readings = store.readings_of(series.number, folded_index, COMPLETE)
+    chunks = raw_chunk(readings.times, readings.bits)
+    return left_of(chunks, series) if series.dropped else chunks
+
+
+def _least_and_greatest(times: Times, begins: Rows, counts: Rows) -> tuple[Times, Times]:
+    """Return the least and the greatest time of each run. They are void if the run is empty.
+
+    Between the runs lie those of deleted series.
+    """
+    is_some = counts > 0
+    bounds = np.stack([begins[is_some], begins[is_some] + counts[is_some]], axis=1).ravel()
+    least = np.zeros(len(begins), np.int64)
+    greatest = np.zeros(len(begins), np.int64)
+    if len(bounds):
+        times = np.append(times, 0)
+        least[is_some] = np.minimum.reduceat(times, bounds)[::2]
+        greatest[is_some] = np.maximum.reduceat(times, bounds)[::2]
+    return least, greatest

@@ -1,0 +1,221 @@
+"""Selects the readings to drop when there are too many bytes: those of all series before one time.
+
+The distribution of bytes over time is read from blocks. First and last times say little: one reading of a sensor
+whose clock was wrong moves them by years. In a large store, a sample of the blocks is read. Pool thread, except for
+`bytes_of`, which runs on the loop.
+"""
+
+from __future__ import annotations
+
+import math
+from array import array
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from appliance.errors import CorruptData
+from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.series_keys import SeriesKey
+from appliance.tsdb.format.blocks import Block, decode_block
+from appliance.tsdb.format.ids import decode_id, encode_id
+from appliance.tsdb.series.row import Series
+from appliance.util.capture import ITEMS_PER_TURN
+
+SAMPLES_MAX: Final = 1_024
+"""The size of the sample. At most twice as many blocks are read: 16 MB."""
+
+
+BYTES_PER_READING: Final = 4
+"""An estimate for readings that are in no block."""
+
+_ID_BYTES: Final = len(encode_id(0))
+
+
+class SeriesBytes(NamedTuple):
+    """The size of a series.
+
+    `size_bytes` counts its durable blocks, or its head if it has none. Readings from `droppable_before` on must
+    stay.
+    """
+
+    series_id: int
+    sensor: str
+    metric: str
+    first_time: int
+    last_time: int
+    size_bytes: int
+    has_blocks: bool
+    droppable_before: int
+
+
+class Survey:
+    """Collects the sizes of all series, one slice per turn of the loop. Each is as it is at that turn."""
+
+    def __init__(
+        self,
+        keys: list[SeriesKey],
+        find: Callable[[SeriesKey], Series | None],
+        droppable_before: Callable[[Series], int],
+    ) -> None:
+        self._keys = keys
+        self._find = find
+        self._droppable_before = droppable_before
+        self._place = 0
+        self._found: list[SeriesBytes] = []
+
+    def capture_some(self, count: int = ITEMS_PER_TURN) -> bool:
+        """Examine the next series. Return True when all are done."""
+        for key in self._keys[self._place : self._place + count]:
+            series = self._find(key)
+            found = None if series is None else bytes_of(series, self._droppable_before(series))
+            if found is not None:
+                self._found.append(found)
+        self._place += count
+        return self._place >= len(self._keys)
+
+    def results(self) -> Iterator[SeriesBytes]:
+        """Return the sizes in the order in which the series were created."""
+        return iter(self._found)
+
+
+def bytes_of(series: Series, droppable_before: int) -> SeriesBytes | None:
+    """Return the size of a series, or None if it has no readings."""
+    if series.integer is None:
+        return None
+    return SeriesBytes(
+        series.series_id,
+        series.sensor,
+        series.metric,
+        series.first_time,
+        series.last_time,
+        series.size_bytes or max(series.waiting_bytes, BYTES_PER_READING * series.reading_count),
+        bool(series.size_bytes),
+        droppable_before,
+    )
+
+
+class Oldest(NamedTuple):
+    """The readings to drop.
+
+    `drops` has sensor, metric and `before` for each series, and is empty if nothing can be dropped. `size_bytes`
+    counts the series that are dropped whole, `droppable_bytes` all readings that can be dropped, and `waiting_bytes`
+    those that must stay until they are rolled up.
+    """
+
+    before: int
+    drops: list[tuple[str, str, int]]
+    size_bytes: int
+    droppable_bytes: int
+    waiting_bytes: int
+
+
+def choose_oldest(survey: Iterable[SeriesBytes], reader: StoreReader, *, share: float, now: int) -> Oldest:
+    """Return the oldest readings, which are about `share` of the droppable bytes. Closes reader."""
+    found = list(survey)
+    spans = spans_of(found, reader, now=now)
+    before = spans.time_of(share)
+    total_bytes = sum(one.size_bytes for one in found)
+    droppable_bytes = round(spans.droppable_part() * total_bytes)
+    waiting_bytes = total_bytes - droppable_bytes
+    if before is None:
+        return Oldest(0, [], 0, droppable_bytes, waiting_bytes)
+    drops = [
+        (one.sensor, one.metric, before)
+        for one in found
+        if one.first_time < min(before, one.droppable_before)
+    ]
+    size_bytes = sum(one.size_bytes for one in found if one.last_time < min(before, one.droppable_before))
+    return Oldest(before, drops, size_bytes, droppable_bytes, waiting_bytes)
+
+
+def spans_of(series: list[SeriesBytes], reader: StoreReader, *, now: int) -> Spans:
+    """Return the distribution of bytes over time. Closes reader.
+
+    Readings later than `now` count as of now. Otherwise one wrong clock would make all other readings old.
+    """
+    spans = Spans()
+    for one in series:
+        if not one.has_blocks:
+            spans.add(one.first_time, one.last_time, one, now=now, size=one.size_bytes)
+    with_blocks = {one.series_id: one for one in series if one.has_blocks}
+    with reader:
+        keys, stride = _sample(reader, with_blocks)
+        for block in _read(reader, keys):
+            for chunk in block.chunks:
+                size = stride * (len(chunk.times) + len(chunk.values))
+                one = with_blocks[block.series_id]
+                spans.add(chunk.min_time, chunk.max_time, one, now=now, size=size)
+    return spans
+
+
+def _sample(reader: StoreReader, series: dict[int, SeriesBytes]) -> tuple[list[tuple[str, bytes]], int]:
+    """Return the keys of a sample of blocks, and how many blocks each key stands for."""
+    found: list[tuple[str, bytes]] = []
+    stride = 1
+    passed = 0
+    for table in ("blocks", "late"):
+        for key in reader.keys(table):
+            if decode_id(table, key[:_ID_BYTES]) not in series:
+                continue
+            passed += 1
+            if passed % stride == 0:
+                found.append((table, key))
+            if len(found) >= 2 * SAMPLES_MAX:
+                del found[::2]
+                stride *= 2
+    return found, stride
+
+
+def _read(reader: StoreReader, keys: list[tuple[str, bytes]]) -> Iterator[Block]:
+    """Yield the blocks. Skips corrupt ones, which the scrub finds and reports."""
+    for table, key in keys:
+        try:
+            record = reader.get(table, key)
+            if record is not None:
+                yield decode_block(key, record)
+        except CorruptData:
+            continue
+
+
+@dataclass(slots=True)
+class Spans:
+    """Spans of time over which bytes are spread evenly. The bytes from the limit on must stay."""
+
+    starts: array[float] = field(default_factory=lambda: array("d"))
+    ends: array[float] = field(default_factory=lambda: array("d"))
+    limits: array[float] = field(default_factory=lambda: array("d"))
+    sizes: array[float] = field(default_factory=lambda: array("d"))
+
+    def add(self, start: int, end: int, one: SeriesBytes, *, now: int, size: int) -> None:
+        self.starts.append(start)
+        self.ends.append(min(end, now) if start < now else end)
+        self.limits.append(one.droppable_before)
+        self.sizes.append(size)
+
+    def time_of(self, share: float) -> int | None:
+        """Return the time before which about `share` of the deletable bytes lie, or None if nothing can be deleted."""
+        if not self.starts:
+            return None
+        low = min(self.starts)
+        high = max(map(min, self.ends, self.limits))
+        wanted = share * self._freed_before(high)
+        if not wanted:
+            return None
+        for _ in range(60):
+            middle = (low + high) / 2
+            if self._freed_before(middle) < wanted:
+                low = middle
+            else:
+                high = middle
+        return int(high)
+
+    def droppable_part(self) -> float:
+        """Return the share of the bytes that can be dropped."""
+        return self._freed_before(math.inf) / sum(self.sizes) if self.sizes else 1.0
+
+    def _freed_before(self, time: float) -> float:
+        start, end, limit, size = map(np.asarray, (self.starts, self.ends, self.limits, self.sizes))
+        part = np.clip((np.minimum(time, limit) - start) / np.maximum(end - start, 1), 0, 1)
+        return float((part * size).sum())

@@ -1,0 +1,53 @@
+"""Removes the readings of some spans of time from durable blocks.
+
+Invariant: all other readings stay as they are, in blocks of the same sequence. The committer calls it for a
+checkpoint.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from appliance.storage.store import Record, StoreReader
+from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, Span, chunks_without
+from appliance.tsdb.format.blocks import Block, block_key, decode_block, encode_block, key_behind
+
+
+@dataclass(slots=True)
+class Purged:
+    """Changes of the store. removed_bytes: by how much the series' blocks shrink."""
+
+    puts: list[Record] = field(default_factory=list)
+    deletes: list[tuple[str, bytes]] = field(default_factory=list)
+    removed_bytes: int = 0
+
+
+def purge(reader: StoreReader, number: int, spans: Sequence[Span], *, span_max: int) -> Purged:
+    """Remove the readings of some spans of time from a series' blocks.
+
+    Reads every block that may reach into a span. span_max: the length of the longest block that is not late.
+    """
+    purged = Purged()
+    seen: set[bytes] = set()
+    for table, reach in (("blocks", span_max), ("late", TIME_MAX - TIME_MIN)):
+        for span in spans:
+            start = block_key(number, max(span.first - reach, TIME_MIN), 0)
+            for key, record in reader.scan(table, start, key_behind(number, span.last)):
+                block = decode_block(key, record)
+                if key not in seen and span.meets(block.min_time, block.max_time):
+                    seen.add(key)
+                    _purge(purged, table, key, record, block, spans)
+    return purged
+
+
+def _purge(
+    purged: Purged, table: str, key: bytes, record: bytes, block: Block, spans: Sequence[Span]
+) -> None:
+    purged.deletes.append((table, key))
+    purged.removed_bytes += len(record)
+    where = f"blocks of series {block.series_id}"
+    if left := chunks_without(block.chunks, spans, integer=block.integer, where=where):
+        put = encode_block(Block(block.series_id, block.sequence, block.integer, tuple(left)))
+        purged.puts.append((table, *put))
+        purged.removed_bytes -= len(put[1])

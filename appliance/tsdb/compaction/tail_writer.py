@@ -1,0 +1,186 @@
+"""Writes heads and blocks of single series, for checkpoints and merges.
+
+Invariant: the written records hold the readings that the store had and the new ones, except those that were dropped.
+Readings that fill a block leave the head: see block_builder.py. Any thread may call this, while nothing else writes to
+the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from appliance import limits
+from appliance.storage.store import Record, StoreReader
+from appliance.tsdb.compaction.block_builder import KEPT_CHUNKS_MAX, BlockBuilder, block_target
+from appliance.tsdb.compaction.dedup import supersede
+from appliance.tsdb.compaction.purge import Purged, purge
+from appliance.tsdb.encoding.chunks import Span, chunks_without
+from appliance.tsdb.encoding.columns import Chunk
+from appliance.tsdb.format.blocks import encode_block
+from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.format.tails import (
+    HeadFigures,
+    Waiting,
+    add_to_head,
+    decode_head,
+    encode_head,
+    packed,
+    waiting_of,
+)
+from appliance.tsdb.series.row import SPAN_LIMIT
+from appliance.tsdb.series.stats import (
+    DROPPED_BEFORE,
+    FIRST_TIME,
+    INTEGER,
+    KIND,
+    LAST_BITS,
+    LAST_TIME,
+    NEXT_SEQUENCE,
+    NUMBER,
+    READING_COUNT,
+    SIZE_BYTES,
+    SPAN_MAX,
+    WAITING_BYTES,
+    WAITING_COUNT,
+    WRITTEN_FROM,
+    RollUpProgress,
+)
+
+
+class StoredSeries(NamedTuple):
+    """A series as the store has it, with its new figures.
+
+    waiting: the readings in its head. dropped: the spans whose readings were dropped.
+    """
+
+    number: int
+    integer: bool
+    figures: HeadFigures
+    waiting: Waiting
+    dropped: tuple[Span, ...] = ()
+
+
+def stored_series(
+    column: Sequence[int], roll_up: RollUpProgress | None = None, dropped: tuple[Span, ...] = ()
+) -> StoredSeries:
+    """Return a series from its figures in the columns of tsdb/series/stats.py."""
+    figures = HeadFigures(
+        reading_count=column[READING_COUNT],
+        first_time=column[FIRST_TIME],
+        last_time=column[LAST_TIME],
+        last_bits=column[LAST_BITS],
+        size_bytes=column[SIZE_BYTES],
+        next_sequence=column[NEXT_SEQUENCE],
+        span_max=column[SPAN_MAX] & SPAN_LIMIT,
+        written_from=column[WRITTEN_FROM],
+        dropped_before=column[DROPPED_BEFORE],
+        roll_up=roll_up,
+    )
+    waiting = Waiting(column[WAITING_BYTES], column[WAITING_COUNT])
+    return StoredSeries(column[NUMBER], column[KIND] == INTEGER, figures, waiting, dropped)
+
+
+class Placed(NamedTuple):
+    """The new placement of a series' readings: columns of tsdb/series/stats.py."""
+
+    size_bytes: int
+    next_sequence: int
+    span_max: int
+    waiting_bytes: int
+    waiting_count: int
+
+
+class HeadWriter:
+    """Collects changes of the store in puts and deletes.
+
+    purged_bytes: bytes of blocks that were removed because their readings were dropped.
+    """
+
+    def __init__(self, reader: StoreReader, *, page_bytes: int) -> None:
+        self._reader = reader
+        self._page_bytes = page_bytes
+        self._target = block_target(page_bytes)
+        self.puts: list[Record] = []
+        self.deletes: list[tuple[str, bytes]] = []
+        self.purged_bytes = 0
+
+    def add(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
+        """Add readings to a series. fresh: readings written later than those in the store, in the order of writing."""
+        added = waiting_of(fresh)
+        waiting = Waiting(
+            series.waiting.size_bytes + added.size_bytes, series.waiting.reading_count + added.reading_count
+        )
+        if series.dropped or self._is_full(waiting):
+            return self._rebuild(series, fresh)
+        key = encode_id(series.number)
+        figures = series.figures
+        old = self._reader.get("heads", key) if series.waiting.reading_count else None
+        if old is None:
+            record = encode_head(figures, [packed(chunk, integer=series.integer) for chunk in fresh])
+        elif fresh:
+            record = old
+            for chunk in fresh:
+                record = add_to_head(record, figures, chunk, integer=series.integer)
+        else:
+            record = encode_head(figures, decode_head(key, old).chunks)
+        self.puts.append(("heads", key, record))
+        return Placed(figures.size_bytes, figures.next_sequence, figures.span_max, *waiting)
+
+    def _is_full(self, waiting: Waiting) -> bool:
+        return waiting.size_bytes >= self._target or waiting.reading_count >= limits.BLOCK_READINGS_MAX
+
+    def _rebuild(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
+        """Write a head that may fill a block, or that had readings dropped."""
+        key = encode_id(series.number)
+        figures = series.figures
+        dropped = series.dropped
+        old = self._reader.get("heads", key)
+        chunks = list(decode_head(key, old).chunks) if old is not None else []
+        if dropped:
+            chunks = left_of(chunks, series)
+            purged = Purged()
+            if figures.next_sequence:
+                purged = purge(self._reader, series.number, dropped, span_max=figures.span_max)
+            self.purged_bytes += purged.removed_bytes
+            self.puts.extend(purged.puts)
+            self.deletes.extend(purged.deletes)
+            figures = figures._replace(size_bytes=max(figures.size_bytes - purged.removed_bytes, 0))
+        chunks += fresh
+        if self._is_full(waiting_of(chunks)) or len(chunks) > KEPT_CHUNKS_MAX:
+            figures, chunks = self._build(series, figures, chunks)
+        else:
+            chunks = [packed(chunk, integer=series.integer) for chunk in chunks]
+        self.puts.append(("heads", key, encode_head(figures, chunks)))
+        return Placed(figures.size_bytes, figures.next_sequence, figures.span_max, *waiting_of(chunks))
+
+    def _build(
+        self, series: StoredSeries, figures: HeadFigures, chunks: list[Chunk]
+    ) -> tuple[HeadFigures, list[Chunk]]:
+        """Write blocks. Return the new figures and the chunks that fill no block."""
+        builder = BlockBuilder(series.number, figures, integer=series.integer, page_bytes=self._page_bytes)
+        built = builder.build(chunks)
+        records = [
+            (table, *encode_block(block))
+            for table, blocks in (("blocks", built.blocks), ("late", built.late))
+            for block in blocks
+        ]
+        size_bytes = figures.size_bytes + sum(len(record) for _, _, record in records)
+        if built.blocks and figures.next_sequence:
+            superseded = supersede(self._reader, built.blocks, purged=series.dropped)
+            self.deletes.extend(superseded.deletes)
+            records += superseded.puts
+            size_bytes -= superseded.removed_bytes
+        self.puts.extend(records)
+        figures = figures._replace(
+            size_bytes=max(size_bytes, 0),
+            next_sequence=builder.next_sequence,
+            span_max=max(figures.span_max, built.span_max()),
+        )
+        return figures, built.kept
+
+
+def left_of(chunks: Sequence[Chunk], series: StoredSeries) -> list[Chunk]:
+    """Return the readings in a series' chunks that were not dropped."""
+    where = f"readings of series {series.number}"
+    return chunks_without(chunks, series.dropped, integer=series.integer, where=where)

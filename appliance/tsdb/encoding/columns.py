@@ -1,0 +1,222 @@
+"""Columns of one series: times and values as numpy arrays, and as the bytes of SeriesColumns.
+
+Invariant: a decoded column has exactly the count that its message claims. No message can cause an allocation beyond
+READINGS_PER_REQUEST_MAX. Pure functions, called on any thread.
+
+Measured: pcodec level 4 takes 80 to 150 ns a reading to encode and 13 to decode.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from typing import Any, Final
+
+import numpy as np
+from msgspec import Struct
+from numpy.typing import NDArray
+from pcodec import ChunkConfig, DeltaSpec, ModeSpec, standalone
+
+from appliance import limits
+from appliance.errors import InvalidArgument
+from appliance.tsdb.encoding.pcodec_join import join_columns
+from raftberry.internal.v1 import command_pb2
+
+Times = NDArray[np.int64]
+Values = NDArray[Any]
+"""int64 or float64."""
+
+CODEC_RAW: Final = 0
+CODEC_PCODEC: Final = 1
+RAW_BYTES_PER_READING: Final = 16
+
+assert sys.byteorder == "little", "columns are little-endian, as arm64 and amd64 are"
+
+_CONFIG: Final = ChunkConfig(compression_level=4)
+_QUICK: Final = ChunkConfig(
+    compression_level=2, mode_spec=ModeSpec.classic(), delta_spec=DeltaSpec.try_consecutive(1)
+)
+"""The configuration for readings that are encoded again when they go into a block. 128 readings take 12 us instead of
+90, and 7.4 bytes each instead of 4."""
+
+_EVEN_TIMES_PER_BYTE: Final = 4
+"""Times count as evenly spaced if the quick configuration gets this many into a byte. pcodec's own search then takes
+eight times as long, and its result for 1,000 times has 316 bytes instead of 36."""
+
+_COMPRESSED_MIN: Final = 8
+"""The least number of figures worth compressing. Fewer are smaller as they are."""
+
+_INTEGERS: Final[np.dtype[Any]] = np.dtype(np.int64)
+_FLOATS: Final[np.dtype[Any]] = np.dtype(np.float64)
+
+
+class Columns(Struct, frozen=True, eq=False, gc=False):
+    """Readings of one series in the order they were written; both arrays have the same length."""
+
+    times: Times
+    values: Values
+
+
+class Chunk(Struct, frozen=True, eq=False, gc=False):
+    """Readings of one series as written, packed. The codec is that of SeriesColumns."""
+
+    codec: int
+    count: int
+    times: bytes
+    values: bytes
+    min_time: int
+    max_time: int
+
+
+def find(times: Times, among: Times) -> tuple[NDArray[np.intp], NDArray[np.bool_]]:
+    """Return for each time its place in `among` and whether it is there. among ascends and is not empty."""
+    places = np.minimum(np.searchsorted(among, times), len(among) - 1)
+    return places, among[places] == times
+
+
+def value_dtype(*, integer: bool) -> np.dtype[Any]:
+    return _INTEGERS if integer else _FLOATS
+
+
+def pack(times: Times, values: Values, *, is_quick: bool = False) -> tuple[int, bytes, bytes]:
+    """Return codec, times and values. The codec is pcodec if there are enough readings and it is smaller."""
+    if len(times) >= limits.ENCODE_READINGS_MIN:
+        config = _QUICK if is_quick else _CONFIG
+        packed_times = _pack_times(np.ascontiguousarray(times), is_quick=is_quick)
+        packed_values: bytes = standalone.simple_compress(np.ascontiguousarray(values), config)
+        if len(packed_times) + len(packed_values) < RAW_BYTES_PER_READING * len(times):
+            return CODEC_PCODEC, packed_times, packed_values
+    return CODEC_RAW, times.tobytes(), values.tobytes()
+
+
+def _pack_times(times: Times, *, is_quick: bool) -> bytes:
+    quick: bytes = standalone.simple_compress(times, _QUICK)
+    if is_quick or len(quick) * _EVEN_TIMES_PER_BYTE <= len(times):
+        return quick
+    searched: bytes = standalone.simple_compress(times, _CONFIG)
+    return min(quick, searched, key=len)
+
+
+def pack_column(column: NDArray[Any], config: ChunkConfig = _QUICK) -> tuple[int, bytes]:
+    """Return (codec, bytes) of 64-bit figures, whichever codec is smaller. `unpack_column` is the inverse."""
+    if len(column) >= _COMPRESSED_MIN:
+        packed: bytes = standalone.simple_compress(np.ascontiguousarray(column), config)
+        if len(packed) < 8 * len(column):
+            return CODEC_PCODEC, packed
+    return CODEC_RAW, column.tobytes()
+
+
+def unpack(*, codec: int, count: int, integer: bool, times: bytes, values: bytes) -> Columns:
+    """Decode the result of `pack`. Raises ValueError if the bytes are not `count` readings in this codec."""
+    return Columns(
+        unpack_column(codec, count, _INTEGERS, times),
+        unpack_column(codec, count, value_dtype(integer=integer), values),
+    )
+
+
+def encode_columns(
+    sensor: str,
+    metric: str,
+    times: Times | bytes,
+    values: Values | bytes,
+    *,
+    integer: bool,
+) -> command_pb2.SeriesColumns:
+    """Return the message for readings of one series.
+
+    times and values have equal length. They are arrays, or the bytes of little-endian int64 and float64 or int64.
+    """
+    time_column = np.frombuffer(times, _INTEGERS) if isinstance(times, bytes) else times
+    dtype = value_dtype(integer=integer)
+    value_column = np.frombuffer(values, dtype) if isinstance(values, bytes) else values
+    assert len(time_column) == len(value_column), f"{len(time_column)} times, {len(value_column)} values"
+    assert value_column.dtype == dtype, f"values are {value_column.dtype}, not {dtype}"
+    codec, packed_times, packed_values = pack(time_column, value_column)
+    return command_pb2.SeriesColumns(
+        sensor=sensor,
+        metric=metric,
+        codec=codec,
+        count=len(time_column),
+        integer=integer,
+        times=packed_times,
+        values=packed_values,
+    )
+
+
+def decode_columns(columns: command_pb2.SeriesColumns) -> Columns:
+    """Decode a message from any sender. Raises InvalidArgument if the bytes are not what it says."""
+    count = columns.count
+    if not 0 < count <= limits.READINGS_PER_REQUEST_MAX:
+        raise InvalidArgument("count", f"{count} readings; 1 to {limits.READINGS_PER_REQUEST_MAX} are taken")
+    try:
+        return unpack(
+            codec=columns.codec,
+            count=count,
+            integer=columns.integer,
+            times=columns.times,
+            values=columns.values,
+        )
+    except ValueError as error:
+        raise InvalidArgument("columns", f"{columns.sensor}/{columns.metric}: {error}") from error
+
+
+def sort_keep_last(columns: Columns) -> Columns:
+    """Return the readings in order of time. Of several readings at one time, the one written last stays."""
+    times = columns.times
+    values = columns.values
+    if len(times) < 2 or bool((times[1:] > times[:-1]).all()):
+        return columns
+    order = np.argsort(times, kind="stable")
+    times = times[order]
+    values = values[order]
+    is_last = np.append(times[1:] != times[:-1], True)
+    return Columns(times[is_last], values[is_last])
+
+
+def concatenate(parts: list[Columns]) -> Columns:
+    """Join parts, which come in the order they were written. There is at least one, and all have one value kind."""
+    if len(parts) == 1:
+        return parts[0]
+    return Columns(
+        np.concatenate([part.times for part in parts]), np.concatenate([part.values for part in parts])
+    )
+
+
+def unpack_column(
+    codec: int, count: int, dtype: np.dtype[Any], packed: bytes | memoryview, *, needed: int | None = None
+) -> Values:
+    """Decode one column, or its first `needed` figures.
+
+    Raises ValueError if the bytes are not `count` readings in this codec, as far as they are decoded.
+    """
+    needed = count if needed is None else needed
+    if codec == CODEC_RAW:
+        if len(packed) != 8 * count:
+            raise ValueError(f"{len(packed)} bytes for {count} readings of 8 bytes")
+        return np.frombuffer(packed, dtype, needed)
+    if codec != CODEC_PCODEC:
+        raise ValueError(f"codec {codec} is not known to this version")
+    column = np.empty(needed, dtype)
+    try:
+        progress = standalone.simple_decompress_into(packed, column)
+    except (RuntimeError, TypeError) as error:
+        raise ValueError(f"{len(packed)} bytes are no pcodec column: {error}") from error
+    if progress.n_processed != needed or (needed == count and not progress.finished):
+        raise ValueError(f"the column does not hold {count} readings")
+    return column
+
+
+def unpack_chunks(chunks: Sequence[Chunk], *, integer: bool) -> Columns:
+    """Decode chunks, one after the other, into one pair of columns. Raises ValueError like `unpack`."""
+    return Columns(
+        _unpack_joined(chunks, [chunk.times for chunk in chunks], _INTEGERS),
+        _unpack_joined(chunks, [chunk.values for chunk in chunks], value_dtype(integer=integer)),
+    )
+
+
+def _unpack_joined(chunks: Sequence[Chunk], packed: Sequence[bytes], dtype: np.dtype[Any]) -> Values:
+    """Decode the times, or the values, of all chunks. packed: that column of each chunk."""
+    if all(chunk.codec == CODEC_PCODEC for chunk in chunks) and (joined := join_columns(packed)):
+        return unpack_column(CODEC_PCODEC, sum([chunk.count for chunk in chunks]), dtype, joined)
+    pairs = zip(chunks, packed, strict=True)
+    return np.concatenate([unpack_column(chunk.codec, chunk.count, dtype, one) for chunk, one in pairs])

@@ -1,0 +1,1 @@
+"""The engine's records in the store. README.md has a diagram of each."""

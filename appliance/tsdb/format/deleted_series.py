@@ -1,0 +1,96 @@
+"""The names of deleted series, kept while the log may hold writes that name them by number.
+
+They are needed to replay a watch from the journal, and to apply such a write again after a restart. They are
+forgotten with the log's entries, as outcomes are. Golden bytes are in the tests.
+
+table gone: key >Q number; value: format 1, >Q index of the deletion, text sensor, text metric
+
+Loop thread only, except for `read_gone`.
+"""
+
+from __future__ import annotations
+
+import struct
+from array import array
+from collections import deque
+from collections.abc import Iterable
+from typing import Final
+
+from appliance.storage.store import Record, StoreReader
+from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode, encode_text
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of
+from appliance.tsdb.format.ids import decode_id, encode_id
+
+_INDEX: Final = struct.Struct(">Q")
+
+
+class GoneSeries:
+    """The deleted series. fresh: those that no checkpoint has stored yet.
+
+    fresh maps the number of a series to its key and the index of its deletion.
+    """
+
+    def __init__(self) -> None:
+        self.fresh: dict[int, tuple[SeriesKey, int]] = {}
+        self._stored: deque[tuple[int, array[int]]] = deque()
+        """Numbers of series with the index of their deletion, in ascending order."""
+
+        self._forgotten: list[int] = []
+
+    def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """Load the records of a checkpoint."""
+        by_index: dict[int, array[int]] = {}
+        for key, value in records:
+            by_index.setdefault(decode_gone(key, value)[1], array("Q")).append(decode_id("gone", key))
+        self._stored.extend(sorted(by_index.items()))
+
+    def add(self, index: int, deleted: Iterable[tuple[int, SeriesKey]]) -> None:
+        for number, key in deleted:
+            self.fresh[number] = key, index
+
+    def forget_to(self, index: int) -> None:
+        """Forget the series that were deleted up to index, as the log no longer holds those entries."""
+        while self._stored and self._stored[0][0] <= index:
+            self._forgotten.extend(self._stored.popleft()[1])
+        if self.fresh and next(iter(self.fresh.values()))[1] <= index:
+            self.fresh = {number: gone for number, gone in self.fresh.items() if gone[1] > index}
+
+    def take_changes(self) -> tuple[dict[int, tuple[SeriesKey, int]], list[int]]:
+        """Return the new series and the forgotten numbers since the last call, for a checkpoint."""
+        forgotten = self._forgotten
+        self._forgotten = []
+        return dict(self.fresh), forgotten
+
+    def stored(self, written: dict[int, tuple[SeriesKey, int]]) -> None:
+        """Record that a checkpoint holds these series now."""
+        by_index: dict[int, array[int]] = {}
+        for number, (_, index) in written.items():
+            if self.fresh.pop(number, None) is None:
+                self._forgotten.append(number)
+            else:
+                by_index.setdefault(index, array("Q")).append(number)
+        self._stored.extend(by_index.items())
+
+
+def gone_record(number: int, key: SeriesKey, index: int) -> Record:
+    sensor, metric = names_of(key)
+    return (
+        "gone",
+        encode_id(number),
+        b"".join((bytes([FORMAT]), _INDEX.pack(index), encode_text(sensor), encode_text(metric))),
+    )
+
+
+def decode_gone(key: bytes, record: bytes) -> tuple[SeriesKey, int]:
+    def read(cursor: Cursor) -> tuple[SeriesKey, int]:
+        index: int = cursor.unpack(_INDEX)[0]
+        return key_of(cursor.text(), cursor.text()), index
+
+    return decode("gone", key, record, read)
+
+
+def read_gone(reader: StoreReader, number: int) -> SeriesKey | None:
+    """Return the key of a deleted series from a checkpoint, or None."""
+    key = encode_id(number)
+    record = reader.get("gone", key)
+    return None if record is None else decode_gone(key, record)[0]

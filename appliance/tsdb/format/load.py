@@ -1,0 +1,106 @@
+"""Loading of the series from a checkpoint into memory."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.errors import CorruptData
+from appliance.storage.store import StoreReader
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
+from appliance.tsdb.format.series import decode_series
+from appliance.tsdb.format.stats import RollUps, StoredFacts
+from appliance.tsdb.format.tails import decode_figures
+from appliance.tsdb.series.stats import (
+    COLUMNS,
+    FLOAT,
+    INTEGER,
+    NO_KIND,
+    NOTHING_ELSE,
+    NUMBER,
+    Extra,
+    span_bits,
+)
+
+
+class LoadedSeries(NamedTuple):
+    """The series of a checkpoint, in the columns of tsdb/series/stats.py.
+
+    `has_facts` says whether the table `facts` held them.
+    """
+
+    columns: NDArray[np.int64]
+    keys: list[SeriesKey]
+    extras: list[Extra]
+    has_facts: bool
+
+
+def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
+    """Load the series of a checkpoint. next_id: the id of the next series.
+
+    An interrupted checkpoint may have left names from that id on.
+    """
+    groups = [StoredFacts(key, value) for key, value in reader.scan("facts")]
+    has_facts = bool(groups)
+    if has_facts:
+        columns = np.concatenate([group.columns() for group in groups], axis=1)
+        roll_ups = {number: progress for group in groups for number, progress in group.roll_ups.items()}
+    else:
+        columns, roll_ups = _from_heads(reader, next_id)
+    keys: list[SeriesKey] = []
+    extras: list[Extra] = []
+    numbers = iter(columns[NUMBER].tolist())
+    wanted = next(numbers, None)
+    for key, value in reader.scan("series"):
+        series = decode_series(key, value)
+        if series.series_id != wanted:
+            continue
+        wanted = next(numbers, None)
+        keys.append(key_of(series.sensor, series.metric))
+        progress = roll_ups.get(series.series_id)
+        has_more = series.labels is not None or progress is not None
+        extras.append(Extra(series.unit, series.labels, progress) if has_more else NOTHING_ELSE)
+    if wanted is not None:
+        raise CorruptData("store series", f"series {wanted} has no name; rebuild this node from its peers")
+    return LoadedSeries(columns, keys, extras, has_facts)
+
+
+def _from_heads(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], RollUps]:
+    """Return the figures as checkpoints below feature level 6 wrote them."""
+    columns: list[tuple[int, ...]] = []
+    roll_ups: RollUps = {}
+    heads = reader.scan("heads")
+    head_key, head = next(heads, (b"", b""))
+    for key, value in reader.scan("series"):
+        series = decode_series(key, value)
+        if series.series_id >= next_id:
+            break
+        while head_key < key and head:
+            head_key, head = next(heads, (b"", b""))
+        if head_key != key:
+            raise CorruptData(
+                f"store heads {key!r}",
+                f"series {series.sensor}/{series.metric} has no head; rebuild this node from its peers",
+            )
+        figures, waiting = decode_figures(key, head)
+        kind = NO_KIND if series.integer is None else INTEGER if series.integer else FLOAT
+        if figures.roll_up is not None:
+            roll_ups[series.series_id] = figures.roll_up
+        columns.append(
+            (
+                series.series_id,
+                kind,
+                *figures[:4],
+                figures.written_from,
+                figures.dropped_before,
+                figures.size_bytes,
+                figures.next_sequence,
+                span_bits(figures.span_max),
+                *waiting,
+                0,
+                0,
+            )
+        )
+    return np.array(columns, np.int64).reshape(-1, len(COLUMNS)).T, roll_ups

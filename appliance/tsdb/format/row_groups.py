@@ -1,0 +1,234 @@
+"""Sheets: readings of neighbouring series in one record, sorted by series and time.
+
+If many series have one reading each, a reading takes a few bytes, and no series needs a record of its own. Golden
+bytes are in the tests. Format 1, big-endian, without padding:
+
+    sheets     >BQQI level, index and last series of the sheet, its place; see segments.py for the first two
+    value      >BII format, series, readings; four columns, each >BI codec, size, then the bytes:
+               numbers of the series, readings of each, times, values
+
+A time is stored as the difference to the previous time of the same series. The first time of a series is stored as
+the difference to the first time of the previous series. Values of every kind are stored as float64, which keeps all
+64 bits. Pure functions, any thread.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+from pcodec import ChunkConfig, DeltaSpec, ModeSpec
+
+from appliance import limits
+from appliance.errors import CorruptData
+from appliance.tsdb.encoding.columns import Times, pack_column, unpack_column
+from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
+from appliance.tsdb.head import Bits
+
+Numbers = NDArray[np.int64]
+"""Numbers of series."""
+
+SHEET_READINGS_MAX: Final = limits.BLOCK_READINGS_MAX
+
+_KEY: Final = struct.Struct(">BQQI")
+_HEADER: Final = struct.Struct(">BII")
+_COUNTS: Final = struct.Struct(">II")
+_COLUMN: Final = struct.Struct(">BI")
+_INTEGERS: Final[np.dtype[Any]] = np.dtype(np.int64)
+_FLOATS: Final[np.dtype[Any]] = np.dtype(np.float64)
+_STEPS: Final = ChunkConfig(compression_level=2, delta_spec=DeltaSpec.no_op())
+_VALUES: Final = ChunkConfig(compression_level=4)
+_VALUE_CHOICES: Final = tuple(
+    ChunkConfig(compression_level=6, mode_spec=mode, delta_spec=delta)
+    for mode in (*map(ModeSpec.try_float_mult, (0.1, 0.01, 0.001)), ModeSpec.auto())
+    for delta in (DeltaSpec.try_consecutive(1), DeltaSpec.no_op())
+)
+"""Ways to encode values, all without loss. Where sensors with few and with many decimals share a sheet, pcodec's own
+choice takes a third more bytes than the best of these. Level 6 takes 6% less space than level 4, in 10% more time."""
+
+_CHOICE_READINGS: Final = 1_024
+"""The readings on which the choices are tried."""
+
+_SHEETS_PER_CHOICE: Final = 32
+_BYTES_PER_READING: Final = 5.0
+_FILLED: Final = 0.96
+"""The share of a sheet's size that is aimed at. A sheet that comes out too large must be encoded again."""
+
+
+class Readings(NamedTuple):
+    """Readings of many series: sorted by series, those of each by time, each time once."""
+
+    numbers: Numbers
+    times: Times
+    bits: Bits
+
+    def part(self, begin: int, end: int) -> Readings:
+        return Readings(self.numbers[begin:end], self.times[begin:end], self.bits[begin:end])
+
+    def select(self, which: NDArray[np.bool_] | NDArray[np.intp]) -> Readings:
+        return Readings(self.numbers[which], self.times[which], self.bits[which])
+
+
+NO_READINGS: Final = Readings(*(np.empty(0, np.int64) for _ in range(3)))
+
+
+def sort_readings(readings: Readings) -> Readings:
+    """Sort readings that were written in this order. Of a series' equal times the last stays."""
+    if (readings.numbers[1:] < readings.numbers[:-1]).any():
+        readings = readings.select(np.argsort(readings.numbers, kind="stable"))
+    numbers, times, _ = readings
+    if not ((numbers[1:] == numbers[:-1]) & (times[1:] <= times[:-1])).any():
+        return readings
+    readings = readings.select(np.lexsort((times, numbers)))
+    numbers, times, _ = readings
+    return readings.select(np.append((numbers[1:] != numbers[:-1]) | (times[1:] != times[:-1]), True))
+
+
+def edges_of(numbers: Numbers) -> NDArray[np.intp]:
+    """Return where each series begins in sorted numbers, and where the last one ends."""
+    is_edge = np.ones(len(numbers) + 1, np.bool_)
+    np.not_equal(numbers[1:], numbers[:-1], out=is_edge[1:-1])
+    return is_edge.nonzero()[0]
+
+
+def join_readings(parts: list[Readings]) -> Readings:
+    """Join readings, the earlier written first."""
+    if not parts:
+        return NO_READINGS
+    return parts[0] if len(parts) == 1 else Readings(*map(np.concatenate, zip(*parts, strict=True)))
+
+
+def sheet_key(level: int, index: int, last: int, place: int) -> bytes:
+    return _KEY.pack(level, index, last, place)
+
+
+def encode_sheet(readings: Readings, values_config: ChunkConfig = _VALUES) -> bytes:
+    numbers, times, bits = readings
+    edges = edges_of(numbers)
+    starts = edges[:-1]
+    # Differences beyond 63 bits wrap around. The decoder's sums wrap in the same way, so times stay exact.
+    steps = _steps_of(times)
+    steps[starts] = _steps_of(times[starts])
+    columns = (
+        pack_column(numbers[starts]),
+        pack_column(edges[1:] - starts),
+        pack_column(steps, _STEPS),
+        pack_column(bits.view(np.float64), values_config),
+    )
+    parts = [part for codec, packed in columns for part in (_COLUMN.pack(codec, len(packed)), packed)]
+    return b"".join((_HEADER.pack(FORMAT, len(starts), len(numbers)), *parts))
+
+
+def _steps_of(times: Times) -> Times:
+    steps = times.copy()
+    steps[1:] -= times[:-1]
+    return steps
+
+
+def decode_sheet(key: bytes, record: bytes) -> Readings:
+    """Decode a sheet. Raises CorruptData, WrittenByNewer."""
+
+    def read(cursor: Cursor) -> Readings:
+        starting, counts, count = _read_series(cursor)
+        steps = _unpack(cursor, count)
+        values = _unpack(cursor, count, _FLOATS)
+        starts = counts.cumsum() - counts
+        times = steps.cumsum()
+        times += (steps[starts].cumsum() - times[starts]).repeat(counts)
+        return Readings(starting.repeat(counts), times, values.view(np.int64))
+
+    return decode("sheets", key, record, read)
+
+
+def decode_series_of(key: bytes, record: bytes, number: int) -> tuple[Times, Bits]:
+    """Decode a sheet only as far as one series needs, and return its readings. Raises like `decode_sheet`."""
+
+    def read(cursor: Cursor) -> tuple[Times, Bits]:
+        starting, counts, count = _read_series(cursor)
+        place = int(starting.searchsorted(number))
+        if place == len(starting) or starting[place] != number:
+            cursor.rest()
+            return NO_READINGS.times, NO_READINGS.bits
+        ends = counts[: place + 1].cumsum()
+        starts = ends - counts[: place + 1]
+        begin = int(starts[-1])
+        end = int(ends[-1])
+        steps = _unpack(cursor, count, needed=end)
+        values = _unpack(cursor, count, _FLOATS, needed=end)
+        return steps[begin:].cumsum() + steps[starts[:-1]].sum(), values[begin:].view(np.int64)
+
+    return decode("sheets", key, record, read)
+
+
+def extent_of(key: bytes, record: bytes) -> tuple[int, int]:
+    """Return the last series of a sheet and the number of its readings. Raises like `decode_sheet`."""
+
+    def read(cursor: Cursor) -> tuple[int, int]:
+        _, count = cursor.unpack(_COUNTS)
+        cursor.rest()
+        return _KEY.unpack(key)[2], count
+
+    return decode("sheets", key, record, read)
+
+
+def _read_series(cursor: Cursor) -> tuple[Numbers, NDArray[np.int64], int]:
+    """Return the series of a sheet, the number of readings of each, and the number of all."""
+    series_count, count = cursor.unpack(_COUNTS)
+    if not 0 < series_count <= count <= SHEET_READINGS_MAX:
+        raise ValueError(f"{count} readings of {series_count} series")
+    numbers = _unpack(cursor, series_count)
+    counts = _unpack(cursor, series_count)
+    if (
+        np.count_nonzero(counts <= 0)
+        or counts.sum() != count
+        or np.count_nonzero(numbers[1:] <= numbers[:-1])
+    ):
+        raise ValueError("its series make no sense")
+    return numbers, counts, count
+
+
+def cut_sheets(readings: Readings, size_max: int) -> Iterator[tuple[int, bytes]]:
+    """Yield (last series, record) for sorted readings; only a record of one reading may exceed size_max."""
+    wanted = int(size_max / _BYTES_PER_READING)
+    config = _VALUES
+    sheets_left = 0
+    while total := len(readings.numbers):
+        if not sheets_left:
+            config = _best_config(readings.bits)
+            sheets_left = _SHEETS_PER_CHOICE
+        count = min(max(wanted, 1), total, SHEET_READINGS_MAX)
+        record = encode_sheet(readings.part(0, count), config)
+        wanted = int(count * _FILLED * size_max / len(record))
+        if len(record) <= size_max or count == 1:
+            yield int(readings.numbers[count - 1]), record
+            readings = readings.part(count, total)
+            sheets_left -= 1
+        elif 3 * wanted < 2 * count:
+            sheets_left = 0  # The sheet is far too large: values of another sort have begun.
+
+
+def _best_config(bits: Bits) -> ChunkConfig:
+    """Return the way to encode values that makes the first of these smallest."""
+    if len(bits) < _CHOICE_READINGS:
+        return _VALUES
+    sample = bits[:_CHOICE_READINGS].view(np.float64)
+    return min(_VALUE_CHOICES, key=lambda config: len(pack_column(sample, config)[1]))
+
+
+def _unpack(
+    cursor: Cursor, count: int, dtype: np.dtype[Any] = _INTEGERS, *, needed: int | None = None
+) -> NDArray[Any]:
+    codec, size = cursor.unpack(_COLUMN)
+    return unpack_column(codec, count, dtype, cursor.take(size), needed=needed)
+
+
+def check_sheet(key: bytes, record: bytes) -> None:
+    """Raise CorruptData unless the sheet holds what its key says."""
+    readings = decode_sheet(key, record)
+    if len(key) != _KEY.size or _KEY.unpack(key)[2] != int(readings.numbers[-1]):
+        raise CorruptData(
+            f"store sheets {key.hex()}", "it holds other series; rebuild this node from its peers"
+        )

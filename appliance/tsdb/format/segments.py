@@ -1,0 +1,96 @@
+"""Segments: the readings of many series that one checkpoint stored in sheets, and merged segments.
+
+A checkpoint writes one segment of level 0. Several of them are merged into one of level 1, and several of level 1
+into heads and blocks. Golden bytes are in the tests.
+
+    segments   >BQ level, log index of      format 1, >QQQqq readings, bytes, last series that it holds for certain,
+               its newest checkpoint        first time, last time
+
+Invariant: each reading counts once. A merge proceeds from series to series (tsdb/compaction/compact.py). Up to the last
+series that it reached, its own segment counts; after it, the segments that it merges count. Readings of a series up to
+its `folded_index` are in heads and blocks, and don't count here. Sheets without a record in this table are ignored, and
+the next checkpoint deletes them. Pure functions, any thread.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from appliance.storage.store import Record, StoreReader
+from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
+
+LEVEL_MERGED: Final = 1
+LEVEL_FOLDED: Final = 2
+"""A merge of this level leaves no segment: every series goes into heads and blocks."""
+
+COMPLETE: Final = (1 << 64) - 1
+
+_KEY: Final = struct.Struct(">BQ")
+_VALUE: Final = struct.Struct(">QQQqq")
+
+
+class Segment(NamedTuple):
+    """The record of one segment.
+
+    `newest` is the log index of its newest checkpoint. `reached` is the last series that it certainly holds, or
+    COMPLETE.
+    """
+
+    level: int
+    newest: int
+    reading_count: int = 0
+    size_bytes: int = 0
+    reached: int = COMPLETE
+    first_time: int = (1 << 63) - 1
+    last_time: int = -(1 << 63)
+
+    @property
+    def key(self) -> bytes:
+        """The key of this record, which is also the key prefix of its sheets."""
+        return _KEY.pack(self.level, self.newest)
+
+    @property
+    def record(self) -> Record:
+        figures = (self.reading_count, self.size_bytes, self.reached, self.first_time, self.last_time)
+        return "segments", self.key, bytes([FORMAT]) + _VALUE.pack(*figures)
+
+    @property
+    def is_complete(self) -> bool:
+        return self.reached == COMPLETE
+
+    def merges(self, other: Segment) -> bool:
+        """Return whether this segment takes the place of the other one."""
+        return other.level < self.level and other.newest <= self.newest
+
+
+def decode_segment(key: bytes, record: bytes) -> Segment:
+    def read(cursor: Cursor) -> Segment:
+        level, newest = _KEY.unpack(key)
+        return Segment(level, newest, *cursor.unpack(_VALUE))
+
+    return decode("segments", key, record, read)
+
+
+def read_segments(reader: StoreReader) -> list[Segment]:
+    """Return all segments, oldest first. The output of a running merge comes after its inputs."""
+    found = [decode_segment(key, record) for key, record in reader.scan("segments")]
+    return sorted(found, key=lambda segment: (segment.newest, segment.level))
+
+
+def segments_of(segments: Iterable[Segment], number: int, folded_index: int) -> Iterator[Segment]:
+    """Yield the segments that count for a series, the oldest first."""
+    segments = list(segments)
+    merging = [segment for segment in segments if not segment.is_complete]
+    for segment in segments:
+        is_merged = any(one.merges(segment) and number <= one.reached for one in merging)
+        if segment.newest > folded_index and number <= segment.reached and not is_merged:
+            yield segment
+
+
+def orphans(reader: StoreReader) -> list[tuple[str, bytes]]:
+    """Return the prefixes of sheets without a segment: a crash interrupted the checkpoint that wrote them."""
+    known = {segment.key for segment in read_segments(reader)}
+    found = {key[: _KEY.size] for key in reader.keys("sheets")}
+    return [("sheets", prefix) for prefix in sorted(found - known)]

@@ -1,0 +1,60 @@
+"""The table `series`: the names, kind, unit and labels of each series.
+
+Durable: README.md has the layout, and the tests have golden bytes. Pure functions, called on any thread.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode, encode_text
+from appliance.tsdb.format.ids import decode_id
+from appliance.tsdb.series.row import Series
+
+_FORMAT: Final = bytes([FORMAT])
+_SERIES: Final = struct.Struct(">BB")
+_COUNT: Final = struct.Struct(">H")
+_KINDS: Final = {0: None, 1: False, 2: True}
+
+
+class NamedSeries(NamedTuple):
+    """A record of the table `series`. Its attributes have the names of those of Series."""
+
+    series_id: int
+    sensor: str
+    metric: str
+    integer: bool | None
+    unit: str
+    labels: Mapping[str, str] | None
+
+
+def encode_series(series: Series | NamedSeries) -> bytes:
+    kind = 0 if series.integer is None else 1 + series.integer
+    labels = series.labels or {}
+    texts = [series.sensor, series.metric, series.unit]
+    return b"".join(
+        (
+            _FORMAT,
+            _SERIES.pack(kind, series.labels is not None),
+            *map(encode_text, texts),
+            _COUNT.pack(len(labels)),
+            *(encode_text(name) + encode_text(value) for name, value in sorted(labels.items())),
+        )
+    )
+
+
+def decode_series(key: bytes, record: bytes) -> NamedSeries:
+    def read(cursor: Cursor) -> NamedSeries:
+        kind, has_attributes = cursor.unpack(_SERIES)
+        sensor = cursor.text()
+        metric = cursor.text()
+        unit = cursor.text()
+        labels = {cursor.text(): cursor.text() for _ in range(cursor.unpack(_COUNT)[0])}
+        if kind not in _KINDS:
+            raise ValueError(f"kind {kind}")
+        number = decode_id("series", key)
+        return NamedSeries(number, sensor, metric, _KINDS[kind], unit, labels if has_attributes else None)
+
+    return decode("series", key, record, read)

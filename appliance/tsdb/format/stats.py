@@ -1,0 +1,128 @@
+"""The table `facts`: the figures of 1,024 series in one record.
+
+Golden bytes are in the tests. Big-endian, without padding:
+
+    facts      >Q number of the series >> 10
+    value      >BH format, series; for each column >BI codec, size; the columns; >H series with roll-ups,
+               each >QQH number, marked index, widths, each >Qq width, rolled from
+
+A series without a record here has its figures in `heads`: the store was written below feature level 6. Pure functions,
+any thread.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from functools import cached_property, lru_cache
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.storage.store import Record, StoreReader
+from appliance.tsdb.encoding.columns import pack_column, unpack_column
+from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
+from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.series.stats import COLUMNS, NUMBER, RollUpProgress
+
+GROUP_BITS: Final = 10
+"""The lower bits of a series' number. The series of one record differ only in these."""
+
+_COUNT: Final = struct.Struct(">H")
+_COLUMN: Final = struct.Struct(">BI")
+_ROLL_UP: Final = struct.Struct(">QQH")
+_ROLLED_FROM: Final = struct.Struct(">Qq")
+
+RollUps = dict[int, RollUpProgress]
+"""The progress of roll-ups, with the number of the series as key."""
+
+
+def facts_record(group: int, columns: NDArray[np.int64], roll_ups: RollUps) -> Record:
+    """Return the record of a group. columns: those of tsdb/series/stats.py, for the series of the group."""
+    packed = [
+        _pack_constant(int(column[0]), len(column)) if is_constant else pack_column(column)
+        for column, is_constant in zip(columns, (columns == columns[:, :1]).all(axis=1), strict=True)
+    ]
+    parts = [bytes([FORMAT]), _COUNT.pack(columns.shape[1])]
+    parts += [_COLUMN.pack(codec, len(column)) for codec, column in packed]
+    parts += [column for _, column in packed]
+    parts.append(_COUNT.pack(len(roll_ups)))
+    for number, progress in sorted(roll_ups.items()):
+        parts.append(_ROLL_UP.pack(number, progress.marked_index, len(progress.rolled_from)))
+        parts += [_ROLLED_FROM.pack(*rolled) for rolled in progress.rolled_from]
+    return "facts", encode_id(group), b"".join(parts)
+
+
+@lru_cache(maxsize=64)
+def _pack_constant(figure: int, count: int) -> tuple[int, bytes]:
+    """Encode a column of equal figures. Most columns of series that are written together are such."""
+    return pack_column(np.full(count, figure, np.int64))
+
+
+class StoredFacts:
+    """The record of a group. Columns and roll-ups are decoded when they are first asked for."""
+
+    def __init__(self, key: bytes, record: bytes) -> None:
+        """Read the record. Raises CorruptData, WrittenByNewer."""
+        self._key = key
+        self._record = record
+        self._decoded: dict[int, NDArray[np.int64]] = {}
+
+        def read(cursor: Cursor) -> tuple[int, list[tuple[int, bytes]], bytes]:
+            count = cursor.unpack(_COUNT)[0]
+            headers = [cursor.unpack(_COLUMN) for _ in COLUMNS]
+            return count, [(codec, cursor.take(size)) for codec, size in headers], cursor.rest()
+
+        self.count, self._columns, self._rest = decode("facts", key, record, read)
+
+    @cached_property
+    def roll_ups(self) -> RollUps:
+        return decode("facts", self._key, bytes([FORMAT]) + self._rest, _read_roll_ups)
+
+    def column(self, place: int) -> NDArray[np.int64]:
+        if place not in self._decoded:
+            self._decoded[place] = self._decode(place)
+        return self._decoded[place]
+
+    def _decode(self, place: int) -> NDArray[np.int64]:
+        codec, packed = self._columns[place]
+
+        def read(cursor: Cursor) -> NDArray[np.int64]:
+            cursor.rest()
+            return unpack_column(codec, self.count, np.dtype(np.int64), packed)
+
+        return decode("facts", self._key, self._record, read)
+
+    def columns(self) -> NDArray[np.int64]:
+        return np.array([self._decode(place) for place in range(len(COLUMNS))])
+
+    @property
+    def numbers(self) -> NDArray[np.int64]:
+        return self.column(NUMBER)
+
+    def place_of(self, number: int) -> int | None:
+        """Return the place of a series in the columns, or None if the group does not have it."""
+        place = int(self.numbers.searchsorted(number))
+        return place if place < self.count and self.numbers[place] == number else None
+
+
+def read_facts(reader: StoreReader, group: int) -> StoredFacts | None:
+    key = encode_id(group)
+    record = reader.get("facts", key)
+    return None if record is None else StoredFacts(key, record)
+
+
+def _read_roll_ups(cursor: Cursor) -> RollUps:
+    found: RollUps = {}
+    for _ in range(cursor.unpack(_COUNT)[0]):
+        number, marked_index, width_count = cursor.unpack(_ROLL_UP)
+        rolled_from = [cursor.unpack(_ROLLED_FROM) for _ in range(width_count)]
+        found[number] = RollUpProgress(marked_index, tuple((width, time) for width, time in rolled_from))
+    return found
+
+
+def bounds_of(numbers: NDArray[np.int64], groups: Sequence[int]) -> list[tuple[int, int]]:
+    """Return where the series of each group begin and end in ascending numbers."""
+    edges = np.array([[group << GROUP_BITS, (group + 1) << GROUP_BITS] for group in groups], np.int64)
+    return [(int(begin), int(end)) for begin, end in np.searchsorted(numbers, edges.reshape(-1, 2))]

@@ -1,0 +1,287 @@
+"""The newest readings of all series, which no checkpoint has stored yet, in the order of writing.
+
+Invariant: written readings never change and parts only grow, so that a reader keeps references and a length and needs
+no copy. Parts hold single readings: row, time and the value's 64 bits. Columns of CHUNK_READINGS_MIN readings and
+more stay as they came, with their place among the others.
+
+Written on the loop thread. Any thread may read a view.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tsdb.encoding.chunks import Span, chunks_without, outside, raw_chunk
+from appliance.tsdb.encoding.columns import Chunk, Times, Values
+from appliance.tsdb.head_parts import PART_READINGS, OpenPart, Part, with_rows
+
+CHUNK_READINGS_MIN: Final = 512
+"""Fewer readings are smaller when they are encoded together with others."""
+
+_VOID_ROW: Final = (1 << 31) - 1
+"""The row of readings whose series was deleted and has no row any more. It sorts after all others."""
+
+Rows = NDArray[np.intp]
+"""Series, as their rows in the columns of series/stats.py."""
+
+Bits = NDArray[np.int64]
+"""The 64 bits of values in memory, whatever their kind."""
+
+
+class Cut(NamedTuple):
+    """A drop of one series' readings in a span of time. It applies to all readings written before the drop.
+
+    place, chunk_place: the places of the first single reading and the first chunk that were written later.
+    """
+
+    span: Span
+    place: int
+    chunk_place: int
+
+
+class PlacedChunk(NamedTuple):
+    """A chunk, with the place of the first single reading that was written after it."""
+
+    place: int
+    row: int
+    chunk: Chunk
+
+
+class Head:
+    """The readings in memory.
+
+    Those that a running checkpoint has taken are frozen, and readable until they are stored.
+    """
+
+    def __init__(self) -> None:
+        self._part = OpenPart(0)
+        self._parts: list[Part] = [self._part]
+        self._chunks: list[PlacedChunk] = []
+        self._chunk_place = 0
+        """The number of the first chunk in _chunks, among all that this process has seen."""
+
+        self._frozen_parts = 0
+        self._frozen_chunks = 0
+        self.stored_place = -1
+        """Cuts up to this place are void, because the last stored checkpoint includes them."""
+
+        self._earlier_count = 0
+        """The number of single readings in all of _parts except the last."""
+
+        self._chunked_count = 0
+
+    @property
+    def count(self) -> int:
+        """The number of readings, including those in a running checkpoint."""
+        return self.single_count + self._chunked_count
+
+    @property
+    def single_count(self) -> int:
+        """The number of readings that are not compressed."""
+        return self._earlier_count + self._part.count
+
+    @property
+    def weight(self) -> int:
+        """The memory in use, counted in single readings. A compressed one takes about a quarter."""
+        return self.single_count + self._chunked_count // 4
+
+    def append_one(self, row: int, time: int, bits: int) -> None:
+        part = self._part
+        if part.count == PART_READINGS:
+            part = self._add_part()
+        at = part.count
+        part.row_view[at] = row
+        part.time_view[at] = time
+        part.bits_view[at] = bits
+        part.count = at + 1
+
+    def append(self, rows: Rows | int, times: Times, bits: Bits) -> None:
+        """Append single readings. rows: one for each reading, or one for all."""
+        done = 0
+        count = len(times)
+        while done < count:
+            part = self._part
+            if part.count == PART_READINGS:
+                part = self._add_part()
+            at = part.count
+            size = min(PART_READINGS - at, count - done)
+            part.rows[at : at + size] = rows if isinstance(rows, int) else rows[done : done + size]
+            part.times[at : at + size] = times[done : done + size]
+            part.bits[at : at + size] = bits[done : done + size]
+            part.count = at + size
+            done += size
+
+    def add_chunk(self, row: int, chunk: Chunk) -> None:
+        self._chunks.append(PlacedChunk(self._part.place + self._part.count, row, chunk))
+        self._chunked_count += chunk.count
+
+    def cut(self, span: Span) -> Cut:
+        """Return a cut that drops the readings of a series in a span of time that are here now."""
+        return Cut(span, self._part.place + self._part.count, self._chunk_place + len(self._chunks))
+
+    def view(self) -> HeadView:
+        return HeadView([(part, part.count) for part in self._parts], self._chunks, self._chunk_place)
+
+    def freeze(self) -> HeadView:
+        """Freeze and return all readings, for a checkpoint."""
+        frozen = self.view()
+        self._frozen_parts, self._frozen_chunks = len(self._parts), len(self._chunks)
+        self._add_part(1)
+        return frozen
+
+    def release(self) -> None:
+        """Release the frozen readings, which are stored now."""
+        self._parts = self._parts[self._frozen_parts :]
+        self._frozen_parts = 0
+        self.stored_place = self._parts[0].place - 1
+        self._chunk_place += self._frozen_chunks
+        self._chunks = self._chunks[self._frozen_chunks :]
+        self._frozen_chunks = 0
+        self._earlier_count = sum(part.count for part in self._parts[:-1])
+        self._chunked_count = sum(placed.chunk.count for placed in self._chunks)
+
+    def move(self, moved: NDArray[np.int64]) -> None:
+        """Change the numbers of rows. Those of deleted series become void. Nothing may be frozen."""
+        assert not self._frozen_parts
+        rows = np.append(np.where(moved < 0, _VOID_ROW, moved), _VOID_ROW)
+        copies = [with_rows(old, rows.take(old.first_rows(old.count), mode="clip")) for old in self._parts]
+        self._parts = list(copies)
+        self._part = copies[-1]
+        self._chunks = [
+            placed._replace(row=int(rows.take(placed.row, mode="clip"))) for placed in self._chunks
+        ]
+
+    def _add_part(self, gap: int = 0) -> OpenPart:
+        """Add a part. gap: the number of places to skip, so that cuts before and after it differ."""
+        self._earlier_count += self._part.count
+        if self._part.count == PART_READINGS:
+            self._parts[-1] = self._part.closed()
+        self._part = OpenPart(self._part.place + self._part.count + gap)
+        self._parts.append(self._part)
+        return self._part
+
+
+class Sorted(NamedTuple):
+    """Single readings sorted by row. Those of each row are in the order of writing."""
+
+    rows: Rows
+    times: Times
+    bits: Bits
+    places: NDArray[np.int64]
+
+
+class HeadView:
+    """The head at one moment. The first search looks through all readings.
+
+    The second one sorts them for later ones.
+    """
+
+    def __init__(
+        self, parts: Sequence[tuple[Part, int]], chunks: list[PlacedChunk], chunk_place: int
+    ) -> None:
+        self._parts = parts
+        self._chunks = chunks
+        self._chunk_count = len(chunks)
+        self._chunk_place = chunk_place
+        self._sorted: Sorted | None = None
+        self._chunks_by_row: dict[int, list[tuple[int, PlacedChunk]]] | None = None
+        self._was_asked = False
+
+    def chunks(self, row: int, cuts: Sequence[Cut], *, integer: bool) -> list[Chunk]:
+        """Return the readings of a series in the order of writing."""
+        is_many = self._was_asked
+        self._was_asked = True
+        times, bits, places = self._singles(row) if is_many else self._look_for(row)
+        placed = self._placed_by_row().get(row, ()) if is_many else self._placed_of(row)
+        for cut in cuts:
+            is_kept = outside(times, cut.span) | (places >= cut.place)
+            times = times[is_kept]
+            bits = bits[is_kept]
+            places = places[is_kept]
+        found: list[Chunk] = []
+        done = 0
+        for number, one in placed:
+            end = int(np.searchsorted(places, one.place))
+            found += raw_chunk(times[done:end], bits[done:end])
+            done = end
+            spans = [cut.span for cut in cuts if number < cut.chunk_place]
+            found += chunks_without([one.chunk], spans, integer=integer, where="readings in memory")
+        return found + raw_chunk(times[done:], bits[done:])
+
+    def sorted(self) -> Sorted:
+        if self._sorted is None:
+            self._sorted = _sort(self._parts)
+        return self._sorted
+
+    def chunked_rows(self) -> set[int]:
+        """Return the rows that have chunks besides single readings."""
+        return set(self._placed_by_row()) - {_VOID_ROW}
+
+    def _singles(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
+        found = self.sorted()
+        begin, end = found.rows.searchsorted((row, row + 1)).tolist()
+        return found.times[begin:end], found.bits[begin:end], found.places[begin:end]
+
+    def _look_for(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
+        found = [(part, *part.find(row, count)) for part, count in self._parts]
+        found = [(part, at, times) for part, at, times in found if len(at)]
+        return (
+            _joined([times for _, _, times in found]),
+            _joined([part.bits[at] for part, at, _ in found]),
+            _joined([part.place + at for part, at, _ in found]),
+        )
+
+    def _placed(self) -> Iterator[tuple[int, PlacedChunk]]:
+        """Yield each chunk with its number among all chunks."""
+        for place in range(self._chunk_count):
+            yield self._chunk_place + place, self._chunks[place]
+
+    def _placed_of(self, row: int) -> Sequence[tuple[int, PlacedChunk]]:
+        return [one for one in self._placed() if one[1].row == row]
+
+    def _placed_by_row(self) -> dict[int, list[tuple[int, PlacedChunk]]]:
+        if self._chunks_by_row is None:
+            by_row: dict[int, list[tuple[int, PlacedChunk]]] = {}
+            for one in self._placed():
+                by_row.setdefault(one[1].row, []).append(one)
+            self._chunks_by_row = by_row
+        return self._chunks_by_row
+
+
+def _sort(parts: Sequence[tuple[Part, int]]) -> Sorted:
+    """Sort the readings of parts, without void ones.
+
+    Row and place are sorted as one number, which is several times as fast as a stable sort of the rows.
+    """
+    first_place = parts[0][0].place
+    spans = [slice(part.place - first_place, part.place - first_place + count) for part, count in parts]
+    keys = np.full(spans[-1].stop, _VOID_ROW << 32, np.int64)
+    for (part, count), span in zip(parts, spans, strict=True):
+        keys[span] = part.first_rows(count) << 32 | np.arange(span.start, span.stop)
+    keys.sort()
+    keys = keys[: keys.searchsorted(_VOID_ROW << 32)]
+    order = keys & 0xFFFF_FFFF
+    by_place = np.empty(spans[-1].stop, np.int64)
+
+    def in_order(pieces: Iterator[NDArray[np.int64]]) -> NDArray[np.int64]:
+        for piece, span in zip(pieces, spans, strict=True):
+            by_place[span] = piece
+        return np.asarray(by_place[order])
+
+    times = in_order(part.first_times(count) for part, count in parts)
+    bits = in_order(part.bits[:count] for part, count in parts)
+    keys >>= 32
+    order += first_place
+    return Sorted(keys, times, bits, order)
+
+
+def bits_of(values: Values) -> Bits:
+    return np.ascontiguousarray(values).view(np.int64)
+
+
+def _joined(parts: list[NDArray[np.int64]]) -> NDArray[np.int64]:
+    return np.concatenate(parts) if parts else np.empty(0, np.int64)

@@ -1,0 +1,102 @@
+"""The parts of the head (head.py). Each holds single readings in the order of writing: row, time and the value's bits.
+
+Invariant: a reading in a part never changes. Written on the loop thread. Any thread may read the first `count`
+readings, where `count` was taken on the loop thread.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tsdb.encoding.columns import Times
+
+PART_READINGS: Final = 1 << 16
+
+RUN_READINGS_MIN: Final = 8
+"""The least mean length of runs for which a full part keeps runs instead of rows and times."""
+
+Places = NDArray[np.intp]
+
+
+class OpenPart:
+    """Readings of 20 bytes each. `place` is the number of the first one, counted since the process started.
+
+    The memory is reserved at once, and used only as far as it is written.
+    """
+
+    __slots__ = ("bits", "bits_view", "count", "place", "row_view", "rows", "time_view", "times")
+
+    def __init__(self, place: int) -> None:
+        self.place = place
+        self.count = 0
+        self.rows = np.empty(PART_READINGS, np.uint32)
+        self.times = np.empty(PART_READINGS, np.int64)
+        self.bits = np.empty(PART_READINGS, np.int64)
+        self.row_view = self.rows.data
+        self.time_view = self.times.data
+        self.bits_view = self.bits.data
+
+    def first_rows(self, count: int) -> NDArray[np.int64]:
+        return self.rows[:count].astype(np.int64)
+
+    def first_times(self, count: int) -> Times:
+        return self.times[:count]
+
+    def find(self, row: int, count: int) -> tuple[Places, Times]:
+        """Return where the readings of a row stand among the first `count`, and their times."""
+        at = (self.rows[:count] == row).nonzero()[0]
+        return at, self.times[at]
+
+    def closed(self) -> Part:
+        """Return the same readings in the smaller form. The part gets no more readings."""
+        rows = self.rows[: self.count]
+        times = self.times[: self.count]
+        is_begin = np.ones(self.count, np.bool_)
+        is_begin[1:] = (rows[1:] != rows[:-1] + 1) | (times[1:] != times[:-1])
+        if np.count_nonzero(is_begin) * RUN_READINGS_MIN > self.count:
+            return self
+        return RunPart(self, is_begin.nonzero()[0])
+
+
+class RunPart:
+    """Readings of little more than 8 bytes each, in runs: consecutive rows at one time, as gateways send them."""
+
+    __slots__ = ("_begins", "_lengths", "_rows", "_times", "bits", "count", "place")
+
+    def __init__(self, part: OpenPart, begins: Places) -> None:
+        self.place = part.place
+        self.count = part.count
+        self.bits = part.bits
+        self._begins = begins
+        self._lengths = np.diff(begins, append=part.count)
+        self._rows = part.rows[begins].astype(np.int64)
+        self._times = part.times[begins]
+
+    def first_rows(self, count: int) -> NDArray[np.int64]:
+        return (self._rows - self._begins).repeat(self._lengths)[:count] + np.arange(count)
+
+    def first_times(self, count: int) -> Times:
+        return self._times.repeat(self._lengths)[:count]
+
+    def find(self, row: int, count: int) -> tuple[Places, Times]:
+        """Return where the readings of a row stand, and their times."""
+        assert count == self.count, "a reader gets this form only when the part is complete"
+        offsets = row - self._rows
+        runs = ((offsets >= 0) & (offsets < self._lengths)).nonzero()[0]
+        return self._begins[runs] + offsets[runs], self._times[runs]
+
+
+Part = OpenPart | RunPart
+
+
+def with_rows(part: Part, rows: NDArray[np.int64]) -> OpenPart:
+    """Return a copy of a part with another row for each reading."""
+    copy = OpenPart(part.place)
+    copy.count = part.count
+    copy.rows[: part.count] = rows
+    copy.times[: part.count] = part.first_times(part.count)
+    copy.bits[: part.count] = part.bits[: part.count]
+    return copy

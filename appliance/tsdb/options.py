@@ -1,0 +1,46 @@
+"""The options of the engine: its bounds, and the sizes at which readings move on in the store."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from appliance import limits
+from appliance.limits import KIB
+
+
+@dataclass(frozen=True, slots=True)
+class SegmentSizes:
+    """When readings go from memory into segments, and on into heads and blocks. It may differ between members."""
+
+    memory_readings_max: int = 1 << 19
+    """The number of readings in memory at which a checkpoint is due. With eight times as many, leaders were lost."""
+
+    own_head_readings_min: int = 2_048
+    """The number of readings in a checkpoint or merge from which a series gets its own head and blocks.
+
+    About a block's worth. Fewer would wait in a head, which each checkpoint writes again.
+    """
+
+    merged_count: int = 16
+    """Segments of one level that are merged into one of the next."""
+
+    strip_readings_max: int = 1 << 17
+    """The readings in one transaction of a merge."""
+
+    slice_bytes: int = 512 * KIB
+    """The size of one transaction of a checkpoint before the last, which makes them visible."""
+
+    names_per_slice: int = 2_000
+
+
+@dataclass(frozen=True, slots=True)
+class TsdbOptions:
+    """Bounds and sizes of the engine."""
+
+    series_max: int = limits.SERIES_MAX
+    """It decides which writes are refused, so it is the same on every member."""
+
+    page_bytes: int = limits.PAGE_BYTES
+    """Blocks are cut to fill the store's pages. This size is used for a store without a page size."""
+
+    segments: SegmentSizes = field(default_factory=SegmentSizes)

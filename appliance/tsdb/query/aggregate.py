@@ -1,0 +1,322 @@
+"""Aggregates over windows of time, from sorted readings that come in pieces.
+
+Invariant: the result does not depend on how the readings are cut into pieces, except for the last bits of
+floating-point sums.
+
+Memory: one figure of each kind for the open window. Only PERCENTILE keeps the window's values. Only the figures that
+the aggregations need are computed.
+
+NaN is skipped: a window that has only NaN is absent from every result. MIN, MAX, FIRST and LAST keep the value kind
+of the series, COUNT is an integer, the others are floats. A SUM of integers is exact up to 64 bits. It comes as
+int64, and `exact_floats` converts it to floats where no precision is lost.
+
+RATE counts from the last reading before the window. Where there is none, a window with one reading has no result.
+INCREASE is not computed here: it is the SUM of a meter's increments (meter.py). Vectorized: no Python loop per reading.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.errors import Overloaded
+from appliance.tsdb.encoding.columns import Columns, Times, Values
+from appliance.tsdb.query.spec import Aggregation
+from appliance.tsdb.query.windows import Places, WindowGrid
+
+PERCENTILE_READINGS_MAX: Final = 4_000_000
+"""The most readings of one window whose values PERCENTILE holds: 32 MB."""
+
+NANO: Final = 1e9
+INTEGER_RESULTS: Final = frozenset({Aggregation.COUNT})
+KEPT_KINDS: Final = frozenset({Aggregation.MIN, Aggregation.MAX, Aggregation.FIRST, Aggregation.LAST})
+
+FLOAT_WHOLE_MAX: Final = 1 << 53
+"""The number up to which floats hold every whole number exactly."""
+
+_INTEGER_SUM_MAX: Final = float(1 << 63) * (1 - 1e-9)
+
+Result = dict[Aggregation, Columns]
+Figures = dict[str, Values]
+"""Columns of figures by name, with one row for each of some consecutive windows."""
+
+_NEEDED: Final[dict[Aggregation, frozenset[str]]] = {
+    Aggregation.MIN: frozenset({"least"}),
+    Aggregation.MAX: frozenset({"greatest"}),
+    Aggregation.MEAN: frozenset({"count", "total"}),
+    Aggregation.SUM: frozenset({"total"}),
+    Aggregation.COUNT: frozenset({"count"}),
+    Aggregation.FIRST: frozenset({"first"}),
+    Aggregation.LAST: frozenset({"last"}),
+    Aggregation.STDDEV: frozenset({"count", "squares"}),
+    Aggregation.PERCENTILE: frozenset(),
+    Aggregation.RATE: frozenset({"last", "change"}),
+}
+
+
+def has_integer_results(aggregation: Aggregation, *, integer: bool) -> bool:
+    """Return whether an aggregation gives integers, for a series that holds integers or floats."""
+    return aggregation in INTEGER_RESULTS or (integer and aggregation in KEPT_KINDS)
+
+
+def exact_floats(values: Values) -> Values:
+    """Return values as floats if no precision is lost, else as they are."""
+    if values.dtype == np.float64 or not len(values):
+        return values.astype(np.float64)
+    is_exact = int(values.min()) >= -FLOAT_WHOLE_MAX and int(values.max()) <= FLOAT_WHOLE_MAX
+    return values.astype(np.float64) if is_exact else values
+
+
+def without_nan(piece: Columns) -> Columns:
+    """Return the readings whose value is not NaN."""
+    if piece.values.dtype != np.float64:
+        return piece
+    is_nan = np.isnan(piece.values)
+    return Columns(piece.times[~is_nan], piece.values[~is_nan]) if is_nan.any() else piece
+
+
+class Aggregator:
+    """Computes aggregates from pieces of readings in order of time.
+
+    A grid without steps has one window. Its label is `label`, or the time of its first reading. previous: the last
+    reading before the first piece, for RATE, or None if there is none.
+    """
+
+    def __init__(
+        self,
+        aggregations: tuple[Aggregation, ...],
+        grid: WindowGrid,
+        *,
+        quantile: float = 0.5,
+        label: int | None = None,
+        previous: Columns | None = None,
+    ) -> None:
+        self._aggregations = aggregations
+        self._needed = frozenset[str]().union(*(_NEEDED[one] for one in aggregations))
+        self._grid = grid
+        self._has_steps = bool(grid.step_ns or grid.calendar)
+        self._quantile = quantile
+        self._label = label
+        self._previous = previous
+        self._open: Figures | None = None
+        self._open_values: list[Values] = []
+
+    def run(self, pieces: Iterator[Columns]) -> Iterator[Result]:
+        """Yield the results of complete windows in order of time, several windows at once."""
+        # The caller may go on in another thread, so numpy's setting for this one must end before each yield.
+        for piece in pieces:
+            with np.errstate(all="ignore"):
+                piece = without_nan(piece)
+                results = list(self._feed(piece)) if len(piece.times) else []
+            yield from results
+        if self._open is not None:
+            with np.errstate(all="ignore"):
+                last = self._results(
+                    self._open, self._percentiles(self._open_values, [len(self._open_values)])
+                )
+            yield last
+
+    def _feed(self, piece: Columns) -> Iterator[Result]:
+        windows, begins = self._reduce(piece)
+        count = len(begins)
+        values = np.split(piece.values, begins[1:]) if self._needs_values else []
+        if self._open is None:
+            groups = [[value] for value in values]
+        elif self._open["begin"][0] == windows["begin"][0]:
+            _absorb(windows, self._open)
+            groups = [
+                [*self._open_values, value] if not place else [value] for place, value in enumerate(values)
+            ]
+        else:
+            groups = [self._open_values, *([value] for value in values)]
+            windows = {name: np.concatenate((self._open[name], windows[name])) for name in windows}
+            count += 1
+        self._open = _rows(windows, count - 1, count)
+        self._open_values = groups[-1] if groups else []
+        if sum(map(len, self._open_values)) > PERCENTILE_READINGS_MAX:
+            raise Overloaded(
+                f"a window has more than {PERCENTILE_READINGS_MAX} readings, too many for a percentile; "
+                "ask for shorter windows (step) or a shorter range"
+            )
+        if count > 1:
+            complete = groups[:-1]
+            flat = [value for group in complete for value in group]
+            yield self._results(
+                _rows(windows, 0, count - 1), self._percentiles(flat, [len(group) for group in complete])
+            )
+
+    @property
+    def _needs_values(self) -> bool:
+        return Aggregation.PERCENTILE in self._aggregations
+
+    def _reduce(self, piece: Columns) -> tuple[Figures, Places]:
+        """Return the figures of each window in the piece, and the place where each window begins."""
+        times = piece.times
+        values = piece.values
+        labels, begins = self._grid.split(times)
+        ends = np.append(begins[1:], len(times)) - 1
+        needed = self._needed
+        figures: Figures = {"begin": labels, "first_time": times[begins]}
+        if "count" in needed:
+            figures["count"] = ends - begins + 1
+        if "total" in needed:
+            figures["total"] = np.add.reduceat(values, begins)
+            if values.dtype != np.float64:
+                figures["total_size"] = np.add.reduceat(values.astype(np.float64), begins)
+        if "squares" in needed:
+            figures |= _deviations(values, begins, figures["count"])
+        if "least" in needed:
+            figures["least"] = np.minimum.reduceat(values, begins)
+        if "greatest" in needed:
+            figures["greatest"] = np.maximum.reduceat(values, begins)
+        if "first" in needed:
+            figures["first"] = values[begins]
+        if "last" in needed:
+            figures["last"] = values[ends]
+        if "change" in needed:
+            figures["last_time"] = times[ends]
+            figures |= self._changes(piece, begins)
+        return figures, begins
+
+    def _changes(self, piece: Columns, begins: Places) -> Figures:
+        """Return the reading from which each window counts."""
+        times = piece.times
+        values = piece.values
+        earlier = self._previous or Columns(times[:1], values[:1])
+        self._previous = Columns(times[-1:], values[-1:])
+        return {
+            "from_time": np.concatenate((earlier.times, times[begins[1:] - 1])),
+            "from": np.concatenate((earlier.values, values[begins[1:] - 1])),
+        }
+
+    def _percentiles(self, values: list[Values], groups: list[int]) -> NDArray[np.float64]:
+        """Return each window's percentile, by linear interpolation. groups: how many arrays belong to each window."""
+        if not self._needs_values:
+            return np.empty(0)
+        sizes = np.array([len(value) for value in values])
+        ends = np.cumsum(groups)
+        counts = np.add.reduceat(sizes, np.concatenate(([0], ends[:-1])))
+        column = np.concatenate(values).astype(np.float64)
+        owner = np.repeat(np.arange(len(counts)), counts)
+        column = column[np.lexsort((column, owner))]
+        begins = np.cumsum(counts) - counts
+        place = self._quantile * (counts - 1)
+        below = np.floor(place).astype(np.int64)
+        above = np.minimum(below + 1, counts - 1)
+        low = column[begins + below]
+        high = column[begins + above]
+        share = place - below
+        # The difference of two infinities is not a number.
+        return np.where((share == 0) | (low == high), low, low + (high - low) * share)
+
+    def _results(self, windows: Figures, percentiles: NDArray[np.float64]) -> Result:
+        labels = self._labels(windows)
+        results: Result = {}
+        for aggregation in self._aggregations:
+            if aggregation is Aggregation.RATE:
+                several = windows["last_time"] > windows["from_time"]
+                results[aggregation] = Columns(labels[several], _rates(windows)[several])
+            elif aggregation is Aggregation.PERCENTILE:
+                results[aggregation] = Columns(labels, percentiles)
+            else:
+                results[aggregation] = Columns(labels, _figure(windows, aggregation))
+        return results
+
+    def _labels(self, windows: Figures) -> Times:
+        if self._has_steps:
+            return windows["begin"]
+        return windows["first_time"] if self._label is None else np.array([self._label], np.int64)
+
+
+def _rows(figures: Figures, begin: int, end: int) -> Figures:
+    return {name: column[begin:end] for name, column in figures.items()}
+
+
+def _absorb(later: Figures, earlier: Figures) -> None:
+    """Merge the figures of a window that spans two pieces: the only row of `earlier` into the first of `later`."""
+    if "squares" in later:
+        # Chan et al., parallel variance.
+        counts = earlier["count"][0] + later["count"][0]
+        delta = (_differences(later["base"][:1], earlier["base"]) + later["mean"][0] - earlier["mean"])[0]
+        later["squares"][0] += (
+            earlier["squares"][0] + delta * delta * earlier["count"][0] * later["count"][0] / counts
+        )
+        later["base"][0] = earlier["base"][0]
+        later["mean"][0] = earlier["mean"][0] + delta * later["count"][0] / counts
+    for name in ("count", "total", "total_size"):
+        if name in later:
+            later[name][:1] += earlier[name]
+    for name in ("first_time", "first", "from_time", "from"):
+        if name in later:
+            later[name][0] = earlier[name][0]
+    if "least" in later:
+        later["least"][0] = min(later["least"][0], earlier["least"][0])
+    if "greatest" in later:
+        later["greatest"][0] = max(later["greatest"][0], earlier["greatest"][0])
+
+
+def _deviations(values: Values, begins: Places, counts: Values) -> Figures:
+    """Return each window's mean and sum of squared deviations, both of value - base.
+
+    The base of integers is the window's first value, because 2^60 and 2^60 + 10 are the same float. The base of
+    floats is 0.
+    """
+    is_float = values.dtype == np.float64
+    bases = np.zeros(len(begins)) if is_float else values[begins]
+    shifted = values if is_float else _differences(values, np.repeat(bases, counts))
+    means = np.add.reduceat(shifted, begins) / counts
+    deviations = shifted - np.repeat(means, counts)
+    return {"base": bases, "mean": means, "squares": np.add.reduceat(deviations * deviations, begins)}
+
+
+def _figure(windows: Figures, aggregation: Aggregation) -> Values:
+    match aggregation:
+        case Aggregation.MIN:
+            return windows["least"]
+        case Aggregation.MAX:
+            return windows["greatest"]
+        case Aggregation.MEAN:
+            means: Values = _sums(windows["total"], windows.get("total_size")) / windows["count"]
+            return means
+        case Aggregation.SUM:
+            return _sums(windows["total"], windows.get("total_size"))
+        case Aggregation.COUNT:
+            return windows["count"]
+        case Aggregation.FIRST:
+            return windows["first"]
+        case Aggregation.LAST:
+            return windows["last"]
+        case Aggregation.STDDEV:
+            deviations: Values = np.sqrt(windows["squares"] / windows["count"])
+            return deviations
+    raise AssertionError(f"{aggregation.name} has no formula")
+
+
+def _sums(exact: Values, sizes: Values | None) -> Values:
+    """Return exact sums, or floats if one of them is beyond 64 bits.
+
+    sizes: the same sums as floats, or None if the exact sums are floats already.
+    """
+    if sizes is None:
+        return exact
+    return sizes if np.any(np.abs(sizes) >= _INTEGER_SUM_MAX) else exact.astype(np.int64, copy=False)
+
+
+def _rates(windows: Figures) -> NDArray[np.float64]:
+    # The difference of two int64 fits uint64 even where it overflows int64.
+    elapsed = (windows["last_time"] - windows["from_time"]).view(np.uint64).astype(np.float64)
+    rates: NDArray[np.float64] = _differences(windows["last"], windows["from"]) / elapsed * NANO
+    return rates
+
+
+def _differences(values: Values, bases: Values) -> NDArray[np.float64]:
+    """Return values - bases as floats. Integers are subtracted exactly before the conversion."""
+    if values.dtype == np.float64:
+        floats: NDArray[np.float64] = values - bases
+        return floats
+    above = (values - bases).view(np.uint64).astype(np.float64)
+    below = (bases - values).view(np.uint64).astype(np.float64)
+    return np.where(values >= bases, above, -below)

@@ -1,0 +1,179 @@
+"""Readings of one series in order of time, merged from the store and from memory.
+
+Invariant: each time appears once, with the value that was written last. Only blocks and heads that overlap are
+decoded together, so memory use does not grow with the length of the series. All data here is immutable or owned by
+the iterator, so a pool thread can run it while entries are applied.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain, islice, pairwise
+from typing import Final, TypeVar
+
+import numpy as np
+
+from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, clip, load_chunks, without
+from appliance.tsdb.encoding.columns import Columns, concatenate, sort_keep_last
+from appliance.tsdb.query.reader import Order, Run, StoredReadings, begin_of, memory_order
+from appliance.tsdb.series.view import SeriesView
+
+AHEAD_READINGS_MIN: Final = 50_000
+"""The fewest readings that are worth two changes of threads."""
+
+Decoding = Callable[[], Columns]
+Helper = Callable[[Decoding], Decoding]
+"""Begins a decoding in another thread, and returns a function that waits for its result."""
+
+Item = TypeVar("Item")
+
+
+def read_ascending(
+    view: SeriesView,
+    store: StoredReadings,
+    *,
+    first: int,
+    last: int,
+    check: Callable[[], None] = lambda: None,
+    at_once: int = 0,
+    helper: Helper | None = None,
+) -> Iterator[Columns]:
+    """Return the readings with first <= time <= last, in pieces of any length above 0.
+
+    check: called before each run is decoded or skipped, some milliseconds apart. An exception from it ends the read.
+    at_once: up to this many readings are decoded together. That is faster for a caller that reads them all.
+    helper: decodes the next readings while the caller works. It gets the first ones during this call.
+    """
+    where = f"series {view.sensor}/{view.metric}"
+
+    def begin(batch: list[Run]) -> tuple[Run, Decoding]:
+        chunks = [run.chunk for run in batch]
+        decode = partial(load_chunks, chunks, integer=bool(view.integer), where=where)
+        if helper is None or sum([chunk.count for chunk in chunks]) < AHEAD_READINGS_MIN:
+            return batch[0], decode
+        return batch[0], helper(decode)
+
+    runs = heapq.merge(store.runs(view, first, last), _memory_runs(view), key=begin_of)
+    batches = map(begin, _batches(_within(runs, first, last, check), at_once))
+    return _merged(batches if helper is None else one_ahead(batches), first, last, check)
+
+
+def one_ahead(items: Iterator[Item]) -> Iterator[Item]:
+    """Return the same items. The first is made now, and each other before the caller gets the one before it."""
+    waiting = list(islice(items, 1))
+
+    def delayed() -> Iterator[Item]:
+        while waiting:
+            waiting.extend(islice(items, 1))
+            yield waiting.pop(0)
+
+    return delayed()
+
+
+def _merged(
+    batches: Iterator[tuple[Run, Decoding]], first: int, last: int, check: Callable[[], None]
+) -> Iterator[Columns]:
+    """Yield the readings of the batches in order of time. Each batch comes with its first run."""
+    opened: Opened = []
+    for run, decode in batches:
+        check()
+        # No later run starts before this one, so all earlier readings are complete.
+        if opened and run.chunk.min_time > first:
+            complete, opened = _split(opened, run.chunk.min_time - 1)
+            if complete:
+                yield _merge(complete)
+        opened.append((run.order, without(clip(decode(), first, last), run.dropped)))
+    complete, _ = _split(opened, TIME_MAX)
+    if complete:
+        yield _merge(complete)
+
+
+def _within(runs: Iterator[Run], first: int, last: int, check: Callable[[], None]) -> Iterator[Run]:
+    for run in runs:
+        if run.chunk.max_time >= first and run.chunk.min_time <= last:
+            yield run
+        else:
+            check()
+
+
+def _batches(runs: Iterator[Run], readings_max: int) -> Iterator[list[Run]]:
+    """Yield runs that can be decoded as one. A run that overlaps another comes alone, because its order counts."""
+    batch: list[Run] = []
+    room = 0
+    reached = TIME_MIN - 1
+    for run, following in pairwise(chain(runs, [None])):
+        assert run is not None
+        chunk = run.chunk
+        is_apart = reached < chunk.min_time and (
+            following is None or chunk.max_time < following.chunk.min_time
+        )
+        reached = max(reached, chunk.max_time)
+        if not (batch and is_apart and chunk.count <= room and run.dropped == batch[0].dropped):
+            if batch:
+                yield batch
+            batch = []
+            room = readings_max if is_apart else 0
+        batch.append(run)
+        room -= chunk.count
+    if batch:
+        yield batch
+
+
+def rechunk(pieces: Iterator[Columns], size: int) -> Iterator[Columns]:
+    """Yield the same readings in pieces of exactly `size`, except the last.
+
+    Sums of floats are then the same on every node, however its blocks are cut.
+    """
+    waiting: list[Columns] = []
+    missing = size
+    for piece in pieces:
+        begin = 0
+        count = len(piece.times)
+        while count - begin >= missing:
+            end = begin + missing
+            waiting.append(Columns(piece.times[begin:end], piece.values[begin:end]))
+            yield concatenate(waiting)
+            waiting = []
+            missing = size
+            begin = end
+        if begin < count:
+            waiting.append(Columns(piece.times[begin:], piece.values[begin:]))
+            missing -= count - begin
+    if waiting:
+        yield concatenate(waiting)
+
+
+def _memory_runs(view: SeriesView) -> list[Run]:
+    """Return the runs from memory. They are newer than the store's readings, or equal to them."""
+    chunks = view.head.chunks(view.row, view.cuts, integer=bool(view.integer))
+    return sorted((Run(memory_order(place), chunk) for place, chunk in enumerate(chunks)), key=begin_of)
+
+
+Opened = list[tuple[Order, Columns]]
+
+
+def _split(opened: Opened, horizon: int) -> tuple[Opened, Opened]:
+    """Return the parts up to the horizon and those after it, without empty parts."""
+    below: Opened = []
+    above: Opened = []
+    for order, columns in opened:
+        if not len(columns.times):
+            continue
+        if columns.times[-1] <= horizon:
+            below.append((order, columns))
+            continue
+        cut = int(np.searchsorted(columns.times, horizon, side="right"))
+        if cut:
+            below.append((order, Columns(columns.times[:cut], columns.values[:cut])))
+        above.append((order, Columns(columns.times[cut:], columns.values[cut:])))
+    return below, above
+
+
+def _merge(parts: Opened) -> Columns:
+    """Return the readings of parts that overlap, in order of time. Each part has each time once."""
+    if len(parts) == 1:
+        return parts[0][1]
+    parts.sort(key=lambda part: part[0])
+    return sort_keep_last(concatenate([columns for _, columns in parts]))

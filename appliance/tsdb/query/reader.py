@@ -1,0 +1,254 @@
+"""The readings of a series in the store: blocks, its head, and segments that it shares with others.
+
+Invariant: all of it is from the reader's moment, including the figures, because those in memory may be older than the
+last checkpoint or merge. Sheets are decoded once for many series (`gathered`). Any thread, one at a time.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple, TypeVar
+
+import numpy as np
+from msgspec import Struct
+
+from appliance.storage.store import StoreReader, prefix_stop
+from appliance.tsdb.encoding.chunks import TIME_MIN, Span, load_chunk, raw_chunk
+from appliance.tsdb.encoding.columns import Chunk, Times
+from appliance.tsdb.format.blocks import block_key, decode_block, key_behind
+from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.format.row_groups import (
+    Readings,
+    check_sheet,
+    decode_series_of,
+    decode_sheet,
+    join_readings,
+    sheet_key,
+)
+from appliance.tsdb.format.segments import Segment, read_segments, segments_of
+from appliance.tsdb.format.stats import GROUP_BITS, StoredFacts, read_facts
+from appliance.tsdb.format.tails import decode_head
+from appliance.tsdb.head import Bits
+from appliance.tsdb.series.row import SPAN_LIMIT
+from appliance.tsdb.series.stats import FOLDED_INDEX, NEXT_SEQUENCE, SEGMENT_COUNT, SPAN_MAX, WAITING_COUNT
+from appliance.tsdb.series.view import SeriesView
+
+Order = tuple[int, int, int]
+"""The order of writes. The value with the greater order was written later."""
+
+_BLOCK: Final = 0
+_HEAD: Final = 1
+_SEGMENT: Final = 2
+_MEMORY: Final = 3
+
+GATHERED_SERIES_MAX: Final = 4_096
+GATHERED_READINGS_MAX: Final = 1 << 18
+"""The most readings that are decoded at once for many series: 6 MB."""
+
+Item = TypeVar("Item")
+
+
+class Run(Struct, frozen=True, eq=False, gc=False):
+    """Readings that were written together. Those within the spans of `dropped` are not valid."""
+
+    order: Order
+    chunk: Chunk
+    dropped: tuple[Span, ...] = ()
+
+
+class _Placement(NamedTuple):
+    """The places of a series' readings in the store: see tsdb/series/stats.py."""
+
+    next_sequence: int
+    span_max: int
+    has_head: bool
+    segment_count: int
+    folded_index: int
+
+
+class StoredReadings:
+    """Reads from one reader, which the caller closes."""
+
+    def __init__(self, reader: StoreReader) -> None:
+        self._reader = reader
+        self._segments: list[Segment] | None = None
+        self._facts: tuple[int, StoredFacts | None] = -1, None
+        self._sheets: dict[bytes, tuple[bytes, Readings]] = {}
+        """The last sheet that was decoded of each segment: neighbours are read one after the other."""
+
+        self._gathered: dict[int, list[Chunk]] = {}
+        self._gathered_span = 0, -1
+        self._was_asked = False
+
+    def runs(self, view: SeriesView, first: int, last: int) -> Iterator[Run]:
+        """Yield the runs that may hold readings with first <= time <= last, in order of their first time."""
+        number = view.series_id
+        dropped = view.dropped
+        placement = self._placement(number)
+        if placement is None:
+            return
+        runs: list[Iterable[Run]] = []
+        if placement.has_head:
+            runs.append(self._head_runs(number, dropped))
+        if placement.next_sequence:
+            stop = key_behind(number, last)
+            starts = (("blocks", max(first - placement.span_max, TIME_MIN)), ("late", TIME_MIN))
+            scans = (self._reader.scan(table, block_key(number, start, 0), stop) for table, start in starts)
+            runs += [_block_runs(scan, dropped) for scan in scans]
+        if placement.segment_count:
+            found = self._gathered.get(number)
+            if found is None or first < self._gathered_span[0] or last > self._gathered_span[1]:
+                found = self._segment_chunks(number, placement.folded_index, first, last)
+            runs.append([Run((_SEGMENT, 0, 0), chunk, dropped) for chunk in found])
+        yield from heapq.merge(*runs, key=begin_of)
+
+    def gathered(
+        self, items: Iterable[Item], view_of: Callable[[Item], SeriesView], *, first: int, last: int
+    ) -> Iterator[Item]:
+        """Yield the items. Decode their readings from segments ahead, for as many items at once as memory allows."""
+        waiting: list[Item] = []
+        count = 0
+        for item in items:
+            waiting.append(item)
+            count += view_of(item).segment_count
+            if count >= GATHERED_READINGS_MAX or len(waiting) >= GATHERED_SERIES_MAX:
+                self._gather(map(view_of, waiting), first, last)
+                yield from waiting
+                waiting = []
+                count = 0
+        if len(waiting) > 1:
+            self._gather(map(view_of, waiting), first, last)
+        yield from waiting
+        self._gathered = {}
+
+    def readings_of(self, number: int, folded_index: int, upto_index: int) -> Readings:
+        """Return the readings of a series in the segments up to a checkpoint, in the order of writing."""
+        segments = segments_of(self._all_segments(), number, folded_index)
+        return join_readings(
+            [self.between(one, number, number) for one in segments if one.newest <= upto_index]
+        )
+
+    def between(self, segment: Segment, first: int, last: int) -> Readings:
+        """Return a segment's readings of the series from first to last."""
+        found: list[Readings] = []
+        for sheet in self._sheets_from(segment, first):
+            begin, end = sheet.numbers.searchsorted((first, last + 1)).tolist()
+            found.append(sheet.part(begin, end))
+            if end < len(sheet.numbers):
+                break
+        return join_readings(found)
+
+    def _gather(self, views: Iterable[SeriesView], first: int, last: int) -> None:
+        self._gathered = {}
+        self._gathered_span = (first, last)
+        for number in sorted(view.series_id for view in views if view.segment_count):
+            placement = self._placement(number)
+            if placement is not None and placement.segment_count:
+                self._gathered[number] = self._segment_chunks(number, placement.folded_index, first, last)
+
+    def _placement(self, number: int) -> _Placement | None:
+        """Return the placement of a series, or None if the store has nothing of it."""
+        group = number >> GROUP_BITS
+        if group != self._facts[0]:
+            self._facts = group, read_facts(self._reader, group)
+        facts = self._facts[1]
+        if facts is None:
+            return self._former_placement(number)
+        place = facts.place_of(number)
+        if place is None:
+            return None
+        sequence, span, waiting, segments, folded = (
+            int(facts.column(column)[place])
+            for column in (NEXT_SEQUENCE, SPAN_MAX, WAITING_COUNT, SEGMENT_COUNT, FOLDED_INDEX)
+        )
+        return _Placement(sequence, span & SPAN_LIMIT, bool(waiting), segments, folded)
+
+    def _former_placement(self, number: int) -> _Placement | None:
+        """Return the placement from a store below feature level 6."""
+        key = encode_id(number)
+        record = self._reader.get("heads", key)
+        if record is None:
+            return None
+        figures = decode_head(key, record).figures
+        return _Placement(figures.next_sequence, figures.span_max, True, 0, 0)
+
+    def _head_runs(self, number: int, dropped: tuple[Span, ...]) -> list[Run]:
+        key = encode_id(number)
+        record = self._reader.get("heads", key)
+        chunks = () if record is None else decode_head(key, record).chunks
+        return sorted(
+            (Run((_HEAD, place, 0), chunk, dropped) for place, chunk in enumerate(chunks)), key=begin_of
+        )
+
+    def _segment_chunks(self, number: int, folded_index: int, first: int, last: int) -> list[Chunk]:
+        """Return the series' readings in the segments that meet a span of time, as one chunk or none."""
+        segments = segments_of(self._all_segments(), number, folded_index)
+        met = [one for one in segments if one.first_time <= last and one.last_time >= first]
+        if not self._was_asked:
+            # Most readers want one series only. Whole sheets pay from the second on.
+            self._was_asked = True
+            parts = [part for one in met for part in self._series_in(one, number)]
+            return raw_chunk(*map(np.concatenate, zip(*parts, strict=True))) if parts else []
+        readings = join_readings([self.between(one, number, number) for one in met])
+        return raw_chunk(readings.times, readings.bits)
+
+    def _series_in(self, segment: Segment, number: int) -> Iterator[tuple[Times, Bits]]:
+        """Yield the readings of a series from each of the segment's sheets that may hold it."""
+        start = sheet_key(segment.level, segment.newest, number, 0)
+        beyond = sheet_key(segment.level, segment.newest, number + 1, 0)
+        for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
+            yield decode_series_of(key, record, number)
+            if key >= beyond:
+                return
+
+    def _all_segments(self) -> list[Segment]:
+        if self._segments is None:
+            self._segments = read_segments(self._reader)
+        return self._segments
+
+    def _sheets_from(self, segment: Segment, number: int) -> Iterator[Readings]:
+        """Yield the segment's sheets, starting with the first that may hold the series."""
+        last_key, last_sheet = self._sheets.get(segment.key, (b"", None))
+        if last_sheet is not None and last_sheet.numbers[0] < number <= last_sheet.numbers[-1]:
+            yield last_sheet
+            start = last_key + b"\0"
+        else:
+            start = sheet_key(segment.level, segment.newest, number, 0)
+        for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
+            sheet = decode_sheet(key, record)
+            self._sheets[segment.key] = key, sheet
+            yield sheet
+
+
+def begin_of(run: Run) -> int:
+    return run.chunk.min_time
+
+
+def memory_order(place: int) -> Order:
+    """Return the write order of the readings in memory."""
+    return _MEMORY, place, 0
+
+
+def check_record(table: str, key: bytes, record: bytes) -> None:
+    """Raise CorruptData unless every column of a record with readings holds what its header says."""
+    if table == "sheets":
+        check_sheet(key, record)
+    elif table in ("blocks", "late"):
+        block = decode_block(key, record)
+        for chunk in block.chunks:
+            load_chunk(chunk, integer=block.integer, where=f"store blocks {key.hex()}")
+
+
+def _block_runs(records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...]) -> Iterator[Run]:
+    """Yield the chunks of blocks, by min_time: those of one block may lie after the beginning of the next."""
+    waiting: list[tuple[int, Order, Run]] = []
+    for key, record in records:
+        block = decode_block(key, record)
+        while waiting and waiting[0][0] <= block.min_time:
+            yield heapq.heappop(waiting)[2]
+        for place, chunk in enumerate(block.chunks):
+            order = _BLOCK, block.sequence, place
+            heapq.heappush(waiting, (chunk.min_time, order, Run(order, chunk, dropped)))
+    while waiting:
+        yield heapq.heappop(waiting)[2]

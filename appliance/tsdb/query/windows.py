@@ -1,0 +1,153 @@
+"""Windows of a query, found among sorted times. Vectorized: no Python loop per reading.
+
+Invariant: a window is identified by its start. A start below the range of 64 bits is replaced by the earliest
+possible time.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from dataclasses import dataclass, field
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.times.calendar_windows import TIME_MAX, TIME_MIN, CalendarWindows, Run
+from appliance.tsdb.encoding.columns import Times
+
+Places = NDArray[np.intp]
+
+WINDOW_READINGS_MIN: Final = 4
+"""The readings per window from which searching for the windows' starts is faster than dividing each time."""
+
+BEGINS_MAX: Final = 1 << 16
+"""The most begins of a calendar's windows that a grid keeps: 512 KiB."""
+
+
+@dataclass(slots=True, eq=False)
+class WindowGrid:
+    """Windows of step_ns counted from the epoch, or those of a calendar. Neither: one window holds all times."""
+
+    step_ns: int = 0
+    calendar: CalendarWindows | None = None
+    _runs: list[Run] = field(default_factory=list)
+    """The calendar's runs between the first and the last time asked for. To find them takes tens of microseconds."""
+
+    _begins: Times = field(default_factory=lambda: np.empty(0, np.int64))
+    """The starts of all windows in these runs, found once for all series. Empty if there are too many."""
+
+    _first: int = 0
+    _last: int = -1
+
+    def split(self, times: Times) -> tuple[Times, Places]:
+        """Return (begins of the windows that hold some of the times, place of the first time in each)."""
+        if not self.step_ns and self.calendar is None:
+            return np.zeros(1, np.int64), np.zeros(1, np.intp)
+        first = int(times[0])
+        last = int(times[-1])
+        runs = self._runs_between(first, last)
+        if len(self._begins):
+            low, high = np.searchsorted(self._begins, (first, last), side="right").tolist()
+            if high - low < len(times) // WINDOW_READINGS_MIN:
+                return _held(times, self._begins[low - 1 : high])
+        if len(runs) == 1:
+            return _split_run(times, runs[0])
+        cuts = np.searchsorted(times, np.array([run.begin for run in runs[1:]], np.int64))
+        edges = [0, *cuts.tolist(), len(times)]
+        parts = [
+            (begin, *_split_run(times[begin:end], run))
+            for run, begin, end in zip(runs, edges, edges[1:], strict=False)
+            if begin < end
+        ]
+        return np.concatenate([part[1] for part in parts]), np.concatenate(
+            [part[2] + part[0] for part in parts]
+        )
+
+    def begin_of(self, time: int) -> int:
+        """Return the start of the window that holds a time."""
+        run = self._runs_between(time, time)[0]
+        return run.begin + (time - run.begin) // run.width_ns * run.width_ns
+
+    def width_at(self, time: int) -> int:
+        """Return the width of the window that holds a time."""
+        return self._runs_between(time, time)[0].width_ns
+
+    def _runs_between(self, first: int, last: int) -> list[Run]:
+        if self.calendar is None:
+            return [Run(first // self.step_ns * self.step_ns, self.step_ns)]
+        if not self._first <= first <= last <= self._last:
+            if self._runs:
+                first_known = min(first, self._first)
+                last_known = max(last, self._last)
+                # Times ascend, so doubling the range makes this step rare.
+                ahead = last_known - first_known if last > self._last else 0
+                self._first = first_known
+                self._last = min(last_known + ahead, TIME_MAX)
+            else:
+                self._first = first
+                self._last = last
+            self._runs = self.calendar.runs(self._first, self._last)
+            self._begins = _begins_of(self._runs, self._first, self._last)
+        begin = bisect_right(self._runs, first, key=_begin) - 1
+        return self._runs[begin : bisect_right(self._runs, last, key=_begin)]
+
+
+def _begin(run: Run) -> int:
+    return run.begin
+
+
+def _split_run(times: Times, run: Run) -> tuple[Times, Places]:
+    """Return what split does, where all the times lie in windows of one length."""
+    width = run.width_ns
+    first = int(times[0])
+    last = int(times[-1])
+    begin = first - (first - run.begin) % width
+    count = (last - begin) // width + 1
+    if count == 1:
+        return np.array([max(begin, TIME_MIN)], np.int64), np.zeros(1, np.intp)
+    if begin < TIME_MIN:
+        cut = int(np.searchsorted(times, begin + width))
+        labels, places = _split_run(times[cut:], Run(begin + width, width))
+        return np.insert(labels, 0, TIME_MIN), np.insert(places + cut, 0, 0)
+    if count <= len(times) // WINDOW_READINGS_MIN:
+        return _held(times, _add(begin, np.arange(count, dtype=np.uint64) * np.uint64(width)))
+    # The difference of two times fits 64 bits without a sign.
+    numbers = (times - np.int64(begin)).view(np.uint64) // np.uint64(width)
+    places = np.concatenate(([0], np.flatnonzero(numbers[1:] != numbers[:-1]) + 1))
+    return _add(begin, numbers[places] * np.uint64(width)), places
+
+
+def _held(times: Times, labels: Times) -> tuple[Times, Places]:
+    """Return the windows that hold some of the times, and the place of the first time in each.
+
+    labels: the starts of all windows from that of the first time to that of the last.
+    """
+    places = np.searchsorted(times, labels)
+    is_empty = places[1:] == places[:-1]
+    if not np.count_nonzero(is_empty):
+        return labels, places
+    is_held = np.append(~is_empty, True)
+    return labels[is_held], places[is_held]
+
+
+def _begins_of(runs: list[Run], first: int, last: int) -> Times:
+    """Return the starts of the windows that hold times from first to last, or nothing if they are too many."""
+    parts: list[Times] = []
+    count = 0
+    for run, end in zip(runs, [*(run.begin for run in runs[1:]), last + 1], strict=True):
+        width = run.width_ns
+        begin = run.begin + max(first - run.begin, 0) // width * width
+        part_count = (end - 1 - begin) // width + 1
+        count += part_count
+        if count > BEGINS_MAX or begin < TIME_MIN:
+            return np.empty(0, np.int64)
+        parts.append(_add(begin, np.arange(part_count, dtype=np.uint64) * np.uint64(width)))
+    begins = np.concatenate(parts)
+    begins.setflags(write=False)
+    return begins
+
+
+def _add(begin: int, offsets: NDArray[np.uint64]) -> Times:
+    times: Times = offsets.view(np.int64) + np.int64(begin)
+    return times

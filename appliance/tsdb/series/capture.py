@@ -1,0 +1,114 @@
+"""Many series at one moment. They are captured a slice per turn of the loop, while entries are applied in between.
+
+Invariant: the results show the moment at which the capture began. Loop thread, except `results`, which any thread may
+call after everything is captured.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterator
+from operator import itemgetter
+from typing import Final, Generic, TypeAlias, TypeVar
+
+from appliance.tsdb.encoding.series_keys import Names, names_of
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import DELETED, FrozenFacts
+from appliance.util.capture import drain
+
+NAMES_PER_TURN: Final = 512
+"""The number of names matched per turn against the patterns and a token's scopes. They take 0.5 ms."""
+
+Taken = TypeVar("Taken")
+
+
+class SeriesMoment(Generic[Taken]):
+    """A capture of many series. `take` makes each result when it is read, or returns None to leave a series out."""
+
+    def __init__(
+        self, facts: FrozenFacts, is_wanted: Callable[[Names], object], take: Callable[[Series], Taken | None]
+    ) -> None:
+        self._facts = facts
+        self._is_wanted = is_wanted
+        self._take = take
+        self._next_row = 0
+        self._runs: list[list[tuple[Names, int]]] = []
+        self.is_over = False
+
+    def capture_some(self, count: int = NAMES_PER_TURN) -> bool:
+        """Examine the next series. Return True when the results may be read."""
+        if self.is_over:
+            return True
+        if not self._facts.is_over:
+            self._facts.copy_some()
+            return False
+        keys = self._facts.keys
+        kinds = self._facts.kind
+        first = self._next_row
+        self._next_row = min(first + count, self._facts.count)
+        is_wanted = self._is_wanted
+        run = [
+            (names, row)
+            for row in range(first, self._next_row)
+            if kinds[row] != DELETED and is_wanted(names := names_of(keys[row]))
+        ]
+        run.sort()
+        self._runs.append(run)
+        if self._next_row == self._facts.count:
+            self.close()
+        return self.is_over
+
+    def capture_all(self) -> None:
+        while not self.capture_some(max(self._facts.count, 1)):
+            pass
+
+    def close(self) -> None:
+        """End the moment, complete or not. A second call does nothing."""
+        self.is_over = True
+        self._facts.close()
+
+    @property
+    def taken_count(self) -> int:
+        """The number of series found. Valid until `results` is called."""
+        return sum(map(len, self._runs))
+
+    def results(self) -> Iterator[Taken]:
+        """Yield the results in order of (sensor, metric). Call it once. Each name is freed as it is yielded."""
+        runs = self._runs
+        self._runs = []
+        ordered = heapq.merge(*map(drain, runs))
+        del runs
+        for row in map(_ROW, ordered):
+            taken = self._take(Series(self._facts, row))
+            if taken is not None:
+                yield taken
+
+
+class FoundSeries(Generic[Taken]):
+    """A finished capture of one series or none, with the interface of SeriesMoment."""
+
+    is_over = True
+
+    def __init__(self, taken: Taken | None) -> None:
+        self._found = [] if taken is None else [taken]
+
+    def capture_some(self) -> bool:
+        return True
+
+    def capture_all(self) -> None: ...
+
+    def close(self) -> None: ...
+
+    @property
+    def taken_count(self) -> int:
+        return len(self._found)
+
+    def results(self) -> Iterator[Taken]:
+        found = self._found
+        self._found = []
+        return iter(found)
+
+
+Found: TypeAlias = SeriesMoment[Taken] | FoundSeries[Taken]
+
+_ROW: Final = itemgetter(1)

@@ -1,0 +1,63 @@
+"""The limit on the number of series, and the allowance that roll-ups have beside it.
+
+The allowance is four times the limit: the roll-ups of all series to one width. Roll-ups beyond it count like other
+series. Invariant: the counts follow from the names of the series alone, so they are the same on every node, also after
+a restart. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from appliance import features, limits
+from appliance.errors import SeriesLimitReached
+from appliance.names.roll_ups import is_roll_up
+from appliance.tsdb.encoding.series_keys import SeriesKey, names_of
+
+
+class SeriesLimit:
+    def __init__(self, series_max: int) -> None:
+        self._series_max = series_max
+        self._allowance = 0
+        self._count = 0
+        self._roll_up_count = 0
+
+    def set_feature_level(self, level: int) -> None:
+        is_allowed = level >= features.ROLL_UP_ALLOWANCE
+        self._allowance = limits.EXEMPT_SERIES_PER_SERIES * self._series_max if is_allowed else 0
+
+    @property
+    def exempt_count(self) -> int:
+        """The number of series that do not count towards the limit."""
+        return min(self._roll_up_count, self._allowance)
+
+    @property
+    def roll_ups_left(self) -> int:
+        """The number of series that roll-ups may still create."""
+        return max(self._series_max + self._allowance - self._count, 0)
+
+    def add(self, keys: Collection[SeriesKey]) -> None:
+        self._count += len(keys)
+        self._roll_up_count += _count_roll_ups(keys)
+
+    def remove(self, keys: Collection[SeriesKey]) -> None:
+        self._count -= len(keys)
+        self._roll_up_count -= _count_roll_ups(keys)
+
+    def check(self, keys: Collection[SeriesKey]) -> None:
+        """Raise SeriesLimitReached unless these new series fit."""
+        counted = self._count - self.exempt_count
+        if counted + len(keys) <= self._series_max:
+            return
+        added = len(keys) - min(_count_roll_ups(keys), self._allowance - self.exempt_count)
+        if added and counted + added > self._series_max:
+            exempt = f", besides {self.exempt_count} of roll-ups" if self.exempt_count else ""
+            raise SeriesLimitReached(
+                f"there are {counted} series (limit {self._series_max}{exempt}) and this would add "
+                f"{added}: nothing was written; delete series first"
+            )
+
+
+def _count_roll_ups(keys: Collection[SeriesKey]) -> int:
+    at_sign = ord("@")
+    return sum(is_roll_up(names_of(key)[1]) for key in keys if at_sign in key)

@@ -1,0 +1,287 @@
+"""The present reading of each series: its newest one outside the future. Alarms and the first page use it.
+
+A reading is of the future if it is dated more than FUTURE_AFTER_NS after the time of its log entry. Such a reading is
+stored like any other, and becomes the last one of its series. For these series, this table keeps the present reading
+until a later one overtakes the last. For all other series, the last reading is the present one.
+
+Invariant: the table depends on the applied entries alone. It is empty below features.PRESENT_READINGS. Loop thread
+only.
+
+    record of a group   format 1, then for each series >QBqq number, 1 if it has a present reading, time, value's bits
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
+from appliance.tsdb.encoding.chunks import TIME_MAX, Span
+from appliance.tsdb.encoding.columns import Times, find
+from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
+from appliance.tsdb.head import Bits, Rows
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import DELETED, INTEGER, KIND, LAST_TIME, NUMBER, READING_COUNT, Facts
+
+FUTURE_AFTER_NS: Final = 300 * 1_000_000_000
+
+_GROUP_BITS: Final = 10
+"""The lower bits of a series' number. The series of one record differ only in these."""
+
+_SERIES: Final = struct.Struct(">QBqq")
+_BITS: Final = struct.Struct("<q")
+_FLOAT: Final = struct.Struct("<d")
+_MAGNITUDE: Final = (1 << 63) - 1
+_INFINITY: Final = 0x7FF << 52
+"""The bits of a float without its sign are greater than this exactly if it is NaN."""
+
+Kept = tuple[int, int] | None
+"""The time and the bits of a present reading. None: there is none, or it is not known."""
+
+
+class Reading(NamedTuple):
+    time: int
+    value: float | int
+
+
+class PresentReadings:
+    """The present readings. The table of series announces each write, before it changes the series' row.
+
+    While `notes_life` is set, the table also notes which series the current operation gave a sign of life: a value
+    that is not NaN, outside the future, and newer than the present reading.
+    """
+
+    def __init__(self, facts: Facts) -> None:
+        self._facts = facts
+        self.is_enabled = False
+        self.notes_life = False
+        self._kept: dict[int, Kept] = {}
+        """The series whose last reading is of the future, by number."""
+
+        self._numbers: NDArray[np.int64] | None = None
+        """A cache of the keys of `_kept`, sorted."""
+
+        self._dirty_groups: set[int] = set()
+        self._horizon = TIME_MAX
+        """The latest time that is not of the future."""
+
+        self._operation = 1
+        self._notes: NDArray[np.int64] = np.zeros(0, np.int64)
+        """By row: `_operation` for a sign of life, and its negative for readings that are all of the future."""
+
+    def begin_entry(self, unix_ns: int) -> None:
+        """Take the time of the entry. A leader whose clock was never set cannot tell what the future is."""
+        is_known = CLOCK_EARLIEST_UNIX_NANO <= unix_ns <= TIME_MAX - FUTURE_AFTER_NS
+        self._horizon = unix_ns + FUTURE_AFTER_NS if is_known else TIME_MAX
+
+    def adopt_stored(self) -> None:
+        """Add the series that got a reading of the future below the feature level."""
+        array = self._facts.array[:, : self._facts.count]
+        for number in array[NUMBER][(array[LAST_TIME] > self._horizon) & (array[KIND] != DELETED)].tolist():
+            self._keep(number, None)
+
+    # Reads
+
+    def of(self, series: Series) -> Reading | None:
+        """Return the present reading of a series, or None if it has none."""
+        if not self._kept or series.series_id not in self._kept:
+            return None if series.integer is None else Reading(series.last_time, series.last_value)
+        kept = self._kept[series.series_id]
+        if kept is None or kept[0] < series.first_time:
+            return None
+        time, bits = kept
+        return Reading(time, bits if series.integer else _FLOAT.unpack(_BITS.pack(bits))[0])
+
+    def is_kept(self, rows: Rows) -> NDArray[np.bool_] | None:
+        """Return for each row whether its last reading is of the future. None: this is true of no series."""
+        if not self._kept:
+            return None
+        if self._numbers is None:
+            self._numbers = np.sort(np.fromiter(self._kept, np.int64, len(self._kept)))
+        return find(self._facts.array[NUMBER][rows], self._numbers)[1]
+
+    def is_alive(self, row: int) -> bool:
+        """Return whether the current operation, which wrote this row, is a sign of life."""
+        return not self.is_enabled or self._note_of(row) == self._operation
+
+    def are_alive(self, rows: Rows) -> NDArray[np.bool_]:
+        """Return `is_alive` of each row."""
+        if not self.is_enabled:
+            return np.ones(len(rows), np.bool_)
+        alive: NDArray[np.bool_] = self._all_notes()[rows] == self._operation
+        return alive
+
+    def is_ahead(self, row: int) -> bool:
+        """Return whether the current operation wrote only readings of the future to this row."""
+        return self._note_of(row) == -self._operation
+
+    def are_ahead(self, rows: Rows) -> NDArray[np.bool_]:
+        """Return `is_ahead` of each row."""
+        ahead: NDArray[np.bool_] = self._all_notes()[rows] == -self._operation
+        return ahead
+
+    def end_operation(self) -> None:
+        """Forget the signs of life."""
+        self._operation += 1
+
+    # Writes
+
+    def before_one(self, row: int, time: int, bits: int) -> None:
+        """Take one reading of a series."""
+        if not self.is_enabled:
+            return
+        facts = self._facts
+        horizon = self._horizon
+        if not (self.notes_life or self._kept or time > horizon or facts.last_time[row] > horizon):
+            return
+        if time > horizon:
+            self._take(row, None, None, has_future=True)
+        else:
+            is_nan = bits & _MAGNITUDE > _INFINITY and facts.kind[row] != INTEGER
+            self._take(row, (time, bits), None if is_nan else time, has_future=False)
+
+    def before_series(self, row: int, times: Times, bits: Bits, span: Span) -> None:
+        """Take readings of one series. Of several at one time, the last counts."""
+        if not self.is_enabled:
+            return
+        facts = self._facts
+        has_future = span.last > self._horizon
+        if not (self.notes_life or self._kept or has_future or facts.last_time[row] > self._horizon):
+            return
+        if has_future:
+            is_present = times <= self._horizon
+            times = times[is_present]
+            bits = bits[is_present]
+            if not len(times):
+                self._take(row, None, None, has_future=True)
+                return
+        place = len(times) - 1 - int(times[::-1].argmax())
+        newest = int(times[place]), int(bits[place])
+        value_time: int | None = newest[0]
+        if newest[1] & _MAGNITUDE > _INFINITY and facts.kind[row] != INTEGER:
+            value_times = times[bits & _MAGNITUDE <= _INFINITY]
+            value_time = int(value_times.max()) if len(value_times) else None
+        self._take(row, newest, value_time, has_future=has_future)
+
+    def before_rows(self, rows: Rows, where: Rows | slice, times: Times, bits: Bits) -> None:
+        """Take one reading of each row. where: the same rows, or a slice."""
+        if not self.is_enabled:
+            return
+        array = self._facts.array
+        last_times = array[LAST_TIME][where]
+        is_unusual = np.maximum(times, last_times) > self._horizon
+        is_kept = self.is_kept(rows)
+        if is_kept is not None:
+            is_unusual |= is_kept
+        if self.notes_life:
+            is_newer = (times > last_times) | (array[READING_COUNT][where] == 0)
+            is_value = (bits & _MAGNITUDE <= _INFINITY) | (array[KIND][where] == INTEGER)
+            self._all_notes()[rows[is_newer & is_value & ~is_unusual]] = self._operation
+        if is_kept is not None:
+            # A gateway whose clock is ahead sends such readings all the time, and they change nothing here.
+            is_still_ahead = is_kept & (times > self._horizon)
+            is_unusual &= ~is_still_ahead
+            if self.notes_life:
+                self._all_notes()[rows[is_still_ahead]] = -self._operation
+        if is_unusual.any():
+            unusual = (column[is_unusual].tolist() for column in (rows, times, bits))
+            for row, time, one in zip(*unusual, strict=True):
+                self.before_one(row, time, one)
+
+    def _take(self, row: int, newest: Kept, value_time: int | None, *, has_future: bool) -> None:
+        """Take a write. newest: its newest reading outside the future. value_time: that of the newest without NaN."""
+        facts = self._facts
+        number = facts.number[row]
+        last = (facts.last_time[row], facts.last_bits[row]) if facts.reading_count[row] else None
+        present = self._kept.get(number, last)
+        if present is not None and present[0] > self._horizon and (newest or number not in self._kept):
+            # The clock of an earlier leader was ahead.
+            present = None
+        if self.notes_life:
+            if value_time is not None and (present is None or value_time > present[0]):
+                self._all_notes()[row] = self._operation
+            elif newest is None and not self.is_alive(row):
+                self._all_notes()[row] = -self._operation
+        if newest is not None and (present is None or newest[0] >= present[0]):
+            present = newest
+        is_last = last is None or (newest is not None and newest[0] >= last[0]) or present is last
+        if has_future or not is_last:
+            self._keep(number, present)
+        elif number in self._kept:
+            self.forget([number])
+
+    def after_delete(self, series: Series, span: Span) -> None:
+        """Take a delete of some readings of a series."""
+        number = series.series_id
+        if number not in self._kept:
+            return
+        kept = self._kept[number]
+        if series.last_time <= self._horizon:
+            self.forget([number])
+        elif kept is not None and span.first <= kept[0] <= span.last:
+            self._keep(number, None)
+
+    def forget(self, numbers: Iterable[int]) -> None:
+        """Remove series that were deleted, or whose last reading is the present one again."""
+        for number in [number for number in numbers if number in self._kept]:
+            del self._kept[number]
+            self._numbers = None
+            self._dirty_groups.add(number >> _GROUP_BITS)
+
+    def _keep(self, number: int, kept: Kept) -> None:
+        if number not in self._kept:
+            self._numbers = None
+        elif self._kept[number] == kept:
+            return
+        self._kept[number] = kept
+        self._dirty_groups.add(number >> _GROUP_BITS)
+
+    def _note_of(self, row: int) -> int:
+        return self._notes.item(row) if row < len(self._notes) else 0
+
+    def _all_notes(self) -> NDArray[np.int64]:
+        if len(self._notes) < self._facts.count:
+            lacking = self._facts.array.shape[1] - len(self._notes)
+            self._notes = np.append(self._notes, np.zeros(lacking, np.int64))
+        return self._notes
+
+    # Records
+
+    def records(self) -> dict[int, bytes]:
+        """Return the record of each group."""
+        return {group: self._record(group) for group in {number >> _GROUP_BITS for number in self._kept}}
+
+    def take_changes(self) -> dict[int, bytes | None]:
+        """Return the records of the groups that changed since the last call. None: the group is empty now."""
+        records = {group: self._record(group) for group in self._dirty_groups}
+        self._dirty_groups = set()
+        return {group: record if len(record) > 1 else None for group, record in records.items()}
+
+    def load(self, kept: dict[int, Kept]) -> None:
+        """Load what `decode_group` returned."""
+        self._kept.update(kept)
+        self._numbers = None
+
+    def _record(self, group: int) -> bytes:
+        parts = [bytes([FORMAT])]
+        for number in filter(
+            self._kept.__contains__, range(group << _GROUP_BITS, (group + 1) << _GROUP_BITS)
+        ):
+            kept = self._kept[number]
+            parts.append(_SERIES.pack(number, kept is not None, *(kept or (0, 0))))
+        return b"".join(parts)
+
+
+def decode_group(key: bytes, record: bytes) -> dict[int, Kept]:
+    """Decode the record of a group. Raises CorruptData, WrittenByNewer."""
+
+    def read(cursor: Cursor) -> dict[int, Kept]:
+        found = list(_SERIES.iter_unpack(cursor.rest()))
+        check_countable(0, *(number for number, *_ in found))
+        return {number: (time, bits) if has_one else None for number, has_one, time, bits in found}
+
+    return decode("alarms", key, record, read)

@@ -1,0 +1,104 @@
+"""Converts writes between two forms: series by name, as clients send them, and by number, as in the log.
+
+Invariant: a number is taken from the applied state only. So the entry that created the series comes before the write
+in every log that can win an election. Called on the loop thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import numpy as np
+
+from appliance.tsdb.encoding.series_keys import SeriesKey
+from appliance.tsdb.head import Rows
+from appliance.tsdb.series.ref_writes import (
+    Listed,
+    NamedList,
+    decode_readings,
+    decode_series,
+    encode_series,
+    listed_write,
+    single_column,
+)
+from appliance.tsdb.series.stats import INTEGER, KIND, NO_KIND, NUMBER, Facts
+from appliance.tsdb.series.table import SeriesTable, is_lone
+from raftberry.internal.v1 import command_pb2
+
+WRITES_BY_NUMBER: Final = frozenset({"write_one", "write_listed"})
+"""The kinds of operation that name series by number."""
+
+FindKeys = Callable[[Sequence[int]], list[SeriesKey | None]]
+"""Returns the keys of series by their numbers, deleted ones included. None: there was no such series."""
+
+
+def listed_of(facts: Facts, rows: Rows) -> Listed | None:
+    """Return series as a write by number lists them, or None if one was never written.
+
+    Such a series may take either kind of value.
+    """
+    kinds = facts.array[KIND][rows]
+    if (kinds == NO_KIND).any():
+        return None
+    listed: Listed = facts.array[NUMBER][rows] * 2 + (kinds == INTEGER)
+    return listed
+
+
+def with_numbers(table: SeriesTable, operation: command_pb2.Operation) -> command_pb2.Operation:
+    """Return a write of single readings with numbers instead of names, and any other operation as it is."""
+    write = operation.write
+    if not is_lone(write):
+        return operation
+    messages = list(write.columns)
+    found = [table.row_of(message) for message in messages]
+    rows = [row for row in found if row is not None]
+    if len(set(rows)) < len(messages):
+        return operation
+    numbered = command_pb2.Operation(
+        producer_id=operation.producer_id, sequence=operation.sequence, token=operation.token
+    )
+    if len(rows) == 1:
+        one = numbered.write_one
+        message = messages[0]
+        one.series = table.facts.number[rows[0]] * 2 + message.integer
+        one.time_unix_nano = int.from_bytes(message.times, "little", signed=True)
+        one.value = int.from_bytes(message.values, "little")
+        return numbered
+    times = np.frombuffer(b"".join([message.times for message in messages]), np.int64)
+    bits = np.frombuffer(b"".join([message.values for message in messages]), np.int64)
+    listed = listed_of(table.facts, np.array(rows, np.intp))
+    assert listed is not None, "row_of finds series that have a kind"
+    series = encode_series(listed)
+    numbered.write_listed.CopyFrom(listed_write(series, times, bits))
+    return numbered
+
+
+def with_names(operation: command_pb2.Operation, find_keys: FindKeys) -> command_pb2.Operation | None:
+    """Return the same write as clients send it, or None if a series never existed."""
+    named = named_readings(operation, find_keys)
+    if named is None:
+        return None
+    columns = named.columns() if isinstance(named, NamedList) else [named]
+    return command_pb2.Operation(
+        producer_id=operation.producer_id,
+        sequence=operation.sequence,
+        token=operation.token,
+        write=command_pb2.WriteReadings(columns=columns),
+    )
+
+
+def named_readings(
+    operation: command_pb2.Operation, find_keys: FindKeys
+) -> command_pb2.SeriesColumns | NamedList | None:
+    """Return the readings of a write by number with their names, or None if a series never existed."""
+    if operation.HasField("write_one"):
+        one = operation.write_one
+        (key,) = find_keys([one.series >> 1])
+        return None if key is None else single_column(key, one.series, one.time_unix_nano, one.value)
+    write = operation.write_listed
+    listed = decode_series(write.series, write.count)
+    keys = [key for key in find_keys((listed >> 1).tolist()) if key is not None]
+    return (
+        NamedList(write.series, listed, keys, *decode_readings(write)) if len(keys) == len(listed) else None
+    )

@@ -1,0 +1,46 @@
+"""Deletes of a series' readings in a span of time.
+
+`apply` sees memory only, so it cannot look up what stays. The member that forms the operation reads that, and says how
+many readings the series had then. Invariant: if the span has the first or the last reading and the series was written
+to meanwhile, nothing is deleted, on every node. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final
+
+from appliance.errors import ConditionFailed, InvalidArgument
+from appliance.tsdb.encoding.chunks import Span
+from appliance.tsdb.series.table import Ends, SeriesTable
+from raftberry.internal.v1 import command_pb2
+
+_BITS: Final = struct.Struct("<q")
+_UNSIGNED: Final = struct.Struct("<Q")
+
+
+def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings) -> None:
+    """Delete the readings of a span. Raises NotApplied, with nothing changed.
+
+    It is not an error if the series does not exist or has no readings in the span.
+    """
+    span = Span(delete.first_unix_nano, delete.last_unix_nano)
+    if span.first > span.last:
+        raise InvalidArgument("end", "the span ends before it begins: nothing was deleted")
+    series = table.find(delete.sensor, delete.metric)
+    if series is None or series.integer is None or not span.meets(series.first_time, series.last_time):
+        return
+    ends = Ends(series.first_time, series.last_time, series.facts.last_bits[series.row])
+    if any(span.first <= end <= span.last for end in ends[:2]):
+        if series.reading_count != delete.reading_count:
+            raise ConditionFailed(
+                f"series {series.name} was written to meanwhile: nothing was deleted; delete again"
+            )
+        if not delete.HasField("kept"):
+            table.delete(series)
+            return
+        kept = delete.kept
+        ends = Ends(
+            kept.first_unix_nano, kept.last_unix_nano, _BITS.unpack(_UNSIGNED.pack(kept.last_value))[0]
+        )
+    table.drop_span(series, span, ends)

@@ -1,0 +1,309 @@
+"""The figures of all series in columns, with one row for each series.
+
+Invariant: rows are in the order of the series' numbers. The row of a deleted series is marked and stays until the
+table is packed.
+
+A copy shows the moment at which it was begun. The caller announces each change of a row (`before_change`), and the
+copy then takes the row's group first. So a hundred thousand series are captured one slice per turn, while apply goes on
+between.
+
+Single figures are accessed through memoryviews, because numpy takes several times as long for one. Loop thread only,
+except for copies that are complete.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tsdb.encoding.columns import find
+from appliance.tsdb.encoding.series_keys import SeriesKey
+from appliance.tsdb.head import Cut, Head, HeadView, Rows
+
+NO_READINGS: Final = (0, -1)
+"""The first and last time of a series that was named but never written."""
+
+NOTHING_DROPPED: Final = -(1 << 63)
+NOTHING_WRITTEN: Final = (1 << 63) - 1
+"""The value of written_from when nothing waits. A lone reading at this very time is never rolled up."""
+
+DELETED: Final = -1
+NO_KIND: Final = 0
+FLOAT: Final = 1
+INTEGER: Final = 2
+"""The values of the column `kind`. A series has no kind until its first reading."""
+
+COLUMNS: Final = (
+    "number", "kind", "reading_count", "first_time", "last_time", "last_bits", "written_from", "dropped_before",
+    "size_bytes", "next_sequence", "span_max", "waiting_bytes", "waiting_count", "segment_count", "folded_index",
+)  # fmt: skip
+(NUMBER, KIND, READING_COUNT, FIRST_TIME, LAST_TIME, LAST_BITS, WRITTEN_FROM, DROPPED_BEFORE, SIZE_BYTES,
+ NEXT_SEQUENCE, SPAN_MAX, WAITING_BYTES, WAITING_COUNT, SEGMENT_COUNT, FOLDED_INDEX) = range(len(COLUMNS))  # fmt: skip
+
+PLACEMENT: Final = slice(SIZE_BYTES, FOLDED_INDEX + 1)
+"""The columns that describe a series' readings in the store. Only checkpoints and merges change them."""
+
+GROUP_BITS: Final = 10
+"""The lower bits of a row's number. The rows of one group differ only in these."""
+
+GROUPS_PER_TURN: Final = 8
+"""The number of groups that are copied in a turn of the loop: 1 MB."""
+
+_ROWS_MIN: Final = 64
+_NEW_ROW: Final = np.array(
+    [[0, NO_KIND, 0, *NO_READINGS, 0, NOTHING_WRITTEN, NOTHING_DROPPED, 0, 0, 0, 0, 0, 0, 0]]
+).T
+
+
+def span_bits(span: int) -> int:
+    """Return a distance of two times, up to 2^64 - 1, as the column `span_max` stores it."""
+    return span if span < 1 << 63 else span - (1 << 64)
+
+
+def groups_of(rows: Rows) -> list[int]:
+    """Return the groups that have one of these rows."""
+    groups: list[int] = np.flatnonzero(np.bincount(rows >> GROUP_BITS)).tolist()
+    return groups
+
+
+class RollUpProgress(NamedTuple):
+    """How far a series is rolled up. marked_index: the index of the last MarkRollUps.
+
+    rolled_from: for each width, the earliest time whose window waits.
+    """
+
+    marked_index: int
+    rolled_from: tuple[tuple[int, int], ...]
+
+
+class Extra(NamedTuple):
+    """Attributes that few series have.
+
+    labels: None until SetSeries. roll_up: None until the series is first rolled up (state/retention/policies.py).
+
+    cuts: drops of readings that no checkpoint has removed from the store yet, the earliest first. Older ones are void
+    (`Head.stored_place`).
+    """
+
+    unit: str = ""
+    labels: Mapping[str, str] | None = None
+    roll_up: RollUpProgress | None = None
+    cuts: tuple[Cut, ...] = ()
+
+
+NOTHING_ELSE: Final = Extra()
+
+
+class FactColumns:
+    """The columns by name for access to single figures, and by number in `array` for many."""
+
+    number: memoryview
+    kind: memoryview
+    reading_count: memoryview
+    first_time: memoryview
+    last_time: memoryview
+    last_bits: memoryview
+    written_from: memoryview
+    dropped_before: memoryview
+    size_bytes: memoryview
+    next_sequence: memoryview
+    span_max: memoryview
+    waiting_bytes: memoryview
+    waiting_count: memoryview
+    segment_count: memoryview
+    folded_index: memoryview
+    last_float: memoryview
+    """A view of last_bits as floats. Both share their memory."""
+
+    array: NDArray[np.int64]
+    keys: list[SeriesKey]
+    extras: list[Extra]
+
+    def head_view(self) -> HeadView:
+        """Return the readings in memory at the moment that the columns show."""
+        raise NotImplementedError
+
+    @property
+    def stored_place(self) -> int:
+        """The head's stored_place at the moment that the columns show."""
+        raise NotImplementedError
+
+    def _use(self, array: NDArray[np.int64]) -> None:
+        self.array = array
+        for place, name in enumerate(COLUMNS):
+            setattr(self, name, array[place].data)
+        self.last_float = array[LAST_BITS].view(np.float64).data
+
+
+class Facts(FactColumns):
+    """The current columns. count: rows in use, deleted ones included."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.deleted_count = 0
+        self.keys = []
+        self.extras = []
+        self.head = Head()
+        self._copies: list[FrozenFacts] = []
+        self._use(np.empty((len(COLUMNS), _ROWS_MIN), np.int64))
+        self.changed = np.zeros(_ROWS_MIN, np.bool_)
+        """Whether each row has changed since the last checkpoint began."""
+
+    def head_view(self) -> HeadView:
+        return self.head.view()
+
+    @property
+    def stored_place(self) -> int:
+        return self.head.stored_place
+
+    def add(self, first_number: int, keys: list[SeriesKey]) -> range:
+        """Add series without a kind, with consecutive numbers. Return their rows."""
+        begin = self.count
+        end = begin + len(keys)
+        if end > self.array.shape[1]:
+            self._grow(end + end // 8)
+        self.array[:, begin:end] = _NEW_ROW
+        self.array[NUMBER, begin:end] = np.arange(first_number, first_number + len(keys))
+        self.changed[begin:end] = True
+        self.keys.extend(keys)
+        self.extras.extend([NOTHING_ELSE] * len(keys))
+        self.count = end
+        return range(begin, end)
+
+    def load(self, columns: NDArray[np.int64], keys: list[SeriesKey], extras: list[Extra]) -> None:
+        """Load all rows of a checkpoint."""
+        assert not self.count
+        self.count = len(keys)
+        self.keys = keys
+        self.extras = extras
+        array = np.empty((len(COLUMNS), max(len(keys), _ROWS_MIN)), np.int64)
+        array[:, : len(keys)] = columns
+        self._use(array)
+        self.changed = np.zeros(array.shape[1], np.bool_)
+
+    def row_of(self, number: int) -> int | None:
+        """Return the row of a number, or None. A deleted series has one until rows are packed."""
+        row = number - self.number[0] if self.count else 0
+        if 0 <= row < self.count and self.number[row] == number:
+            return row
+        row = bisect_left(self.number, number, 0, self.count)
+        return row if row < self.count and self.number[row] == number else None
+
+    def rows_of(self, numbers: NDArray[np.int64]) -> tuple[Rows, NDArray[np.bool_]]:
+        """Return the row of each number, and whether it has one."""
+        if not self.count:
+            return np.zeros(len(numbers), np.intp), np.zeros(len(numbers), np.bool_)
+        known = self.array[NUMBER, : self.count]
+        if self.number[self.count - 1] - self.number[0] >= self.count:
+            return find(numbers, known)
+        # No number is missing, so there is nothing to search.
+        rows = numbers - self.number[0]
+        is_known = (rows >= 0) & (rows < self.count)
+        return rows * is_known, is_known
+
+    def before_change(self, row: int) -> None:
+        for copy in self._copies:
+            copy.copy_group(row >> GROUP_BITS)
+
+    def before_changes(self, rows: Rows) -> None:
+        if self._copies:
+            groups = groups_of(rows)
+            for copy in self._copies:
+                for group in groups:
+                    copy.copy_group(group)
+
+    def delete(self, rows: Rows) -> None:
+        self.before_changes(rows)
+        self.array[KIND, rows] = DELETED
+        self.changed[rows] = False
+        for row in rows.tolist():
+            self.extras[row] = NOTHING_ELSE
+        self.deleted_count += len(rows)
+
+    def begin_copy(self) -> FrozenFacts:
+        copy = FrozenFacts(self, self._copies.remove)
+        self._copies.append(copy)
+        return copy
+
+    def pack(self) -> NDArray[np.int64]:
+        """Remove the rows of deleted series. Return the new row of each old one, or -1 for deleted series."""
+        for copy in tuple(self._copies):
+            copy.copy_all()
+        kept = np.flatnonzero(self.array[KIND, : self.count] != DELETED)
+        moved = np.full(self.count, -1, np.int64)
+        moved[kept] = np.arange(len(kept))
+        places = kept.tolist()
+        columns = self.array[:, kept]
+        changed = self.changed[kept]
+        keys = [self.keys[row] for row in places]
+        extras = [self.extras[row] for row in places]
+        self.count = 0
+        self.deleted_count = 0
+        self.load(columns, keys, extras)
+        self.changed[: len(kept)] = changed
+        return moved
+
+    def _grow(self, rows: int) -> None:
+        array = np.empty((len(COLUMNS), rows), np.int64)
+        array[:, : self.count] = self.array[:, : self.count]
+        self._use(array)
+        self.changed = np.append(self.changed, np.zeros(rows - len(self.changed), np.bool_))
+
+
+class FrozenFacts(FactColumns):
+    """The columns as they were at one moment. Any thread may read them once all is copied."""
+
+    def __init__(self, facts: Facts, leave: Callable[[FrozenFacts], None]) -> None:
+        self.count = facts.count
+        self.keys = facts.keys
+        self.extras = [NOTHING_ELSE] * facts.count
+        self._head = facts.head.view()
+        self._stored_place = facts.head.stored_place
+        self._facts: Facts | None = facts
+        self._leave = leave
+        self._waiting = bytearray(b"\1") * -(-facts.count >> GROUP_BITS)
+        self._next_group = 0
+        self._use(np.empty((len(COLUMNS), facts.count), np.int64))
+
+    def head_view(self) -> HeadView:
+        return self._head
+
+    @property
+    def stored_place(self) -> int:
+        return self._stored_place
+
+    @property
+    def is_over(self) -> bool:
+        return self._facts is None
+
+    def copy_group(self, group: int) -> None:
+        """Copy a group unless it is copied already. Ignores groups of rows that were added later."""
+        if group < len(self._waiting) and self._waiting[group] and self._facts is not None:
+            self._waiting[group] = 0
+            begin = group << GROUP_BITS
+            end = min((group + 1) << GROUP_BITS, self.count)
+            self.array[:, begin:end] = self._facts.array[:, begin:end]
+            self.extras[begin:end] = self._facts.extras[begin:end]
+
+    def copy_some(self, groups: int = GROUPS_PER_TURN) -> bool:
+        """Copy the next groups. Return True when the copy is complete."""
+        end = min(self._next_group + groups, len(self._waiting))
+        for group in range(self._next_group, end):
+            self.copy_group(group)
+        self._next_group = end
+        if end == len(self._waiting):
+            self.close()
+        return self.is_over
+
+    def copy_all(self) -> None:
+        self.copy_some(len(self._waiting))
+
+    def close(self) -> None:
+        """End the copy, complete or not. A second call does nothing."""
+        if self._facts is not None:
+            self._facts = None
+            self._leave(self)

@@ -1,0 +1,509 @@
+"""The table of all series. It checks a write completely before the write changes anything.
+
+Invariant: series ids increase in the order of creation and are never reused. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple, TypeVar
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance import limits
+from appliance.errors import ConditionFailed, InvalidArgument
+from appliance.names.globs import check_name, check_pattern, is_pattern, matcher
+from appliance.tsdb.encoding.chunks import TIME_MIN, Span
+from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Columns, Times, decode_columns
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
+from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, Rows, bits_of
+from appliance.tsdb.options import TsdbOptions
+from appliance.tsdb.series.capture import Found, FoundSeries, SeriesMoment
+from appliance.tsdb.series.limit import SeriesLimit
+from appliance.tsdb.series.present_readings import PresentReadings
+from appliance.tsdb.series.ref_cache import SeriesList, SeriesLists
+from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import (
+    FIRST_TIME,
+    FLOAT,
+    GROUP_BITS,
+    INTEGER,
+    KIND,
+    LAST_BITS,
+    LAST_TIME,
+    NO_KIND,
+    NUMBER,
+    PLACEMENT,
+    READING_COUNT,
+    WAITING_BYTES,
+    WRITTEN_FROM,
+    Extra,
+    Facts,
+    groups_of,
+)
+from raftberry.internal.v1 import command_pb2
+
+_BITS: Final = struct.Struct("<q")
+
+HEAD_RECORD_BYTES: Final = 150
+FACTS_BYTES: Final = 20
+"""The estimated size of a series in the table `facts`."""
+
+READING_BYTES: Final = 5
+"""The estimated size of a reading in a checkpoint."""
+
+ROWS_PACKED_MIN: Final = 1_024
+"""The fewest deleted rows that are worth packing the table."""
+
+TOGETHER_MIN: Final = 8
+"""The fewest series for which numpy is faster than writing single readings one by one."""
+
+Taken = TypeVar("Taken")
+
+
+class Stored(NamedTuple):
+    """The state of the last checkpoint. next_id: series from this id on are not in it.
+
+    has_facts: the figures are in `facts`. is_clean: no checkpoint was interrupted since.
+    """
+
+    next_id: int = 1
+    has_facts: bool = False
+    is_clean: bool = False
+
+
+class Ends(NamedTuple):
+    """The first and the last time of the readings of a series. `last_bits` holds the last value."""
+
+    first_time: int
+    last_time: int
+    last_bits: int
+
+
+class SeriesTable:
+    """All series of the cluster.
+
+    `rows` maps keys to rows, in order of ids; other modules only read it. Since the last capture of a checkpoint,
+    the rows in `renamed` changed their name, kind, unit or labels, and the ids in `dropped` were deleted.
+    """
+
+    def __init__(self, options: TsdbOptions) -> None:
+        self.limit = SeriesLimit(options.series_max)
+        self.rows: dict[SeriesKey, int] = {}
+        self.facts = Facts()
+        self.lists = SeriesLists(self.facts)
+        self.present = PresentReadings(self.facts)
+        self.next_id = 1
+        self.reading_count = 0
+        self.stored = Stored()
+        self.renamed: set[int] = set()
+        self.dropped: list[int] = []
+        self.cut_rows: set[int] = set()
+        """Rows that had readings dropped since the last capture of a checkpoint."""
+
+        self.deleted: list[tuple[int, SeriesKey]] = []
+        """Number and key of series that were deleted by the entry that is being applied; the caller takes them."""
+
+    def load(
+        self,
+        columns: NDArray[np.int64],
+        keys: list[SeriesKey],
+        extras: list[Extra],
+        *,
+        has_facts: bool = False,
+    ) -> None:
+        """Take over the series of a checkpoint, in order of ids."""
+        self.stored = Stored(self.next_id, has_facts)
+        self.facts.load(columns, keys, extras)
+        self.rows = {key: row for row, key in enumerate(keys)}
+        self.limit.add(keys)
+        self.reading_count = int(columns[READING_COUNT].sum())
+
+    def find(self, sensor: str, metric: str) -> Series | None:
+        return self.by_key(key_of(sensor, metric))
+
+    def by_key(self, key: SeriesKey) -> Series | None:
+        row = self.rows.get(key)
+        return None if row is None else Series(self.facts, row)
+
+    def get(self, names: Names) -> Series:
+        """Return a series that exists."""
+        return Series(self.facts, self.rows[key_of(*names)])
+
+    def match(self, sensor: str, metric: str) -> list[Series]:
+        """Find the series that two patterns mean, sorted by (sensor, metric)."""
+        return [
+            Series(self.facts, self.rows[key]) for key in sorted(self._keys(sensor, metric), key=names_of)
+        ]
+
+    def unsorted(self, sensor: str, metric: str) -> Iterator[Series]:
+        """Yield the series that two patterns mean, in an order that differs between nodes."""
+        return (Series(self.facts, self.rows[key]) for key in self._keys(sensor, metric))
+
+    def _keys(self, sensor: str, metric: str) -> Iterable[SeriesKey]:
+        """Return the keys of matching series. It examines every name only if there is a pattern."""
+        if not is_pattern(sensor) and not is_pattern(metric):
+            key = key_of(sensor, metric)
+            return [key] if key in self.rows else []
+        is_sensor = matcher(sensor)
+        is_metric = matcher(metric)
+        return (key for key in self.rows if is_sensor((names := names_of(key))[0]) and is_metric(names[1]))
+
+    def begin_matching(
+        self,
+        sensor: str,
+        metric: str,
+        take: Callable[[Series], Taken | None],
+        is_visible: Callable[[str, str], bool] | None = None,
+    ) -> Found[Taken]:
+        """Begin to take the series that match now, one slice per turn. The results are sorted by (sensor, metric)."""
+        if not is_pattern(sensor) and not is_pattern(metric):
+            found = self.find(sensor, metric)
+            is_seen = found is not None and (is_visible is None or is_visible(sensor, metric))
+            return FoundSeries(take(found) if found is not None and is_seen else None)
+        is_sensor = matcher(sensor)
+        is_metric = matcher(metric)
+
+        def is_wanted(names: Names) -> object:
+            return is_sensor(names[0]) and is_metric(names[1]) and (is_visible is None or is_visible(*names))
+
+        return SeriesMoment(self.facts.begin_copy(), is_wanted, take)
+
+    def write(self, columns: list[tuple[command_pb2.SeriesColumns, Columns]]) -> None:
+        """Append what decode_write gave. Raises NotApplied, with nothing changed."""
+        self._check_write(columns)
+        for message, decoded in columns:
+            row = self._writable(message)
+            bits = bits_of(decoded.values)
+            span = Span(int(decoded.times.min()), int(decoded.times.max()))
+            if message.count >= CHUNK_READINGS_MIN:
+                chunk = Chunk(message.codec, message.count, message.times, message.values, *span)
+                self.facts.head.add_chunk(row, chunk)
+            else:
+                self.facts.head.append(row, decoded.times, bits)
+            self._note_written(row, decoded.times, bits, span)
+
+    def write_lone(self, written: Sequence[command_pb2.SeriesColumns]) -> bool:
+        """Write single readings, many times as fast as `write`.
+
+        Return False, with nothing done, if the write is not that simple. Raises NotApplied, with nothing changed.
+        """
+        if len(written) == 1:
+            message = written[0]
+            only = self.row_of(message)
+            if only is not None:
+                self.write_one(only, _BITS.unpack(message.times)[0], _BITS.unpack(message.values)[0])
+            return only is not None
+        if len(written) < TOGETHER_MIN:
+            found = [self.row_of(message) for message in written]
+            if None in found:
+                return False
+            for row, message in zip(found, written, strict=True):
+                assert row is not None
+                time = _BITS.unpack(message.times)[0]
+                bits = _BITS.unpack(message.values)[0]
+                self.write_one(row, time, bits)
+            return True
+        messages = list(written)
+        times = np.frombuffer(b"".join([message.times for message in messages]), np.int64)
+        rows = self._rows_for(messages, times)
+        if rows is None:
+            return False
+        self.write_rows(
+            rows, times, np.frombuffer(b"".join([message.values for message in messages]), np.int64)
+        )
+        return True
+
+    def _rows_for(self, messages: list[command_pb2.SeriesColumns], times: Times) -> Rows | None:
+        """Return the rows for single readings at these times, and create the series that are new. Raises NotApplied.
+
+        Return None, with nothing changed, if a series occurs twice or does not hold this kind of number.
+        """
+        keys = [key_of(message.sensor, message.metric) for message in messages]
+        rows = np.array([self.rows.get(key, -1) for key in keys], np.intp)
+        kinds = np.array([INTEGER if message.integer else FLOAT for message in messages])
+        is_old = rows >= 0
+        if len(set(keys)) < len(keys) or (self.facts.array[KIND][rows[is_old]] != kinds[is_old]).any():
+            return None
+        if new := np.flatnonzero(~is_old).tolist():
+            for place in new:
+                check_name("sensor", messages[place].sensor)
+                check_name("metric", messages[place].metric)
+            new_keys = [keys[place] for place in new]
+            self.limit.check(new_keys)
+            created = self._create(new_keys)
+            self.renamed.update(created)
+            rows[~is_old] = created
+            columns = self.facts.array[:, created.start : created.stop]
+            columns[KIND] = kinds[~is_old]
+            columns[[FIRST_TIME, LAST_TIME]] = times[~is_old]
+        return rows
+
+    def write_rows(self, rows: Rows, times: Times, bits: Bits) -> None:
+        """Write one reading for each of several series that have a kind. None may occur twice."""
+        self._write_rows(rows, rows, times, bits)
+
+    def write_list(self, found: SeriesList, times: Times, bits: Bits) -> None:
+        """Write one reading for each series of a list."""
+        self._write_rows(found.rows, found.where, times, bits)
+
+    def _write_rows(self, rows: Rows, where: Rows | slice, times: Times, bits: Bits) -> None:
+        """Write one reading for each row. where: the same rows, or a slice, which is several times as fast."""
+        facts = self.facts
+        self.present.before_rows(rows, where, times, bits)
+        facts.before_changes(rows)
+        facts.head.append(rows, times, bits)
+        facts.changed[where] = True
+        array = facts.array
+        array[READING_COUNT][where] += 1
+        is_newer = times >= array[LAST_TIME][where]
+        if is_newer.all():
+            array[LAST_TIME][where] = times
+            array[LAST_BITS][where] = bits
+        else:
+            newer = rows[is_newer]
+            array[LAST_TIME][newer] = times[is_newer]
+            array[LAST_BITS][newer] = bits[is_newer]
+            array[FIRST_TIME][rows] = np.minimum(array[FIRST_TIME][rows], times)
+        array[WRITTEN_FROM][where] = np.minimum(array[WRITTEN_FROM][where], times)
+        self.reading_count += len(rows)
+
+    def row_of(self, message: command_pb2.SeriesColumns) -> int | None:
+        """Return the row of the series. None: there is none that takes such readings."""
+        row = self.rows.get(key_of(message.sensor, message.metric))
+        kind = INTEGER if message.integer else FLOAT
+        return row if row is not None and self.facts.kind[row] == kind else None
+
+    def write_one(self, row: int, time: int, bits: int) -> None:
+        """Write one reading of a series that has a kind."""
+        facts = self.facts
+        self.present.before_one(row, time, bits)
+        facts.before_change(row)
+        facts.head.append_one(row, time, bits)
+        facts.changed[row] = True
+        facts.reading_count[row] += 1
+        if time >= facts.last_time[row]:
+            facts.last_time[row] = time
+            facts.last_bits[row] = bits
+        elif time < facts.first_time[row]:
+            facts.first_time[row] = time
+        if time < facts.written_from[row]:
+            facts.written_from[row] = time
+        self.reading_count += 1
+
+    def _note_written(self, row: int, times: Times, bits: Bits, span: Span) -> None:
+        """Update the figures of a row from `_writable`."""
+        facts = self.facts
+        self.present.before_series(row, times, bits, span)
+        count = len(times)
+        min_time, max_time = span
+        place = count - 1
+        if times[place] != max_time:
+            place -= int(np.argmax(times[::-1]))
+        if not facts.reading_count[row] or min_time < facts.first_time[row]:
+            facts.first_time[row] = min_time
+        if not facts.reading_count[row] or max_time >= facts.last_time[row]:
+            facts.last_time[row] = max_time
+            facts.last_bits[row] = int(bits[place])
+        facts.reading_count[row] += count
+        if min_time < facts.written_from[row]:
+            facts.written_from[row] = min_time
+        self.reading_count += count
+
+    @property
+    def count(self) -> int:
+        return len(self.rows)
+
+    def begin_change(self, series: Series) -> None:
+        """Announce a change of a series. Call it before setting a figure."""
+        self.facts.before_change(series.row)
+        self.facts.changed[series.row] = True
+
+    def drop_before(self, series: Series, before: int) -> None:
+        """Drop the existing readings before a time."""
+        self._cut(series, Span(TIME_MIN, before - 1))
+        facts = self.facts
+        row = series.row
+        facts.first_time[row] = max(facts.first_time[row], before)
+        facts.dropped_before[row] = max(facts.dropped_before[row], before)
+
+    def drop_span(self, series: Series, span: Span, ends: Ends) -> None:
+        """Drop the existing readings in a span of time. Some readings must remain; `ends` describes those."""
+        self._cut(series, span)
+        facts = self.facts
+        row = series.row
+        facts.first_time[row], facts.last_time[row], facts.last_bits[row] = ends
+        facts.written_from[row] = min(facts.written_from[row], span.first)
+        self.present.after_delete(series, span)
+
+    def _cut(self, series: Series, span: Span) -> None:
+        self.begin_change(series)
+        facts = self.facts
+        row = series.row
+        extra = series.extra
+        cuts = [cut for cut in series.cuts if not span.covers(cut.span)]
+        facts.extras[row] = extra._replace(cuts=(*cuts, facts.head.cut(span)))
+        self.cut_rows.add(row)
+
+    def set_attributes(self, sensor: str, metric: str, unit: str, labels: Mapping[str, str]) -> None:
+        """Set unit and labels, and create the series if needed. Idempotent. Raises NotApplied."""
+        _check_attributes(unit, labels)
+        labels = dict(sorted(labels.items()))
+        series = self.find(sensor, metric)
+        if series is None:
+            check_name("sensor", sensor)
+            check_name("metric", metric)
+            keys = [key_of(sensor, metric)]
+            self.limit.check(keys)
+            series = Series(self.facts, self._create(keys)[0])
+        elif series.labels is not None:
+            if (series.unit, series.labels) != (unit, labels):
+                raise ConditionFailed(
+                    f"unit and labels of series {series.name} are set already (unit {series.unit!r}) and "
+                    "are set once: nothing was changed"
+                )
+            return
+        self.begin_change(series)
+        self.facts.extras[series.row] = series.extra._replace(unit=unit, labels=labels)
+        self.renamed.add(series.row)
+
+    def delete_matching(self, sensor: str, metric: str) -> int:
+        """Delete the matching series with all their readings. Return their number."""
+        check_pattern("sensor", sensor)
+        check_pattern("metric", metric)
+        keys = list(self._keys(sensor, metric))
+        self._delete(keys)
+        return len(keys)
+
+    def delete(self, series: Series) -> None:
+        """Delete a series with all its readings, unit and labels."""
+        self._delete([series.key])
+
+    def _delete(self, keys: list[SeriesKey]) -> None:
+        if not keys:
+            return
+        rows = np.array([self.rows.pop(key) for key in keys], np.intp)
+        numbers = self.facts.array[NUMBER][rows].tolist()
+        self.limit.remove(keys)
+        self.present.forget(numbers)
+        self.dropped.extend(numbers)
+        self.deleted.extend(zip(numbers, keys, strict=True))
+        self.lists.forget()
+        self.reading_count -= int(self.facts.array[READING_COUNT][rows].sum())
+        self.facts.delete(rows)
+        gone = rows.tolist()
+        self.renamed.difference_update(gone)
+        self.cut_rows.difference_update(gone)
+
+    def pack(self) -> None:
+        """Give up the rows of deleted series, once they are many. No checkpoint is under way."""
+        facts = self.facts
+        if facts.deleted_count < max(ROWS_PACKED_MIN, facts.count // 4):
+            return
+        moved = facts.pack()
+        self.lists.forget()
+        facts.head.move(moved)
+        self.rows = {key: row for row, key in enumerate(facts.keys)}
+        self.renamed = {int(moved[row]) for row in self.renamed}
+        self.cut_rows = {int(moved[row]) for row in self.cut_rows}
+
+    def moved(self, numbers: NDArray[np.int64], placement: NDArray[np.int64]) -> None:
+        """Record the new places of some series' readings in the store."""
+        facts = self.facts
+        rows, is_here = facts.rows_of(numbers)
+        rows = rows[is_here]
+        facts.before_changes(rows)
+        facts.array[PLACEMENT, rows] = placement[:, is_here]
+
+    def checkpoint_bytes(self, *, is_segmented: bool) -> int:
+        """Return the estimated size of a checkpoint of the series."""
+        changed = np.flatnonzero(self.facts.changed[: self.facts.count])
+        if is_segmented:
+            written_count = min(len(groups_of(changed)) << GROUP_BITS, self.facts.count)
+            return FACTS_BYTES * written_count + READING_BYTES * self.facts.head.count
+        stored = int(self.facts.array[WAITING_BYTES][changed].sum())
+        return HEAD_RECORD_BYTES * len(changed) + stored + READING_BYTES * self.facts.head.count
+
+    def _check_write(self, columns: list[tuple[command_pb2.SeriesColumns, Columns]]) -> None:
+        new: dict[SeriesKey, bool] = {}
+        for message, _ in columns:
+            key = key_of(message.sensor, message.metric)
+            series = self.by_key(key)
+            kind = series.integer if series else new.get(key)
+            if kind is None:
+                kind = new.setdefault(key, message.integer)
+                if series is None:
+                    check_name("sensor", message.sensor)
+                    check_name("metric", message.metric)
+            if kind is not message.integer:
+                holds, got = ("integers", "floats") if kind else ("floats", "integers")
+                raise ConditionFailed(
+                    f"series {message.sensor}/{message.metric} holds {holds}, this write has {got}: "
+                    f"nothing was written; write {holds}, or use another metric"
+                )
+        self.limit.check([key for key in new if key not in self.rows])
+
+    def _writable(self, message: command_pb2.SeriesColumns) -> int:
+        """Return the row of a series that is about to get readings. Creates it if needed."""
+        key = key_of(message.sensor, message.metric)
+        row = self.rows.get(key)
+        if row is None:
+            (row,) = self._create([key])
+        self.facts.before_change(row)
+        self.facts.changed[row] = True
+        if self.facts.kind[row] == NO_KIND:
+            self.facts.kind[row] = INTEGER if message.integer else FLOAT
+            self.renamed.add(row)
+        return row
+
+    def _create(self, keys: list[SeriesKey]) -> range:
+        rows = self.facts.add(self.next_id, keys)
+        self.next_id += len(keys)
+        self.rows.update(zip(keys, rows, strict=True))
+        self.limit.add(keys)
+        return rows
+
+
+def decode_write(write: command_pb2.WriteReadings) -> list[tuple[command_pb2.SeriesColumns, Columns]]:
+    """Decode every column. Raises InvalidArgument."""
+    return decode_columns_of(write.columns)
+
+
+def decode_columns_of(
+    written: Sequence[command_pb2.SeriesColumns],
+) -> list[tuple[command_pb2.SeriesColumns, Columns]]:
+    count = sum(columns.count for columns in written)
+    if not 0 < count <= limits.READINGS_PER_REQUEST_MAX:
+        raise InvalidArgument(
+            "readings", f"{count} readings; 1 to {limits.READINGS_PER_REQUEST_MAX} are taken"
+        )
+    return [(columns, decode_columns(columns)) for columns in written]
+
+
+def is_lone(write: command_pb2.WriteReadings | command_pb2.RollUpReadings) -> bool:
+    """Return whether each column has one raw reading of the right size, as single sensors and gateways send."""
+    written = write.columns
+    if len(written) == 1:
+        return _is_one(written[0])
+    return 0 < len(written) <= limits.READINGS_PER_REQUEST_MAX and all(map(_is_one, written))
+
+
+def _is_one(columns: command_pb2.SeriesColumns) -> bool:
+    return (
+        columns.count == 1
+        and columns.codec == CODEC_RAW
+        and len(columns.times) == 8
+        and len(columns.values) == 8
+    )
+
+
+def _check_attributes(unit: str, labels: Mapping[str, str]) -> None:
+    if len(unit.encode()) > limits.UNIT_BYTES_MAX:
+        raise InvalidArgument("unit", f"at most {limits.UNIT_BYTES_MAX} bytes")
+    if len(labels) > limits.LABELS_MAX:
+        raise InvalidArgument("labels", f"{len(labels)} labels; at most {limits.LABELS_MAX}")
+    for name, value in labels.items():
+        if not name or max(len(name.encode()), len(value.encode())) > limits.LABEL_BYTES_MAX:
+            raise InvalidArgument("labels", f"names and values have at most {limits.LABEL_BYTES_MAX} bytes")

@@ -1,0 +1,190 @@
+"""The interfaces through which the web port uses the node and other parts of the process.
+
+Every method is called on the loop thread and returns at once, unless it is async.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Protocol
+
+from appliance.errors import Unauthenticated
+from appliance.model import Position
+from appliance.node.access.access import EVERYONE, Caller
+from appliance.node.status.figures import Figures
+from appliance.node.status.observing import Observer
+from appliance.node.status.status import NodeStatus
+from appliance.state import SeriesInfo
+from appliance.state.alarms.instances import Watch, WatchKey
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
+from appliance.tsdb.series.present_readings import Reading
+from appliance.tsdb.series.row import Series
+from raftberry.internal.v1 import command_pb2
+
+
+class QueryResult(Protocol):
+    """A running query. `aclose` ends its read transaction."""
+
+    def __aiter__(self) -> AsyncIterator[Sequence[QueryChunk]]: ...
+    async def aclose(self) -> None: ...
+
+
+class AlarmTable(Protocol):
+    @property
+    def watches(self) -> Mapping[WatchKey, Watch]: ...
+    def present_of(self, series: Series | None) -> Reading | None: ...
+
+
+class State(Protocol):
+    @property
+    def alarms(self) -> AlarmTable: ...
+    @property
+    def position(self) -> Position: ...
+    @property
+    def series_version(self) -> tuple[int, int]: ...
+    def find_series(self, sensor: str, metric: str) -> Series | None: ...
+    def series_names(self) -> Iterator[tuple[str, str]]: ...
+    def series(self, sensor: str, metric: str) -> Iterable[SeriesInfo]: ...
+
+
+class Node(Protocol):
+    """The node, whether or not it serves."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def state(self) -> State: ...
+    def status(self) -> NodeStatus: ...
+    def figures(self) -> Figures: ...
+    def is_serving(self) -> bool: ...
+    async def query(self, spec: QuerySpec) -> QueryResult: ...
+    def elapsed_ns(self) -> int:
+        """Return the time of the replicated state, which decides when a mute ends."""
+
+    def write(self, operation: command_pb2.Operation, *, deadline_ns: int | None) -> asyncio.Future[Any]:
+        """Replicate an operation. The future raises NotApplied or OutcomeUnknown.
+
+        The write goes on if the future is dropped.
+        """
+
+
+class Observing(Protocol):
+    """The status and events of all nodes. `observe` raises Overloaded if there are too many observers."""
+
+    def observe(self, *, is_paced: bool = False) -> Observer: ...
+    def close(self) -> None: ...
+
+
+class Access(Protocol):
+    """Decides which tokens may read from the web port. Health needs no token."""
+
+    @property
+    def is_required(self) -> bool:
+        """Whether a token is needed. If the cluster has no tokens, every client of the port may read."""
+
+    def authorize(self, authorization: str | None) -> Caller:
+        """Return the caller that sends `Bearer TOKEN`, with its rights. Raise Unauthenticated or RateLimited."""
+
+    def reader(self, token: str) -> str:
+        """Return the name of the token's owner, if the token may read status and readings. Call it for each request.
+
+        Raise Unauthenticated or PermissionDenied with the reason, or RateLimited.
+        """
+
+    def is_reader(self, token: str) -> bool:
+        """Return whether the token may read.
+
+        This does not count as a request, so it suits answers that are still open.
+        """
+
+    def is_operator(self, token: str) -> bool:
+        """Return whether the token has the operator's right. This does not count as a request."""
+
+
+class OpenAccess:
+    """The access of a cluster without tokens.
+
+    Such a node may listen only on loopback, unless --insecure was given.
+    """
+
+    is_required = False
+
+    def authorize(self, authorization: str | None) -> Caller:
+        return EVERYONE
+
+    def reader(self, token: str) -> str:
+        raise Unauthenticated("this cluster has no tokens: nobody needs to log in")
+
+    def is_reader(self, token: str) -> bool:
+        return False
+
+    def is_operator(self, token: str) -> bool:
+        return False
+
+
+class Resources(Protocol):
+    """The fields of host.resources.Resources."""
+
+    @property
+    def memory_bytes(self) -> int | None: ...
+    @property
+    def written_bytes(self) -> int | None: ...
+    @property
+    def disk_free_bytes(self) -> int | None: ...
+    @property
+    def disk_size_bytes(self) -> int | None: ...
+    @property
+    def cpu_seconds(self) -> float: ...
+    @property
+    def load_1m(self) -> float | None: ...
+    @property
+    def clock_synchronized(self) -> bool | None: ...
+
+
+class Mqtt(Protocol):
+    """The subscriber that reads the MQTT broker while this node leads."""
+
+    message_count: int
+
+    @property
+    def is_connected(self) -> bool: ...
+
+
+class Facts(Protocol):
+    """Facts from other packages of floor 6. daemon/web_port.py passes them in."""
+
+    def resources(self) -> Resources: ...
+
+    def request_counts(self) -> Mapping[tuple[str, str], int]:
+        """Return the numbers of calls at the client port by (method, code), since the start.
+
+        Writes by HTTP are in it by (path, status).
+        """
+
+    def left_out_counts(self) -> Mapping[tuple[str, str], int]:
+        """Return how many received values and lines were not stored, by (source, reason), since the start."""
+
+    @property
+    def mqtt(self) -> Mqtt | None:
+        """The subscriber. None if no broker is configured."""
+
+    def certificates(self) -> Mapping[str, float]:
+        """Return the end of each certificate in use, in seconds since 1970, by its name. Empty without TLS."""
+
+
+def describe(status: NodeStatus, facts: Facts) -> dict[str, Any]:
+    """Return a node as the page needs it: each field of its status, then `resources` and `certificates`."""
+    found = {name: getattr(status, name) for name in NodeStatus.__slots__}
+    found["role"] = status.role.value
+    found["peers"] = [{name: getattr(peer, name) for name in type(peer).__slots__} for peer in status.peers]
+    resources = facts.resources()
+    found["resources"] = {name: getattr(resources, name) for name in _RESOURCES}
+    found["certificates"] = dict(facts.certificates())
+    return found
+
+
+_RESOURCES = (
+    "memory_bytes", "written_bytes", "disk_free_bytes", "disk_size_bytes", "cpu_seconds", "load_1m",
+    "clock_synchronized",
+)  # fmt: skip
