@@ -22,7 +22,7 @@ from typing import Final
 from appliance.state.results import StateOptions
 from appliance.state.tables import Tables
 from raftberry.v1 import alarm_pb2, alarm_pb2_grpc, reading_pb2, reading_pb2_grpc
-from tests.process.nodes import ROOT, Cluster
+from tests.process.support.nodes import ROOT, Cluster
 
 BUILD: Final = ROOT / "build"
 SERIES: Final = 1_000

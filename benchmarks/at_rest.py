@@ -21,7 +21,7 @@ from benchmarks import machine
 from benchmarks.figures import Figures
 from benchmarks.goals import OURS
 from raftberry.v1 import maintenance_pb2, maintenance_pb2_grpc, reading_pb2, reading_pb2_grpc
-from tests.process.nodes import Cluster, Node
+from tests.process.support.nodes import Cluster, Node
 
 ROOT: Final = Path(__file__).resolve().parent.parent
 REAL: Final = ROOT / "tests" / "data" / "real-sensors"

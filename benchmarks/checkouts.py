@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from tests.process.nodes import ROOT, Program
+from tests.process.support.nodes import ROOT, Program
 
 
 def checkout(version: str, folder: Path) -> Program:

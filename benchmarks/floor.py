@@ -15,7 +15,7 @@ from benchmarks import reading, writing
 from benchmarks.client import PROGRAM, Load
 from benchmarks.figures import Figures
 from benchmarks.systems import make
-from tests.process.nodes import free_port
+from tests.process.support.nodes import free_port
 
 FLUSHES: Final = 200
 DISK: Final = "disk"

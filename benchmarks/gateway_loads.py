@@ -39,7 +39,7 @@ from raftberry.v1 import (
     reading_pb2,
     reading_pb2_grpc,
 )
-from tests.process.nodes import Cluster, Node
+from tests.process.support.nodes import Cluster, Node
 
 Rows = Iterator[tuple[str, float]]
 

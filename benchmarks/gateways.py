@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from benchmarks.client import VALUES
 from raftberry.v1 import reading_pb2
-from tests.process.nodes import Node
+from tests.process.support.nodes import Node
 
 METRICS: Final = ("temperature", "humidity", "pressure", "battery_voltage", "power")
 FIRST_TIME_NS: Final = 1_766_000_000_000_000_000

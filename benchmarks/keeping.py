@@ -13,7 +13,7 @@ from benchmarks.figures import Figures
 from benchmarks.systems import System
 from benchmarks.systems.raftberry import Raftberry
 from benchmarks.writing import WriteLoad, measure
-from tests.process.nodes import Node, wait_for
+from tests.process.support.nodes import Node, wait_for
 
 SERIES: Final = 100
 MILLION: Final = 1_000_000

@@ -24,7 +24,7 @@ from benchmarks import packages
 from benchmarks.steady_writer import SteadyWriter
 from benchmarks.systems.influxdb import Influxdb
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import ROOT, Cluster, Program
+from tests.process.support.nodes import ROOT, Cluster, Program
 
 SENSORS: Final = ("attic", "cellar", "garage", "garden", "kitchen")
 START_S: Final = 1_700_000_000

@@ -18,7 +18,7 @@ from benchmarks import machine, packages
 from benchmarks.large_data import END_NS, METRIC, START_NS, TwoYears
 from benchmarks.large_queries import Costs, Days, fill_once, memory_mib
 from benchmarks.systems.influxdb import Influxdb
-from tests.process.nodes import wait_for
+from tests.process.support.nodes import wait_for
 
 TIMEOUT_S: Final = 600
 SERIES_PER_BODY: Final = 20

@@ -23,7 +23,7 @@ from appliance.tsdb.encoding.columns import unpack_chunks
 from benchmarks import machine
 from benchmarks.large_data import DAY_NS, METRIC, TwoYears
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import CHANNEL_OPTIONS, Node, Program, wait_for
+from tests.process.support.nodes import CHANNEL_OPTIONS, Node, Program, wait_for
 
 ZONES: Final = ("", "Europe/Rome", "Asia/Kathmandu", "Australia/Lord_Howe")
 """Days of UTC by step_nano, which every version has; summer time; 5:45 hours ahead; summer time of half an hour."""

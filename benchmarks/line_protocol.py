@@ -27,7 +27,7 @@ from benchmarks.client import PROGRAM, Load
 from benchmarks.systems.influxdb import Influxdb
 from benchmarks.timed_turns import VARIABLE
 from benchmarks.writing import WriteLoad
-from tests.process.nodes import ROOT, Cluster, Program, free_port
+from tests.process.support.nodes import ROOT, Cluster, Program, free_port
 
 FOLDER: Final = ROOT / "build" / "line_protocol"
 PARTS: Final = ("rates", "boards", "bytes", "turns")

@@ -22,7 +22,7 @@ from benchmarks.checkouts import checkout
 from benchmarks.gateway_loads import SHAPES, Rows, Shape, Sizes
 from benchmarks.large_data import TwoYears
 from benchmarks.systems.influxdb import Influxdb
-from tests.process.nodes import ROOT, Cluster, Program
+from tests.process.support.nodes import ROOT, Cluster, Program
 
 Load = Callable[[Cluster, Sizes], Rows]
 

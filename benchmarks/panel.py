@@ -22,7 +22,7 @@ from benchmarks import packages
 from benchmarks.systems.influxdb import Influxdb
 from benchmarks.timed_turns import LONG_MS, VARIABLE, turns_since
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import ROOT, Cluster, Node, Program
+from tests.process.support.nodes import ROOT, Cluster, Node, Program
 from tests.system.influxql_answers import is_alike
 
 SERIES: Final = 10

@@ -17,7 +17,7 @@ from benchmarks.floor import PARTS
 from benchmarks.systems import System, make
 from benchmarks.systems.raftberry import Raftberry
 from benchmarks.writing import WriteLoad
-from tests.process.nodes import Program
+from tests.process.support.nodes import Program
 
 LOADS: Final = (
     writing.UNARY[0],

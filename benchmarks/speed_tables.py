@@ -15,7 +15,7 @@ from benchmarks.figures import QUANTITIES
 from benchmarks.goals import number
 from benchmarks.large_data import TwoYears, plain_requests
 from benchmarks.large_queries import Costs, fill, fill_once
-from tests.process.nodes import ROOT, Program
+from tests.process.support.nodes import ROOT, Program
 
 KEPT: Final = ROOT / "build" / "large-data"
 """The filled stores. They stay for the next run, because filling takes much longer than measuring."""

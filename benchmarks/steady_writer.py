@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import Node
+from tests.process.support.nodes import Node
 
 
 class SteadyWriter:

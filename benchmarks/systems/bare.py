@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from benchmarks.systems.processes import Processes
-from tests.process.nodes import free_port, wait_for
+from tests.process.support.nodes import free_port, wait_for
 
 
 class Bare(Processes):

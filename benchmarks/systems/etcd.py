@@ -12,7 +12,7 @@ from typing import Any
 from benchmarks import packages
 from benchmarks.systems.links import Links
 from benchmarks.systems.processes import Processes
-from tests.process.nodes import free_port
+from tests.process.support.nodes import free_port
 
 
 class Etcd(Processes):

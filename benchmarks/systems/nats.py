@@ -15,7 +15,7 @@ from typing import Any, Final
 from benchmarks import packages
 from benchmarks.systems.links import Links
 from benchmarks.systems.processes import Processes
-from tests.process.nodes import free_port, wait_for
+from tests.process.support.nodes import free_port, wait_for
 
 STREAM: Final = "READINGS"
 

@@ -7,7 +7,7 @@ import signal
 from pathlib import Path
 
 from benchmarks.systems.links import Links
-from tests.process.nodes import Cluster, Program
+from tests.process.support.nodes import Cluster, Program
 
 
 class Raftberry:

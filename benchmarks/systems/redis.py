@@ -12,7 +12,7 @@ from typing import Final
 
 from benchmarks import packages
 from benchmarks.systems.processes import Processes
-from tests.process.nodes import free_port, wait_for
+from tests.process.support.nodes import free_port, wait_for
 
 DOWN_AFTER_MS: Final = 500
 """The time after which Sentinels consider a master down. It equals our election timeout; their default is 30 s."""

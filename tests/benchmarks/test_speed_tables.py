@@ -9,7 +9,7 @@ import pytest
 from benchmarks import large_queries, speed_tables
 from benchmarks.large_data import TwoYears
 from raftberry.v1 import reading_pb2
-from tests.process.nodes import Program
+from tests.process.support.nodes import Program
 
 
 @pytest.mark.process

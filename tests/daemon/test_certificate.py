@@ -16,8 +16,8 @@ from appliance.security.keyring import Keyring
 from appliance.security.profile import host_names as names_in
 from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
-from tests.intake.fake_node import FakeNode
-from tests.process.nodes import free_port
+from tests.ingest.fake_node import FakeNode
+from tests.process.support.nodes import free_port
 from tests.web.fakes import FakeNode as WebNode
 from tests.web.fakes import make_observing
 

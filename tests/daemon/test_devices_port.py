@@ -19,8 +19,8 @@ from appliance.node.access.access import Access
 from appliance.security.keyring import Keyring
 from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
-from tests.intake.fake_node import FakeNode
-from tests.process.nodes import free_port
+from tests.ingest.fake_node import FakeNode
+from tests.process.support.nodes import free_port
 
 
 @asynccontextmanager

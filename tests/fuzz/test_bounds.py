@@ -7,7 +7,7 @@ import subprocess
 import sys
 from typing import Final
 
-from tests.process.nodes import ROOT
+from tests.process.support.nodes import ROOT
 
 CPU_S_MAX: Final = 120
 """The time limit for all messages, which take some seconds. The kernel ends a decoder that never returns."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from tests.process.nodes import READY_TIMEOUT_S, Node
+from tests.process.support.nodes import READY_TIMEOUT_S, Node
 
 _UNIQUE: Final = itertools.count(os.getpid() * 1_000)
 

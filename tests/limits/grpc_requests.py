@@ -26,7 +26,7 @@ from raftberry.v1 import (
     reading_pb2,
 )
 from tests.limits.case import Case, Target, unique
-from tests.process.nodes import READY_TIMEOUT_S
+from tests.process.support.nodes import READY_TIMEOUT_S
 
 BYTES: Final = limits.MESSAGE_BYTES_MAX - 1_000
 SMALL_BYTES: Final = 65_000

@@ -13,7 +13,7 @@ import psutil
 from benchmarks.timed_turns import VARIABLE, Turn, turns_since
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.limits.case import Case, Target
-from tests.process.nodes import READY_TIMEOUT_S, Node, Program
+from tests.process.support.nodes import READY_TIMEOUT_S, Node, Program
 
 TIMED: Final = Program(command=(sys.executable, "-m", "tests.limits.timed_node"), may_fork=False)
 

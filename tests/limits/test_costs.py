@@ -11,11 +11,11 @@ from typing import Final
 
 import pytest
 
-from tests.intake.mosquitto import Mosquitto
+from tests.ingest.mqtt.mosquitto import Mosquitto
 from tests.limits import grpc_requests, import_files, line_bodies, mqtt_messages, reads
 from tests.limits.case import Case, Target
 from tests.limits.meter import measure, slowness, time_turns
-from tests.process.nodes import Cluster
+from tests.process.support.nodes import Cluster
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(1_200)]
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.process.alarm_steps import IS_COMPLETE, Sensors
-from tests.process.forks import FORKS
-from tests.process.nodes import Cluster
-from tests.process.webhooks import Receiver
+from tests.process.support.alarm_steps import IS_COMPLETE, Sensors
+from tests.process.support.forks import FORKS
+from tests.process.support.nodes import Cluster
+from tests.process.support.webhooks import Receiver
 
 FOLDER = Path(__file__).resolve().parent
 

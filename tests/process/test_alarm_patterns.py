@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import READY_TIMEOUT_S, wait_for
-from tests.process.secured import SecuredCluster, SecuredNode
+from tests.process.support.nodes import READY_TIMEOUT_S, wait_for
+from tests.process.support.secured import SecuredCluster, SecuredNode
 
 ROOM = "zigbee2mqtt/Living room"
 

@@ -11,14 +11,14 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
-from tests.process.alarm_steps import IS_COMPLETE, Sensors, alarm, is_settled, set_target, texts
-from tests.process.nodes import Cluster, Node, Program, free_port, wait_for
-from tests.process.upgrading import change_program
-from tests.process.webhooks import OK, Receiver
+from tests.process.support.alarm_steps import IS_COMPLETE, Sensors, alarm, is_settled, set_target, texts
+from tests.process.support.nodes import Cluster, Node, Program, free_port, wait_for
+from tests.process.support.upgrading import change_program
+from tests.process.support.webhooks import OK, Receiver
 
 YEAR_S = 365 * 86_400
-WRONG_CLOCK = Program("wrong clock", command=(sys.executable, "-m", "tests.process.other_clock"))
-OLD = Program("before alarms", command=(sys.executable, "-m", "tests.process.version_before_alarms"))
+WRONG_CLOCK = Program("wrong clock", command=(sys.executable, "-m", "tests.process.support.other_clock"))
+OLD = Program("before alarms", command=(sys.executable, "-m", "tests.process.support.version_before_alarms"))
 
 
 def test_wrong_clocks_neither_raise_nor_hide_alarms_of_silent_sensors(

@@ -7,10 +7,10 @@ import threading
 import time
 from typing import Any
 
-from tests.process.alarm_steps import IS_COMPLETE, Sensors, alarm, is_settled, set_target, texts
-from tests.process.nodes import Cluster, wait_for
+from tests.process.support.alarm_steps import IS_COMPLETE, Sensors, alarm, is_settled, set_target, texts
+from tests.process.support.nodes import Cluster, wait_for
+from tests.process.support.webhooks import OK, Receiver
 from tests.process.test_backup import raftberry, run_command
-from tests.process.webhooks import OK, Receiver
 
 
 def test_an_alarm_is_set_tested_rings_is_muted_and_deleted(

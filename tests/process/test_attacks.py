@@ -43,9 +43,9 @@ from raftberry.v1 import (
     reading_pb2,
     reading_pb2_grpc,
 )
-from tests.process.client import write_request
-from tests.process.nodes import wait_for
-from tests.process.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.client import write_request
+from tests.process.support.nodes import wait_for
+from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
 
 FOUND = "/raftberry.internal.v1.PeerService/Found"
 FETCH_AUTHORITY = "/raftberry.internal.v1.PeerService/FetchAuthority"

@@ -1,7 +1,7 @@
 """An attack succeeds once its defence is left out: its own test fails at the check that is named here.
 
-Most cases run against three nodes. The first, which is attacked, is restarted as weakened.py. A test that fails at
-another line proves nothing. `script/test-attacks` runs all cases; `script/test` runs the cheap ones.
+Most cases run against three nodes. The first, which is attacked, is restarted as support/weakened.py. A test that fails
+at another line proves nothing. `script/test-attacks` runs all cases; `script/test` runs the cheap ones.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from raftberry.internal.v1 import peer_pb2
 from raftberry.v1 import join_pb2
 from tests.process import test_attacks as attacks
 from tests.process import test_attacks_lanes as lanes
-from tests.process import weakened
-from tests.process.nodes import READY_TIMEOUT_S, Program, wait_for
-from tests.process.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support import weakened
+from tests.process.support.nodes import READY_TIMEOUT_S, Program, wait_for
+from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
 from tests.simulation.mutation import Patch
 
 WAIT_S = 7.0
@@ -266,7 +266,7 @@ def test_a_man_in_the_middle_succeeds_if_the_client_checks_nothing(
 
 def without(ablate: Callable[[Patch], None]) -> Program:
     name = ablate.__name__
-    return Program(name=name, command=(sys.executable, "-m", "tests.process.weakened", name))
+    return Program(name=name, command=(sys.executable, "-m", "tests.process.support.weakened", name))
 
 
 def restart(node: SecuredNode, program: Program) -> None:

@@ -26,7 +26,7 @@ from raftberry.internal.v1 import peer_pb2
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
 from tests.peers.harness import framed
 from tests.process import test_attacks as attacks
-from tests.process.secured import SecuredCluster, SecuredNode
+from tests.process.support.secured import SecuredCluster, SecuredNode
 from tests.process.test_attacks import (
     Bomb,
     Meanwhile,

@@ -7,9 +7,9 @@ import subprocess
 from pathlib import Path
 
 from raftberry.v1 import key_value_pb2
-from tests.process.client import RotatingClient, readings_of
-from tests.process.nodes import READY_TIMEOUT_S, Cluster, Node, Program, wait_for
-from tests.process.writers import FIRST_TIME, TimedWriter
+from tests.process.support.client import RotatingClient, readings_of
+from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node, Program, wait_for
+from tests.process.support.writers import FIRST_TIME, TimedWriter
 
 
 def run_command(*arguments: str, status: int | None) -> subprocess.CompletedProcess[str]:

@@ -11,8 +11,8 @@ import grpc
 import pytest
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.client import readings_of, write_request
-from tests.process.nodes import Cluster, Node, Program
+from tests.process.support.client import readings_of, write_request
+from tests.process.support.nodes import Cluster, Node, Program
 
 Request = reading_pb2.WriteRequest
 Readings = reading_pb2.Readings

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import READY_TIMEOUT_S, ROOT, Cluster, Node
+from tests.process.support.nodes import READY_TIMEOUT_S, ROOT, Cluster, Node
 
 ENVIRONMENT = {**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "generated")])}
 

@@ -13,8 +13,8 @@ import lmdb
 import pytest
 
 from raftberry.v1 import cluster_pb2, key_value_pb2, key_value_pb2_grpc
-from tests.process.client import RotatingClient, key_of
-from tests.process.nodes import Cluster, Node, wait_for
+from tests.process.support.client import RotatingClient, key_of
+from tests.process.support.nodes import Cluster, Node, wait_for
 
 MARK = b"a value to be damaged: " + b"0123456789" * 20
 

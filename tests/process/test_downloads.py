@@ -12,7 +12,7 @@ import numpy as np
 
 from appliance.host.resources import read_resources
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import Cluster, Node, Program
+from tests.process.support.nodes import Cluster, Node, Program
 
 BEGIN_NS = 1_700_000_000_000_000_000
 COUNT = 1_000_000

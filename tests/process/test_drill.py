@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.process.nodes import READY_TIMEOUT_S, ROOT, wait_for
+from tests.process.support.nodes import READY_TIMEOUT_S, ROOT, wait_for
 
 ENVIRONMENT = {**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "generated")])}
 

@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.process.faults import Faults
-from tests.process.nodes import Cluster
-from tests.process.writers import check_all, start_writers
+from tests.process.support.faults import Faults
+from tests.process.support.nodes import Cluster
+from tests.process.support.writers import check_all, start_writers
 
 DURATION_S = 60.0
 DURATION_S_MAX = 400.0

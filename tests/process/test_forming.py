@@ -13,9 +13,9 @@ from appliance.security.keyring import SECURITY_DIRECTORY
 from appliance.storage.directory import IDENTITY_FILE
 from appliance.storage.identity import decode_identity, encode_identity
 from raftberry.v1 import cluster_pb2
-from tests.process.client import readings_of
-from tests.process.nodes import wait_for
-from tests.process.secured import SecuredCluster, SecuredNode
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import wait_for
+from tests.process.support.secured import SecuredCluster, SecuredNode
 
 
 @pytest.fixture

@@ -7,10 +7,10 @@ import signal
 import subprocess
 import sys
 
-from tests.cli.forward.receiver import LineReceiver
-from tests.process.client import readings_of
-from tests.process.nodes import ROOT, Cluster, wait_for
-from tests.process.writers import TimedWriter
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import ROOT, Cluster, wait_for
+from tests.process.support.writers import TimedWriter
+from tests.tools.forward.receiver import LineReceiver
 
 
 def start_forward(*arguments: str) -> subprocess.Popen[bytes]:

@@ -8,8 +8,8 @@ import threading
 import time
 
 from raftberry.v1 import key_value_pb2
-from tests.process.client import RotatingClient, key_of
-from tests.process.nodes import Cluster
+from tests.process.support.client import RotatingClient, key_of
+from tests.process.support.nodes import Cluster
 
 
 def test_a_leader_that_stops_transfers_its_leadership_first(cluster: Cluster) -> None:

@@ -8,8 +8,8 @@ from collections import defaultdict
 
 import httpx
 
-from tests.process.client import readings_of
-from tests.process.nodes import Cluster, wait_for
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import Cluster, wait_for
 
 SERIES = 20
 FIRST_TIME = 1_750_000_000_000_000_000

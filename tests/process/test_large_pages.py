@@ -12,7 +12,7 @@ import pytest
 from appliance.storage.directory import page_sizes
 from appliance.storage.lmdb_environment import create_environment
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import Node
+from tests.process.support.nodes import Node
 
 LARGE = 16_384
 SYSCONF = """

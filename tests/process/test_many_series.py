@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from benchmarks.gateway_loads import Sizes, kept, stored_count
-from tests.process.nodes import Cluster
+from tests.process.support.nodes import Cluster
 
 SIZES = Sizes(series=5_000, readings=120, rest_s=0)
 """More readings than memory holds, so that a checkpoint writes a segment meanwhile."""

@@ -11,12 +11,12 @@ import grpc
 import pytest
 
 from raftberry.v1 import cluster_pb2, key_value_pb2
-from tests.process.client import RotatingClient
-from tests.process.joining import CALL_TIMEOUT_S, join, remove, stub_of, wait_role, wait_voter
-from tests.process.nodes import Cluster, wait_for
-from tests.process.secured import raftberry as typed
+from tests.process.support.client import RotatingClient
+from tests.process.support.joining import CALL_TIMEOUT_S, join, remove, stub_of, wait_role, wait_voter
+from tests.process.support.nodes import Cluster, wait_for
+from tests.process.support.secured import raftberry as typed
+from tests.process.support.writers import TimedWriter, longest_gap_s
 from tests.process.test_backup import raftberry
-from tests.process.writers import TimedWriter, longest_gap_s
 
 GAP_S_MAX = 30.0
 """The longest time without an acknowledged write. The goal is 2 s, and the test prints the time; a busy machine must

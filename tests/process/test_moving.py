@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from raftberry.v1 import cluster_pb2
-from tests.process.joining import join, remove, stub_of, wait_role, wait_voter
-from tests.process.nodes import Cluster, Node, free_port, wait_for
-from tests.process.writers import check_all, start_writers, wait_more
+from tests.process.support.joining import join, remove, stub_of, wait_role, wait_voter
+from tests.process.support.nodes import Cluster, Node, free_port, wait_for
+from tests.process.support.writers import check_all, start_writers, wait_more
 
 
 def test_a_replaced_board_keeps_its_name_and_the_old_card_stands_by(cluster: Cluster, tmp_path: Path) -> None:

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from paho.mqtt import subscribe
 
-from tests.cluster.proxy import Proxy
-from tests.intake.mosquitto import Mosquitto
-from tests.process.client import readings_of
-from tests.process.nodes import Cluster, Node, wait_for
+from tests.ingest.mqtt.mosquitto import Mosquitto
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import Cluster, Node, wait_for
 from tests.process.test_backup import raftberry, run_command
+from tests.system.cluster.proxy import Proxy
 
 AT_ONCE = 100
 LINK = ("nodes", "broker")

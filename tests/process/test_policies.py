@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raftberry.v1 import policy_pb2, policy_pb2_grpc, reading_pb2, reading_pb2_grpc
-from tests.process.nodes import Cluster
+from tests.process.support.nodes import Cluster
 from tests.process.test_backup import raftberry, run_command
 
 

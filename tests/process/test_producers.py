@@ -8,9 +8,9 @@ import httpx
 import pytest
 
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
-from tests.process.client import readings_of as readings_in
-from tests.process.nodes import READY_TIMEOUT_S, free_port
-from tests.process.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.client import readings_of as readings_in
+from tests.process.support.nodes import READY_TIMEOUT_S, free_port
+from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
 
 HIGHEST = (1 << 64) - 1
 

@@ -6,10 +6,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.process.client import readings_of
-from tests.process.nodes import Cluster, wait_for
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import Cluster, wait_for
 
-SENSOR = Path(__file__).with_name("client_sensor.py")
+SENSOR = Path(__file__).parent / "support/client_sensor.py"
 
 
 def test_every_reading_is_there_once(cluster: Cluster, tmp_path: Path) -> None:

@@ -6,8 +6,8 @@ import csv
 from datetime import UTC, datetime
 from pathlib import Path
 
-from tests.process.client import readings_of
-from tests.process.nodes import ROOT, Cluster, Program
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import ROOT, Cluster, Program
 
 SENSORS = sorted((ROOT / "tests" / "data" / "real-sensors").glob("*.csv"))
 

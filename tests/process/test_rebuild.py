@@ -10,12 +10,12 @@ import pytest
 
 from appliance.storage.directory import QUARANTINE_FILE
 from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2, reading_pb2_grpc
-from tests.process.alarm_steps import set_target, texts
-from tests.process.client import RotatingClient, key_of, readings_of
-from tests.process.nodes import Cluster, Node, wait_for
-from tests.process.secured import SecuredCluster
+from tests.process.support.alarm_steps import set_target, texts
+from tests.process.support.client import RotatingClient, key_of, readings_of
+from tests.process.support.nodes import Cluster, Node, wait_for
+from tests.process.support.secured import SecuredCluster
+from tests.process.support.webhooks import Receiver
 from tests.process.test_damage import cut_journal_short, flip_bit_in_a_block, is_out
-from tests.process.webhooks import Receiver
 
 
 def put(cluster: Cluster, key: str) -> None:

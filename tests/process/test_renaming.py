@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import Node
+from tests.process.support.nodes import Node
 
 
 def boot(node: Node, host: str) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.v1 import key_value_pb2, key_value_pb2_grpc, raft_pb2, raft_pb2_grpc
-from tests.process.nodes import Cluster
+from tests.process.support.nodes import Cluster
 
 
 def test_a_value_set_through_one_node_is_read_through_every_node(shared_cluster: Cluster) -> None:

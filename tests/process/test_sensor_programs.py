@@ -11,9 +11,9 @@ import httpx
 import pytest
 
 from tests.clients.test_raftberry_client import Writer
-from tests.process.nodes import free_port
-from tests.process.secured import SecuredCluster, token_of
-from tests.process.sensor_programs import (
+from tests.process.support.nodes import free_port
+from tests.process.support.secured import SecuredCluster, token_of
+from tests.process.support.sensor_programs import (
     READINGS,
     addressed,
     board_program,

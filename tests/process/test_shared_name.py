@@ -6,15 +6,15 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.cluster.sandbox import find_sandbox
-from tests.process.nodes import ROOT
+from tests.process.support.nodes import ROOT
+from tests.system.cluster.sandbox import find_sandbox
 
 
 def test_the_name_moves_to_the_next_leader(tmp_path: Path) -> None:
     sandbox, reason = find_sandbox()
     assert sandbox, reason
     done = subprocess.run(
-        [*sandbox, sys.executable, "-m", "tests.process.shared_name_trial", str(tmp_path)],
+        [*sandbox, sys.executable, "-m", "tests.process.support.shared_name_trial", str(tmp_path)],
         cwd=ROOT,
         capture_output=True,
         text=True,

@@ -11,8 +11,8 @@ import pytest
 
 from appliance.client.steady_load import SteadyLoad
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
-from tests.cluster.proxy import Proxy
-from tests.process.nodes import CHANNEL_OPTIONS, READY_TIMEOUT_S, Cluster, wait_for
+from tests.process.support.nodes import CHANNEL_OPTIONS, READY_TIMEOUT_S, Cluster, wait_for
+from tests.system.cluster.proxy import Proxy
 
 DELAY_S = 0.3
 """Longer than the pauses between two attempts to connect, which gRPC also takes as their timeout."""

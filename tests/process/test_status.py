@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.process.nodes import Cluster, wait_for
+from tests.process.support.nodes import Cluster, wait_for
 
 
 def test_a_follower_shows_the_leader_and_names_a_dead_node(cluster: Cluster) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.process.nodes import ROOT
-from tests.process.stored_data import check_backup, check_directory
+from tests.process.support.nodes import ROOT
+from tests.process.support.stored_data import check_backup, check_directory
 
 ARCHIVE = ROOT / "tests" / "data" / "stored-eee7bda.tar.xz"
 

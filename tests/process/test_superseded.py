@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from raftberry.v1 import cluster_pb2
-from tests.process.joining import wait_role
-from tests.process.nodes import wait_for
-from tests.process.secured import HOST, SecuredCluster, SecuredNode, raftberry
+from tests.process.support.joining import wait_role
+from tests.process.support.nodes import wait_for
+from tests.process.support.secured import HOST, SecuredCluster, SecuredNode, raftberry
 
 
 @pytest.mark.timeout(600)

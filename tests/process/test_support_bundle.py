@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.process.nodes import ROOT
-from tests.process.secured import SecuredCluster, token_of
+from tests.process.support.nodes import ROOT
+from tests.process.support.secured import SecuredCluster, token_of
 
 pytestmark = pytest.mark.process
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.process.nodes import Cluster
+from tests.process.support.nodes import Cluster
 from tests.process.test_backup import raftberry_rows, run_command
 
 

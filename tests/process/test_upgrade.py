@@ -9,11 +9,11 @@ import grpc
 
 from appliance import features
 from raftberry.v1 import cluster_pb2, key_value_pb2, key_value_pb2_grpc
-from tests.process.joining import wait_role
-from tests.process.nodes import Cluster, Node, Program, wait_for
-from tests.process.upgrading import change_program, upgrade_under_load
+from tests.process.support.joining import wait_role
+from tests.process.support.nodes import Cluster, Node, Program, wait_for
+from tests.process.support.upgrading import change_program, upgrade_under_load
 
-NEXT = Program("next version", command=(sys.executable, "-m", "tests.process.next_version"))
+NEXT = Program("next version", command=(sys.executable, "-m", "tests.process.support.next_version"))
 
 
 def delete_key(node: Node) -> str:

@@ -9,7 +9,7 @@ import httpx
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import Cluster, Node, wait_for
+from tests.process.support.nodes import Cluster, Node, wait_for
 
 
 def get(node: Node, path: str) -> httpx.Response:

@@ -12,8 +12,8 @@ import pytest
 
 from appliance.ingest.influx.routes import make_routes
 from appliance.web.authority import authority_route
-from tests.intake.server import Server
-from tests.process.nodes import Cluster, Node
+from tests.ingest.influx.server import Server
+from tests.process.support.nodes import Cluster, Node
 from tests.web.fakes import client
 
 SPAN = "start=1700000000000&end=1700000100000"

@@ -92,7 +92,7 @@ RULES = tuple(
     )
 )
 """The rules that a swarm must reach. Those of H7 need an order of events that scripts make
-(ablation_snapshots.py)."""
+(ablation/snapshots.py)."""
 
 
 def _is_ack_capped(rule: Guard, member: Any) -> bool:

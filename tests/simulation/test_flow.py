@@ -8,7 +8,7 @@ from appliance.consensus import flow, log
 from appliance.limits import ENTRY_BYTES_MAX
 from appliance.state.membership import RemoveMember
 from appliance.state.operations import put_key
-from tests.simulation.ablation_log import frame_of
+from tests.simulation.ablation.log import frame_of
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import process_of, stage

@@ -8,7 +8,7 @@ import pytest
 
 from appliance.model import MemberId
 from raftberry.internal.v1 import peer_pb2
-from tests.simulation.ablation_guards import refuse_what_was_taken
+from tests.simulation.ablation.guards import refuse_what_was_taken
 from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import SECOND_NS
 from tests.simulation.script import calm_world, finish, follower_of, isolate, leader_of, run_until

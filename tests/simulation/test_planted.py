@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.simulation import ablation_leaders as scripts
+from tests.simulation.ablation import leaders as scripts
 from tests.simulation.failure import CheckFailed
 from tests.simulation.planted import BUGS, CHECKS
 from tests.simulation.swarm import run_seed

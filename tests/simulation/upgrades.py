@@ -1,6 +1,6 @@
 """An upgrade node by node under faults, from a version with feature level 3.
 
-The earlier version has the state machine of tests/state/objects: it applies, stores and sends snapshots in its own
+The earlier version has the state machine of tests/legacy/objects: it applies, stores and sends snapshots in its own
 way. The rest of its node is today's. `script/test-upgrade` runs whole versions, on real processes.
 
 That version has no alarms. So a world with alarms begins with today's state machine at the level before the newest.
@@ -20,9 +20,9 @@ from appliance.state import StateMachine, StateOptions
 from appliance.state.alarms.table import AlarmTable
 from appliance.storage.store import StoreReader
 from raftberry.internal.v1 import command_pb2
+from tests.legacy.objects.machine import StateMachine as ObjectMachine
 from tests.simulation.node import Machine
 from tests.simulation.schedule import SECOND_NS, Schedule
-from tests.state.objects.machine import StateMachine as ObjectMachine
 
 EARLIER_LEVEL = features.ROLL_UPS_OUTLIVE
 UPGRADE_NS = 16 * SECOND_NS

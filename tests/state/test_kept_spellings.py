@@ -8,7 +8,7 @@ import pytest
 
 from appliance.names.spelling import kept_name
 from appliance.state.retention.policies import Policy, set_policy
-from tests.state.alarm_home import FREEZER, MINUTE, Home
+from tests.state.alarms.home import FREEZER, MINUTE, Home
 
 SPELLED = "Tu\u0308r"
 COMPOSED = "T\u00fcr"

@@ -1,1 +1,4 @@
-"""Tests on real machines: systemd in containers, a virtual machine that loses power. Run by script/test-system."""
+"""Tests that need more than node processes: machines with systemd, network namespaces, a browser, other programs.
+
+`script/check` runs them.
+"""

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.process.nodes import ROOT
+from tests.process.support.nodes import ROOT
 from tests.system.machines import Machine, Network, wait_until
 
 FULL_DISK_BYTES = 640 << 20

@@ -26,9 +26,9 @@ from typing import Final
 
 import httpx
 
-from tests.process.client import readings_of
-from tests.process.nodes import ROOT, free_port, wait_for
-from tests.process.secured import SecuredCluster, SecuredNode, token_of
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import ROOT, free_port, wait_for
+from tests.process.support.secured import SecuredCluster, SecuredNode, token_of
 from tests.system.home_assistant_form import Owner, values_of
 from tests.system.shared_address import Expected, SharedAddress
 

@@ -23,7 +23,7 @@ from benchmarks import packages
 from benchmarks.systems.influxdb import Influxdb
 from benchmarks.systems.processes import Processes
 from raftberry.v1 import reading_pb2
-from tests.process.nodes import ROOT, Cluster, free_port, wait_for
+from tests.process.support.nodes import ROOT, Cluster, free_port, wait_for
 
 SERIES: Final = 500
 STORED: Final = 2_000_000

@@ -10,10 +10,10 @@ import time
 from pathlib import Path
 from typing import Final
 
-from tests.process.client import readings_of
-from tests.process.nodes import ROOT, wait_for
-from tests.process.secured import SecuredNode, token_of
-from tests.process.shared_name_trial import NAME
+from tests.process.support.client import readings_of
+from tests.process.support.nodes import ROOT, wait_for
+from tests.process.support.secured import SecuredNode, token_of
+from tests.process.support.shared_name_trial import NAME
 from tests.system.home_network import form_cluster, start_network
 
 Nodes = dict[str, SecuredNode]

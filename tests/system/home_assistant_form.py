@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import httpx
 
-from tests.process.nodes import wait_for
+from tests.process.support.nodes import wait_for
 
 FIELDS: Final = {
     "URL": "url",

@@ -10,10 +10,10 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from tests.cluster.network import run
-from tests.process.nodes import wait_for
-from tests.process.secured import SecuredNode
-from tests.process.shared_name_trial import NAME, SUBNET, make_network
+from tests.process.support.nodes import wait_for
+from tests.process.support.secured import SecuredNode
+from tests.process.support.shared_name_trial import NAME, SUBNET, make_network
+from tests.system.cluster.network import run
 
 HOSTS: Final = {f"{SUBNET}.{number}": f"pi-{number}" for number in (1, 2, 3)}
 

@@ -18,7 +18,7 @@ from appliance.names.from_tags import series_name
 from benchmarks import packages
 from benchmarks.systems.influxdb import Influxdb
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.process.nodes import ROOT, Cluster, Node
+from tests.process.support.nodes import ROOT, Cluster, Node
 
 START_S: Final = 1_743_202_800
 """Midnight in Berlin, one day before its clocks go forward."""

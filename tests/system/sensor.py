@@ -15,8 +15,8 @@ from pathlib import Path
 
 import grpc
 
-from tests.process.client import plain_channel, secured_channel
-from tests.process.writers import KeyWriter, StreamWriter, TimedWriter, UntimedWriter
+from tests.process.support.client import plain_channel, secured_channel
+from tests.process.support.writers import KeyWriter, StreamWriter, TimedWriter, UntimedWriter
 
 
 def main() -> None:

@@ -16,9 +16,9 @@ from typing import Final
 
 import google.rpc
 
-from tests.process.nodes import ROOT, free_port
-from tests.process.secured import SecuredCluster, token_of
-from tests.process.sensor_programs import (
+from tests.process.support.nodes import ROOT, free_port
+from tests.process.support.secured import SecuredCluster, token_of
+from tests.process.support.sensor_programs import (
     READINGS,
     addressed,
     board_program,

@@ -19,7 +19,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.process.nodes import free_port
+from tests.process.support.nodes import free_port
 
 RUNS = 7
 READY_TIMEOUT_S = 120.0

@@ -18,8 +18,8 @@ from typing import Final
 import httpx
 
 from appliance.names.from_tags import series_name
-from tests.process.nodes import free_port
-from tests.process.secured import SecuredCluster, SecuredNode
+from tests.process.support.nodes import free_port
+from tests.process.support.secured import SecuredCluster, SecuredNode
 
 UNITS_NS: Final = {"": 1, "ns": 1, "n": 1, "us": 1000, "u": 1000, "ms": 10**6, "s": 10**9, "nanosecond": 1}
 LINE: Final = re.compile(

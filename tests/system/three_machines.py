@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.process.nodes import ROOT
+from tests.process.support.nodes import ROOT
 from tests.system.conftest import NAMES, Sensor, Site
 from tests.system.machines import Machine, wait_until
 

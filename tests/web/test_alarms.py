@@ -9,7 +9,7 @@ import httpx
 import pytest
 
 from appliance.web import alarms
-from tests.state.alarm_home import FREEZER, MINUTE, NOW, SILENT, YEAR_2036, DatedHome, Home
+from tests.state.alarms.home import FREEZER, MINUTE, NOW, SILENT, YEAR_2036, DatedHome, Home
 from tests.web.fakes import StateNode, TokenAccess, client
 
 MUTE = "/api/v1/alarms/mute"

@@ -16,7 +16,7 @@ from appliance.ingest.influx.routes import make_app, plain_endpoints, refusal
 from appliance.web import server
 from appliance.web.gate import Gate
 from appliance.web.plain_posts import BODY_BYTES_MAX, Endpoint, PlainPosts, PostHead
-from tests.intake.server import Server
+from tests.ingest.influx.server import Server
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 TOKEN = "Authorization: Token good"

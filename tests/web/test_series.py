@@ -14,7 +14,7 @@ from appliance.tsdb.query.spec import Aggregation
 from appliance.web import names, read_slots
 from appliance.web.chart import ChartRequest
 from appliance.web.values import as_json_number
-from tests.state.alarm_home import Home
+from tests.state.alarms.home import Home
 from tests.state.fakes import Cluster, write
 from tests.web.fakes import FakeNode, FakeState, StateNode, client
 

@@ -21,7 +21,7 @@ from appliance.storage.directory import DataDirectory
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.store import Record
 from raftberry.internal.v1 import backup_pb2
-from tests.state.alarm_home import PHONE, SECOND, Home
+from tests.state.alarms.home import PHONE, SECOND, Home
 
 OLD = Member(MemberId(7), "old", 1, "old:7441")
 GOLDEN = Path(__file__).resolve().parents[2] / "data" / "backup-format-1.backup"

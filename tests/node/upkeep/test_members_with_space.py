@@ -11,7 +11,7 @@ from appliance.node.writes.outcome import Outcome
 from appliance.state.operations import delete_series
 from raftberry.internal.v1 import command_pb2, peer_pb2
 from tests.node.harness import Cluster, FakeClock, Machine, cluster
-from tests.node.upkeep.test_retention import submit, write
+from tests.node.retention.test_keeper import submit, write
 
 
 @pytest.mark.parametrize("is_leader_full", [True, False])

@@ -18,9 +18,9 @@ from typing import Final
 import grpc
 
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, maintenance_pb2, maintenance_pb2_grpc
-from tests.process.client import readings_of, write_request
-from tests.process.nodes import CHANNEL_OPTIONS
-from tests.process.writers import FIRST_TIME, TimedWriter, UntimedWriter, Writer
+from tests.process.support.client import readings_of, write_request
+from tests.process.support.nodes import CHANNEL_OPTIONS
+from tests.process.support.writers import FIRST_TIME, TimedWriter, UntimedWriter, Writer
 
 CUT: Final = "cut"
 CLIENT_PORT: Final = 18_460

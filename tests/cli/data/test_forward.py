@@ -1,0 +1,321 @@
+"""`raftberry forward` between a fake cluster and a receiver of lines."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Iterator
+from time import time_ns
+
+import pytest
+
+from appliance.ingest.influx.responses import VERSION
+from appliance.tools.forward import delivery, forwarding, progress
+from raftberry.v1 import key_value_pb2, reading_pb2
+from tests.cli.conftest import Raftberry
+from tests.cli.fake_server import FakeNode
+from tests.tools.forward.receiver import LineReceiver, line_receiver
+
+HOUR_NS = 3_600 * 10**9
+THEN = 1_700_000_000_000_000_000 // HOUR_NS * HOUR_NS
+
+
+@pytest.fixture
+def receiver(monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
+    monkeypatch.setattr(delivery, "PAUSE_S_MIN", 0.01)
+    monkeypatch.setattr(progress, "SETTLED_AFTER_S", math.inf)
+    with line_receiver() as found:
+        yield found
+
+
+def write(nodes: list[FakeNode], sensor: str, metric: str, *times: int) -> None:
+    readings = reading_pb2.Readings(
+        sensor=sensor, metric=metric, time_unix_nano=times, value=[float(time % 97) for time in times]
+    )
+    nodes[0].memory.write(reading_pb2.WriteRequest(readings=[readings]))
+
+
+def line(sensor: str, metric: str, time: int) -> str:
+    return f"{metric},sensor={sensor} value={float(time % 97)!r} {time}"
+
+
+def test_everything_is_sent_once_and_then_only_what_is_new(nodes, raftberry: Raftberry, receiver):
+    times = [THEN + number * HOUR_NS for number in range(100)]
+    write(nodes, "kitchen", "temperature", *times)
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    assert receiver.lines == {line("kitchen", "temperature", time): 1 for time in times}
+    assert {path for path, _ in receiver.requests} == {"/write?db=home"}
+
+    receiver.lines.clear()
+    write(nodes, "kitchen", "temperature", THEN + 200 * HOUR_NS)
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    assert receiver.lines == {line("kitchen", "temperature", THEN + 200 * HOUR_NS): 1}
+
+
+def test_after_a_long_outage_a_day_is_sent_again_and_new_series_whole(nodes, raftberry: Raftberry, receiver):
+    old = [THEN + number * HOUR_NS for number in range(100)]
+    write(nodes, "kitchen", "temperature", *old)
+    raftberry("forward", receiver.url, "--once")
+    receiver.lines.clear()
+    later = [THEN + number * HOUR_NS for number in range(100, 110)]
+    write(nodes, "kitchen", "temperature", *later)
+    write(nodes, "kitchen", "humidity", *old)
+    write(nodes, "attic", "temperature", *old)
+    memory = nodes[0].memory
+    memory.earliest = memory.index + 1
+    memory.index += 1
+
+    result = raftberry("forward", receiver.url, "--once")
+    assert result.status == 0
+    assert "does not reach back" in result.err
+    sent = set(receiver.lines)
+    overlap = old[-25:]
+    assert sent == {
+        *(line("kitchen", "temperature", time) for time in overlap + later),
+        *(line("kitchen", "humidity", time) for time in old),
+        *(line("attic", "temperature", time) for time in old),
+    }
+
+
+def test_a_start_time_resends_everything_from_then_on(nodes, raftberry: Raftberry, receiver):
+    times = [THEN + number * HOUR_NS for number in range(100)]
+    write(nodes, "kitchen", "temperature", *times)
+    raftberry("forward", receiver.url, "--once")
+    receiver.lines.clear()
+    result = raftberry("forward", receiver.url, "--once", "--from", str((THEN + 90 * HOUR_NS) // 10**9))
+    assert result.status == 0
+    assert receiver.lines == {line("kitchen", "temperature", time): 1 for time in times[90:]}
+
+
+def test_a_restored_cluster_does_not_trust_the_index_of_the_old_one(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN)
+    raftberry("forward", receiver.url, "--once")
+    receiver.lines.clear()
+    nodes[0].memory.cluster_id = "c2"
+    nodes[0].memory.log.clear()
+    write(nodes, "kitchen", "temperature", THEN + 1)
+    nodes[0].memory.log.clear()
+    raftberry("forward", receiver.url, "--once")
+    assert line("kitchen", "temperature", THEN + 1) in receiver.lines
+
+
+@pytest.mark.parametrize("failures", [[0], [502], [504], [503, 503]])
+def test_a_receiver_that_restarts_in_the_first_run_gets_the_whole_history_again(
+    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch, failures
+):
+    monkeypatch.setattr(forwarding, "LINES_PER_REQUEST", 100)
+    times = [THEN + number * HOUR_NS for number in range(100)]
+    for sensor in "abcd":
+        write(nodes, sensor, "temperature", *times)
+    statuses = iter([204, 204, *failures])
+
+    def lose_everything_once(lines: list[str]) -> tuple[int, str]:
+        status = next(statuses, 204)
+        if status != 204:
+            receiver.lines.clear()
+        return status, ""
+
+    receiver.answer = lose_everything_once
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    assert set(receiver.lines) == {line(sensor, "temperature", time) for sensor in "abcd" for time in times}
+
+
+def test_a_receiver_that_dies_while_nothing_is_sent_gets_the_last_readings_again(
+    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(forwarding, "PROBE_INTERVAL_S", 0)
+    raftberry("forward", receiver.url, "--once")
+    write(nodes, "kitchen", "temperature", THEN)
+    statuses = iter([204, 0])
+    receiver.answer = lambda lines: (next(statuses, 204), "")
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    sent = [line("kitchen", "temperature", THEN)]
+    assert receiver.bodies[:2] == [sent, []]
+    assert receiver.lines == {sent[0]: 2}
+
+
+def test_a_run_that_fails_leaves_what_has_not_settled_to_the_next(
+    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(forwarding, "LINES_PER_REQUEST", 100)
+    monkeypatch.setattr(forwarding, "REACH_INTERVAL_S", 0)
+    monkeypatch.setattr(forwarding, "SAVE_INTERVAL_S", 0)
+    times = [THEN + number * HOUR_NS for number in range(100)]
+    for sensor in "abc":
+        write(nodes, sensor, "temperature", *times)
+    receiver.answer = lambda lines: (400, "shutting down") if "sensor=c" in lines[0] else (204, "")
+    assert raftberry("forward", receiver.url, "--once").status == 2
+    receiver.lines.clear()
+    receiver.answer = lambda lines: (204, "")
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    assert len(receiver.lines) == 300
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        ("/write?db=work",),
+        ("/write?db=home&rp=year",),
+        ("/api/v2/write?bucket=home",),
+        ("/write?db=home", "--sensor", "k*"),
+        ("/write?db=home", "--metric", "t*"),
+        ("/write?db=home", "--tag", "site=farm"),
+    ],
+)
+@pytest.mark.parametrize("name", [(), ("--name", "big")])
+def test_each_database_and_selection_has_its_own_position(nodes, raftberry: Raftberry, receiver, other, name):
+    write(nodes, "kitchen", "temperature", THEN, THEN + 100 * HOUR_NS)
+    for count in (2, 0):
+        for path, *options in (("/write?db=home",), other):
+            receiver.lines.clear()
+            url = f"http://127.0.0.1:{receiver.port}{path}"
+            assert raftberry("forward", url, "--once", *options, *name).status == 0
+            assert len(receiver.lines) == count
+
+
+def test_a_new_password_keeps_the_position_and_is_not_stored(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN)
+    raftberry("forward", f"{receiver.url}&u=me&p=secret", "--once")
+    raftberry("forward", f"{receiver.url}&p=other&u=me", "--once")
+    assert receiver.lines == {line("kitchen", "temperature", THEN): 1}
+    assert not any(b"secret" in item.value for item in nodes[0].memory.keys.values())
+
+
+def test_a_position_without_a_destination_goes_to_the_first_that_asks(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN)
+    memory = nodes[0].memory
+    key = f"forward/127.0.0.1:{receiver.port}"
+    stored = {"cluster_id": memory.cluster_id, "after_index": memory.index, "sensor": None, "settled": None}
+    memory.keys[key] = key_value_pb2.KeyValue(key=key, value=json.dumps(stored).encode(), mod_revision=9)
+    write(nodes, "kitchen", "temperature", THEN + 1)
+    assert "names no database" in raftberry("forward", receiver.url, "--once").err
+    assert list(receiver.lines) == [line("kitchen", "temperature", THEN + 1)]
+    for url, *options in ((f"{receiver.url}2",), (receiver.url, "--from", "1970-01-01")):
+        receiver.lines.clear()
+        raftberry("forward", url, "--once", *options)
+        assert line("kitchen", "temperature", THEN) in receiver.lines
+
+
+@pytest.mark.parametrize("status", [400, 422])
+def test_a_partial_write_is_reported_and_passed(nodes, raftberry: Raftberry, receiver, status):
+    write(nodes, "kitchen", "temperature", THEN, THEN + 1)
+    receiver.answer = lambda lines: (status, "partial write: points beyond retention policy dropped=1")
+    result = raftberry("forward", receiver.url, "--once")
+    assert (result.status, len(receiver.bodies)) == (0, 1)
+    assert "beyond retention policy" in result.err
+
+
+def test_a_reading_of_the_future_does_not_hide_those_of_a_long_outage(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN, 4 * THEN)
+    raftberry("forward", receiver.url, "--once")
+    now_ns = time_ns()
+    write(nodes, "kitchen", "temperature", now_ns)
+    memory = nodes[0].memory
+    memory.index += 1
+    memory.earliest = memory.index
+    raftberry("forward", receiver.url, "--once")
+    assert line("kitchen", "temperature", now_ns) in receiver.lines
+
+
+def test_a_start_time_does_not_skip_older_readings_that_wait(nodes, raftberry: Raftberry, receiver):
+    raftberry("forward", receiver.url, "--once")
+    write(nodes, "kitchen", "temperature", THEN)
+    raftberry("forward", receiver.url, "--once", "--from", str((THEN + HOUR_NS) // 10**9))
+    assert list(receiver.lines) == [line("kitchen", "temperature", THEN)]
+
+
+def test_a_coarser_precision_in_the_address_is_not_sent(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN)
+    raftberry("forward", f"{receiver.url}&precision=s", "--once")
+    assert [path for path, _ in receiver.requests] == ["/write?db=home"]
+
+
+def test_values_that_cannot_be_sent_are_named(nodes, raftberry: Raftberry, receiver):
+    readings = reading_pb2.Readings(sensor="s", metric="m", time_unix_nano=[1, 2], value=[math.nan, 1.0])
+    nodes[0].memory.write(reading_pb2.WriteRequest(readings=[readings]))
+    result = raftberry("forward", receiver.url, "--once")
+    assert "first in s/m" in result.err
+    assert "NaN or infinite: 1" in result.err
+
+
+@pytest.mark.parametrize(
+    ("headers", "measurement"),
+    [
+        ({"X-Influxdb-Version": "1.6.7"}, "a%5C=b"),
+        ({"X-Influxdb-Version": "1.8.0", "X-Server-Hostname": "big"}, r"a\\=b"),
+        ({"X-Influxdb-Version": VERSION}, r"a\=b"),
+    ],
+)
+def test_the_receiver_is_recognised_by_its_answer(
+    nodes, raftberry: Raftberry, receiver, headers, measurement
+):
+    write(nodes, "kitchen", r"a\=b", THEN)
+    receiver.headers = headers
+    raftberry("forward", receiver.url, "--once")
+    assert list(receiver.lines) == [line("kitchen", measurement, THEN)]
+
+
+def test_a_receiver_that_restarts_after_the_sender_gets_the_last_readings_again(
+    nodes, raftberry: Raftberry, receiver
+):
+    write(nodes, "kitchen", "temperature", THEN)
+    raftberry("forward", receiver.url, "--once")
+    receiver.lines.clear()
+    write(nodes, "kitchen", "temperature", THEN + 1)
+    count = len(receiver.bodies)
+    receiver.answer = lambda lines: (0, "") if len(receiver.bodies) == count + 1 else (204, "")
+    assert raftberry("forward", receiver.url, "--once").status == 0
+    assert set(receiver.lines) == {line("kitchen", "temperature", THEN + number) for number in range(2)}
+
+
+def test_roll_ups_are_sent_only_if_they_are_named(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN)
+    write(nodes, "kitchen", "temperature@1h.mean", THEN)
+    raftberry("forward", receiver.url, "--once")
+    assert list(receiver.lines) == [line("kitchen", "temperature", THEN)]
+    receiver.lines.clear()
+    raftberry("forward", receiver.url, "--once", "--metric", "*@*", "--name", "roll-ups")
+    assert list(receiver.lines) == [line("kitchen", "temperature@1h.mean", THEN)]
+
+
+def test_tags_and_a_token_go_along_and_no_secret_is_on_the_command_line(
+    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
+):
+    write(nodes, "kitchen", "temperature", 1_700_000_000_000_000_000)
+    monkeypatch.setenv("INFLUX_TOKEN", "secret")
+    raftberry("forward", receiver.url, "--once", "--tag", "site=farm 7")
+    assert next(iter(receiver.lines)).startswith("temperature,sensor=kitchen,site=farm\\ 7 value=")
+    assert {authorization for _, authorization in receiver.requests} == {"Token secret"}
+    refused = raftberry("forward", "http://me:pass@127.0.0.1:1/write", "--once")
+    assert refused.status == 2
+    assert "INFLUX_PASSWORD" in refused.err
+
+
+def test_two_processes_with_one_name_are_noticed(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN)
+    memory = nodes[0].memory
+
+    def meddle(lines: list[str]) -> tuple[int, str]:
+        key = f"forward/127.0.0.1:{receiver.port}"
+        stored = json.dumps({"cluster_id": "c1", "after_index": 3}).encode()
+        memory.keys[key] = key_value_pb2.KeyValue(key=key, value=stored, mod_revision=9)
+        return 204, ""
+
+    receiver.answer = meddle
+    result = raftberry("forward", receiver.url, "--once")
+    assert result.status == 5
+    assert "another `raftberry forward`" in result.err
+
+
+def test_a_missing_database_is_reported_at_once(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN)
+    receiver.answer = lambda lines: (400, "database is required")
+    result = raftberry("forward", receiver.url, "--once")
+    assert result.status == 2
+    assert "database is required" in result.err
+
+
+def test_only_the_node_that_leads_forwards(nodes, raftberry: Raftberry, receiver):
+    write(nodes, "kitchen", "temperature", THEN)
+    assert raftberry("forward", receiver.url, "--once", "--while-leading").status == 0
+    assert receiver.lines == {line("kitchen", "temperature", THEN): 1}

@@ -1,0 +1,259 @@
+"""import and export: exact, resumable, and precise about mistakes."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+
+from appliance.tools.importer.writing import BATCH_READINGS, BATCH_SERIES
+from raftberry.v1 import policy_pb2
+from tests.cli.conftest import Raftberry
+from tests.cli.fake_server import FakeNode, abort
+from tests.tools.importer.test_home_assistant import Recorder
+
+SERIES = ("--sensor", "machine", "--metric", "temperature")
+NAMES = ("machine", "temperature")
+ROWS = 3 * BATCH_READINGS + 17
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    """Write a file whose values need all their digits."""
+    path = tmp_path / "machine.csv"
+    lines = [f"2013-12-{1 + i // 1440:02d} {i // 60 % 24:02d}:{i % 60:02d}:00,{i / 7!r}" for i in range(ROWS)]
+    path.write_text("\n".join(["timestamp,value", *lines, ""]))
+    return path
+
+
+def refuse_reads(nodes: list[FakeNode]) -> None:
+    """Make the nodes answer as they do for a token that may only write."""
+
+    def refuse(method: str, request: Any, context: grpc.ServicerContext) -> None:
+        if method in ("ListSeries", "Query"):
+            abort(context, grpc.StatusCode.PERMISSION_DENIED, "token t may not read", outcome="NOT_APPLIED")
+
+    for node in nodes:
+        node.misbehave = refuse
+
+
+def test_an_import_and_an_export_give_the_same_file(raftberry: Raftberry, file: Path, tmp_path: Path) -> None:
+    result = raftberry("import", str(file), *SERIES)
+    assert (result.status, result.out) == (
+        0,
+        f"machine.csv: {ROWS} rows in machine temperature, {ROWS} written now\n",
+    )
+    back = tmp_path / "back.csv"
+    assert raftberry("export", str(back), *SERIES).status == 0
+    assert back.read_text() == file.read_text()
+
+
+def test_a_second_import_writes_nothing(raftberry: Raftberry, file: Path, nodes: list[FakeNode]) -> None:
+    raftberry("import", str(file), *SERIES)
+    entries = len(nodes[0].memory.log)
+    assert raftberry("import", str(file), *SERIES).out.endswith(" 0 written now\n")
+    assert len(nodes[0].memory.log) == entries
+
+
+def test_an_import_after_a_deletion_writes_everything(
+    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+) -> None:
+    raftberry("import", str(file), *SERIES)
+    nodes[0].memory.series.clear()
+    assert raftberry("import", str(file), *SERIES).out.endswith(f" {ROWS} written now\n")
+    assert len(nodes[0].memory.series[NAMES]) == ROWS
+
+
+def test_an_import_with_again_also_writes_stored_readings(raftberry: Raftberry, file: Path) -> None:
+    raftberry("import", str(file), *SERIES)
+    assert raftberry("import", str(file), *SERIES, "--again").out.endswith(f" {ROWS} written now\n")
+
+
+def test_an_import_writes_missing_and_different_readings(
+    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+) -> None:
+    raftberry("import", str(file), *SERIES)
+    stored = nodes[0].memory.series[NAMES]
+    whole = dict(stored)
+    times = sorted(stored)
+    del stored[times[5]]
+    stored[times[-1]] += 1
+    assert raftberry("import", str(file), *SERIES).out.endswith(" 2 written now\n")
+    assert stored == whole
+
+
+def test_an_import_goes_on_through_another_node_without_writing_twice(
+    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+) -> None:
+    def applied_but_not_answered(method: str, request: Any, context: grpc.ServicerContext) -> None:
+        if method == "StreamWrite" and request.sequence == 2:
+            nodes[0].memory.write(request)
+            abort(context, grpc.StatusCode.UNAVAILABLE, "node-1 is going down")
+
+    nodes[0].misbehave = applied_but_not_answered
+    result = raftberry("import", str(file), *SERIES)
+    assert result.status == 0
+    assert "node-1 is going down" in result.err
+    assert len(nodes[0].memory.log) == 4
+    assert list(nodes[0].memory.producers.values()) == [{1, 2, 3, 4}]
+
+
+def test_a_token_that_may_not_read_writes_each_reading_once(
+    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+) -> None:
+    refuse_reads(nodes)
+    assert raftberry("import", str(file), *SERIES).out.endswith(f" {ROWS} written now\n")
+    second = raftberry("import", str(file), *SERIES)
+    assert second.out.endswith(" 0 written now\n")
+    assert "may not read" in second.err
+    assert "--again writes all" in second.err
+    assert len(nodes[0].memory.log) == 4
+    assert raftberry("import", str(file), *SERIES, "--again").out.endswith(f" {ROWS} written now\n")
+
+
+def test_readings_that_retention_will_drop_are_counted(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+) -> None:
+    day = 24 * 3600 * 10**9
+    nodes[0].memory.policies = [
+        policy_pb2.Policy(sensor="*", metric="*", keep_nano=365 * day),
+        policy_pb2.Policy(sensor="cellar", metric="warmth", keep_nano=day),
+    ]
+    path = tmp_path / "cellar.csv"
+    now = time.time_ns() // 10**9
+    rows = "".join(f"{now - age * 3600},1,2\n" for age in (72, 48, 1))
+    path.write_text(f"time,warmth,damp\n{rows}")
+    result = raftberry("import", str(path))
+    assert result.out == "cellar.csv: 3 rows in 2 series, 6 written now\n"
+    assert "warning: 2 readings are older than their retention policy keeps them" in result.err
+    assert "  cellar warmth: 2 of 3\n" in result.err
+    assert result.err.endswith("  2 readings will be dropped by their retention policy\n")
+
+
+@pytest.mark.parametrize(
+    ("count", "batches"), [(BATCH_SERIES - 1, 1), (BATCH_SERIES, 1), (BATCH_SERIES + 1, 2)]
+)
+def test_a_batch_holds_a_bounded_number_of_series(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], count: int, batches: int
+) -> None:
+    path = tmp_path / "many.csv"
+    path.write_text("time,sensor,t\n" + "".join(f"2026-01-01,s{number},1\n" for number in range(count)))
+    assert raftberry("import", str(path)).out.endswith(f" {count} written now\n")
+    assert len(nodes[0].memory.log) == batches
+
+
+def test_an_import_ends_with_what_is_stored_and_what_is_not(raftberry: Raftberry, tmp_path: Path) -> None:
+    path = tmp_path / "cellar.csv"
+    path.write_text("time,t\n2026-01-01,1\n")
+    raftberry("import", str(path))
+    path.write_text("time,t\n2026-01-01,1\n2026-01-02,\n2026-01-03,2\n2026-01-03,3\n")
+    stored, gaps, repeated = raftberry("import", str(path)).err.splitlines()[-3:]
+    assert stored == "2 readings are there now, 1 of them were before"
+    assert gaps.startswith("  1 gaps")
+    assert repeated.endswith("the first is cellar t at 2026-01-03T00:00:00Z")
+
+
+def test_readings_that_retention_will_drop_are_asked_about_before_writing(
+    raftberry: Raftberry, file: Path, nodes: list[FakeNode], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes[0].memory.policies = [policy_pb2.Policy(sensor="*", metric="*", keep_nano=60 * 10**9)]
+    terminal = StringIO("n\n")
+    monkeypatch.setattr(terminal, "isatty", lambda: True)
+    monkeypatch.setattr("sys.stdin", terminal)
+    refused = raftberry("import", str(file), *SERIES)
+    assert refused.status != 0
+    assert f"machine temperature: {ROWS} of {ROWS}" in refused.err
+    assert not nodes[0].memory.series
+    assert raftberry("import", str(file), *SERIES, "--yes").status == 0
+    assert len(nodes[0].memory.series[NAMES]) == ROWS
+
+
+def test_an_import_too_large_for_the_store_is_refused_before_writing(
+    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+) -> None:
+    memory = nodes[0].memory
+    memory.store_limit_bytes = 3 << 20
+    refused = raftberry("import", str(file), *SERIES)
+    assert refused.status == 1
+    assert "raise storage.size_max" in refused.err
+    assert not memory.series
+    memory.store_limit_bytes = (3 << 20) + 20 * ROWS
+    assert raftberry("import", str(file), *SERIES).status == 0
+    memory.store_limit_bytes = 3 << 20
+    assert raftberry("import", str(file), *SERIES).out.endswith(" 0 written now\n")
+
+
+def test_more_series_than_there_is_room_for_are_refused_before_writing(
+    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+) -> None:
+    nodes[0].memory.series_count = 100_000
+    refused = raftberry("import", str(file), *SERIES)
+    assert refused.status == 1
+    assert "this would add 1: 100000 at most" in refused.err
+    assert not nodes[0].memory.series
+    nodes[0].memory.exempt_series_count = 1
+    assert raftberry("import", str(file), *SERIES).status == 0
+
+
+def test_a_dry_run_shows_the_series_and_writes_nothing(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+) -> None:
+    path = tmp_path / "cellar.csv"
+    path.write_text("Time,Temperature (°C),Note\n2026-01-05 10:00,21.5,warm\n2026-01-05 11:00,,cold\n")
+    result = raftberry("import", str(path), "--dry-run")
+    assert result.status == 0
+    assert "cellar Temperature [°C]: 1 readings, 2026-01-05T10:00:00Z to 2026-01-05T10:00:00Z" in result.out
+    assert "not read: Note" in result.out
+    assert "1 gaps" in result.out
+    assert nodes[0].calls == []
+
+
+@pytest.mark.parametrize(
+    ("content", "complaint"),
+    [
+        ("", "it holds no rows"),
+        ("time,value\n", "bad.csv: "),
+        ("timestamp,value\n2020-01-01,1\nyesterday,2\n", "line 3, column timestamp: 'yesterday'"),
+        ("timestamp,value\n2020-02-30,1\n", "line 2, column timestamp: '2020-02-30'"),
+        ("timestamp,value\n2020-01-01,warm\n", "line 2, column value: 'warm' is not a number"),
+        ("timestamp,value\n2020-01-01,1,2\n", "line 2: 3 columns, the header has 2"),
+        ("timestamp,value\n9999-01-01,1\n", "line 2, column timestamp: '9999-01-01'"),
+        ("timestamp,value,colour\n2020-01-01,1,a\n2020-01-01,2,b\n", "--sensor-column 'colour'"),
+        ("timestamp,value,sensor\n2020-01-01,1,a\n2020-01-01,2,b\n", "import without --sensor"),
+    ],
+)
+def test_a_bad_file_is_refused_whole_naming_line_and_column(
+    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], content: str, complaint: str
+) -> None:
+    path = tmp_path / "bad.csv"
+    path.write_text(content)
+    result = raftberry("import", str(path), *SERIES)
+    assert result.status == 1
+    assert complaint in result.err
+    assert nodes[0].memory.log == []
+
+
+def test_export_of_no_series_exits_with_4_and_leaves_no_file(raftberry: Raftberry, tmp_path: Path) -> None:
+    assert raftberry("export", str(tmp_path / "out.csv"), *SERIES).status == 4
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_database_of_home_assistant_is_imported_once(raftberry: Raftberry, tmp_path: Path) -> None:
+    recorder = Recorder(tmp_path / "home-assistant_v2.db")
+    with closing(recorder.database):
+        recorder.add("sensor.kitchen", "21.5", 1_709_283_600, unit_of_measurement="°C")
+        recorder.add("sensor.kitchen", "22.5", 1_709_283_660, unit_of_measurement="°C")
+    result = raftberry("import", str(recorder.path))
+    assert (result.status, result.out) == (
+        0,
+        "home-assistant_v2.db: 2 rows in sensor.kitchen °C, 2 written now\n",
+    )
+    assert raftberry("import", str(recorder.path)).out.endswith(" 0 written now\n")
+    refused = raftberry("import", str(recorder.path), "--sensor", "kitchen")
+    assert refused.status == 1
+    assert "leave out the options for tables" in refused.err

@@ -1,0 +1,88 @@
+"""`raftberry forward` while no node answers."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from appliance import errors
+from appliance.client import failures
+from appliance.client.connection import Connection
+from appliance.tools.forward import delivery, forwarding, progress
+from appliance.tools.forward.position import Position, PositionStore
+from tests.cli.conftest import Raftberry
+from tests.cli.data.test_forward import THEN, line, write
+from tests.tools.forward.receiver import LineReceiver, line_receiver
+
+AWAY = failures.Unreachable("no node answers")
+
+
+@pytest.fixture
+def receiver(nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
+    """Store a reading, and end the command when it follows the log. The receiver restarts at the first lines."""
+
+    def follow(*_: object) -> None:
+        raise errors.ConfigurationError("it follows")
+
+    write(nodes, "kitchen", "temperature", THEN)
+    monkeypatch.setattr(delivery, "PAUSE_S_MIN", 0.01)
+    monkeypatch.setattr(progress, "SETTLED_AFTER_S", math.inf)
+    monkeypatch.setattr("appliance.tools.forward.node_outages.PAUSE_S", 0.0)
+    monkeypatch.setattr(forwarding.Forwarding, "_follow", follow)
+    with line_receiver() as found:
+        yield found
+
+
+def fail_once(
+    monkeypatch: pytest.MonkeyPatch, name: str, is_due: Callable[[str], bool], *, is_applied: bool = False
+) -> None:
+    """Let the first call fail that is due, and the two calls after it."""
+    original = getattr(Connection, name)
+    failed: list[str] = []
+
+    def failing(connection, endpoint, method, request, **options):
+        if len(failed) < 3 and (failed or is_due(method.path.rpartition("/")[2])):
+            if is_applied and not failed:
+                original(connection, endpoint, method, request, **options)
+            failed.append(method.name)
+            raise AWAY
+        return original(connection, endpoint, method, request, **options)
+
+    monkeypatch.setattr(Connection, name, failing)
+
+
+@pytest.mark.parametrize("method", ["ListSeries", "Query"])
+@pytest.mark.parametrize("is_once", [False, True])
+def test_only_once_gives_up_when_no_node_answers_while_readings_are_sent_again(
+    raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch, method: str, is_once: bool
+):
+    restarts: list[list[str]] = []
+
+    def answer(lines: list[str]) -> tuple[int, str]:
+        if lines and not restarts:
+            restarts.append(lines)
+            return 0, ""
+        return 204, ""
+
+    receiver.answer = answer
+    fail_once(monkeypatch, "stream_at", lambda name: bool(restarts) and name == method)
+    result = raftberry("forward", receiver.url, *(["--once"] if is_once else []))
+    assert (result.status == 3) is is_once
+    assert ("connected again" in result.err) is not is_once
+    assert ("it follows" in result.err) is not is_once
+    assert line("kitchen", "temperature", THEN) in receiver.lines
+
+
+def test_a_position_whose_answer_was_lost_is_not_taken_for_that_of_another_process(
+    nodes, monkeypatch: pytest.MonkeyPatch
+):
+    with Connection([nodes[0].address]) as connection:
+        store = PositionStore(connection, "big")
+        with monkeypatch.context() as patch:
+            fail_once(patch, "call_at", lambda name: name == "Put", is_applied=True)
+            with pytest.raises(failures.Unreachable):
+                store.save(Position("c1", 5))
+        store.save(Position("c1", 7))
+        assert store.load()[0] == Position("c1", 7)

@@ -1,0 +1,31 @@
+"""A recorder on a fake node whose clock runs."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.mqtt.recorder import Recorder
+from appliance.ingest.series import Series
+from tests.ingest import fake_node
+
+
+class FakeNode(fake_node.FakeNode):
+    """A fake node whose clock starts at NOW_NS."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._started_ns = time.monotonic_ns()
+
+    def wall_ns(self) -> int:
+        return super().wall_ns() + time.monotonic_ns() - self._started_ns
+
+
+def recorder_for(
+    node: FakeNode, left_out: LeftOut, topics: Sequence[str], series_max: int = 100_000
+) -> Recorder:
+    async def stored_number(series: Series, time_ns: int) -> float | None:
+        return dict(node.readings(*series)).get(time_ns)
+
+    return Recorder(node, left_out, topics, stored_number=stored_number, series_max=series_max)

@@ -1,0 +1,142 @@
+"""Targets are told of nodes that are down, full or quarantined, and when they are well again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+
+from appliance import features
+from appliance.errors import ConditionFailed
+from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.notify.requests import is_ringing
+from appliance.notify.texts import text_of
+from appliance.state.alarms.operations import set_alarm_target
+from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
+from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster
+
+
+@pytest.fixture
+def home() -> Iterator[Cluster]:
+    with cluster(consensus=RARE_HEARTBEATS) as made:
+        made.elect(MINUTE_MS)
+        made.run_for(20 * SECOND_MS)
+        submit(made, set_alarm_target(PHONE))
+        yield made
+
+
+def told(made: Cluster) -> list[tuple[str, bool]]:
+    return [(text_of(message), is_ringing(message)) for _, message in made.receiver.taken]
+
+
+def test_a_dead_node_is_told_once_after_two_minutes_and_when_it_is_back(home: Cluster) -> None:
+    dead = home.followers[0]
+    isolate(home, dead)
+    home.run_for(110 * SECOND_MS)
+    assert told(home) == []
+    home.run_for(15 * SECOND_MS)
+    down = (f"Node {dead.member.name} has not answered for 2 min", True)
+    assert told(home) == [down]
+    home.restart(home.leader.member.member_id)
+    home.connect()
+    home.run_for(2 * MINUTE_MS)
+    assert [one for one in told(home) if "majority" not in one[0]] == [
+        down,
+        (f"Node {dead.member.name} is back", False),
+    ]
+
+
+def test_a_dead_leader_is_told_by_the_next(home: Cluster) -> None:
+    dead = home.leader
+    home.receiver.answer = lambda sender, _: Delivery(
+        Verdict.FAILED if sender == dead.member.member_id else Verdict.SENT
+    )
+    isolate(home, dead)
+    home.run_for(125 * SECOND_MS)
+    assert told(home) == [(f"Node {dead.member.name} has not answered for 2 min", True)]
+    home.connect()
+    home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    home.run_for(MINUTE_MS)
+    assert told(home)[1:] == [(f"Node {dead.member.name} is back", False)]
+
+
+def test_a_reboot_is_not_told(home: Cluster) -> None:
+    isolate(home, home.followers[0])
+    home.run_for(100 * SECOND_MS)
+    home.connect()
+    home.run_for(MINUTE_MS)
+    assert told(home) == []
+
+
+def test_a_node_without_a_majority_tells_by_itself() -> None:
+    with cluster(size=2, consensus=RARE_HEARTBEATS) as made:
+        leader = made.elect(MINUTE_MS)
+        made.run_for(20 * SECOND_MS)
+        submit(made, set_alarm_target(PHONE))
+        name, other = leader.member.name, made.followers[0].member.name
+        made.receiver.answer = lambda sender, _: Delivery(
+            Verdict.SENT if sender == leader.member.member_id else Verdict.FAILED
+        )
+        isolate(made, leader)
+        made.run_for(3 * MINUTE_MS)
+        made.connect()
+        made.run_for(MINUTE_MS)
+        assert told(made) == [
+            (
+                f"Node {name} has had no majority for 2 min: it stores no readings and watches no alarms. "
+                f"Not connected: {other}.",
+                True,
+            ),
+            (f"Node {name} has a majority again.", False),
+        ]
+
+
+def test_a_full_disk_of_a_follower_is_told_and_its_end_too(home: Cluster) -> None:
+    full = home.followers[0]
+    options = full.core.options
+    full.core.options = replace(options, store_bytes_max=1, is_quota_of_disk=False)
+    home.run_for(135 * SECOND_MS)
+    ((text, ringing),) = told(home)
+    assert ringing
+    assert text.startswith(f"The disk of node {full.member.name} is full: store is ")
+    full.core.options = options
+    home.run_for(75 * SECOND_MS)
+    assert told(home)[1:] == [(f"The disk of node {full.member.name} has space again", False)]
+
+
+def test_a_quarantined_node_tells_until_it_is_heard(home: Cluster) -> None:
+    node = home.followers[0]
+    home.run_for(5 * SECOND_MS)
+    home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "down")
+    node.core.quarantine("a block is damaged")
+    home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    home.run_for(MINUTE_MS)
+    ((text, ringing),) = told(home)
+    assert ringing
+    assert text.startswith(f"Node {node.member.name} is quarantined: a block is damaged.")
+
+
+def test_a_target_can_do_without_and_then_nothing_is_written(home: Cluster) -> None:
+    submit(home, set_alarm_target(replace(PHONE, wants_node_problems=False)))
+    home.run_for(5 * SECOND_MS)
+    index = home.leader.core.state.position.index
+    node = home.followers[0]
+    node.core.quarantine("a block is damaged")
+    isolate(home, node)
+    home.run_for(3 * MINUTE_MS)
+    assert (told(home), home.leader.core.state.position.index) == ([], index)
+
+
+def test_nothing_is_told_or_switched_off_below_the_level() -> None:
+    with cluster(consensus=RARE_HEARTBEATS) as made:
+        made.restart(next(iter(made.machines)), level=features.NODE_PROBLEMS - 1)
+        made.connect()
+        made.elect(MINUTE_MS)
+        made.run_for(20 * SECOND_MS)
+        submit(made, set_alarm_target(PHONE))
+        with pytest.raises(ConditionFailed, match="upgrade every node"):
+            submit(made, set_alarm_target(replace(PHONE, wants_node_problems=False)))
+        isolate(made, made.followers[0])
+        made.run_for(3 * MINUTE_MS)
+        assert told(made) == []

@@ -1,0 +1,138 @@
+"""Roll-ups by the calendar of a time zone, compared with what Python's datetime says."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable
+from datetime import date, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from appliance.names.roll_ups import CalendarWidth
+from appliance.node.retention import roll_ups, zone_rules
+from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.state.retention.zones import set_zone
+from appliance.times.calendar_windows import DAY_NS, NANO, ZoneOffsets, parse_step
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from tests.node.harness import Cluster, Machine, cluster
+from tests.node.retention.test_keeper import (
+    HOUR_NS,
+    OPTIONS,
+    run_until_clocks_are_known,
+    submit,
+    times_of,
+    values_of,
+    write,
+)
+
+ROME = ZoneInfo("Europe/Rome")
+FIRST_DAYS: dict[str, Callable[[date], date]] = {
+    "1d": lambda day: day,
+    "1w": lambda day: day - timedelta(days=day.weekday()),
+    "1mo": lambda day: day.replace(day=1),
+    "1y": lambda day: day.replace(month=1, day=1),
+}
+
+
+def begin_of(time: int, step: str) -> int:
+    day = FIRST_DAYS[step](datetime.fromtimestamp(time // NANO, ROME).date())
+    return int(datetime(day.year, day.month, day.day, tzinfo=ROME).timestamp()) * NANO
+
+
+def roll_up_in_rome(made: Cluster, leader: Machine, *steps: str, keep_ns: int = 0) -> None:
+    made.run_for(500)
+    widths = tuple(RollUp(CalendarWidth(parse_step(step), ROME.key), 0) for step in steps)
+    submit(made, leader, set_zone(ZoneOffsets.of(ROME)), set_policy(Policy("*", "*", keep_ns, widths)))
+
+
+def hours(made: Cluster, days: int) -> list[int]:
+    now = made.clock.wall_ns() // HOUR_NS * HOUR_NS
+    return list(range(now - days * DAY_NS, now, HOUR_NS))
+
+
+@pytest.mark.slow
+def test_all_nodes_have_the_days_weeks_months_and_years_of_the_zone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(roll_ups, "WINDOWS_READ_MAX", 300)
+    monkeypatch.setattr(roll_ups, "WINDOWS_MAX", 200)
+    with cluster(options=OPTIONS) as made:
+        leader = made.elect()
+        times = hours(made, 800)
+        roll_up_in_rome(made, leader, *FIRST_DAYS, keep_ns=400 * DAY_NS)
+        submit(made, leader, write(times, [1.0] * len(times)))
+        run_until_clocks_are_known(made)
+        made.run_for(3_000)
+        for step in FIRST_DAYS:
+            expected = Counter(begin_of(time, step) for time in times)
+            del expected[begin_of(made.clock.wall_ns(), step)]
+            for machine in made.machines.values():
+                assert values_of(machine, f"t@{step}-Europe.Rome.count") == expected
+        assert {23, 24, 25} <= set(values_of(leader, "t@1d-Europe.Rome.count").values())
+        assert len(times_of(leader, "t")) < 410 * 24
+        index = leader.core.state.position.index
+        made.run_for(3_000)
+        assert leader.core.state.position.index == index
+
+
+def test_roll_ups_in_utc_stay_when_a_policy_gets_a_zone_and_corrections_reach_the_new_ones() -> None:
+    with cluster(size=1, options=OPTIONS) as made:
+        leader = made.elect()
+        times = hours(made, 6)
+        submit(
+            made,
+            leader,
+            set_policy(Policy("*", "*", 0, (RollUp(DAY_NS, 0),))),
+            write(times, [1.0] * len(times)),
+        )
+        made.run_for(3_000)
+        in_utc = values_of(leader, "t@1d.count")
+        assert {time % DAY_NS for time in in_utc} == {0}
+        roll_up_in_rome(made, leader, "1d")
+        made.run_for(3_000)
+        counts = values_of(leader, "t@1d-Europe.Rome.count")
+        _, emptied, late, *_ = counts
+        wrong = [time for time in times if emptied <= time < late]
+        submit(made, leader, write([*wrong, late + 1], [*[math.nan] * len(wrong), 1.0]))
+        made.run_for(3_000)
+        assert values_of(leader, "t@1d-Europe.Rome.count") == counts | {emptied: 0, late: counts[late] + 1}
+        assert values_of(leader, "t@1d.count") == in_utc
+
+
+def test_a_leader_with_other_tzdata_updates_a_zones_future_offsets_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(zone_rules, "find_zone", lambda _: ZoneInfo("Asia/Tokyo"))
+    with cluster(size=1, options=OPTIONS) as made:
+        leader = made.elect()
+        roll_up_in_rome(made, leader, "1d")
+        made.run_for(3_000)
+        now = made.clock.wall_ns()
+        zone = leader.core.state.retention.policies.zones.offsets[ROME.key]
+        assert zone.between(0, now + DAY_NS) == ZoneOffsets.of(ROME).between(0, now + DAY_NS)
+        assert zone.between(now + 2 * DAY_NS, now + 365 * DAY_NS) == [(now + 2 * DAY_NS, 9 * HOUR_NS)]
+        index = leader.core.state.position.index
+        made.run_for(3_000)
+        assert leader.core.state.position.index == index
+
+
+@pytest.mark.parametrize("name", ["Europe/Rome", "UTC"])
+def test_a_zone_stays_if_the_leader_has_the_same_tzdata_or_none(name: str) -> None:
+    assert zone_rules.amended(ZoneOffsets.of(zone_rules.find_zone(name)), 20_000 * DAY_NS) is None
+    assert zone_rules.amended(ZoneOffsets("Europe/Atlantis"), 20_000 * DAY_NS) is None
+
+
+@pytest.mark.parametrize(
+    "values", [[100.0, 110.0, 120.0, 5.0, 15.0], [900.0, 910.0, 4294967.3, 930.0, 935.0]]
+)
+def test_the_increase_of_a_meter_with_a_restart_or_glitch_is_read_from_the_maxima(
+    values: list[float],
+) -> None:
+    with cluster(size=1, options=OPTIONS) as made:
+        leader = made.elect()
+        roll_up_in_rome(made, leader, "1d")
+        submit(made, leader, write(hours(made, 9)[::25][:5], values))
+        made.run_for(3_000)
+        spec = QuerySpec("greenhouse", "t@1d-Europe.Rome.max", aggregations=(Aggregation.INCREASE,))
+        (chunk,) = leader.core.state.prepare_query(spec, leader.core.store.snapshot()).run()
+        assert chunk.values.tolist() == [35.0]

@@ -1,0 +1,115 @@
+"""Alarms at a real Mosquitto: what it is told, what it keeps, and what becomes of messages that it does not take."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+import socket
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from appliance.ingest.mqtt.address import Broker
+from appliance.ingest.mqtt.connection import Connection
+from appliance.ingest.mqtt.inbox import Arrival
+from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.notify.mqtt import MqttSender, is_notice
+from appliance.state.alarms.rules import Target
+from tests.ingest.mqtt.mosquitto import Mosquitto
+from tests.notify.test_requests import message
+
+TARGET = Target("broker", "mqtt", "mqtt:home/alarms")
+
+
+@pytest.fixture
+def broker(tmp_path: Path) -> Iterator[Mosquitto]:
+    mosquitto = Mosquitto(tmp_path)
+    mosquitto.start()
+    yield mosquitto
+    mosquitto.stop()
+
+
+def connection(port: int, *topics: str) -> Connection:
+    return Connection(Broker("127.0.0.1", port), f"test-{secrets.token_hex(4)}", topics, is_remembered=False)
+
+
+async def send(
+    port: int, sent: Message, *ringing: str, may_send: bool = True, timeout_s: float = 30
+) -> Delivery:
+    told: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
+    sender = MqttSender(lambda: connection(port), lambda: ringing, timeout_s)
+    sender.send(sent, lambda: may_send, told.set_result)
+    return await told
+
+
+async def kept(broker: Mosquitto) -> dict[str, Arrival]:
+    """Return the broker's retained messages by topic. A last message of our own marks their end."""
+    reader = connection(broker.port, "home/#")
+    await reader.connected.wait()
+    await asyncio.to_thread(broker.publish, "home/end", "end")
+    found: dict[str, Arrival] = {}
+    async with asyncio.timeout(30):
+        while "home/end" not in found:
+            arrivals = await reader.take()
+            reader.acknowledge(arrivals)
+            found |= {arrival.topic: arrival for arrival in arrivals}
+    reader.close()
+    del found["home/end"]
+    return found
+
+
+@pytest.mark.slow
+async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> None:
+    cold, damp = message("mqtt", "hall", ringing=False), message("mqtt", "attic", alarm="damp +5 #1")
+    both = Message(TARGET, cold.events + damp.events, (0, 0))
+    assert await send(broker.port, both, "freezer", "damp +5 #1") == Delivery(Verdict.SENT)
+    found = await kept(broker)
+    assert list(found) == ["home/alarms/freezer", "home/alarms/damp %2B5 %231"]
+    assert all(arrival.is_retained for arrival in found.values())
+    freezer = json.loads(found["home/alarms/freezer"].payload)
+    assert freezer["ringing"], "another series of this alarm still rings"
+    assert [(alarm["sensor"], alarm["state"]) for alarm in freezer["alarms"]] == [("hall", "over")]
+
+    await send(broker.port, replace(both, events=cold.events, ages_ns=(0,)))
+    assert not json.loads((await kept(broker))["home/alarms/freezer"].payload)["ringing"]
+
+
+@pytest.mark.slow
+async def test_a_test_message_is_published_but_not_retained(broker: Mosquitto) -> None:
+    reader = connection(broker.port, "home/#")
+    await reader.connected.wait()
+    assert await send(broker.port, Message(TARGET, note="This is a test.")) == Delivery(Verdict.SENT)
+    (arrival,) = await reader.take()
+    reader.close()
+    assert (arrival.topic, json.loads(arrival.payload)["text"]) == ("home/alarms", "This is a test.")
+    assert is_notice(arrival.topic, arrival.payload, [TARGET])
+    assert await kept(broker) == {}
+
+
+@pytest.mark.slow
+async def test_a_former_leader_publishes_nothing(broker: Mosquitto) -> None:
+    delivery = await send(broker.port, replace(message("mqtt", "hall"), target=TARGET), may_send=False)
+    assert delivery == Delivery(Verdict.WITHHELD)
+    assert await kept(broker) == {}
+
+
+async def test_a_message_to_an_absent_or_silent_broker_counts_as_not_sent() -> None:
+    sent = replace(message("mqtt", "hall"), target=TARGET)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        delivery = await send(closed.getsockname()[1], sent)
+        assert (delivery.verdict, delivery.reason) == (Verdict.FAILED, "Connection refused")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        delivery = await send(silent.getsockname()[1], sent, timeout_s=0.2)
+        assert delivery == Delivery(Verdict.FAILED, "the broker does not answer within 0.2 s")
+
+
+def test_messages_of_devices_near_a_targets_topic_are_not_alarms() -> None:
+    reading = b'{"id": "7", "temperature": 21.5}'
+    assert not is_notice("home/alarms/siren", reading, [TARGET])
+    notice = b'{"id": "7", "title": "x", "ringing": true, "text": "x", "alarms": []}'
+    assert is_notice("home/alarms/freezer", notice, [TARGET])
+    assert not is_notice("home/alarmsystem", notice, [TARGET])

@@ -1,0 +1,21 @@
+"""`python -m tests.process.support.next_version ARGS` runs this tree as if it were the next version.
+
+It has another version number and one feature level more, which deleting keys requires.
+"""
+
+from __future__ import annotations
+
+import sys
+
+import appliance
+from appliance import features
+
+appliance.__version__ = "99.0.0"
+features.LEVEL += 1  # type: ignore[misc]
+features.REQUIRED = {"delete": features.LEVEL}  # type: ignore[misc]
+
+# Imported after the change, because the state machine takes the level as a default when it is imported.
+from appliance.cli.main import run  # noqa: E402
+
+if __name__ == "__main__":
+    sys.exit(run(sys.argv[1:]))

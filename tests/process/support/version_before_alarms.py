@@ -1,0 +1,15 @@
+"""`python -m tests.process.support.version_before_alarms ARGS` runs this tree at the feature level before alarms."""
+
+from __future__ import annotations
+
+import sys
+
+from appliance import features
+
+features.LEVEL = features.ALARMS - 1  # type: ignore[misc]
+
+# Imported after the change, because the state machine takes the level as a default when it is imported.
+from appliance.cli.main import run  # noqa: E402
+
+if __name__ == "__main__":
+    sys.exit(run(sys.argv[1:]))

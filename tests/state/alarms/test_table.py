@@ -1,0 +1,504 @@
+"""Alarms in the replicated state: when they begin and end, what is remembered, what every node agrees on."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from appliance import features, limits
+from appliance.model import Verdict
+from appliance.state import Applied, StateOptions
+from appliance.state.alarms.instances import Now, watch_record
+from appliance.state.alarms.operations import (
+    close_notices,
+    delete_alarm,
+    delete_alarm_target,
+    mute_alarm,
+    set_alarm,
+    set_alarm_target,
+    take_notices,
+    turn_alarms,
+)
+from appliance.state.alarms.records import without_open_messages
+from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.operations import delete_series, raise_feature_level, write_readings
+from appliance.state.retention.policies import drop_readings
+from appliance.state.tables import Tables
+from appliance.tsdb.encoding.series_keys import names_of
+from appliance.tsdb.series.ref_cache import SeriesList
+from raftberry.internal.v1 import command_pb2
+from tests.state.alarms.home import FREEZER, LEADER, MINUTE, PHONE, SECOND, SILENT, Home
+from tests.state.fakes import Cluster, columns, write
+
+
+def refusal(applied: Applied) -> str:
+    (result,) = applied.results
+    assert result.verdict is Verdict.REFUSED
+    return str(result.error)
+
+
+def test_a_freezer_rings_after_ten_bad_minutes_and_ends_after_ten_good_ones() -> None:
+    home = Home(FREEZER)
+    home.read(-18)
+    assert home.wait(60 * MINUTE) == []
+    home.read(-9.5)
+    assert home.wait(9 * MINUTE) == []
+    (began,) = home.wait(MINUTE)
+    assert (began.ringing, began.sensor, began.value) == (True, "freezer", -9.5)
+    assert [(notice.target, notice.taker) for notice in began.notices] == [("phone", LEADER)]
+    home.read(-11)
+    assert home.wait(60 * MINUTE) == [], "between the two limits it stays what it was"
+    home.read(-12)
+    assert home.wait(9 * MINUTE) == []
+    (ended,) = home.wait(MINUTE)
+    assert not ended.ringing
+    assert ended.notices[0].target == "phone"
+
+
+def test_an_alarm_without_a_delay_still_needs_a_good_minute_to_end() -> None:
+    home = Home(Rule("battery", "*", "battery", Condition.BELOW, 20, 25))
+    home.read(19, "door", "battery")
+    assert [event.ringing for event in home.wait(0)] == [True]
+    home.read(30, "door", "battery")
+    assert home.wait(59 * SECOND) == []
+    assert [event.ringing for event in home.wait(SECOND)] == [False]
+
+
+def test_a_good_reading_in_between_starts_the_time_anew() -> None:
+    home = Home(FREEZER)
+    home.read(-5)
+    home.wait(9 * MINUTE)
+    home.read(-15)
+    home.read(-5)
+    assert home.wait(9 * MINUTE) == []
+    assert len(home.wait(MINUTE)) == 1
+
+
+def test_late_readings_and_nan_change_nothing() -> None:
+    home = Home(FREEZER)
+    home.time = 1_000
+    home.read(-18)
+    home.apply(write([5], [50.0], "freezer", "temperature"))
+    home.read(float("nan"))
+    assert home.wait(60 * MINUTE) == []
+    home.read(-5)
+    home.read(float("nan"))
+    assert len(home.wait(10 * MINUTE)) == 1
+
+
+def test_only_the_newest_reading_of_a_batch_counts() -> None:
+    home = Home(FREEZER)
+    home.apply(write([1, 2, 3], [50.0, 60.0, -18.0], "freezer", "temperature"))
+    assert home.wait(60 * MINUTE) == []
+
+
+def test_silence_is_timed_per_sensor_from_the_rules_creation_until_a_reading() -> None:
+    home = Home(SILENT)
+    assert home.wait(14 * MINUTE) == []
+    home.read(1, "greenhouse", "humidity")
+    assert home.wait(14 * MINUTE) == []
+    home.read(1, "greenhouse", "temperature")
+    assert home.wait(14 * MINUTE) == []
+    (began,) = home.wait(MINUTE)
+    assert (began.sensor, began.metric, began.ringing) == ("greenhouse", "", True)
+    home.read(1, "greenhouse", "humidity")
+    assert [event.ringing for event in home.wait(0)] == [False]
+
+
+def test_a_sensor_that_never_wrote_rings_only_if_the_rule_names_it_exactly() -> None:
+    home = Home(SILENT, replace(SILENT, name="all", sensor="*"))
+    assert [event.rule.name for event in home.wait(15 * MINUTE)] == ["greenhouse"]
+
+
+def test_after_an_outage_sensors_have_half_of_their_time_to_come_back() -> None:
+    home = Home(SILENT)
+    home.apply(elapsed_ns=60 * MINUTE)
+    schedule = home.state.alarms.schedule
+    assert schedule.review(60 * MINUTE, silences_from_ns=59 * MINUTE).due == []
+    assert schedule.next_ns == 59 * MINUTE + SILENT.for_ns // 2
+    assert len(schedule.review(schedule.next_ns, silences_from_ns=59 * MINUTE).due) == 1
+
+
+def test_time_is_logged_only_while_a_timer_runs() -> None:
+    home = Home(FREEZER, SILENT)
+    home.read(-18)
+    home.read(1, "greenhouse")
+    schedule = home.state.alarms.schedule
+    never = schedule.review(0, silences_from_ns=0).entry_every_ns
+    assert never > 10**18
+    home.read(-5)
+    assert schedule.review(0, silences_from_ns=0).entry_every_ns == MINUTE
+    home.read(-18)
+    assert schedule.review(0, silences_from_ns=0).entry_every_ns == never
+    assert schedule.review(SILENT.for_ns // 2, silences_from_ns=0).entry_every_ns == SILENT.for_ns // 10
+
+
+def test_a_proposed_alarm_change_is_ignored_after_a_newer_reading() -> None:
+    home = Home(FREEZER)
+    home.read(-5)
+    home.apply(elapsed_ns=10 * MINUTE)
+    due = home.state.alarms.schedule.review(home.state.elapsed_ns, silences_from_ns=0).due
+    overtaken = turn_alarms(due, LEADER)
+    home.read(-18)
+    home.read(-5)
+    home.done(home.apply(overtaken))
+    assert not home.state.alarms.events.by_id
+
+
+def test_a_deleted_series_ends_its_alarm_with_a_message_that_any_node_may_take() -> None:
+    for delete in (delete_series("free*", "*"), drop_readings([("freezer", "temperature", 1 << 60)])):
+        home = Home(FREEZER, replace(SILENT, sensor="freezer"))
+        home.read(-5)
+        home.wait(20 * MINUTE)
+        home.done(home.apply(delete))
+        *_, first, second = home.state.alarms.events.by_id.values()
+        assert {first.rule.name, second.rule.name} == {"freezer", "greenhouse"}
+        assert (first.deleted, first.ringing, first.notices[0].taker) == (True, False, 0)
+        assert not home.state.alarms.watches
+        home.read(-18)
+        assert len(home.state.alarms.watches) == 2
+
+
+def test_a_replaced_rule_starts_over_without_a_message() -> None:
+    home = Home(FREEZER)
+    home.read(-5)
+    assert len(home.wait(10 * MINUTE)) == 1
+    home.done(home.apply(set_alarm(replace(FREEZER, for_ns=20 * MINUTE))))
+    assert len(home.state.alarms.events.by_id) == 1
+    assert home.wait(19 * MINUTE) == []
+    assert len(home.wait(MINUTE)) == 1, "the newest value was bad already when the rule was set"
+
+
+def test_a_muted_alarm_is_quiet_until_it_is_over() -> None:
+    home = Home(FREEZER)
+    assert "does not ring" in refusal(home.apply(mute_alarm("freezer")))
+    home.read(-5)
+    home.wait(10 * MINUTE)
+    home.done(home.apply(mute_alarm("freezer")))
+    assert home.wait(10**6 * SECOND) == []
+    home.read(-18)
+    assert [len(event.notices) for event in home.wait(10 * MINUTE)] == [1], (
+        "who heard the beginning hears the end"
+    )
+    home.read(-5)
+    assert [len(event.notices) for event in home.wait(10 * MINUTE)] == [1]
+
+
+def test_maintenance_hides_new_alarms_and_reports_active_ones_once_afterwards() -> None:
+    home = Home(FREEZER)
+    home.done(home.apply(mute_alarm("freezer", for_ns=60 * MINUTE)))
+    home.read(-5)
+    assert [len(event.notices) for event in home.wait(10 * MINUTE)] == [0]
+    assert home.wait(49 * MINUTE) == []
+    (reminder,) = home.wait(MINUTE)
+    assert (reminder.reminder, reminder.ringing, len(reminder.notices)) == (True, True, 1)
+    assert home.wait(60 * MINUTE) == []
+
+
+def test_an_alarm_that_started_and_ended_in_maintenance_sends_no_message() -> None:
+    home = Home(FREEZER)
+    home.done(home.apply(mute_alarm("freezer", for_ns=60 * MINUTE)))
+    home.read(-5)
+    home.wait(10 * MINUTE)
+    home.read(-18)
+    assert [(event.ringing, len(event.notices)) for event in home.wait(10 * MINUTE)] == [(False, 0)]
+    assert home.wait(60 * MINUTE) == []
+
+
+def test_the_end_of_a_mute_reports_hidden_alarms_at_once() -> None:
+    home = Home(FREEZER)
+    home.done(home.apply(mute_alarm("freezer", for_ns=60 * MINUTE)))
+    home.read(-5)
+    home.wait(10 * MINUTE)
+    home.done(home.apply(mute_alarm("freezer", unmute=True)))
+    assert [event.reminder for event in home.wait(0)] == [True]
+
+
+def test_messages_are_taken_and_closed_by_name() -> None:
+    home = Home(replace(FREEZER, for_ns=0))
+    home.read(-5)
+    (event,) = home.wait(0)
+    events = home.state.alarms.events
+    home.apply(take_notices([(event.id, "phone"), (99, "phone"), (event.id, "nobody")], 8))
+    assert [(one.id, notice.taker) for one, notice in events.open_notices()] == [(event.id, 8)]
+    home.apply(close_notices([(event.id, "phone")]))
+    home.apply(close_notices([(event.id, "phone")], is_given_up=True))
+    assert events.open_count == 0
+    assert event.notices[0].outcome == command_pb2.AlarmEvent.Outcome.SENT
+
+
+def test_a_restored_backup_sends_no_message_that_waited() -> None:
+    home = Home(replace(FREEZER, for_ns=0))
+    home.read(-7)
+    home.wait(SECOND)
+    alarms = home.state.alarms
+    assert alarms.events.open_count == 1
+    restored = Tables(StateOptions()).alarms
+    restored.load((key, without_open_messages(key, value)) for key, value in sorted(alarms.records()))
+    assert (restored.events.open_count, restored.events.last_id) == (0, alarms.events.last_id)
+    assert restored.targets == alarms.targets
+
+
+def test_a_target_in_use_stays_and_a_deleted_one_gets_nothing_more() -> None:
+    home = Home(replace(FREEZER, to=("phone",), for_ns=0))
+    assert "sends to phone" in refusal(home.apply(delete_alarm_target("phone")))
+    home.read(-5)
+    home.wait(0)
+    home.done(home.apply(delete_alarm("freezer")))
+    home.done(home.apply(delete_alarm_target("phone")))
+    assert home.state.alarms.events.open_count == 0
+
+
+def test_roll_ups_are_watched_only_by_a_pattern_that_names_them() -> None:
+    home = Home(replace(FREEZER, metric="*"), replace(FREEZER, name="means", metric="*@1m.mean"))
+    home.read(1)
+    home.read(1, metric="temperature@1m.mean")
+    home.read(1, metric="temperature@1m.max")
+    assert sorted(home.state.alarms.watches) == [
+        ("freezer", "freezer", "temperature"),
+        ("means", "freezer", "temperature@1m.mean"),
+    ]
+
+
+def test_series_beyond_the_limit_are_named_and_watched_when_there_is_room(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "ALARM_WATCHES_MAX", 2)
+    home = Home(replace(FREEZER, sensor="*"))
+    for sensor in ("a", "b", "c", "d"):
+        home.read(-18, sensor)
+    state = home.state.alarms.rules["freezer"]
+    assert state.left_out == ("c", "temperature")
+    second = replace(FREEZER, name="two")
+    assert "would watch more than 2 series" in refusal(home.apply(set_alarm(replace(second, sensor="*"))))
+    assert "would watch 2 series" in refusal(home.apply(set_alarm(replace(second, sensor="[ab]"))))
+    home.apply(delete_series("a", "*"))
+    assert state.left_out is None
+    home.read(-18, "d")
+    assert [key[1] for key in home.state.alarms.watches] == ["b", "d"]
+
+
+@pytest.mark.parametrize(
+    ("rule", "message"),
+    [
+        (replace(FREEZER, until=0.0), "ends at that value or below"),
+        (replace(FREEZER, condition=Condition.BELOW, until=-20.0), "ends at that value or above"),
+        (replace(FREEZER, limit=float("inf")), "finite"),
+        (replace(FREEZER, for_ns=SECOND), "10 s to 30 days"),
+        (replace(SILENT, for_ns=0), "10 s to 30 days"),
+        (replace(SILENT, for_ns=31 * 1_440 * MINUTE), "10 s to 30 days"),
+        (replace(FREEZER, to=("nobody",)), "no alarm target nobody"),
+        (replace(FREEZER, name="a*"), "name"),
+        (replace(FREEZER, metric=""), "names a glob"),
+    ],
+)
+def test_a_rule_that_makes_no_sense_is_refused(rule: Rule, message: str) -> None:
+    home = Home(FREEZER)
+    assert message in refusal(home.apply(set_alarm(rule)))
+    assert list(home.state.alarms.rules) == ["freezer"]
+
+
+def test_rules_and_targets_have_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ALARM_RULES_MAX", 1)
+    monkeypatch.setattr(limits, "ALARM_TARGETS_MAX", 1)
+    home = Home(FREEZER)
+    home.done(home.apply(set_alarm(FREEZER), set_alarm_target(PHONE)))
+    assert "the limit" in refusal(home.apply(set_alarm(SILENT)))
+    assert "the limit" in refusal(home.apply(set_alarm_target(replace(PHONE, name="b"))))
+
+
+def test_history_is_bounded_and_event_numbers_keep_rising(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ALARM_EVENTS_MAX", 2)
+    home = Home(replace(FREEZER, for_ns=0))
+    for _ in range(3):
+        home.read(-5)
+        home.wait(0)
+        home.read(-18)
+        home.wait(MINUTE)
+        home.checkpoint()
+    home.restart()
+    events = home.state.alarms.events
+    assert list(events.by_id) == [5, 6]
+    assert events.open_count == 2
+    assert home.store.count("alarms") == 2 + 1 + 1 + 1
+
+
+step = st.one_of(
+    st.tuples(st.just("read"), st.sampled_from("ab"), st.sampled_from([-20.0, -11.0, -5.0])),
+    st.tuples(st.just("wait"), st.sampled_from([SECOND, MINUTE, 5 * MINUTE])),
+    st.tuples(st.just("mute"), st.sampled_from([0, MINUTE]), st.booleans()),
+    st.tuples(st.just("delete"), st.sampled_from("ab")),
+    st.tuples(st.just("set"), st.sampled_from([0, MINUTE])),
+    st.tuples(st.just("checkpoint")),
+    st.tuples(st.just("restart")),
+)
+
+
+@settings(max_examples=150)
+@given(st.lists(step, max_size=40))
+def test_nodes_agree_regardless_of_restarts_and_checkpoints(steps: list[tuple[object, ...]]) -> None:
+    """One node restarts and makes checkpoints, the other never does."""
+    node = Home(replace(FREEZER, sensor="*", for_ns=MINUTE), replace(SILENT, sensor="a", for_ns=5 * MINUTE))
+    for kind, *arguments in steps:
+        match kind, arguments:
+            case "read", [str(sensor), float(value)]:
+                node.read(value, sensor)
+            case "wait", [int(duration)]:
+                node.wait(duration)
+            case "mute", [int(duration), bool(off)]:
+                node.apply(mute_alarm("freezer", for_ns=duration, unmute=off))
+            case "delete", [str(sensor)]:
+                node.apply(delete_series(sensor, "*"))
+            case "set", [int(duration)]:
+                node.apply(set_alarm(replace(FREEZER, sensor="*", for_ns=duration)))
+            case "checkpoint", _:
+                node.checkpoint()
+            case _:
+                node.restart()
+    other = Cluster(StateOptions())
+    for index, command in node.commands.items():
+        other.state.apply(index, 1, command)
+    assert node.hash() == other.hash()
+    if any(watch.is_ringing for watch in node.state.alarms.watches.values()):
+        assert node.state.alarms.events.by_id
+
+
+NUMBERS = [-20.0, -12.0, -11.0, -10.0, -9.0, 0.0, float("nan"), float("inf"), -float("inf")]
+INTEGERS = [-12, -11, -10, 1 << 53, (1 << 53) + 1, (1 << 63) - 1, -(1 << 63)]
+LISTED_RULES = [
+    replace(FREEZER, sensor="*", for_ns=MINUTE),
+    Rule("cold", "*", "*", Condition.BELOW, -11.0, -10.0),
+    Rule("many", "*", "count", Condition.ABOVE, float(1 << 53), -11.0),
+    Rule("few", "*", "count", Condition.BELOW, float(1 << 53), float(1 << 53)),
+    replace(SILENT, sensor="*", for_ns=MINUTE),
+]
+
+listed_step = st.one_of(
+    st.tuples(
+        st.just("list"),
+        st.lists(st.sampled_from(NUMBERS), min_size=3, max_size=3),
+        st.lists(st.sampled_from(INTEGERS), min_size=3, max_size=3),
+        st.sampled_from([1, 1, 1, -5]),
+    ),
+    st.tuples(st.just("read"), st.sampled_from("abc"), st.sampled_from(NUMBERS)),
+    st.tuples(st.just("wait"), st.sampled_from([SECOND, MINUTE])),
+    st.tuples(st.just("set"), st.sampled_from(LISTED_RULES)),
+    st.tuples(st.just("delete"), st.sampled_from("abc")),
+    st.tuples(st.just("restart")),
+)
+
+
+@settings(max_examples=150)
+@given(st.lists(listed_step, max_size=30))
+def test_alarms_judge_a_list_as_they_judge_single_series(steps: list[tuple[Any, ...]]) -> None:
+    node = Home(*LISTED_RULES)
+    node.done(node.apply(raise_feature_level(features.NUMBERED_SERIES)))
+    for kind, *arguments in [("list", [0.0] * 3, [0] * 3, 1), *steps]:
+        match kind:
+            case "list":
+                numbers, integers, later = arguments
+                node.time += 1
+                together = [
+                    columns([node.time + later], [value], sensor, metric)
+                    for metric, values in (("temperature", numbers), ("count", integers))
+                    for sensor, value in zip("abc", values, strict=True)
+                ]
+                node.done(node.apply(node.state.with_numbers(write_readings(together))))
+            case "read":
+                node.read(arguments[1], arguments[0])
+            case "wait":
+                node.wait(arguments[0])
+            case "set":
+                node.done(node.apply(set_alarm(arguments[0])))
+            case "delete":
+                node.apply(delete_series(arguments[0], "*"))
+            case _:
+                node.restart()
+    other = Cluster(StateOptions())
+    alarms = other.state.alarms
+
+    def one_by_one(found: SeriesList, now: Now) -> None:
+        alarms.written(map(names_of, found.keys()), now)
+
+    with patch.object(alarms, "written_listed", one_by_one):
+        for index, command in node.commands.items():
+            other.state.apply(index, 1, command)
+    assert node.state.alarms.records() == alarms.records()
+    assert {key: watch_record(watch) for key, watch in node.state.alarms.watches.items()} == {
+        key: watch_record(watch) for key, watch in alarms.watches.items()
+    }
+    assert node.hash() == other.hash()
+
+
+def test_a_list_looks_only_at_series_whose_alarm_may_change() -> None:
+    home = Home(Rule("hot", "*", "temperature", Condition.ABOVE, 10.0, 8.0, MINUTE))
+    home.done(home.apply(raise_feature_level(features.NUMBERED_SERIES)))
+    looked_at: list[str] = []
+    is_bad = Rule.is_bad
+
+    def noted(rule: Rule, value: float, *, was_bad: bool) -> bool:
+        looked_at.append(f"{value:g}")
+        return is_bad(rule, value, was_bad=was_bad)
+
+    with patch.object(Rule, "is_bad", noted):
+        for time, values in enumerate([(5, 5, 5), (10, 11, 5), (10, 9, 5), (10, 8, 5)]):
+            looked_at.clear()
+            together = [
+                columns([time], [float(value)], sensor, "temperature")
+                for sensor, value in zip("abc", values, strict=True)
+            ]
+            home.done(home.apply(home.state.with_numbers(write_readings(together))))
+            assert looked_at == [["5", "5", "5"], ["11"], [], ["8"]][time]
+
+
+def test_silences_of_a_list_are_renewed_together_and_still_stored_captured_and_ended() -> None:
+    home = Home(replace(SILENT, sensor="*", for_ns=MINUTE))
+    home.done(home.apply(raise_feature_level(features.NUMBERED_SERIES)))
+
+    def write_all(count: int) -> None:
+        for _ in range(count):
+            home.wait(SECOND)
+            together = write_readings([columns([1], [1.0], f"s{number}", "t") for number in range(70)])
+            home.done(home.apply(home.state.with_numbers(together)))
+
+    def states() -> set[tuple[int, bool]]:
+        return {(watch.since_ns, watch.is_bad) for watch in home.state.alarms.watches.values()}
+
+    write_all(2)
+    with patch.object(home.state.alarms._watches, "tell", side_effect=AssertionError):
+        write_all(1)
+    heard_ns = home.state.elapsed_ns
+    alarms = home.state.alarms
+    moment = alarms.moments.begin(alarms.watches.values(), lambda one: one.since_ns, lambda one: one.key)
+    write_all(1)
+    moment.capture_all()
+    assert set(moment.results()) == {heard_ns}
+
+    home.checkpoint()
+    write_all(1)
+    home.checkpoint()
+    home.restart()
+    assert states() == {(home.state.elapsed_ns, False)}
+
+    write_all(2)
+    home.wait(MINUTE)
+    assert home.state.alarms.state_counts(0) == {"ringing": 70}
+    write_all(1)
+    assert states() == {(home.state.elapsed_ns, False)}
+
+
+def test_a_list_of_series_keeps_its_alarms_when_more_names_come_than_are_remembered(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    home = Home(Rule("hot", "*", "temperature", Condition.ABOVE, 10.0, 8.0, MINUTE))
+    home.done(home.apply(raise_feature_level(features.NUMBERED_SERIES)))
+    monkeypatch.setattr(limits, "SERIES_MAX", 2)
+    for time, value in enumerate((5.0, 5.0, 20.0)):
+        together = write_readings([columns([time], [value], sensor, "temperature") for sensor in "abcd"])
+        home.done(home.apply(home.state.with_numbers(together)))
+    assert [watch.is_bad for watch in home.state.alarms.watches.values()] == [True] * 4

@@ -1,0 +1,127 @@
+"""Checks that every page shows any input of sensors as plain text, in the browser's locale.
+
+Run by script/test-web.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from playwright.sync_api import Page, Route, expect
+
+from tests.system.browser.cluster import wait_for
+
+if TYPE_CHECKING:
+    from tests.system.browser.pages import Tour
+
+NASTY: Final = "<script>alert(1)</script>".ljust(200, "x")
+PEOPLE: Final = {
+    "german": ("-7,2 °C", re.compile(r"since [^(]*\d:\d\d \(")),
+    "american": ("-7.2 °C", re.compile(r"since [^(]*\d:\d\d\s[AP]M")),
+}
+SHOWN: Final = {
+    "home": "section.group",
+    "sensors": "tbody tr",
+    "chart": ".u-over",
+    "cluster": "li.node",
+    "raft": ".stage svg",
+}
+"""The main element of each page."""
+
+
+def visit_all(tour: Tour) -> None:
+    for visit in (languages, strange_readings, zoomed, slow_answers):
+        tour.attempt(visit.__name__, partial(visit, tour))
+
+
+def languages(tour: Tour) -> None:
+    """Check that numbers and times follow the browser's locale, not the node's."""
+    tour.command("alarm", "set", "freezer", "freezer/temperature_celsius", "--above=-10")
+    tour.command("write", "freezer", "temperature_celsius", "--", "-7.2")
+    for look, (value, since) in PEOPLE.items():
+        with tour.page(f"{tour.dev.web(2)}/", look) as page:
+            alarms = page.get_by_role("region", name="Alarms")
+            expect(alarms).to_contain_text(value)
+            expect(alarms).to_contain_text(since)
+            visit_pages(tour, page, look)
+    for look in ("phone", "dark"):
+        with tour.page(f"{tour.dev.web(2)}/", look) as page:
+            expect(page.get_by_role("region", name="Alarms")).to_be_visible()
+            tour.shoot(page, f"home-alarm-{look}")
+            tour.check_accessibility(page, f"home with an alarm {look}")
+    tour.command("alarm", "delete", "freezer")
+
+
+def strange_readings(tour: Tour) -> None:
+    """Check that nothing overflows with a name like a script, a huge or missing value, or a time in the future."""
+    tour.command("write", NASTY, "huge", "1e300")
+    tour.command("write", "odd", "broken", "nan")
+    tour.command("write", "odd", "early", "3", "--time", str(int(time.time()) + 600))
+    for look in ("desktop", "phone"):
+        with tour.page(f"{tour.dev.web(2)}/", look) as page:
+            page.on("dialog", lambda dialog: tour.troubles.append(f"a name was run: {dialog.message}"))
+            odd = page.locator("section.group", has=page.get_by_role("heading", name="odd"))
+            expect(odd).to_contain_text("NaN")
+            expect(odd).to_contain_text("wrong clock?")
+            nasty = page.locator("section.group", has=page.get_by_role("heading", name=NASTY.split("/")[0]))
+            expect(nasty).to_contain_text("1E300")
+            check_width(page)
+            tour.shoot(page, f"home-strange-{look}", full=True)
+            page.goto(f"{tour.dev.web(2)}/#/sensors")
+            expect(page.locator("tbody tr", has_text=NASTY)).to_be_visible()
+            check_width(page)
+
+
+def slow_answers(tour: Tour) -> None:
+    """Check that an answer is shown even if it comes after the page's next refresh was due."""
+    for name, path in (("home", "home"), ("sensors", "series")):
+        with tour.page("about:blank") as page:
+            held: list[Route] = []
+            page.clock.install()
+            page.route(f"**/api/v1/{path}?*", partial(hold, held))
+            page.goto(f"{tour.dev.web(2)}/#/{name}")
+            wait_for("the page's request", partial(count_held, page, held))
+            page.clock.fast_forward(6_000)
+            held[0].continue_()
+            expect(page.locator(SHOWN[name]).first).to_be_visible()
+            page.unroute_all(behavior="ignoreErrors")
+
+
+def hold(held: list[Route], route: Route) -> None:
+    held.append(route)
+
+
+def count_held(page: Page, held: list[Route]) -> int:
+    # Playwright calls its handlers only during a call.
+    page.title()
+    return len(held)
+
+
+def zoomed(tour: Tour) -> None:
+    """Check that all is shown without sideways scrolling at 320 px, the width of a desktop at 400 % zoom."""
+    with tour.page(f"{tour.dev.web(2)}/") as page:
+        page.set_viewport_size({"width": 320, "height": 256})
+        visit_pages(tour, page, "zoomed")
+
+
+def visit_pages(tour: Tour, page: Page, look: str) -> None:
+    """Check the width of each page, and take its picture."""
+    for name, shown in SHOWN.items():
+        page.goto(f"{tour.dev.web(2)}/#/{name}?s=freezer%0Atemperature_celsius")
+        expect(page.locator(shown).first).to_be_visible()
+        check_width(page)
+        tour.shoot(page, f"{name}-{look}")
+
+
+WIDE_TABLES: Final = """() => [...document.querySelectorAll(".group table")]
+  .filter((table) => table.offsetWidth > table.parentElement.querySelector("h2").offsetWidth)
+  .map((table) => table.parentElement.querySelector("h2").textContent)"""
+
+
+def check_width(page: Page) -> None:
+    wide = page.evaluate("document.documentElement.scrollWidth - innerWidth")
+    assert wide <= 0, f"{page.url} is {wide} px too wide"
+    assert not (found := page.evaluate(WIDE_TABLES)), f"{page.url}: wider than their cards: {found}"

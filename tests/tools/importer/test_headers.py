@@ -1,0 +1,116 @@
+"""What stands around a header: readings, other tables, units, a second row of names, a zone."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import reader
+from appliance.tools.importer.table.zones import parse_zone
+from tests.tools.importer.table.test_files import ONE, ROW, TEN, read, read_with_report
+
+LATER = "2026-01-06 10:00,22\n"
+
+
+@pytest.mark.parametrize("count", [1, 2, 200])
+@pytest.mark.parametrize("form", ["2026-01-04 10:00:00.{:03},20\n", "1767000{:03},20\n"])
+def test_readings_above_the_header_are_read(tmp_path: Path, count: int, form: str) -> None:
+    rows = "".join(map(form.format, range(count)))
+    found, report = read_with_report(tmp_path, f"Logger 7\n{rows}time,t\n{form.format(999)}")
+    assert len(found["logger", "t"]) == count + 1
+    assert report.notes == (f"the rows above the header in line {count + 2} are read as its columns",)
+
+
+def test_numbers_for_times_above_written_ones_are_read(tmp_path: Path) -> None:
+    assert len(read(tmp_path, f"1767000000,1\n1767000060,2\n{ROW}")["logger", "value"]) == 3
+
+
+@pytest.mark.parametrize("count", [1, 2, 10])
+@pytest.mark.parametrize(
+    "second", [f"time,h,t\n{TEN},1,2", f"time,t,h,p\n{TEN},1,2,3", f"time,t\n{TEN},1", f"t,h,time\n1,2,{TEN}"]
+)
+def test_a_second_table_is_refused(tmp_path: Path, count: int, second: str) -> None:
+    with pytest.raises(FileRefused, match=f"line {count + 2}: another table begins here"):
+        read(tmp_path, "time,t,h\n" + f"{TEN},20,50\n" * count + f"{second}\n")
+
+
+def test_readings_that_do_not_fit_the_header_below_them_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(FileRefused, match="line 3: another table begins here"):
+        read(tmp_path, f"{ROW}{LATER}time,h,t\n{TEN},1,2\n")
+
+
+@pytest.mark.parametrize(
+    ("above", "is_noted"),
+    [
+        ("Start time,2026-01-01 10:00\nInterval,60\n", False),
+        ("Exported,2026-01-01 10:00,7\n", False),
+        ("Start date,Interval\n2026-01-01 10:00,60\n", True),
+        ("2026-01-01,4711\n", True),
+    ],
+)
+def test_a_description_with_a_time_is_no_reading(tmp_path: Path, above: str, is_noted: bool) -> None:
+    found, report = read_with_report(tmp_path, f"{above}time,t\n{ROW}")
+    assert (found, bool(report.notes)) == ({("logger", "t"): ONE}, is_noted)
+
+
+@pytest.mark.parametrize(("name", "option"), [("Horodate", ""), ("Moment", "moment")])
+def test_the_header_is_the_row_with_the_column_of_times(tmp_path: Path, name: str, option: str) -> None:
+    content = f"PRM;Type;Date de debut;Unite\n1234;Courbe;01/01/2026;W\n{name};t\n{TEN};21.5\n"
+    assert read(tmp_path, content, time_column=option) == {("logger", "t"): ONE}
+
+
+@pytest.mark.parametrize(
+    ("header", "metrics"),
+    [
+        ("TOA5,ST,CR1000X,1,OS,P,1,Min\nTIMESTAMP,AirT,SoilT\nTS,Deg C,Deg C\n,Avg,Avg", ["AirT", "SoilT"]),
+        ("time,air,soil\nUTC,°C,°C", ["air", "soil"]),
+        (",Hi,Low,Out\ntime,Temp,Temp,Hum", ["Hi Temp", "Low Temp", "Out Hum"]),
+        (",Hall,,Attic\ntime,t,h,t,h", ["Hall t", "Hall h", "Attic t", "Attic h"]),
+        ("time,Hall,,Attic\n,t,h,t,h", ["Hall t", "Hall h", "Attic t", "Attic h"]),
+        (",Temp,Hi\ntime,Out,Temp", ["Out", "Temp"]),
+        ("Date of export,today,late\ntime,V,A", ["V", "A"]),
+        ("0,1,2", ["1", "2"]),
+        ("Station,Berlin,Mitte\ntime,t,t", ["t", "t 2"]),
+    ],
+)
+def test_the_names_in_a_header_of_several_rows(tmp_path: Path, header: str, metrics: list[str]) -> None:
+    found = read(tmp_path, f"{header}\n{TEN}{',21.5' * len(metrics)}\n")
+    assert found == {("logger", metric): ONE for metric in metrics}
+
+
+@pytest.mark.parametrize(
+    "header",
+    [
+        "latitude,utc_offset_seconds,timezone,timezone_abbreviation\n52.5,7200,Europe/Berlin,CEST\n\ntime,t",
+        "# Time zone: Europe/Athens\ntime,t",
+        "Timezone,UTC+2\ntime,t",
+        "Site,TimeZone\nRoof,+02:00\ntime,t",
+        "All times are in GMT+02:00\ntime,t",
+        "time,t\nUTC+2,°C",
+    ],
+)
+def test_a_zone_above_the_table_counts_unless_the_option_names_one(tmp_path: Path, header: str) -> None:
+    content = f"{header}\n2026-01-05 12:00,21.5\n"
+    assert read(tmp_path, content) == {("logger", "t"): ONE}
+    assert read(tmp_path, content, zone=parse_zone("+01:00"))["logger", "t"][0][0] == "2026-01-05 11:00:00"
+
+
+@pytest.mark.parametrize("above", ["Timezone: CEST", "Timezone,UTC+1\nTimezone,UTC+2"])
+def test_an_unclear_zone_is_asked_for_if_the_times_need_it(tmp_path: Path, above: str) -> None:
+    with pytest.raises(FileRefused, match="--timezone"):
+        read(tmp_path, f"{above}\ntime,t\n{ROW}")
+    assert read(tmp_path, f"{above}\ntime,t\n{TEN}Z,21.5\n") == {("logger", "t"): ONE}
+
+
+def test_a_first_reading_with_its_unit_is_no_row_of_units(tmp_path: Path) -> None:
+    assert read(tmp_path, f"time,t,unit,zone\n{TEN},21.5,°C,UTC\n") == {("logger", "t"): ONE}
+
+
+def test_empty_lines_may_follow_the_header(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    content = "time,t" + "\n" * 150_000 + ROW
+    assert read(tmp_path, content) == {("logger", "t"): ONE}
+    monkeypatch.setattr(reader, "HEAD_EMPTY_LINES_MAX", 1000)
+    with pytest.raises(FileRefused, match="more than 1000 empty lines"):
+        read(tmp_path, content)

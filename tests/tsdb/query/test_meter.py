@@ -1,0 +1,173 @@
+"""`increase` ignores a meter's glitches, and its windows add up whatever the pieces, blocks and borders."""
+
+from __future__ import annotations
+
+import math
+import random
+import sys
+from typing import Any
+
+import numpy as np
+import pytest
+
+from appliance.state import StateOptions
+from appliance.tsdb.encoding.columns import Columns, Values
+from appliance.tsdb.query import engine, meter
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
+from tests.state.fakes import Cluster, write
+from tests.tsdb.query.plain_meter import plain_increments
+from tests.tsdb.query.test_engine import Reading, readings, run
+
+SPIKE = 4294967.3
+
+
+def holding(values: list[float]) -> Cluster:
+    node = Cluster()
+    node.apply(write(list(range(len(values))), values, integer=isinstance(values[0], int)))
+    return node
+
+
+def increase(node: Cluster, **asked: Any) -> list[Reading]:
+    spec = QuerySpec("", "", aggregations=(Aggregation.INCREASE,), **asked)
+    return readings(run(node, spec), Aggregation.INCREASE)
+
+
+@pytest.mark.parametrize(
+    ("values", "expected"),
+    [
+        ([100, 110, 120, 5, 15], 35),
+        ([0, 2, 9, 3], 12),
+        ([8450.0, 8450.5, 0, 8451, 8451.5], 1.5),
+        ([8450.0, 8450.5, SPIKE, 8451, 8451.5], 1.5),
+        ([200, 201, 190, 191], 2),
+        ([8450.0, 8450.5, 9000, 8451, 8451.5], 1.5),
+        ([8450.0, 0, SPIKE, 0, 8451], 1),
+        ([8450.0, 0, 0, 0, 0, 8451], 8451),
+        ([8450.0, SPIKE, 8451, SPIKE, 8452, SPIKE, 8453], 3),
+        ([100, 0, 100], 0),
+        ([100, 0, 110], 10),
+        ([100, 0, 111], 111),
+        ([100, 90], 0),
+        ([100, 89], 89),
+        ([0, 0, 3, 0, 0], 3),
+        ([100.0, math.inf, math.nan, -math.inf, math.inf, 200], 100),
+        ([-100, -500, -95, -200], 5),
+        ([2**62, 0, 2**62 + 1], 1),
+        ([2**63 - 2, 0, 2**63 - 1], 1),
+        ([-(2**63), 2**63 - 1], 2.0**64),
+    ],
+)
+def test_a_meter_counts_the_same_in_one_span_in_windows_and_in_two_spans(
+    values: list[float], expected: float
+) -> None:
+    node = holding(values)
+    assert increase(node) == [(0, expected)]
+    for width in range(1, len(values)):
+        assert sum(value for _, value in increase(node, step_ns=width)) == expected
+        assert sum(value for _, value in increase(node, end=width) + increase(node, start=width)) == expected
+
+
+def test_the_window_of_a_glitch_counts_nothing() -> None:
+    node = holding([8450.0, 8450.5, SPIKE, 8451, 8451.5])
+    assert increase(node, step_ns=1) == [(1, 0.5), (2, 0), (3, 0.5), (4, 0.5)]
+
+
+def test_rate_takes_each_reading_as_it_is_because_a_temperature_may_fall() -> None:
+    spec = QuerySpec("", "", aggregations=(Aggregation.RATE,), step_ns=1)
+    assert readings(run(holding([20.0, 0, 21]), spec), Aggregation.RATE) == [(1, -20e9), (2, 21e9)]
+
+
+def troubled_meter(rng: random.Random, count: int, *, integer: bool) -> list[float]:
+    """Return a meter with glitches, restarts and older totals. Some take turns with a second meter."""
+    total = rng.choice([0, 50, 8_000])
+    trouble = rng.choice([0.05, 0.3, 0.7])
+    turns = rng.choice([0, 0, 2, 3, 4])
+    values: list[float] = []
+    while len(values) < count:
+        total += rng.choice([0, 1, 2, 5])
+        if turns:
+            values.append(total + 100 + 30_000 * (len(values) % turns))
+        elif rng.random() > trouble:
+            values.append(total)
+        elif rng.random() < 0.2:
+            total = rng.choice([0, 3, total * 19 // 20, total + 5_000])
+        else:
+            false = [0, -7, 10**7, total - 1, total + 9, *([] if integer else [math.nan, math.inf])]
+            values += rng.choices(false, k=rng.randint(1, 5))
+    return values[:count] if integer else [value / 4 for value in values[:count]]
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_every_span_and_window_agrees_with_the_plain_rule(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    rng = random.Random(seed)
+    monkeypatch.setattr(engine, "AGGREGATED_READINGS", rng.choice([1, 2, 5, 1_000]))
+    monkeypatch.setattr(engine, "QUERY_CHUNK_READINGS", rng.choice([8, 17]))
+    monkeypatch.setattr(engine, "METER_HISTORY_READINGS", rng.choice([2, 8, 20]))
+    integer = bool(seed % 2)
+    series = list(enumerate(troubled_meter(rng, 90, integer=integer)))
+    node = Cluster(StateOptions(page_bytes=64))
+    shuffled = rng.sample(series, len(series)) if seed % 3 == 0 else series
+    for begin in range(0, len(series), 15):
+        times, values = zip(*shuffled[begin : begin + 15], strict=True)
+        node.apply(write(list(times), list(values), integer=integer))
+        if rng.random() < 0.6:
+            node.checkpoint()
+    counted = plain_increments(series)
+    assert min(counted.values()) >= 0
+    for _ in range(6):
+        start, end = sorted(rng.sample(range(-5, 95), 2))
+        step = rng.choice([0, 1, 3, 10])
+        descending = rng.random() < 0.5
+        expected: dict[int, float] = {}
+        for time, value in counted.items():
+            if start <= time < end:
+                label = time // step * step if step else start
+                expected[label] = expected.get(label, 0) + value
+        found = increase(node, start=start, end=end, step_ns=step, descending=descending)
+        assert found == sorted(expected.items(), reverse=descending)
+
+
+def two_in_turns(count: int) -> list[float]:
+    return [1_000_000.0 + index + 500 * (index % 2) for index in range(count)]
+
+
+def test_a_series_that_falls_at_every_other_reading_takes_no_step_of_python_per_reading() -> None:
+    def line_count(count: int) -> int:
+        piece = Columns(np.arange(count), np.array(two_in_turns(count)))
+        events: list[str] = []
+
+        def trace(_: object, event: str, __: object) -> Any:
+            events.append(event)
+            return trace
+
+        before = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            assert sum(len(part.times) for part in meter.increments(iter([piece]))) == count - 1
+        finally:
+            sys.settrace(before)
+        return len(events)
+
+    assert line_count(100_000) < 2 * line_count(1_000)
+
+
+@pytest.mark.parametrize("descending", [False, True])
+def test_a_query_judges_such_a_series_a_few_times_at_most(
+    descending: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    count = 200_000
+    node = holding(two_in_turns(count))
+    node.checkpoint()
+    monkeypatch.setattr(engine, "SEGMENT_READINGS_MAX", 100)
+    judged: list[int] = []
+    real = meter._accepted
+
+    def accepted(values: Values) -> meter.Mask:
+        judged.append(len(values))
+        return real(values)
+
+    monkeypatch.setattr(meter, "_accepted", accepted)
+    found = increase(node, start=2_000, step_ns=100, descending=descending)
+    assert sum(value for _, value in found[1:-1]) == 100 * (len(found) - 2)
+    # To read from the beginning for each of the 25 segments would judge the series over twelve times.
+    assert sum(judged) < 5 * count
