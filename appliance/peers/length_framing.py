@@ -4,7 +4,7 @@ Invariant: a message arrives whole or not at all. When unread messages exceed HE
 read further. TLS, if any, lies below.
 
 Why not gRPC: each message costs it switches of threads, and of the interpreter's lock, on both ends. Three nodes that
-do nothing else (benchmarks/bare.py) take twice the CPU for a write through it. Loop thread only.
+do nothing else (benchmarks/harness/bare.py) take twice the CPU for a write through it. Loop thread only.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A cluster of three minimal nodes (benchmarks/bare.py)."""
+"""A cluster of three minimal nodes (benchmarks/harness/bare.py)."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Bare(Processes):
         self.run(
             position,
             [
-                *(sys.executable, "-m", "benchmarks.bare", "--me", str(position)),
+                *(sys.executable, "-m", "benchmarks.harness.bare", "--me", str(position)),
                 *("--clients", self.endpoints[position], "--peers", ",".join(self._peers)),
                 *("--folder", str(self.data(position)), *self._flags),
             ],

@@ -9,7 +9,7 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from benchmarks import packages
+from benchmarks.harness import packages
 from benchmarks.systems.links import Links
 from benchmarks.systems.processes import Processes
 from tests.process.support.nodes import free_port

@@ -7,7 +7,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from benchmarks import packages
+from benchmarks.harness import packages
 from benchmarks.systems.processes import Processes
 from tests.process.support.nodes import free_port, wait_for
 

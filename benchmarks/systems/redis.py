@@ -10,7 +10,7 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from benchmarks import packages
+from benchmarks.harness import packages
 from benchmarks.systems.processes import Processes
 from tests.process.support.nodes import free_port, wait_for
 

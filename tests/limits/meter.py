@@ -10,7 +10,7 @@ from typing import Final
 
 import psutil
 
-from benchmarks.timed_turns import VARIABLE, Turn, turns_since
+from benchmarks.harness.timed_turns import VARIABLE, Turn, turns_since
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.limits.case import Case, Target
 from tests.process.support.nodes import READY_TIMEOUT_S, Node, Program

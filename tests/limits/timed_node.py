@@ -1,7 +1,7 @@
 """Runs a node that notes when its loop has to wait: `python -m tests.limits.timed_node serve ...`.
 
 The loop waits for its own long turns, and for another thread that keeps Python's lock within one call of C. Both are
-noted as in benchmarks/timed_turns.py, in milliseconds of CPU.
+noted as in benchmarks/harness/timed_turns.py, in milliseconds of CPU.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final
 import uvloop
 
 from appliance.__main__ import main
-from benchmarks.timed_turns import VARIABLE, note_turns
+from benchmarks.harness.timed_turns import VARIABLE, note_turns
 
 NOTED_MS: Final = 10
 LOCK_HELD: Final = "another thread kept the lock"

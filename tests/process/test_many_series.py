@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from benchmarks.gateway_loads import Sizes, kept, stored_count
+from benchmarks.loads.gateway_loads import Sizes, kept, stored_count
 from tests.process.support.nodes import Cluster
 
 SIZES = Sizes(series=5_000, readings=120, rest_s=0)

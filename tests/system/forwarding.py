@@ -19,7 +19,7 @@ from typing import Final
 import httpx
 
 from appliance.tools.forward.lines import Dialect, LineFormat
-from benchmarks import packages
+from benchmarks.harness import packages
 from benchmarks.systems.influxdb import Influxdb
 from benchmarks.systems.processes import Processes
 from raftberry.v1 import reading_pb2

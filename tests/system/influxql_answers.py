@@ -15,7 +15,7 @@ from typing import Any, Final
 import httpx
 
 from appliance.names.from_tags import series_name
-from benchmarks import packages
+from benchmarks.harness import packages
 from benchmarks.systems.influxdb import Influxdb
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import ROOT, Cluster, Node

@@ -18,7 +18,7 @@ from typing import Any, Final
 from playwright.sync_api import Page, sync_playwright
 
 from appliance.node.status.observing import LEASE_NS
-from benchmarks.timed_turns import turns_since
+from benchmarks.harness.timed_turns import turns_since
 from tests.process.support.nodes import ROOT, Cluster, Node
 from tests.system.browser import loads
 from tests.system.browser.pages import LOOKS, launch

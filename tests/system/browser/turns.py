@@ -16,7 +16,7 @@ from typing import Final
 
 import httpx
 
-from benchmarks.timed_turns import ABOVE_VARIABLE, LONG_MS, VARIABLE, Turn, turns_since
+from benchmarks.harness.timed_turns import ABOVE_VARIABLE, LONG_MS, VARIABLE, Turn, turns_since
 from tests.process.support.nodes import ROOT, Cluster, Node, Program
 from tests.system.browser import loads
 
@@ -41,7 +41,7 @@ REQUESTS: Final = (
 
 def time_turns(node: Node, notes: Path, above_ms: float = LONG_MS) -> None:
     """Make a node note its turns, from its next start on."""
-    node.program = Program(command=(*Program().command[:-1], "benchmarks.timed_turns"))
+    node.program = Program(command=(*Program().command[:-1], "benchmarks.harness.timed_turns"))
     node.settings |= {VARIABLE: str(notes), ABOVE_VARIABLE: str(above_ms)}
 
 

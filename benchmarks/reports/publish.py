@@ -1,0 +1,75 @@
+"""Combines the slices of a run into the charts and figures of docs/performance.md and benchmarks/README.md."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from benchmarks.harness.figures import Figures, merge
+from benchmarks.reports import charts, goals, markdown
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+PAGE: Final = ROOT / "docs" / "performance.md"
+"""The page with the figures that matter most to users."""
+
+FULL: Final = ROOT / "benchmarks" / "README.md"
+"""The page with all figures and their spread."""
+
+PICTURES: Final = ROOT / "docs" / "pictures"
+
+MARK: Final = re.compile(r"(<!-- begin (\w+) -->\n).*?(<!-- end \2 -->)", re.DOTALL)
+"""The pattern of a generated part of a page. Only the text between its marks is replaced."""
+
+
+def publish(paths: Sequence[Path]) -> None:
+    """Update pages and charts from the raw files in `paths`, given oldest first."""
+    slices = [json.loads(path.read_text("utf-8")) for path in paths]
+    figures = merge(Figures.from_json(one["figures"]) for one in slices)
+    for path in charts.draw(figures, PICTURES):
+        print(path.relative_to(ROOT))
+    texts = parts(slices, figures)
+    for page in (PAGE, FULL):
+        page.write_text(fill(page.read_text("utf-8"), texts), "utf-8")
+    print(texts["goals"])
+
+
+def parts(slices: Sequence[Mapping[str, Any]], figures: Figures) -> dict[str, str]:
+    """Return the text for each marked part of the pages."""
+    return {
+        "setting": setting(slices),
+        "summary": markdown.summary(figures),
+        "goals": markdown.goal_table(goals.judge(figures)),
+        "client": markdown.client_note(figures),
+        "floor": markdown.floor_table(figures),
+        "figures": markdown.table(figures),
+        "failures": markdown.failures(figures),
+    }
+
+
+def fill(page: str, texts: Mapping[str, str]) -> str:
+    """Return the page with its marked parts replaced. Raise KeyError for a mark without a text."""
+    return MARK.sub(lambda found: f"{found[1]}{texts[found[2]]}\n{found[3]}", page)
+
+
+def setting(slices: Sequence[Mapping[str, Any]]) -> str:
+    """Describe the machine, the versions and the commands of the measurement."""
+    versions = {name: version for one in slices for name, version in one["versions"].items()}
+    commands = dict.fromkeys(one["command"] for one in slices)
+    loads = [one["load_average"] for one in slices]
+    quick = (
+        " **A quick look, one short round each: no result.**"
+        if any("--quick" in one for one in commands)
+        else ""
+    )
+    described = ", ".join(f"{name} {version}" for name, version in versions.items())
+    return "\n".join(
+        [
+            f"Measured on {slices[-1]['machine']}. Peers: {described or 'none'}."
+            f" Load average when slices began: {min(loads):.1f} to {max(loads):.1f}.{quick}",
+            "",
+            *(f"    {command}" for command in commands),
+        ]
+    )
