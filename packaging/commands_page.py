@@ -1,6 +1,6 @@
 """Prints docs/commands.md from the commands themselves, so that the page cannot say anything else.
 
-Called by script/generate-docs.
+Called by script/generate.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from appliance.cli.main import COMMANDS, cli
 LEAD: Final = """\
 # Commands
 
-Made from the commands by `script/generate-docs`; don't edit it here. `raftberry COMMAND --help` shows the same.
+Made from the commands by `script/generate`; don't edit it here. `raftberry COMMAND --help` shows the same.
 
 Exit status: 0 ok, 1 error, 2 usage, 3 no quorum or no node reachable, 4 not found, 5 conflict.
 """

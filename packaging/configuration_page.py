@@ -1,6 +1,6 @@
 """Prints docs/configuration.md: every key that the program knows, explained as in raftberry.toml(5).
 
-Called by script/generate-docs.
+Called by script/generate.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ MANUAL: Final = Path(__file__).parent / "man" / "raftberry.toml.5"
 LEAD: Final = """\
 # Configuration
 
-Made from the program by `script/generate-docs`; don't edit it here. `man raftberry.toml` says the same.
+Made from the program by `script/generate`; don't edit it here. `man raftberry.toml` says the same.
 
 ```toml
 # /etc/raftberry/raftberry.toml

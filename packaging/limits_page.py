@@ -1,4 +1,4 @@
-"""Prints docs/limits.md with the figures of the program. Called by script/generate-docs."""
+"""Prints docs/limits.md with the figures of the program. Called by script/generate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Prints docs/api.md from proto/, so that the page cannot say anything else. Called by script/generate-docs.
+"""Prints docs/api.md from proto/, so that the page cannot say anything else. Called by script/generate.
 
 It covers raftberry.v1, which clients call, and not the messages between nodes. The texts are the files' comments.
 """
@@ -29,7 +29,7 @@ PACKAGE: Final = ".raftberry.v1."
 LEAD: Final = """\
 # API reference
 
-Made from [proto/](../proto) by `script/generate-docs`; don't edit it here. How to call it: [sensors.md](sensors.md).
+Made from [proto/](../proto) by `script/generate`; don't edit it here. How to call it: [sensors.md](sensors.md).
 Who may call what: [security.md](security.md).
 
 ## By reflection

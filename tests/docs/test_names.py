@@ -120,7 +120,7 @@ def test_a_page_that_is_made_from_the_program_is_current(script: str, page: str)
         [sys.executable, f"packaging/{script}.py"], cwd=ROOT, capture_output=True, text=True, check=True
     ).stdout
     current = (ROOT / f"docs/{page}.md").read_text("utf-8")
-    assert made == current, f"docs/{page}.md is older than the program: run script/generate-docs"
+    assert made == current, f"docs/{page}.md is older than the program: run script/generate"
 
 
 def test_every_reason_of_an_error_is_named() -> None:

@@ -1,4 +1,4 @@
-"""Settings of hypothesis for this folder: the same examples in every run, unless script/fuzz asks for more."""
+"""Settings of hypothesis for this folder: the same examples in every run, unless script/check fuzz asks for more."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Coverage-guided fuzzing of the targets with atheris: `python -m tests.fuzz.guided TARGET SECONDS [FOLDER]`.
 
-Only script/fuzz installs atheris. A failure ends the run and leaves its input in FOLDER.
+Only script/check fuzz installs atheris. A failure ends the run and leaves its input in FOLDER.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """script/install refuses machines that cannot run the node, and keeps the operator's configuration.
 
-The whole installation is tried by script/test-install, on fresh machines.
+The whole installation is tried by script/check install, on fresh machines.
 """
 
 from __future__ import annotations

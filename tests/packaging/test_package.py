@@ -1,6 +1,6 @@
 """The parts of the Debian package that are text agree with the program and with each other.
 
-Checks that need a built package are in script/test-package and script/test-system.
+Checks that need a built package are in script/check package and script/check system.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def test_the_manual_of_the_commands_names_each_command() -> None:
 
 
 def test_the_service_may_ask_for_the_state_of_the_clock_but_not_set_it() -> None:
-    """The last filter decides. script/test-system reads the metric under a real systemd."""
+    """The last filter decides. script/check system reads the metric under a real systemd."""
     service = unit()["Service"]
     assert {"adjtimex", "clock_adjtime"} <= set(service["SystemCallFilter"].split())
     assert "ProtectClock" not in service

@@ -1,17 +1,25 @@
-"""The scripts that make and try packages explain themselves, and refuse what they do not know before they work."""
+"""The scripts explain themselves, and refuse what they do not know before they work."""
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
-SCRIPTS = Path(__file__).resolve().parents[2] / "script"
-EXPLAINED = sorted(
-    path.name for path in SCRIPTS.iterdir() if re.search(r"--help\) sed -n", path.read_text(encoding="utf-8"))
-)
+from tests.docs.pages import PAGES
+
+ROOT = Path(__file__).resolve().parents[2]
+SCRIPTS = ROOT / "script"
+CHECKS = sorted((ROOT / "tests/checks").iterdir())
+EXPLAINED = {
+    **{path.name: path for path in sorted(SCRIPTS.iterdir()) if "--help) sed -n" in path.read_text("utf-8")},
+    **{f"build {name}": ROOT / "packaging/scripts" / name for name in ("executable", "repo")},
+    **{f"check {path.name}": path for path in CHECKS},
+}
+"""The file whose first comment each command prints as its help."""
 
 
 def run(name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -22,9 +30,9 @@ def run(name: str, *arguments: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.parametrize("name", EXPLAINED)
 def test_help_is_the_comment_at_the_top(name: str) -> None:
-    text = (SCRIPTS / name).read_text(encoding="utf-8")
+    text = EXPLAINED[name].read_text(encoding="utf-8")
     comment = text.split("\n", 1)[1].split("\nset -", 1)[0]
-    done = run(name, "--help")
+    done = run(*name.split(), "--help")
     assert done.returncode == 0
     assert done.stdout == re.sub(r"^# ?", "", comment, flags=re.MULTILINE) + "\n"
 
@@ -37,7 +45,7 @@ def test_an_unknown_option_is_refused_by_name(name: str) -> None:
 
 
 def test_all_missing_tools_are_named_at_once() -> None:
-    done = run("require", "no-such-tool:its-package", "sh", "nor-this")
+    done = run("../packaging/scripts/require", "no-such-tool:its-package", "sh", "nor-this")
     assert done.returncode == 1
     assert done.stderr.endswith(" its-package nor-this\n")
 
@@ -47,3 +55,31 @@ def test_a_machine_of_32_bits_is_refused_before_anything_is_made(name: str) -> N
     done = run(name, "--arch", "armhf")
     assert (done.returncode, done.stdout) == (2, "")
     assert "amd64 or arm64" in done.stderr
+
+
+def test_the_list_of_checks_has_a_sentence_for_each() -> None:
+    done = run("check")
+    assert done.returncode == 0
+    assert re.findall(r"^  (\S+) +[A-Z].*\.$", done.stdout, re.MULTILINE) == [path.name for path in CHECKS]
+
+
+@pytest.mark.parametrize("path", CHECKS, ids=lambda path: path.name)
+def test_a_check_is_a_program_that_works_in_the_root_of_the_project(path: Path) -> None:
+    assert os.access(path, os.X_OK)
+    (change,) = re.findall(r"^cd .*dirname.*", path.read_text(encoding="utf-8"), re.MULTILINE)
+    assert subprocess.check_output(["bash", "-c", f"{change}; pwd", path], text=True) == f"{ROOT}\n"
+
+
+@pytest.mark.parametrize("script", ["check", "build"])
+@pytest.mark.parametrize("name", ["nothing", "../../script/lint"])
+def test_an_unknown_name_is_refused(script: str, name: str) -> None:
+    done = run(script, name)
+    assert (done.returncode, done.stdout) == (2, "")
+    assert name in done.stderr
+
+
+def test_every_script_and_check_that_a_page_or_a_script_names_exists() -> None:
+    files = [*PAGES, *SCRIPTS.iterdir(), *CHECKS, *(ROOT / "packaging/scripts").iterdir()]
+    text = "\n".join(path.read_text(encoding="utf-8") for path in files)
+    assert set(re.findall(r"\bscript/([a-z][\w-]*)", text)) <= {path.name for path in SCRIPTS.iterdir()}
+    assert set(re.findall(r"\bscript/check ([a-z][\w-]*)", text)) == {path.name for path in CHECKS}

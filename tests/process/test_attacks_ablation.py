@@ -1,7 +1,7 @@
 """An attack succeeds once its defence is left out: its own test fails at the check that is named here.
 
 Most cases run against three nodes. The first, which is attacked, is restarted as support/weakened.py. A test that fails
-at another line proves nothing. `script/test-attacks` runs all cases; `script/test` runs the cheap ones.
+at another line proves nothing. `script/check attacks` runs all cases; `script/test` runs the cheap ones.
 """
 
 from __future__ import annotations

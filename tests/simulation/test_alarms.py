@@ -1,6 +1,6 @@
 """Tests of alarms in clusters under faults: a sample of seeds passes, and planted bugs are found by the right check.
 
-`script/simulate run --alarms --seeds 0..2000` runs thousands.
+`script/check simulate run --alarms --seeds 0..2000` runs thousands.
 """
 
 from __future__ import annotations

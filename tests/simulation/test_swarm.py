@@ -1,4 +1,4 @@
-"""A small sample of the swarm, run for every change. script/simulate runs thousands of seeds."""
+"""A small sample of the swarm, run for every change. script/check simulate runs thousands of seeds."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """An upgrade node by node under faults, from a version with feature level 3.
 
 The earlier version has the state machine of tests/legacy/objects: it applies, stores and sends snapshots in its own
-way. The rest of its node is today's. `script/test-upgrade` runs whole versions, on real processes.
+way. The rest of its node is today's. `script/check upgrade` runs whole versions, on real processes.
 
 That version has no alarms. So a world with alarms begins with today's state machine at the level before the newest.
 """

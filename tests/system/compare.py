@@ -1,6 +1,6 @@
 """Compares the installed package with other servers in Debian, in one machine, one after the other.
 
-Prints a Markdown table. Run by script/test-system --compare. Times are medians of STARTS starts; the machine does
+Prints a Markdown table. Run by script/check system --compare. Times are medians of STARTS starts; the machine does
 nothing else.
 """
 

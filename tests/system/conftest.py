@@ -1,4 +1,4 @@
-"""Fixtures of the system test: three machines and a sensor. Its tests run only if script/test-system names them."""
+"""Fixtures of the system test: three machines and a sensor. Its tests run only if script/check system names them."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The programs of docs/connect.md, set up as the page says, write to three secured nodes; one is killed meanwhile.
 
-Run by script/test-connect, in a network of its own: the nodes listen on every address there, as their web ports
+Run by script/check connect, in a network of its own: the nodes listen on every address there, as their web ports
 speak TLS only then. Every write that was answered with 204 must be stored exactly once.
 """
 

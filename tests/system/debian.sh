@@ -1,9 +1,9 @@
-# Functions that make the machines of script/test-system, test-walk and test-install. Results stay in build/debian.
+# Functions that make the machines of the checks system, walk and install. Results stay in build/debian.
 
 # unpack_debian RELEASE KIND: sets $base to a Debian with systemd.
 #   bare   has no Python: the package must bring all that it needs
 #   pi     has sudo, mDNS and Python as Raspberry Pi OS does, and what script/install would fetch with apt
-#   others has the databases that script/test-system --compare measures
+#   others has the databases that script/check system --compare measures
 unpack_debian() {
   local packages=systemd,systemd-sysv,dbus,iproute2,procps,ca-certificates
   case "$2" in

@@ -1,6 +1,6 @@
 """`raftberry forward` sends two million readings to real databases. They are killed and started again: none is missing.
 
-Run by script/test-forward.
+Run by script/check forward.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Programs find the cluster by name, with TLS and a token, while nodes are killed. Run by script/test-connect."""
+"""Programs find the cluster by name, with TLS and a token, while nodes are killed. Run by script/check connect."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Three secured nodes with addresses of their own, and a machine that finds them through avahi-daemon and nss-mdns.
 
-Only for the sandbox of script/test-connect: files of /etc are covered in it, and its end stops all processes.
+Only for the sandbox of script/check connect: files of /etc are covered in it, and its end stops all processes.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ HOSTS: Final = {f"{SUBNET}.{number}": f"pi-{number}" for number in (1, 2, 3)}
 
 def start_network(folder: Path, debian: Path) -> None:
     """Make the network, and start avahi-daemon from the packages that are unpacked in `debian`."""
-    assert os.getpid() == 1, "run this by script/test-connect"
+    assert os.getpid() == 1, "run this by script/check connect"
     make_network()
     files = {
         "passwd": "root:x:0:0::/:\navahi:x:0:0::/:\n",

@@ -1,6 +1,6 @@
 """A node and Debian's influxd get the same readings and the statements of Grafana's builder: they answer alike.
 
-Run by script/test-influxql. The seed decides the readings and the statements.
+Run by script/check influxql. The seed decides the readings and the statements.
 """
 
 from __future__ import annotations

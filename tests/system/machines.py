@@ -1,7 +1,7 @@
 """Real systemd machines: containers with their own network namespaces on one bridge, PID 1 is systemd.
 
 Works where this host's own PID 1 is not systemd. Needs root, systemd-nspawn, iproute2 and an unpacked Debian with
-systemd (script/test-system makes it). Invariant: close() leaves no process, mount, cgroup or namespace behind.
+systemd (script/check system makes it). Invariant: close() leaves no process, mount, cgroup or namespace behind.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """A rolling upgrade, typed on three secured systemd machines one after the other while a sensor writes.
 
-Run by script/test-walk --upgrade. Prints the commands and their output, as docs/operating.md shows them. Raises
+Run by script/check walk --upgrade. Prints the commands and their output, as docs/operating.md shows them. Raises
 AssertionError if an acknowledged reading is missing on a node, or is there twice.
 """
 
@@ -86,7 +86,7 @@ def form(site: Site, operator: Operator, key: Path) -> list[str]:
 
 def main(base: Path, repository: Path, old: Path, new: Path) -> None:
     key = repository / "raftberry-archive-keyring.gpg"
-    print(run(str(ROOT / "script/repo"), str(repository), str(old)), file=sys.stderr)
+    print(run(str(ROOT / "packaging/scripts/repo"), str(repository), str(old)), file=sys.stderr)
     shutil.copy(old, repository)
     with ExitStack() as ends:
         folder = Path(ends.enter_context(tempfile.TemporaryDirectory(dir=base.parent)))
@@ -94,7 +94,7 @@ def main(base: Path, repository: Path, old: Path, new: Path) -> None:
         operator = Operator(site)
         sensor = Sensor(form(site, operator, key), namespace=f"{PREFIX}laptop")
         ends.callback(sensor.close)
-        run(str(ROOT / "script/repo"), str(repository), str(new))
+        run(str(ROOT / "packaging/scripts/repo"), str(repository), str(new))
         time.sleep(3)
         total = int(sensor.ask("counts")["acknowledged"])
         operator.type("pi-1", "raftberry version")

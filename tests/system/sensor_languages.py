@@ -1,6 +1,6 @@
 """The programs of docs/sensors.md in Go, Node and MicroPython, built as the page says, against three secured nodes.
 
-Run by script/test-sensors. A node is killed after the second reading of the Go program, which must go on elsewhere.
+Run by script/check sensors. A node is killed after the second reading of the Go program, which must go on elsewhere.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The steps of a user on three machines, in this order, while a sensor writes all the time.
 
-Each test leaves the machines as the next one expects them: run with -x. Run by script/test-system.
+Each test leaves the machines as the next one expects them: run with -x. Run by script/check system.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def install(machine: Machine, what: str = "raftberry") -> str:
 
 
 def use_repository(machine: Machine, key: Path) -> None:
-    """Make the repository apt's only source. `key` is the keyring that script/repo has put beside it."""
+    """Make the repository apt's only source. `key` is the keyring that script/build repo has put beside it."""
     (machine.root / "etc/apt/keyrings").mkdir(parents=True, exist_ok=True)
     (machine.root / "etc/apt/keyrings/raftberry.gpg").write_bytes(key.read_bytes())
     machine.write("/etc/apt/sources.list", "")
@@ -318,6 +318,6 @@ def is_complete(site: Site, name: str) -> bool:
 def publish(variable: str) -> None:
     """Put a package into the repository that the machines see."""
     subprocess.run(
-        [str(ROOT / "script/repo"), os.environ["RAFTBERRY_REPOSITORY"], os.environ[variable]],
+        [str(ROOT / "packaging/scripts/repo"), os.environ["RAFTBERRY_REPOSITORY"], os.environ[variable]],
         check=True, capture_output=True,
     )  # fmt: skip

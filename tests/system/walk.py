@@ -1,6 +1,6 @@
 """docs/getting-started.md, typed word for word on fresh machines, each command timed, up to the chart and the alarm.
 
-Run by script/test-walk. Prints a table by step, and each line of output that is not as the page shows it: figures,
+Run by script/check walk. Prints a table by step, and each line of output that is not as the page shows it: figures,
 times, ids and secrets may differ, words may not. Exit status 1 if there is any.
 """
 

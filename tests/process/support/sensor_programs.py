@@ -1,6 +1,6 @@
 """The programs of docs/programs, run as they stand there with the addresses of loopback nodes put in.
 
-Each runs against a secured cluster, one node of which is killed after the second reading. script/test-sensors also
+Each runs against a secured cluster, one node of which is killed after the second reading. script/check sensors also
 uses this module, for programs that need more than the checks install.
 """
 

@@ -1,7 +1,7 @@
 """A data directory and a backup that another version made open in this one, and give the answers that it gave.
 
 `python -m tests.process.support.stored_data TREE [ARCHIVE]` lets the version in another source tree make them, and
-checks them. script/test-upgrade runs it. ARCHIVE keeps them, as tests/data/stored-*.tar.xz do for
+checks them. script/check upgrade runs it. ARCHIVE keeps them, as tests/data/stored-*.tar.xz do for
 tests/process/test_stored_data.py.
 """
 

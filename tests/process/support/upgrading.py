@@ -1,7 +1,7 @@
 """A rolling upgrade of three real nodes under load, with leaders of both versions, that loses nothing.
 
 `python -m tests.process.support.upgrading TREE [--reverse]` upgrades from the version in another source tree, which has
-been set up, to this one; --reverse goes from this one to the other. script/test-upgrade runs it. It prints each step,
+been set up, to this one; --reverse goes from this one to the other. script/check upgrade runs it. It prints each step,
 and an AssertionError says what was wrong.
 
 The load: single readings, a stream, keys, lists of many series, and columns that are rolled up meanwhile.

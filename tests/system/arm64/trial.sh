@@ -1,4 +1,4 @@
-# Runs in the machine, on its console. Each line that script/build-arm64 prints begins with "trial: ".
+# Runs in the machine, on its console. Each line that script/check arm64 prints begins with "trial: ".
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive LANG=C.UTF-8
 say() { sed 's/^/trial: /' <<<"$*"; }
 finish() { say "$*"; sync; systemctl poweroff; exit; }

@@ -1,1 +1,1 @@
-"""The dashboard in real Chromium, in front of a real cluster: run by script/test-web."""
+"""The dashboard in real Chromium, in front of a real cluster: run by script/check web."""

@@ -1,6 +1,6 @@
 """Checks that every alert of docs/prometheus fires in a real Prometheus when real nodes have its problem.
 
-Run by script/test-web. Durations and some limits are scaled down (SCALED): a test cannot wait for 20 GB in a day.
+Run by script/check web. Durations and some limits are scaled down (SCALED): a test cannot wait for 20 GB in a day.
 """
 
 from __future__ import annotations

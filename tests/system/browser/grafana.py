@@ -2,7 +2,7 @@
 
 Debian does not package Grafana. Its foundation SDK (PyPI) has the types of its dashboards, panels and queries,
 generated from Grafana's schema: a field that Grafana does not know is dropped there, and named here. Run by
-script/test-web.
+script/check web.
 """
 
 from __future__ import annotations

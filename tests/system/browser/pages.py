@@ -1,6 +1,6 @@
 """Checks every page in Chromium for function, security policy and accessibility, and takes a screenshot.
 
-Run by script/test-web. A wait fails after WAIT_MS and names its condition.
+Run by script/check web. A wait fails after WAIT_MS and names its condition.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The manual's pictures of the dashboard: a house as its owner sees it, on a real cluster.
 
-Run by script/test-web pictures. Look at each before it is committed.
+Run by script/check web pictures. Look at each before it is committed.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Tests docs/prometheus with a real Prometheus: it scrapes three nodes, one is killed, and the alert must fire.
 
-Run by script/test-web. Prints a transcript.
+Run by script/check web. Prints a transcript.
 """
 
 from __future__ import annotations

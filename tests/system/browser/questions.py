@@ -1,6 +1,6 @@
 """Ten questions that an owner of sensors has, each answered from the first page in three clicks at most.
 
-Run by script/test-web questions.
+Run by script/check web questions.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks that every page shows any input of sensors as plain text, in the browser's locale.
 
-Run by script/test-web.
+Run by script/check web.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Measures how soon Home is shown, and what ten open pages cost the writers, on three nodes with a day of 1,000
 series.
 
-Run by script/test-web speed [opening] [writes] [cpu]. It only prints figures: they depend on the machine's load.
+Run by script/check web speed [opening] [writes] [cpu]. It only prints figures: they depend on the machine's load.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A violation of the Content-Security-Policy counts as a failure.
 
-Run by script/test-web.
+Run by script/check web.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Desk:
 
     @contextmanager
     def page(self, look: str = "login") -> Iterator[Page]:
-        """Open the page of the nodes in a fresh browser. On loopback it uses HTTP; script/test-walk tests HTTPS."""
+        """Open the page of the nodes in a fresh browser. On loopback it uses HTTP; script/check walk tests HTTPS."""
         context = self.browser.new_context(viewport={"width": 1280, "height": 860})
         context.add_init_script(_WATCH_POLICY)
         page = context.new_page()

@@ -1,7 +1,7 @@
 """Measures how long the dashboard's requests block the loop of a node with 100,000 series, while sensors write to
 it.
 
-Run by script/test-web turns. Each round starts the node anew, so that it has kept nothing. Figures are medians of the
+Run by script/check web turns. Each round starts the node anew, so that it has kept nothing. Figures are medians of the
 rounds. The command fails if the longest turn of a request takes more than 5 ms of CPU.
 """
 

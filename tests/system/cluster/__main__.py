@@ -42,7 +42,7 @@ def main() -> int:
 
 
 def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="script/test-cluster", description=__doc__)
+    parser = argparse.ArgumentParser(prog="script/check cluster", description=__doc__)
     parser.add_argument("--minutes", type=float, default=10.0, help="of faults; the end comes after it")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--folder", type=Path, help="for logs, data and result.json; must be empty")

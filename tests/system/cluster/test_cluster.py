@@ -1,4 +1,4 @@
-"""The short form of script/test-cluster: four faults, one of each sort, and every checker."""
+"""The short form of script/check cluster: four faults, one of each sort, and every checker."""
 
 from __future__ import annotations
 

@@ -150,7 +150,7 @@ class Others:
 def members() -> str:
     """Return the founders, with addresses that work both inside the machine and on this host.
 
-    These are the machine's and the host's addresses in the machine's network. script/test-power-cut adds both to
+    These are the machine's and the host's addresses in the machine's network. script/check power-cut adds both to
     the loopback of a separate network namespace.
     """
     others = ",".join(f"{name}={HOST}:{peer}" for name, (_, peer, _) in OTHERS.items())
