@@ -19,7 +19,7 @@ class NodeOptions:
     """Log that is kept for resumed watches and for followers that were disconnected."""
 
     checkpoint_bytes_min: int = 8 * MIB
-    """Least log between two checkpoints. It grows with the number of heads (design: section 3)."""
+    """Least log between two checkpoints. It grows with the number of tails (design: section 3)."""
 
     store_bytes_max: int = 8 * GIB
     """Quota. Writes are refused at WRITE_LIMIT_PERCENT of it."""

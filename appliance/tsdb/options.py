@@ -10,15 +10,15 @@ from appliance.limits import KIB
 
 @dataclass(frozen=True, slots=True)
 class SegmentSizes:
-    """When readings go from memory into segments, and on into heads and blocks. It may differ between members."""
+    """When readings go from memory into segments, and on into tails and blocks. It may differ between members."""
 
     memory_readings_max: int = 1 << 19
     """The number of readings in memory at which a checkpoint is due. With eight times as many, leaders were lost."""
 
-    own_head_readings_min: int = 2_048
-    """The number of readings in a checkpoint or merge from which a series gets its own head and blocks.
+    own_tail_readings_min: int = 2_048
+    """The number of readings in a checkpoint or merge from which a series gets its own tail and blocks.
 
-    About a block's worth. Fewer would wait in a head, which each checkpoint writes again.
+    About a block's worth. Fewer would wait in a tail, which each checkpoint writes again.
     """
 
     merged_count: int = 16

@@ -33,7 +33,7 @@ ZEROS: Final = zlib.compress(bytes(64 * MIB), 9, wbits=-15)
 """Deflated data of 64 KiB that unpacks to 64 MiB."""
 
 _CHUNK: Final = struct.Struct(">BIqqII")
-_HEAD: Final = struct.Struct(">QqqqQQQH")
+_TAIL: Final = struct.Struct(">QqqqQQQH")
 _ROLL_UP: Final = struct.Struct(">qqQH")
 
 assert len(CONSTANT) < 1_000
@@ -47,7 +47,7 @@ def bombs() -> Iterator[tuple[str, bytes]]:
             yield "columns", _columns(count, codec, CONSTANT)
             yield "command", _command(count, codec)
         yield "block", _block(count)
-        yield "store_record", _head(count)
+        yield "store_record", _tail(count)
     for place in range(min(40, len(CONSTANT))):
         for value in (0x7F, 0xFF):
             changed = CONSTANT[:place] + bytes([value]) + CONSTANT[place + 1 :]
@@ -98,10 +98,10 @@ def _block(count: int) -> bytes:
     )
 
 
-def _head(count: int) -> bytes:
-    """Replace the head of the image's only series by one whose only chunk claims `count` readings."""
+def _tail(count: int) -> bytes:
+    """Replace the tail of the image's only series by one whose only chunk claims `count` readings."""
     place = [table for table, _, _ in image_records_once()].index("heads")
-    figures = _HEAD.pack(1, 0, 1, 0, 0, 1, 1, 1)
+    figures = _TAIL.pack(1, 0, 1, 0, 0, 1, 1, 1)
     return bytes([place, 2]) + figures + _chunk(count) + CONSTANT * 2 + _ROLL_UP.pack(0, 0, 0, 0)
 
 

@@ -91,7 +91,7 @@ class Losses:
         return True
 
     def _flip_record(self) -> bool:
-        """Flip a bit in a record of the checkpoint: a block, a head, a key, a producer or a member."""
+        """Flip a bit in a record of the checkpoint: a block, a tail, a key, a producer or a member."""
         machine = self._sound()
         if machine is None or not machine.disk.image.records:
             return False

@@ -54,7 +54,7 @@ from tests.simulation.workload import Client
 
 SMALL_SEGMENTS = SegmentSizes(
     memory_readings_max=150,
-    own_head_readings_min=12,
+    own_tail_readings_min=12,
     merged_count=3,
     strip_readings_max=40,
     slice_bytes=600,

@@ -115,7 +115,7 @@ def test_blocks_are_bounded_where_readings_compress_to_nothing() -> None:
     assert node.hash() == before
 
 
-def test_single_readings_fill_blocks_and_the_rest_stays_head() -> None:
+def test_single_readings_fill_blocks_and_the_rest_stays_tail() -> None:
     node = Cluster(StateOptions(page_bytes=1024))
     total = 3_005
     for begin in range(0, total, 50):

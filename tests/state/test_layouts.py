@@ -18,7 +18,7 @@ from appliance.tsdb.format import tails
 from appliance.tsdb.format.blocks import Block, block_bytes, block_key, decode_block, encode_block
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.series import NamedSeries, decode_series, encode_series
-from appliance.tsdb.format.tails import StoredHead, Waiting
+from appliance.tsdb.format.tails import StoredTail, Waiting
 from appliance.tsdb.series.stats import RollUpProgress
 
 NUMBER = encode_id(7)
@@ -30,10 +30,10 @@ def series() -> NamedSeries:
     return NamedSeries(7, "s", "m", integer=False, unit="C", labels={"a": "b"})
 
 
-def head() -> bytes:
+def tail() -> bytes:
     bits = int.from_bytes(struct.pack(">d", 1.5))
-    figures = tails.HeadFigures(3, -1, 5, bits, 11, 2, 6, 4, -2, RollUpProgress(9, ((60, -1),)))
-    return tails.encode_head(figures, (Chunk(0, 1, b"T" * 8, b"V" * 8, 5, 5),))
+    figures = tails.TailStats(3, -1, 5, bits, 11, 2, 6, 4, -2, RollUpProgress(9, ((60, -1),)))
+    return tails.encode_tail(figures, (Chunk(0, 1, b"T" * 8, b"V" * 8, 5, 5),))
 
 
 def producer() -> Producer:
@@ -43,8 +43,8 @@ def producer() -> Producer:
     return made
 
 
-def decoded_head(record: bytes) -> StoredHead:
-    return tails.decode_head(NUMBER, record)
+def decoded_tail(record: bytes) -> StoredTail:
+    return tails.decode_tail(NUMBER, record)
 
 
 GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
@@ -75,13 +75,13 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
         lambda record: decode_series(NUMBER, record),
     ),
     "heads": (
-        head(),
+        tail(),
         "02 0000000000000003 ffffffffffffffff 0000000000000005 3ff8000000000000 000000000000000b"
         "0000000000000002 0000000000000006 0001 00 00000001 0000000000000005 0000000000000005 00000008 00000008"
         + "54" * 8
         + "56" * 8
         + "0000000000000004 fffffffffffffffe 0000000000000009 0001 000000000000003c ffffffffffffffff",
-        decoded_head,
+        decoded_tail,
     ),
     "outcomes": (
         layouts.encode_outcome(EntryOutcome(7, (2,), (KeyChange(1, 0, 5, 4, 3),))),
@@ -119,10 +119,10 @@ def test_records_survive_a_round_trip() -> None:
         == GOLDEN["producers"][0]
     )
     assert encode_series(decode_series(NUMBER, GOLDEN["series"][0])) == GOLDEN["series"][0]
-    restored = decoded_head(head())
-    assert tails.encode_head(restored.figures, restored.chunks) == head()
-    assert tails.decode_figures(NUMBER, head()) == (restored.figures, Waiting(4, 1))
-    first_format = decoded_head(b"\x01" + head()[1:-42])
+    restored = decoded_tail(tail())
+    assert tails.encode_tail(restored.figures, restored.chunks) == tail()
+    assert tails.decode_figures(NUMBER, tail()) == (restored.figures, Waiting(4, 1))
+    first_format = decoded_tail(b"\x01" + tail()[1:-42])
     assert first_format.chunks[0].count == 1
     assert (first_format.figures.written_from, first_format.figures.roll_up) == (-1, None)
     block = decode_block(BLOCK_KEY, GOLDEN["blocks"][0])

@@ -20,7 +20,7 @@ from appliance.state.entry import command_bytes
 from appliance.storage.store import Record
 
 COST_FACTOR: Final = 4
-"""Log between two checkpoints, as a multiple of what a checkpoint writes. Partial heads cost less than the log."""
+"""Log between two checkpoints, as a multiple of what a checkpoint writes. Partial tails cost less than the log."""
 
 LISTED_READING_BYTES: Final = 48
 """Bytes counted for a reading that was written by series number below feature level 6. There it costs a checkpoint as

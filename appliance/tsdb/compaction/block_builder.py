@@ -1,4 +1,4 @@
-"""Builds blocks that fill the store's pages from a head's chunks. The committer calls it.
+"""Builds blocks that fill the store's pages from a tail's chunks. The committer calls it.
 
 Invariant: the blocks and the chunks that are kept hold exactly the readings given. Each time occurs once, with the
 value written last, and no time is in two of them.
@@ -27,7 +27,7 @@ from appliance import limits
 from appliance.tsdb.encoding.chunks import load_chunk, pack_chunk
 from appliance.tsdb.encoding.columns import CODEC_PCODEC, Chunk, Columns, Times, concatenate, sort_keep_last
 from appliance.tsdb.format.blocks import Block, block_bytes
-from appliance.tsdb.format.tails import HeadFigures
+from appliance.tsdb.format.tails import TailStats
 
 AS_IS_READINGS_MIN: Final = 512
 """The least size of a chunk that is stored as it came. Encoding a smaller one again saves more than it costs (3.4
@@ -42,10 +42,10 @@ GAP_BLOCKS: Final = 4
 """A gap that is this many times as long as a usual block ends a block."""
 
 KEPT_BLOCKS_MAX: Final = 3
-"""How many blocks' worth of readings a head keeps when they have no neighbours. More readings share blocks."""
+"""How many blocks' worth of readings a tail keeps when they have no neighbours. More readings share blocks."""
 
 KEPT_CHUNKS_MAX: Final = 256
-"""The most chunks that a head keeps, as each costs 300 bytes of memory.
+"""The most chunks that a tail keeps, as each costs 300 bytes of memory.
 
 More are made into blocks (state/checkpoint.py).
 """
@@ -53,9 +53,9 @@ More are made into blocks (state/checkpoint.py).
 
 @dataclass(slots=True)
 class Built:
-    """The result of a build: blocks for the store, and chunks for the head.
+    """The result of a build: blocks for the store, and chunks for the tail.
 
-    late: blocks that span a long time. kept: chunks that stay in the head, in order of time and without overlap.
+    late: blocks that span a long time. kept: chunks that stay in the tail, in order of time and without overlap.
     """
 
     blocks: list[Block] = field(default_factory=list)
@@ -69,7 +69,7 @@ class Built:
 class BlockBuilder:
     """Builds the blocks of one series at one checkpoint."""
 
-    def __init__(self, series_id: int, figures: HeadFigures, *, integer: bool, page_bytes: int) -> None:
+    def __init__(self, series_id: int, figures: TailStats, *, integer: bool, page_bytes: int) -> None:
         self._series_id = series_id
         self._figures = figures
         self._integer = integer
@@ -121,7 +121,7 @@ class BlockBuilder:
         return groups, chunks
 
     def _keep_or_share(self, runs: list[list[Chunk]]) -> None:
-        """Keep the runs that fill no block each. If they are too much for a head, they share blocks.
+        """Keep the runs that fill no block each. If they are too much for a tail, they share blocks.
 
         The last run is kept in any case, because it may go on.
         """

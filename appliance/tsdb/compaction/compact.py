@@ -1,7 +1,7 @@
 """Merges segments, one strip of series in each transaction.
 
 Several segments of one level become one of the next. If they have many readings of a series, these go into the
-series' head and blocks, together with those in older segments. A merge changes where readings are stored, never which
+series' tail and blocks, together with those in older segments. A merge changes where readings are stored, never which
 readings exist. So it may stop after any strip and continue after a restart.
 
 Invariant: no checkpoint is written meanwhile. `merge_some` runs on any thread.
@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from appliance.storage.store import StoreBatch, StoreReader
 from appliance.tsdb.compaction.block_builder import block_target
-from appliance.tsdb.compaction.tail_writer import HeadWriter, stored_series
+from appliance.tsdb.compaction.tail_writer import TailWriter, stored_series
 from appliance.tsdb.encoding.chunks import raw_chunk
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.row_groups import (
@@ -91,7 +91,7 @@ class _Merge:
         self._sizes = options.segments
         self._sheet_bytes = block_target(options.page_bytes)
         self._store = StoredReadings(reader)
-        self._heads = HeadWriter(reader, page_bytes=options.page_bytes)
+        self._tails = TailWriter(reader, page_bytes=options.page_bytes)
 
     def next_strip(self) -> MergedStrip:
         first = self._target.reached + 1
@@ -137,7 +137,7 @@ class _Merge:
         found = self._readings_between(numbers, columns[FOLDED_INDEX, places])
         readings = sort_readings(found)
         counts = _counts(readings, numbers)
-        is_folded = counts >= (1 if self._target.level == LEVEL_FOLDED else self._sizes.own_head_readings_min)
+        is_folded = counts >= (1 if self._target.level == LEVEL_FOLDED else self._sizes.own_tail_readings_min)
         older_count = (columns[SEGMENT_COUNT, places] - counts)[is_folded].sum()
         if older_count > self._sizes.strip_readings_max and len(places) > 1:
             # Series that get blocks take their readings of older segments along.
@@ -147,9 +147,9 @@ class _Merge:
             self._fold(columns[:, place])
         target, sheets = self._add_sheets(readings, numbers[~is_folded])
         target = target._replace(reached=int(numbers[-1]))
-        puts = [*self._heads.puts, *sheets, target.record]
+        puts = [*self._tails.puts, *sheets, target.record]
         puts.append(facts_record(int(numbers[0]) >> GROUP_BITS, columns, facts.roll_ups))
-        batch = StoreBatch(position=self._reader.position, puts=puts, deletes=self._heads.deletes)
+        batch = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
         return MergedStrip(batch, numbers, columns[PLACEMENT, places])
 
     def _readings_between(self, numbers: NDArray[np.int64], folded: NDArray[np.int64]) -> Readings:
@@ -164,10 +164,10 @@ class _Merge:
         return join_readings(parts)
 
     def _fold(self, column: NDArray[np.int64]) -> None:
-        """Move a series' readings from segments into its head and blocks, up to the newest merged segment."""
+        """Move a series' readings from segments into its tail and blocks, up to the newest merged segment."""
         series = stored_series(column.tolist())
         readings = self._store.readings_of(series.number, int(column[FOLDED_INDEX]), self._target.newest)
-        placed = self._heads.add(series, raw_chunk(readings.times, readings.bits))
+        placed = self._tails.add(series, raw_chunk(readings.times, readings.bits))
         column[SIZE_BYTES : SIZE_BYTES + len(placed)] = np.array(placed, np.uint64).view(np.int64)
         column[SEGMENT_COUNT] -= len(readings.numbers)
         column[FOLDED_INDEX] = self._target.newest

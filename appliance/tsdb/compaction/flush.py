@@ -2,7 +2,7 @@
 
 Below feature level 6, both are written to each series' record in `heads`. From level 6 on, the figures of all series
 are in `facts`. Series with few new readings share one segment (tsdb/format/segments.py). It is written in several
-transactions, and the last one makes it visible. Series with many new readings, or with dropped ones, get heads and
+transactions, and the last one makes it visible. Series with many new readings, or with dropped ones, get tails and
 blocks.
 
 Invariant: the records show the state at the moment when the checkpoint began. It is begun, captured and released on
@@ -20,7 +20,7 @@ import numpy as np
 
 from appliance.storage.store import Record, StoreReader
 from appliance.tsdb.compaction.block_builder import block_target
-from appliance.tsdb.compaction.tail_writer import HeadWriter, StoredSeries, left_of, stored_series
+from appliance.tsdb.compaction.tail_writer import StoredSeries, TailWriter, left_of, stored_series
 from appliance.tsdb.encoding.chunks import raw_chunk
 from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Times
 from appliance.tsdb.format.ids import encode_id
@@ -105,8 +105,8 @@ class SeriesCapture:
         for row in sorted(self._renamed):
             if not self._is_segmented or self._facts.number[row] < self._stored.next_id:
                 puts.append(self._name_record(row))
-        writer = HeadWriter(reader, page_bytes=self._page_bytes)
-        self._write_heads(writer, StoredReadings(reader))
+        writer = TailWriter(reader, page_bytes=self._page_bytes)
+        self._write_tails(writer, StoredReadings(reader))
         puts.extend(writer.puts)
         deletes.extend(writer.deletes)
         self.purged_bytes = writer.purged_bytes
@@ -148,12 +148,12 @@ class SeriesCapture:
         return "series", encode_id(series.series_id), encode_series(series)
 
     def _sheets(self) -> Iterator[Slice]:
-        """Yield the readings of all series that have no head of their own to write."""
+        """Yield the readings of all series that have no tail of their own to write."""
         found = self._head.sorted()
         array = self._facts.array
         is_shared = np.zeros(self._facts.count, np.bool_)
         is_shared[self._changed] = True
-        is_shared[self._own_heads] = False
+        is_shared[self._own_tails] = False
         is_kept = is_shared[found.rows]
         by_row = Readings(found.rows, found.times, found.bits)
         by_row = sort_readings(by_row if is_kept.all() else by_row.select(is_kept))
@@ -184,21 +184,21 @@ class SeriesCapture:
         )
 
     @cached_property
-    def _own_heads(self) -> Rows:
-        """Return the changed rows whose readings go into heads and blocks."""
+    def _own_tails(self) -> Rows:
+        """Return the changed rows whose readings go into tails and blocks."""
         if not self._is_segmented:
             return self._changed
         counts = np.bincount(self._head.sorted().rows, minlength=self._facts.count)
-        is_own = counts >= self._sizes.own_head_readings_min
+        is_own = counts >= self._sizes.own_tail_readings_min
         is_own[list(self._head.chunked_rows() | self._cut_rows)] = True
         own: Rows = self._changed[is_own[self._changed]]
         return own
 
-    # heads and blocks
+    # tails and blocks
 
-    def _write_heads(self, writer: HeadWriter, store: StoredReadings) -> None:
+    def _write_tails(self, writer: TailWriter, store: StoredReadings) -> None:
         facts = self._facts
-        for row, fresh in self._fresh(self._own_heads):
+        for row, fresh in self._fresh(self._own_tails):
             extra = facts.extras[row]
             dropped = Series(facts, row).dropped if extra.cuts else ()
             stored = stored_series(facts.array[:, row].tolist(), extra.roll_up, dropped)

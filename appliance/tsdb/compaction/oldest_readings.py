@@ -36,7 +36,7 @@ _ID_BYTES: Final = len(encode_id(0))
 class SeriesBytes(NamedTuple):
     """The size of a series.
 
-    `size_bytes` counts its durable blocks, or its head if it has none. Readings from `droppable_before` on must
+    `size_bytes` counts its durable blocks, or its tail if it has none. Readings from `droppable_before` on must
     stay.
     """
 

@@ -1,7 +1,7 @@
-"""Writes heads and blocks of single series, for checkpoints and merges.
+"""Writes tails and blocks of single series, for checkpoints and merges.
 
 Invariant: the written records hold the readings that the store had and the new ones, except those that were dropped.
-Readings that fill a block leave the head: see block_builder.py. Any thread may call this, while nothing else writes to
+Readings that fill a block leave the tail: see block_builder.py. Any thread may call this, while nothing else writes to
 the store.
 """
 
@@ -20,11 +20,11 @@ from appliance.tsdb.encoding.columns import Chunk
 from appliance.tsdb.format.blocks import encode_block
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.tails import (
-    HeadFigures,
+    TailStats,
     Waiting,
-    add_to_head,
-    decode_head,
-    encode_head,
+    add_to_tail,
+    decode_tail,
+    encode_tail,
     packed,
     waiting_of,
 )
@@ -51,12 +51,12 @@ from appliance.tsdb.series.stats import (
 class StoredSeries(NamedTuple):
     """A series as the store has it, with its new figures.
 
-    waiting: the readings in its head. dropped: the spans whose readings were dropped.
+    waiting: the readings in its tail. dropped: the spans whose readings were dropped.
     """
 
     number: int
     integer: bool
-    figures: HeadFigures
+    figures: TailStats
     waiting: Waiting
     dropped: tuple[Span, ...] = ()
 
@@ -65,7 +65,7 @@ def stored_series(
     column: Sequence[int], roll_up: RollUpProgress | None = None, dropped: tuple[Span, ...] = ()
 ) -> StoredSeries:
     """Return a series from its figures in the columns of tsdb/series/stats.py."""
-    figures = HeadFigures(
+    figures = TailStats(
         reading_count=column[READING_COUNT],
         first_time=column[FIRST_TIME],
         last_time=column[LAST_TIME],
@@ -91,7 +91,7 @@ class Placed(NamedTuple):
     waiting_count: int
 
 
-class HeadWriter:
+class TailWriter:
     """Collects changes of the store in puts and deletes.
 
     purged_bytes: bytes of blocks that were removed because their readings were dropped.
@@ -117,13 +117,13 @@ class HeadWriter:
         figures = series.figures
         old = self._reader.get("heads", key) if series.waiting.reading_count else None
         if old is None:
-            record = encode_head(figures, [packed(chunk, integer=series.integer) for chunk in fresh])
+            record = encode_tail(figures, [packed(chunk, integer=series.integer) for chunk in fresh])
         elif fresh:
             record = old
             for chunk in fresh:
-                record = add_to_head(record, figures, chunk, integer=series.integer)
+                record = add_to_tail(record, figures, chunk, integer=series.integer)
         else:
-            record = encode_head(figures, decode_head(key, old).chunks)
+            record = encode_tail(figures, decode_tail(key, old).chunks)
         self.puts.append(("heads", key, record))
         return Placed(figures.size_bytes, figures.next_sequence, figures.span_max, *waiting)
 
@@ -131,12 +131,12 @@ class HeadWriter:
         return waiting.size_bytes >= self._target or waiting.reading_count >= limits.BLOCK_READINGS_MAX
 
     def _rebuild(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
-        """Write a head that may fill a block, or that had readings dropped."""
+        """Write a tail that may fill a block, or that had readings dropped."""
         key = encode_id(series.number)
         figures = series.figures
         dropped = series.dropped
         old = self._reader.get("heads", key)
-        chunks = list(decode_head(key, old).chunks) if old is not None else []
+        chunks = list(decode_tail(key, old).chunks) if old is not None else []
         if dropped:
             chunks = left_of(chunks, series)
             purged = Purged()
@@ -151,12 +151,12 @@ class HeadWriter:
             figures, chunks = self._build(series, figures, chunks)
         else:
             chunks = [packed(chunk, integer=series.integer) for chunk in chunks]
-        self.puts.append(("heads", key, encode_head(figures, chunks)))
+        self.puts.append(("heads", key, encode_tail(figures, chunks)))
         return Placed(figures.size_bytes, figures.next_sequence, figures.span_max, *waiting_of(chunks))
 
     def _build(
-        self, series: StoredSeries, figures: HeadFigures, chunks: list[Chunk]
-    ) -> tuple[HeadFigures, list[Chunk]]:
+        self, series: StoredSeries, figures: TailStats, chunks: list[Chunk]
+    ) -> tuple[TailStats, list[Chunk]]:
         """Write blocks. Return the new figures and the chunks that fill no block."""
         builder = BlockBuilder(series.number, figures, integer=series.integer, page_bytes=self._page_bytes)
         built = builder.build(chunks)

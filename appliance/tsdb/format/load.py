@@ -48,7 +48,7 @@ def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
         columns = np.concatenate([group.columns() for group in groups], axis=1)
         roll_ups = {number: progress for group in groups for number, progress in group.roll_ups.items()}
     else:
-        columns, roll_ups = _from_heads(reader, next_id)
+        columns, roll_ups = _from_tails(reader, next_id)
     keys: list[SeriesKey] = []
     extras: list[Extra] = []
     numbers = iter(columns[NUMBER].tolist())
@@ -67,24 +67,24 @@ def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
     return LoadedSeries(columns, keys, extras, has_facts)
 
 
-def _from_heads(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], RollUps]:
+def _from_tails(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], RollUps]:
     """Return the figures as checkpoints below feature level 6 wrote them."""
     columns: list[tuple[int, ...]] = []
     roll_ups: RollUps = {}
-    heads = reader.scan("heads")
-    head_key, head = next(heads, (b"", b""))
+    tails = reader.scan("heads")
+    tail_key, tail = next(tails, (b"", b""))
     for key, value in reader.scan("series"):
         series = decode_series(key, value)
         if series.series_id >= next_id:
             break
-        while head_key < key and head:
-            head_key, head = next(heads, (b"", b""))
-        if head_key != key:
+        while tail_key < key and tail:
+            tail_key, tail = next(tails, (b"", b""))
+        if tail_key != key:
             raise CorruptData(
                 f"store heads {key!r}",
                 f"series {series.sensor}/{series.metric} has no head; rebuild this node from its peers",
             )
-        figures, waiting = decode_figures(key, head)
+        figures, waiting = decode_figures(key, tail)
         kind = NO_KIND if series.integer is None else INTEGER if series.integer else FLOAT
         if figures.roll_up is not None:
             roll_ups[series.series_id] = figures.roll_up

@@ -1,14 +1,14 @@
 """Segments: the readings of many series that one checkpoint stored in sheets, and merged segments.
 
 A checkpoint writes one segment of level 0. Several of them are merged into one of level 1, and several of level 1
-into heads and blocks. Golden bytes are in the tests.
+into tails and blocks. Golden bytes are in the tests.
 
     segments   >BQ level, log index of      format 1, >QQQqq readings, bytes, last series that it holds for certain,
                its newest checkpoint        first time, last time
 
 Invariant: each reading counts once. A merge proceeds from series to series (tsdb/compaction/compact.py). Up to the last
 series that it reached, its own segment counts; after it, the segments that it merges count. Readings of a series up to
-its `folded_index` are in heads and blocks, and don't count here. Sheets without a record in this table are ignored, and
+its `folded_index` are in tails and blocks, and don't count here. Sheets without a record in this table are ignored, and
 the next checkpoint deletes them. Pure functions, any thread.
 """
 
@@ -23,7 +23,7 @@ from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
 
 LEVEL_MERGED: Final = 1
 LEVEL_FOLDED: Final = 2
-"""A merge of this level leaves no segment: every series goes into heads and blocks."""
+"""A merge of this level leaves no segment: every series goes into tails and blocks."""
 
 COMPLETE: Final = (1 << 64) - 1
 

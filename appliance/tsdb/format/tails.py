@@ -22,13 +22,13 @@ from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, pack, value_dtype
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
 from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
 
-HEAD_FORMAT: Final = 2
+TAIL_FORMAT: Final = 2
 RAW_READINGS_MAX: Final = 128
 """The size at which the last chunk is packed: 16 bytes a reading become 3 to 7."""
 
-_HEAD: Final = struct.Struct(">QqqqQQQH")
+_TAIL: Final = struct.Struct(">QqqqQQQH")
 _CHUNK_COUNT: Final = struct.Struct(">H")
-_CHUNK_COUNT_AT: Final = 1 + _HEAD.size - _CHUNK_COUNT.size
+_CHUNK_COUNT_AT: Final = 1 + _TAIL.size - _CHUNK_COUNT.size
 CHUNK: Final = struct.Struct(">BIqqII")
 _ROLL_UP: Final = struct.Struct(">qqQH")
 _ROLLED_FROM: Final = struct.Struct(">Qq")
@@ -37,7 +37,7 @@ _ROLLED_FROM: Final = struct.Struct(">Qq")
 T = TypeVar("T")
 
 
-class HeadFigures(NamedTuple):
+class TailStats(NamedTuple):
     """A series' figures at one moment."""
 
     reading_count: int
@@ -59,14 +59,14 @@ class Waiting(NamedTuple):
     reading_count: int
 
 
-class StoredHead(NamedTuple):
-    """A decoded head. chunks: in the order of writing."""
+class StoredTail(NamedTuple):
+    """A decoded tail. chunks: in the order of writing."""
 
-    figures: HeadFigures
+    figures: TailStats
     chunks: tuple[Chunk, ...]
 
 
-def encode_head(figures: HeadFigures, chunks: Sequence[Chunk]) -> bytes:
+def encode_tail(figures: TailStats, chunks: Sequence[Chunk]) -> bytes:
     parts = [_begin(figures, len(chunks))]
     for chunk in chunks:
         parts.extend((chunk_header(chunk), chunk.times, chunk.values))
@@ -78,11 +78,11 @@ def waiting_of(chunks: Sequence[Chunk]) -> Waiting:
     return Waiting(sum(sizes), sum([chunk.count for chunk in chunks]))
 
 
-def add_to_head(record: bytes, figures: HeadFigures, chunk: Chunk, *, integer: bool) -> bytes:
+def add_to_tail(record: bytes, figures: TailStats, chunk: Chunk, *, integer: bool) -> bytes:
     """Return the record with new figures and one more chunk."""
-    if record[0] != HEAD_FORMAT:
-        record = encode_head(figures, decode_head(b"", record).chunks)
-    begin = 1 + _HEAD.size
+    if record[0] != TAIL_FORMAT:
+        record = encode_tail(figures, decode_tail(b"", record).chunks)
+    begin = 1 + _TAIL.size
     count: int = _CHUNK_COUNT.unpack_from(record, _CHUNK_COUNT_AT)[0]
     end = begin
     last = begin
@@ -116,22 +116,22 @@ def add_to_head(record: bytes, figures: HeadFigures, chunk: Chunk, *, integer: b
     return b"".join(parts)
 
 
-def decode_head(key: bytes, record: bytes) -> StoredHead:
-    """Decode a head. Raises CorruptData, WrittenByNewer."""
+def decode_tail(key: bytes, record: bytes) -> StoredTail:
+    """Decode a tail. Raises CorruptData, WrittenByNewer."""
 
-    def read(cursor: Cursor) -> StoredHead:
-        *head, chunk_count = cursor.unpack(_HEAD)
+    def read(cursor: Cursor) -> StoredTail:
+        *tail, chunk_count = cursor.unpack(_TAIL)
         chunks = tuple([_read_chunk(cursor) for _ in range(chunk_count)])
-        return StoredHead(_figures(cursor, head, record), chunks)
+        return StoredTail(_figures(cursor, tail, record), chunks)
 
     return _decode(key, record, read)
 
 
-def decode_figures(key: bytes, record: bytes) -> tuple[HeadFigures, Waiting]:
-    """Decode the figures of a head without its readings."""
+def decode_figures(key: bytes, record: bytes) -> tuple[TailStats, Waiting]:
+    """Decode the figures of a tail without its readings."""
 
-    def read(cursor: Cursor) -> tuple[HeadFigures, Waiting]:
-        *head, chunk_count = cursor.unpack(_HEAD)
+    def read(cursor: Cursor) -> tuple[TailStats, Waiting]:
+        *tail, chunk_count = cursor.unpack(_TAIL)
         waiting_bytes = 0
         waiting_count = 0
         for _ in range(chunk_count):
@@ -140,7 +140,7 @@ def decode_figures(key: bytes, record: bytes) -> tuple[HeadFigures, Waiting]:
             cursor.take(times_size + values_size)
             waiting_bytes += _block_bytes(codec, count, times_size + values_size)
             waiting_count += count
-        return _figures(cursor, head, record), Waiting(waiting_bytes, waiting_count)
+        return _figures(cursor, tail, record), Waiting(waiting_bytes, waiting_count)
 
     return _decode(key, record, read)
 
@@ -170,32 +170,32 @@ def _block_bytes(codec: int, count: int, size: int) -> int:
 
 
 def _decode(key: bytes, record: bytes, read: Callable[[Cursor], T]) -> T:
-    return decode("heads", key, record, read, wanted=FORMAT if record[:1] == bytes([FORMAT]) else HEAD_FORMAT)
+    return decode("heads", key, record, read, wanted=FORMAT if record[:1] == bytes([FORMAT]) else TAIL_FORMAT)
 
 
-def _begin(figures: HeadFigures, chunk_count: int) -> bytes:
-    return b"\x02" + _HEAD.pack(*figures[:7], chunk_count)
+def _begin(figures: TailStats, chunk_count: int) -> bytes:
+    return b"\x02" + _TAIL.pack(*figures[:7], chunk_count)
 
 
-def _end(figures: HeadFigures) -> bytes:
+def _end(figures: TailStats) -> bytes:
     marked_index, rolled_from = figures.roll_up or (0, ())
     end = _ROLL_UP.pack(figures.written_from, figures.dropped_before, marked_index, len(rolled_from))
     return b"".join((end, *(_ROLLED_FROM.pack(*rolled) for rolled in rolled_from)))
 
 
-def _figures(cursor: Cursor, head: Sequence[int], record: bytes) -> HeadFigures:
-    reading_count, first_time, last_time, last_bits, size_bytes, next_sequence, span_max = head
+def _figures(cursor: Cursor, tail: Sequence[int], record: bytes) -> TailStats:
+    reading_count, first_time, last_time, last_bits, size_bytes, next_sequence, span_max = tail
     check_countable(reading_count, size_bytes, next_sequence)
     written_from = first_time if reading_count else NOTHING_WRITTEN
     dropped_before = NOTHING_DROPPED
     roll_up = None
-    if record[0] == HEAD_FORMAT:
+    if record[0] == TAIL_FORMAT:
         written_from, dropped_before, marked_index, width_count = cursor.unpack(_ROLL_UP)
         rolled_from = tuple(
             (width, time) for width, time in (cursor.unpack(_ROLLED_FROM) for _ in range(width_count))
         )
         roll_up = RollUpProgress(marked_index, rolled_from) if marked_index else None
-    return HeadFigures(
+    return TailStats(
         reading_count,
         first_time,
         last_time,

@@ -1,6 +1,6 @@
 """Readings of one series in order of time, merged from the store and from memory.
 
-Invariant: each time appears once, with the value that was written last. Only blocks and heads that overlap are
+Invariant: each time appears once, with the value that was written last. Only blocks and tails that overlap are
 decoded together, so memory use does not grow with the length of the series. All data here is immutable or owned by
 the iterator, so a pool thread can run it while entries are applied.
 """

@@ -1,4 +1,4 @@
-"""The readings of a series in the store: blocks, its head, and segments that it shares with others.
+"""The readings of a series in the store: blocks, its tail, and segments that it shares with others.
 
 Invariant: all of it is from the reader's moment, including the figures, because those in memory may be older than the
 last checkpoint or merge. Sheets are decoded once for many series (`gathered`). Any thread, one at a time.
@@ -28,7 +28,7 @@ from appliance.tsdb.format.row_groups import (
 )
 from appliance.tsdb.format.segments import Segment, read_segments, segments_of
 from appliance.tsdb.format.stats import GROUP_BITS, StoredFacts, read_facts
-from appliance.tsdb.format.tails import decode_head
+from appliance.tsdb.format.tails import decode_tail
 from appliance.tsdb.head import Bits
 from appliance.tsdb.series.row import SPAN_LIMIT
 from appliance.tsdb.series.stats import FOLDED_INDEX, NEXT_SEQUENCE, SEGMENT_COUNT, SPAN_MAX, WAITING_COUNT
@@ -38,7 +38,7 @@ Order = tuple[int, int, int]
 """The order of writes. The value with the greater order was written later."""
 
 _BLOCK: Final = 0
-_HEAD: Final = 1
+_TAIL: Final = 1
 _SEGMENT: Final = 2
 _MEMORY: Final = 3
 
@@ -62,7 +62,7 @@ class _Placement(NamedTuple):
 
     next_sequence: int
     span_max: int
-    has_head: bool
+    has_tail: bool
     segment_count: int
     folded_index: int
 
@@ -89,8 +89,8 @@ class StoredReadings:
         if placement is None:
             return
         runs: list[Iterable[Run]] = []
-        if placement.has_head:
-            runs.append(self._head_runs(number, dropped))
+        if placement.has_tail:
+            runs.append(self._tail_runs(number, dropped))
         if placement.next_sequence:
             stop = key_behind(number, last)
             starts = (("blocks", max(first - placement.span_max, TIME_MIN)), ("late", TIME_MIN))
@@ -170,15 +170,15 @@ class StoredReadings:
         record = self._reader.get("heads", key)
         if record is None:
             return None
-        figures = decode_head(key, record).figures
+        figures = decode_tail(key, record).figures
         return _Placement(figures.next_sequence, figures.span_max, True, 0, 0)
 
-    def _head_runs(self, number: int, dropped: tuple[Span, ...]) -> list[Run]:
+    def _tail_runs(self, number: int, dropped: tuple[Span, ...]) -> list[Run]:
         key = encode_id(number)
         record = self._reader.get("heads", key)
-        chunks = () if record is None else decode_head(key, record).chunks
+        chunks = () if record is None else decode_tail(key, record).chunks
         return sorted(
-            (Run((_HEAD, place, 0), chunk, dropped) for place, chunk in enumerate(chunks)), key=begin_of
+            (Run((_TAIL, place, 0), chunk, dropped) for place, chunk in enumerate(chunks)), key=begin_of
         )
 
     def _segment_chunks(self, number: int, folded_index: int, first: int, last: int) -> list[Chunk]:

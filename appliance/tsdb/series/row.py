@@ -26,7 +26,7 @@ class Series:
     - `last_value` is the value at `last_time`.
     - `size_bytes` is the size of the durable blocks.
     - `span_max` is the longest time span of a block that is not late. A search by min_time starts that much earlier.
-    - `waiting_bytes` and `waiting_count` describe the readings in the stored head, `segment_count` those in
+    - `waiting_bytes` and `waiting_count` describe the readings in the stored tail, `segment_count` those in
       segments.
     - `dropped_before` is the latest time before which readings were dropped.
     - `written_from` is the earliest time written since the series was marked for its roll-ups.

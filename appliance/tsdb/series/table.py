@@ -47,7 +47,7 @@ from raftberry.internal.v1 import command_pb2
 
 _BITS: Final = struct.Struct("<q")
 
-HEAD_RECORD_BYTES: Final = 150
+TAIL_RECORD_BYTES: Final = 150
 FACTS_BYTES: Final = 20
 """The estimated size of a series in the table `facts`."""
 
@@ -424,7 +424,7 @@ class SeriesTable:
             written_count = min(len(groups_of(changed)) << GROUP_BITS, self.facts.count)
             return FACTS_BYTES * written_count + READING_BYTES * self.facts.head.count
         stored = int(self.facts.array[WAITING_BYTES][changed].sum())
-        return HEAD_RECORD_BYTES * len(changed) + stored + READING_BYTES * self.facts.head.count
+        return TAIL_RECORD_BYTES * len(changed) + stored + READING_BYTES * self.facts.head.count
 
     def _check_write(self, columns: list[tuple[command_pb2.SeriesColumns, Columns]]) -> None:
         new: dict[SeriesKey, bool] = {}

@@ -63,7 +63,7 @@ class StateChecker(Checker):
             )
 
     def compare_content(self, process: Process) -> None:
-        """Compare every key and reading with the reference, as read from heads, checkpoints and blocks."""
+        """Compare every key and reading with the reference, as read from tails, checkpoints and blocks."""
         core = process.core
         name = process.machine.name
         keys = {record.key: (record.value, record.mod_revision) for record in core.state.keys("")}

@@ -1,4 +1,4 @@
-"""Tests that heads stay bounded for every pattern of writes, and that blocks are found quickly."""
+"""Tests that tails stay bounded for every pattern of writes, and that blocks are found quickly."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from appliance.tsdb.compaction.block_builder import (
 )
 from appliance.tsdb.encoding.columns import CODEC_PCODEC, Chunk
 from appliance.tsdb.format.ids import encode_id
-from appliance.tsdb.format.tails import HeadFigures, decode_head, encode_head
+from appliance.tsdb.format.tails import TailStats, decode_tail, encode_tail
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN
 from tests.state.fakes import Cluster, write
@@ -37,7 +37,7 @@ def noisy(times: list[int]) -> list[float]:
 def stored_chunks(node: Cluster) -> int:
     """Return the number of chunks that no block holds."""
     key = encode_id(node.the_series().series_id)
-    return len(decode_head(key, node.store.tables["heads", key]).chunks)
+    return len(decode_tail(key, node.store.tables["heads", key]).chunks)
 
 
 def read_count(node: Cluster) -> int:
@@ -83,29 +83,29 @@ def test_only_scattered_bursts_make_late_blocks() -> None:
 
 
 @pytest.mark.slow
-def test_a_head_of_more_chunks_than_its_record_can_count_is_made_into_blocks() -> None:
+def test_a_tail_of_more_chunks_than_its_record_can_count_is_made_into_blocks() -> None:
     count = 1 << 16
-    head = [chunk_of(number, size_bytes=40) for number in range(count)]
-    built = builder_of(head).build(head)
+    tail = [chunk_of(number, size_bytes=40) for number in range(count)]
+    built = builder_of(tail).build(tail)
     assert len(built.kept) <= KEPT_CHUNKS_MAX
     stored = [chunk for block in (*built.blocks, *built.late) for chunk in block.chunks]
     kept_and_stored = sorted([*stored, *built.kept], key=lambda chunk: chunk.min_time)
-    assert kept_and_stored == head
-    assert len(encode_head(figures_of(head), built.kept)) < 4 * block_target(4096)
+    assert kept_and_stored == tail
+    assert len(encode_tail(figures_of(tail), built.kept)) < 4 * block_target(4096)
 
 
 @pytest.mark.parametrize("beyond", [-1, 0, 1])
-def test_a_head_keeps_a_limited_number_of_chunks_however_small(beyond: int) -> None:
-    head = [chunk_of(number, size_bytes=2) for number in range(KEPT_CHUNKS_MAX + beyond)]
-    built = builder_of(head).build(head)
+def test_a_tail_keeps_a_limited_number_of_chunks_however_small(beyond: int) -> None:
+    tail = [chunk_of(number, size_bytes=2) for number in range(KEPT_CHUNKS_MAX + beyond)]
+    built = builder_of(tail).build(tail)
     if beyond > 0:
         assert len(built.kept) < 2 * AS_IS_CHUNKS_MAX
         assert built.blocks
     else:
-        assert built.kept == head
+        assert built.kept == tail
 
 
-def test_many_small_chunks_fill_a_head_before_its_bytes_do() -> None:
+def test_many_small_chunks_fill_a_tail_before_its_bytes_do() -> None:
     node = Cluster()
     node.apply(write([0], [1.0]))
     for number in range(KEPT_CHUNKS_MAX + 1):
@@ -124,11 +124,11 @@ def chunk_of(number: int, *, size_bytes: int) -> Chunk:
     return Chunk(CODEC_PCODEC, AS_IS_READINGS_MIN, half, half, begin, begin + SECOND)
 
 
-def figures_of(head: list[Chunk]) -> HeadFigures:
-    return HeadFigures(
-        reading_count=sum(chunk.count for chunk in head),
-        first_time=head[0].min_time,
-        last_time=head[-1].max_time,
+def figures_of(tail: list[Chunk]) -> TailStats:
+    return TailStats(
+        reading_count=sum(chunk.count for chunk in tail),
+        first_time=tail[0].min_time,
+        last_time=tail[-1].max_time,
         last_bits=0,
         size_bytes=0,
         next_sequence=0,
@@ -139,5 +139,5 @@ def figures_of(head: list[Chunk]) -> HeadFigures:
     )
 
 
-def builder_of(head: list[Chunk]) -> BlockBuilder:
-    return BlockBuilder(1, figures_of(head), integer=False, page_bytes=4096)
+def builder_of(tail: list[Chunk]) -> BlockBuilder:
+    return BlockBuilder(1, figures_of(tail), integer=False, page_bytes=4096)

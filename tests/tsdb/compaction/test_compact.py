@@ -9,7 +9,7 @@ from appliance.tsdb.options import SegmentSizes
 from tests.state.fakes import Cluster, columns
 
 SERIES = 100
-SIZES = SegmentSizes(own_head_readings_min=32, merged_count=8, strip_readings_max=500)
+SIZES = SegmentSizes(own_tail_readings_min=32, merged_count=8, strip_readings_max=500)
 
 
 def new_cluster() -> Cluster:

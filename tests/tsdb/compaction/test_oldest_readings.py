@@ -77,7 +77,7 @@ def test_rewritten_readings_count_at_their_own_times() -> None:
 
 
 @pytest.mark.parametrize("outlier", [None, NOW + YEAR])
-def test_series_without_a_block_are_measured_by_their_heads(outlier: int | None) -> None:
+def test_series_without_a_block_are_measured_by_their_tails(outlier: int | None) -> None:
     node = filled(outlier=outlier, readings=100, sensors=20)
     assert node.store.count("blocks") == 0 or outlier is None
     before = time_to_free(node)
