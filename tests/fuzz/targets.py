@@ -320,7 +320,7 @@ def _csv(data: bytes) -> None:
 
 
 def _sheet(data: bytes) -> None:
-    """Read a workbook whose sheet has these rows."""
+    """Read a workbook whose row group has these rows."""
     file = Path(_folder.name, "book.xlsx")
     with zipfile.ZipFile(io.BytesIO(_empty_workbook())) as empty, zipfile.ZipFile(file, "w") as book:
         for name in empty.namelist():

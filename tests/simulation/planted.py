@@ -117,15 +117,15 @@ def uncommitted_number(patch: Patch) -> None:
 
 
 def segment_record_first(patch: Patch) -> None:
-    """Write the record of a segment before its sheets."""
+    """Write the record of a segment before its row groups."""
     mutate(
         patch,
         SeriesCapture,
         "slices",
-        "    yield from self._sheets()",
-        "    sheets = list(self._sheets())\n"
-        "    yield Slice([self._segment.record] if sheets else [], [])\n"
-        "    yield from sheets",
+        "    yield from self._row_groups()",
+        "    row_groups = list(self._row_groups())\n"
+        "    yield Slice([self._segment.record] if row_groups else [], [])\n"
+        "    yield from row_groups",
     )
 
 

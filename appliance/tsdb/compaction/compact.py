@@ -24,10 +24,10 @@ from appliance.tsdb.encoding.chunks import raw_chunk
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.row_groups import (
     Readings,
-    cut_sheets,
+    cut_row_groups,
     extent_of,
     join_readings,
-    sheet_key,
+    row_group_key,
     sort_readings,
 )
 from appliance.tsdb.format.segments import COMPLETE, LEVEL_FOLDED, LEVEL_MERGED, Segment, read_segments
@@ -89,7 +89,7 @@ class _Merge:
         self._target = target
         self._sources = sources
         self._sizes = options.segments
-        self._sheet_bytes = block_target(options.page_bytes)
+        self._row_group_bytes = block_target(options.page_bytes)
         self._store = StoredReadings(reader)
         self._tails = TailWriter(reader, page_bytes=options.page_bytes)
 
@@ -108,7 +108,7 @@ class _Merge:
         count = self._foldable_count(facts, places)
         if self._target.level == LEVEL_FOLDED or count == len(places):
             return count
-        # Up to 15 of 16 readings are in segments that this merge leaves alone. Only the sheets tell.
+        # Up to 15 of 16 readings are in segments that this merge leaves alone. Only the row groups tell.
         numbers = facts.numbers[places]
         room = self._sizes.strip_readings_max
         reached = 0
@@ -126,9 +126,9 @@ class _Merge:
         return max(int(totals.searchsorted(self._sizes.strip_readings_max, side="right")), 1)
 
     def _extents(self, source: Segment, first: int, last: int) -> Iterator[tuple[int, int]]:
-        """Return last series and number of readings of the sheets that end with one of these series."""
-        start = sheet_key(source.level, source.newest, first, 0)
-        stop = sheet_key(source.level, source.newest, last + 1, 0)
+        """Return last series and number of readings of the row groups that end with one of these series."""
+        start = row_group_key(source.level, source.newest, first, 0)
+        stop = row_group_key(source.level, source.newest, last + 1, 0)
         return starmap(extent_of, self._reader.scan("sheets", start, stop))
 
     def _merge(self, facts: StoredFacts, places: NDArray[np.intp]) -> MergedStrip:
@@ -145,9 +145,9 @@ class _Merge:
         columns[SEGMENT_COUNT, places] += np.where(is_folded, 0, counts - _counts(found, numbers))
         for place in places[is_folded].tolist():
             self._fold(columns[:, place])
-        target, sheets = self._add_sheets(readings, numbers[~is_folded])
+        target, row_groups = self._add_row_groups(readings, numbers[~is_folded])
         target = target._replace(reached=int(numbers[-1]))
-        puts = [*self._tails.puts, *sheets, target.record]
+        puts = [*self._tails.puts, *row_groups, target.record]
         puts.append(facts_record(int(numbers[0]) >> GROUP_BITS, columns, facts.roll_ups))
         batch = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
         return MergedStrip(batch, numbers, columns[PLACEMENT, places])
@@ -172,25 +172,25 @@ class _Merge:
         column[SEGMENT_COUNT] -= len(readings.numbers)
         column[FOLDED_INDEX] = self._target.newest
 
-    def _add_sheets(
+    def _add_row_groups(
         self, readings: Readings, kept: NDArray[np.int64]
     ) -> tuple[Segment, list[tuple[str, bytes, bytes]]]:
-        """Return the merge's segment after it took the readings of the kept series, and their sheets."""
+        """Return the merge's segment after it took the readings of the kept series, and their row groups."""
         target = self._target
         readings = _only(readings, kept)
         if not len(readings.numbers):
             return target, []
-        sheets = [
-            ("sheets", sheet_key(target.level, target.newest, last, place), record)
-            for place, (last, record) in enumerate(cut_sheets(readings, self._sheet_bytes))
+        row_groups = [
+            ("sheets", row_group_key(target.level, target.newest, last, place), record)
+            for place, (last, record) in enumerate(cut_row_groups(readings, self._row_group_bytes))
         ]
         target = target._replace(
             reading_count=target.reading_count + len(readings.numbers),
-            size_bytes=target.size_bytes + sum(len(record) for _, _, record in sheets),
+            size_bytes=target.size_bytes + sum(len(record) for _, _, record in row_groups),
             first_time=min(target.first_time, int(readings.times.min())),
             last_time=max(target.last_time, int(readings.times.max())),
         )
-        return target, sheets
+        return target, row_groups
 
     def _end(self) -> MergedStrip:
         """Return the last part of the merge, which deletes the merged segments."""

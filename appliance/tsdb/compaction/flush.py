@@ -24,7 +24,7 @@ from appliance.tsdb.compaction.tail_writer import StoredSeries, TailWriter, left
 from appliance.tsdb.encoding.chunks import raw_chunk
 from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Times
 from appliance.tsdb.format.ids import encode_id
-from appliance.tsdb.format.row_groups import Readings, cut_sheets, sheet_key, sort_readings
+from appliance.tsdb.format.row_groups import Readings, cut_row_groups, row_group_key, sort_readings
 from appliance.tsdb.format.segments import COMPLETE, Segment, orphans
 from appliance.tsdb.format.series import encode_series
 from appliance.tsdb.format.stats import GROUP_BITS, bounds_of, facts_record
@@ -96,7 +96,7 @@ class SeriesCapture:
                 if found := orphans(reader):
                     yield Slice([], found)
         yield from self._new_names()
-        yield from self._sheets()
+        yield from self._row_groups()
 
     def add_records(
         self, reader: StoreReader, puts: list[Record], deletes: list[tuple[str, bytes]]
@@ -147,7 +147,7 @@ class SeriesCapture:
         series = Series(self._facts, row)
         return "series", encode_id(series.series_id), encode_series(series)
 
-    def _sheets(self) -> Iterator[Slice]:
+    def _row_groups(self) -> Iterator[Slice]:
         """Yield the readings of all series that have no tail of their own to write."""
         found = self._head.sorted()
         array = self._facts.array
@@ -164,8 +164,8 @@ class SeriesCapture:
         size_bytes = 0
         waiting_bytes = 0
         puts: list[Record] = []
-        for place, (last, record) in enumerate(cut_sheets(readings, block_target(self._page_bytes))):
-            puts.append(("sheets", sheet_key(0, self._index, last, place), record))
+        for place, (last, record) in enumerate(cut_row_groups(readings, block_target(self._page_bytes))):
+            puts.append(("sheets", row_group_key(0, self._index, last, place), record))
             waiting_bytes += len(record)
             if waiting_bytes >= self._sizes.slice_bytes:
                 yield Slice(puts, [])

@@ -1,9 +1,9 @@
-"""Sheets: readings of neighbouring series in one record, sorted by series and time.
+"""The table `sheets`: row groups, each with readings of neighbouring series in one record, sorted by series and time.
 
 If many series have one reading each, a reading takes a few bytes, and no series needs a record of its own. Golden
 bytes are in the tests. Format 1, big-endian, without padding:
 
-    sheets     >BQQI level, index and last series of the sheet, its place; see segments.py for the first two
+    key        >BQQI level, index and last series of the row group, its place; see segments.py for the first two
     value      >BII format, series, readings; four columns, each >BI codec, size, then the bytes:
                numbers of the series, readings of each, times, values
 
@@ -31,7 +31,7 @@ from appliance.tsdb.head import Bits
 Numbers = NDArray[np.int64]
 """Numbers of series."""
 
-SHEET_READINGS_MAX: Final = limits.BLOCK_READINGS_MAX
+ROW_GROUP_READINGS_MAX: Final = limits.BLOCK_READINGS_MAX
 
 _KEY: Final = struct.Struct(">BQQI")
 _HEADER: Final = struct.Struct(">BII")
@@ -46,16 +46,17 @@ _VALUE_CHOICES: Final = tuple(
     for mode in (*map(ModeSpec.try_float_mult, (0.1, 0.01, 0.001)), ModeSpec.auto())
     for delta in (DeltaSpec.try_consecutive(1), DeltaSpec.no_op())
 )
-"""Ways to encode values, all without loss. Where sensors with few and with many decimals share a sheet, pcodec's own
-choice takes a third more bytes than the best of these. Level 6 takes 6% less space than level 4, in 10% more time."""
+"""Ways to encode values, all without loss. Where sensors with few and with many decimals share a row group, pcodec's
+own choice takes a third more bytes than the best of these. Level 6 takes 6% less space than level 4, in 10% more time.
+"""
 
 _CHOICE_READINGS: Final = 1_024
 """The readings on which the choices are tried."""
 
-_SHEETS_PER_CHOICE: Final = 32
+_ROW_GROUPS_PER_CHOICE: Final = 32
 _BYTES_PER_READING: Final = 5.0
 _FILLED: Final = 0.96
-"""The share of a sheet's size that is aimed at. A sheet that comes out too large must be encoded again."""
+"""The share of a row group's size that is aimed at. A row group that comes out too large must be encoded again."""
 
 
 class Readings(NamedTuple):
@@ -101,11 +102,11 @@ def join_readings(parts: list[Readings]) -> Readings:
     return parts[0] if len(parts) == 1 else Readings(*map(np.concatenate, zip(*parts, strict=True)))
 
 
-def sheet_key(level: int, index: int, last: int, place: int) -> bytes:
+def row_group_key(level: int, index: int, last: int, place: int) -> bytes:
     return _KEY.pack(level, index, last, place)
 
 
-def encode_sheet(readings: Readings, values_config: ChunkConfig = _VALUES) -> bytes:
+def encode_row_group(readings: Readings, values_config: ChunkConfig = _VALUES) -> bytes:
     numbers, times, bits = readings
     edges = edges_of(numbers)
     starts = edges[:-1]
@@ -128,8 +129,8 @@ def _steps_of(times: Times) -> Times:
     return steps
 
 
-def decode_sheet(key: bytes, record: bytes) -> Readings:
-    """Decode a sheet. Raises CorruptData, WrittenByNewer."""
+def decode_row_group(key: bytes, record: bytes) -> Readings:
+    """Decode a row group. Raises CorruptData, WrittenByNewer."""
 
     def read(cursor: Cursor) -> Readings:
         starting, counts, count = _read_series(cursor)
@@ -144,7 +145,7 @@ def decode_sheet(key: bytes, record: bytes) -> Readings:
 
 
 def decode_series_of(key: bytes, record: bytes, number: int) -> tuple[Times, Bits]:
-    """Decode a sheet only as far as one series needs, and return its readings. Raises like `decode_sheet`."""
+    """Decode a row group only as far as one series needs, and return its readings. Raises like `decode_row_group`."""
 
     def read(cursor: Cursor) -> tuple[Times, Bits]:
         starting, counts, count = _read_series(cursor)
@@ -164,7 +165,7 @@ def decode_series_of(key: bytes, record: bytes, number: int) -> tuple[Times, Bit
 
 
 def extent_of(key: bytes, record: bytes) -> tuple[int, int]:
-    """Return the last series of a sheet and the number of its readings. Raises like `decode_sheet`."""
+    """Return the last series of a row group and the number of its readings. Raises like `decode_row_group`."""
 
     def read(cursor: Cursor) -> tuple[int, int]:
         _, count = cursor.unpack(_COUNTS)
@@ -175,9 +176,9 @@ def extent_of(key: bytes, record: bytes) -> tuple[int, int]:
 
 
 def _read_series(cursor: Cursor) -> tuple[Numbers, NDArray[np.int64], int]:
-    """Return the series of a sheet, the number of readings of each, and the number of all."""
+    """Return the series of a row group, the number of readings of each, and the number of all."""
     series_count, count = cursor.unpack(_COUNTS)
-    if not 0 < series_count <= count <= SHEET_READINGS_MAX:
+    if not 0 < series_count <= count <= ROW_GROUP_READINGS_MAX:
         raise ValueError(f"{count} readings of {series_count} series")
     numbers = _unpack(cursor, series_count)
     counts = _unpack(cursor, series_count)
@@ -190,24 +191,24 @@ def _read_series(cursor: Cursor) -> tuple[Numbers, NDArray[np.int64], int]:
     return numbers, counts, count
 
 
-def cut_sheets(readings: Readings, size_max: int) -> Iterator[tuple[int, bytes]]:
+def cut_row_groups(readings: Readings, size_max: int) -> Iterator[tuple[int, bytes]]:
     """Yield (last series, record) for sorted readings; only a record of one reading may exceed size_max."""
     wanted = int(size_max / _BYTES_PER_READING)
     config = _VALUES
-    sheets_left = 0
+    row_groups_left = 0
     while total := len(readings.numbers):
-        if not sheets_left:
+        if not row_groups_left:
             config = _best_config(readings.bits)
-            sheets_left = _SHEETS_PER_CHOICE
-        count = min(max(wanted, 1), total, SHEET_READINGS_MAX)
-        record = encode_sheet(readings.part(0, count), config)
+            row_groups_left = _ROW_GROUPS_PER_CHOICE
+        count = min(max(wanted, 1), total, ROW_GROUP_READINGS_MAX)
+        record = encode_row_group(readings.part(0, count), config)
         wanted = int(count * _FILLED * size_max / len(record))
         if len(record) <= size_max or count == 1:
             yield int(readings.numbers[count - 1]), record
             readings = readings.part(count, total)
-            sheets_left -= 1
+            row_groups_left -= 1
         elif 3 * wanted < 2 * count:
-            sheets_left = 0  # The sheet is far too large: values of another sort have begun.
+            row_groups_left = 0  # The row group is far too large: values of another sort have begun.
 
 
 def _best_config(bits: Bits) -> ChunkConfig:
@@ -225,9 +226,9 @@ def _unpack(
     return unpack_column(codec, count, dtype, cursor.take(size), needed=needed)
 
 
-def check_sheet(key: bytes, record: bytes) -> None:
-    """Raise CorruptData unless the sheet holds what its key says."""
-    readings = decode_sheet(key, record)
+def check_row_group(key: bytes, record: bytes) -> None:
+    """Raise CorruptData unless the row group holds what its key says."""
+    readings = decode_row_group(key, record)
     if len(key) != _KEY.size or _KEY.unpack(key)[2] != int(readings.numbers[-1]):
         raise CorruptData(
             f"store sheets {key.hex()}", "it holds other series; rebuild this node from its peers"

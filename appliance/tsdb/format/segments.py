@@ -1,4 +1,4 @@
-"""Segments: the readings of many series that one checkpoint stored in sheets, and merged segments.
+"""Segments: the readings of many series that one checkpoint stored in row groups, and merged segments.
 
 A checkpoint writes one segment of level 0. Several of them are merged into one of level 1, and several of level 1
 into tails and blocks. Golden bytes are in the tests.
@@ -8,8 +8,8 @@ into tails and blocks. Golden bytes are in the tests.
 
 Invariant: each reading counts once. A merge proceeds from series to series (tsdb/compaction/compact.py). Up to the last
 series that it reached, its own segment counts; after it, the segments that it merges count. Readings of a series up to
-its `folded_index` are in tails and blocks, and don't count here. Sheets without a record in this table are ignored, and
-the next checkpoint deletes them. Pure functions, any thread.
+its `folded_index` are in tails and blocks, and don't count here. Row groups without a record in this table are ignored,
+and the next checkpoint deletes them. Pure functions, any thread.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Segment(NamedTuple):
 
     @property
     def key(self) -> bytes:
-        """The key of this record, which is also the key prefix of its sheets."""
+        """The key of this record, which is also the key prefix of its row groups."""
         return _KEY.pack(self.level, self.newest)
 
     @property
@@ -90,7 +90,7 @@ def segments_of(segments: Iterable[Segment], number: int, folded_index: int) -> 
 
 
 def orphans(reader: StoreReader) -> list[tuple[str, bytes]]:
-    """Return the prefixes of sheets without a segment: a crash interrupted the checkpoint that wrote them."""
+    """Return the prefixes of row groups without a segment: a crash interrupted the checkpoint that wrote them."""
     known = {segment.key for segment in read_segments(reader)}
     found = {key[: _KEY.size] for key in reader.keys("sheets")}
     return [("sheets", prefix) for prefix in sorted(found - known)]

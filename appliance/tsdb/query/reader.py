@@ -1,7 +1,7 @@
 """The readings of a series in the store: blocks, its tail, and segments that it shares with others.
 
 Invariant: all of it is from the reader's moment, including the figures, because those in memory may be older than the
-last checkpoint or merge. Sheets are decoded once for many series (`gathered`). Any thread, one at a time.
+last checkpoint or merge. Row groups are decoded once for many series (`gathered`). Any thread, one at a time.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from appliance.tsdb.format.blocks import block_key, decode_block, key_behind
 from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.row_groups import (
     Readings,
-    check_sheet,
+    check_row_group,
+    decode_row_group,
     decode_series_of,
-    decode_sheet,
     join_readings,
-    sheet_key,
+    row_group_key,
 )
 from appliance.tsdb.format.segments import Segment, read_segments, segments_of
 from appliance.tsdb.format.stats import GROUP_BITS, StoredFacts, read_facts
@@ -74,8 +74,8 @@ class StoredReadings:
         self._reader = reader
         self._segments: list[Segment] | None = None
         self._facts: tuple[int, StoredFacts | None] = -1, None
-        self._sheets: dict[bytes, tuple[bytes, Readings]] = {}
-        """The last sheet that was decoded of each segment: neighbours are read one after the other."""
+        self._row_groups: dict[bytes, tuple[bytes, Readings]] = {}
+        """The last row group that was decoded of each segment: neighbours are read one after the other."""
 
         self._gathered: dict[int, list[Chunk]] = {}
         self._gathered_span = 0, -1
@@ -132,10 +132,10 @@ class StoredReadings:
     def between(self, segment: Segment, first: int, last: int) -> Readings:
         """Return a segment's readings of the series from first to last."""
         found: list[Readings] = []
-        for sheet in self._sheets_from(segment, first):
-            begin, end = sheet.numbers.searchsorted((first, last + 1)).tolist()
-            found.append(sheet.part(begin, end))
-            if end < len(sheet.numbers):
+        for row_group in self._row_groups_from(segment, first):
+            begin, end = row_group.numbers.searchsorted((first, last + 1)).tolist()
+            found.append(row_group.part(begin, end))
+            if end < len(row_group.numbers):
                 break
         return join_readings(found)
 
@@ -186,7 +186,7 @@ class StoredReadings:
         segments = segments_of(self._all_segments(), number, folded_index)
         met = [one for one in segments if one.first_time <= last and one.last_time >= first]
         if not self._was_asked:
-            # Most readers want one series only. Whole sheets pay from the second on.
+            # Most readers want one series only. Whole row groups pay from the second on.
             self._was_asked = True
             parts = [part for one in met for part in self._series_in(one, number)]
             return raw_chunk(*map(np.concatenate, zip(*parts, strict=True))) if parts else []
@@ -194,9 +194,9 @@ class StoredReadings:
         return raw_chunk(readings.times, readings.bits)
 
     def _series_in(self, segment: Segment, number: int) -> Iterator[tuple[Times, Bits]]:
-        """Yield the readings of a series from each of the segment's sheets that may hold it."""
-        start = sheet_key(segment.level, segment.newest, number, 0)
-        beyond = sheet_key(segment.level, segment.newest, number + 1, 0)
+        """Yield the readings of a series from each of the segment's row groups that may hold it."""
+        start = row_group_key(segment.level, segment.newest, number, 0)
+        beyond = row_group_key(segment.level, segment.newest, number + 1, 0)
         for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
             yield decode_series_of(key, record, number)
             if key >= beyond:
@@ -207,18 +207,18 @@ class StoredReadings:
             self._segments = read_segments(self._reader)
         return self._segments
 
-    def _sheets_from(self, segment: Segment, number: int) -> Iterator[Readings]:
-        """Yield the segment's sheets, starting with the first that may hold the series."""
-        last_key, last_sheet = self._sheets.get(segment.key, (b"", None))
-        if last_sheet is not None and last_sheet.numbers[0] < number <= last_sheet.numbers[-1]:
-            yield last_sheet
+    def _row_groups_from(self, segment: Segment, number: int) -> Iterator[Readings]:
+        """Yield the segment's row groups, starting with the first that may hold the series."""
+        last_key, last_row_group = self._row_groups.get(segment.key, (b"", None))
+        if last_row_group is not None and last_row_group.numbers[0] < number <= last_row_group.numbers[-1]:
+            yield last_row_group
             start = last_key + b"\0"
         else:
-            start = sheet_key(segment.level, segment.newest, number, 0)
+            start = row_group_key(segment.level, segment.newest, number, 0)
         for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
-            sheet = decode_sheet(key, record)
-            self._sheets[segment.key] = key, sheet
-            yield sheet
+            row_group = decode_row_group(key, record)
+            self._row_groups[segment.key] = key, row_group
+            yield row_group
 
 
 def begin_of(run: Run) -> int:
@@ -233,7 +233,7 @@ def memory_order(place: int) -> Order:
 def check_record(table: str, key: bytes, record: bytes) -> None:
     """Raise CorruptData unless every column of a record with readings holds what its header says."""
     if table == "sheets":
-        check_sheet(key, record)
+        check_row_group(key, record)
     elif table in ("blocks", "late"):
         block = decode_block(key, record)
         for chunk in block.chunks:

@@ -15,8 +15,8 @@ def check_segments(process: Process) -> None:
     """Check the store as a start would find it now. Damage that a fault planted is left for the node to find."""
     with suppress(CorruptData), process.core.store.snapshot() as reader:
         for segment in read_segments(reader):
-            sheets = reader.scan("sheets", segment.key, prefix_stop(segment.key))
-            size_bytes = sum(len(record) for _, record in sheets)
+            row_groups = reader.scan("sheets", segment.key, prefix_stop(segment.key))
+            size_bytes = sum(len(record) for _, record in row_groups)
             require(
                 segment.newest <= reader.position.index and size_bytes == segment.size_bytes,
                 "segments_are_whole",

@@ -1,4 +1,4 @@
-"""Golden bytes of segments, sheets and figures of series, and invalid bytes."""
+"""Golden bytes of segments, row groups and figures of series, and invalid bytes."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from appliance.state.layouts import Meta, decode_meta, encode_meta
 from appliance.tsdb.format.row_groups import (
     _VALUE_CHOICES,
     Readings,
-    check_sheet,
-    cut_sheets,
+    check_row_group,
+    cut_row_groups,
+    decode_row_group,
     decode_series_of,
-    decode_sheet,
-    encode_sheet,
-    sheet_key,
+    encode_row_group,
+    row_group_key,
     sort_readings,
 )
 from appliance.tsdb.format.segments import Segment, decode_segment, segments_of
@@ -49,12 +49,12 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
         lambda record: decode_segment(SEGMENT.key, record),
     ),
     "sheets": (
-        encode_sheet(READINGS),
+        encode_row_group(READINGS),
         "01 00000002 00000003 00 00000010 0400000000000000 0700000000000000"
         "00 00000010 0200000000000000 0100000000000000"
         "00 00000018 0a00000000000000 0200000000000000 0100000000000000"
         "00 00000018 000000000000f83f 00000000000000c0 000000000000d03f",
-        lambda record: decode_sheet(sheet_key(1, 9, 7, 0), record),
+        lambda record: decode_row_group(row_group_key(1, 9, 7, 0), record),
     ),
     "facts": (
         facts_record(0, figures(1), ROLL_UPS)[2],
@@ -75,7 +75,7 @@ def test_records_have_golden_bytes(table: str) -> None:
 
 def test_keys_have_golden_bytes() -> None:
     assert SEGMENT.key.hex() == "01" + "0000000000000009"
-    assert sheet_key(1, 9, 7, 2).hex() == "01" + "0000000000000009" + "0000000000000007" + "00000002"
+    assert row_group_key(1, 9, 7, 2).hex() == "01" + "0000000000000009" + "0000000000000007" + "00000002"
 
 
 @pytest.mark.parametrize("table", GOLDEN)
@@ -100,23 +100,23 @@ anything = st.integers(-(1 << 63), (1 << 63) - 1)
     st.dictionaries(st.tuples(st.integers(1, 9), anything), anything, min_size=1, max_size=90),
     st.integers(60, 900),
 )
-def test_sheets_give_back_every_time_and_every_bit(
+def test_row_groups_give_back_every_time_and_every_bit(
     written: dict[tuple[int, int], int], size_max: int
 ) -> None:
     rows = [(number, time, bits) for (number, time), bits in sorted(written.items())]
     readings = Readings(*np.array(rows, np.int64).T)
     found: list[tuple[int, int, int]] = []
-    for last, record in cut_sheets(readings, size_max):
-        check_sheet(sheet_key(0, 1, last, 0), record)
-        sheet = decode_sheet(b"", record)
-        assert len(record) <= size_max or len(sheet.numbers) == 1
-        found += zip(*(column.tolist() for column in sheet), strict=True)
+    for last, record in cut_row_groups(readings, size_max):
+        check_row_group(row_group_key(0, 1, last, 0), record)
+        row_group = decode_row_group(b"", record)
+        assert len(record) <= size_max or len(row_group.numbers) == 1
+        found += zip(*(column.tolist() for column in row_group), strict=True)
     assert found == rows
 
 
-def test_a_sheet_under_the_key_of_another_is_damage() -> None:
+def test_a_row_group_under_the_key_of_another_is_damage() -> None:
     with pytest.raises(CorruptData, match="it holds other series"):
-        check_sheet(sheet_key(1, 9, 8, 0), encode_sheet(READINGS))
+        check_row_group(row_group_key(1, 9, 8, 0), encode_row_group(READINGS))
 
 
 def test_a_running_merge_counts_up_to_its_last_finished_series() -> None:
@@ -141,19 +141,19 @@ def test_every_way_to_encode_values_keeps_all_bits(config: ChunkConfig) -> None:
         ]
     )
     readings = Readings(np.ones(len(bits), np.int64), np.arange(len(bits)), bits)
-    record = encode_sheet(readings, config)
+    record = encode_row_group(readings, config)
     assert len(record) < bits.nbytes
-    assert (decode_sheet(b"", record).bits == bits).all()
+    assert (decode_row_group(b"", record).bits == bits).all()
 
 
 @pytest.mark.parametrize("count", [1, 5, 300, 2_000])
 @pytest.mark.parametrize("time_max", [10**6, 1 << 63])
-def test_each_series_of_a_sheet_can_be_decoded_alone(count: int, time_max: int) -> None:
+def test_each_series_of_a_row_group_can_be_decoded_alone(count: int, time_max: int) -> None:
     rng = np.random.default_rng(count)
     numbers = 2 * rng.integers(1, 40, size=count)
     bits = rng.normal(20, 3, count).round(1).view(np.int64)
     readings = sort_readings(Readings(numbers, rng.integers(-time_max, time_max, size=count), bits))
-    record = encode_sheet(readings)
+    record = encode_row_group(readings)
     for number in range(82):
         expected = readings.select(readings.numbers == number)
         assert np.array_equal(decode_series_of(b"", record, number), expected[1:])
