@@ -230,7 +230,7 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     tables.outcomes.load(decode_id("outcomes", key) for key, _ in reader.scan("outcomes"))
     tables.gone.load(reader.scan("gone"))
     loaded = load_series(reader, meta.next_series_id)
-    tables.series.load(loaded.columns, loaded.keys, loaded.extras, has_facts=loaded.has_facts)
+    tables.series.load(loaded.columns, loaded.keys, loaded.extras, has_stats=loaded.has_stats)
 
 
 def read_outcome(reader: StoreReader, index: int) -> EntryOutcome:

@@ -4,7 +4,7 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
 
     table      key                            value after the format
     meta       'state'                        >QQQQ revision, elapsed ns, next series id, producer uses; format 2:
-                                              figures of series stand in `facts`, see tsdb/format/stats.py
+                                              series stats stand in `facts`, see tsdb/format/stats.py
                'features'                     >H feature level; no record: 1
     members    >Q member id                   >QB number, 1 voter or 2 promotable or 0; text name, address
     producers  producer id                    >QQHB highest, used, details, has results; 129 bytes of bits;
@@ -44,7 +44,7 @@ _PRODUCER: Final = struct.Struct(">QQHB")
 _KEY: Final = struct.Struct(">QQQQQ")
 _OUTCOME: Final = struct.Struct(">II")
 _CHANGE: Final = struct.Struct(">IIQQQ")
-_META_WITH_FACTS: Final = 2
+_META_WITH_STATS: Final = 2
 _PRODUCER_WITH_SUBJECTS: Final = 2
 _LEVEL: Final = struct.Struct(">H")
 _ORDINAL: Final = struct.Struct(">I")
@@ -59,24 +59,24 @@ class Meta:
     elapsed_ns: int
     next_series_id: int
     producer_uses: int
-    has_facts: bool = False
+    has_stats: bool = False
 
 
 def encode_meta(meta: Meta) -> bytes:
-    """Encode the counters. An older version, which would look for the figures in `heads`, refuses format 2."""
+    """Encode the counters. An older version, which would look for the stats in `heads`, refuses format 2."""
     figures = _META.pack(meta.revision, meta.elapsed_ns, meta.next_series_id, meta.producer_uses)
-    return bytes([_META_WITH_FACTS if meta.has_facts else FORMAT]) + figures
+    return bytes([_META_WITH_STATS if meta.has_stats else FORMAT]) + figures
 
 
 def decode_meta(record: bytes) -> Meta:
     def read(cursor: Cursor) -> Meta:
         revision, elapsed_ns, next_series_id, uses = cursor.unpack(_META)
-        meta = Meta(revision, elapsed_ns, next_series_id, uses, has_facts)
+        meta = Meta(revision, elapsed_ns, next_series_id, uses, has_stats)
         check_countable(meta.revision, meta.next_series_id, meta.producer_uses)
         return meta
 
-    has_facts = record[:1] == bytes([_META_WITH_FACTS])
-    return decode("meta", STATE_KEY, record, read, wanted=_META_WITH_FACTS if has_facts else FORMAT)
+    has_stats = record[:1] == bytes([_META_WITH_STATS])
+    return decode("meta", STATE_KEY, record, read, wanted=_META_WITH_STATS if has_stats else FORMAT)
 
 
 def encode_features(level: int) -> bytes:

@@ -283,7 +283,7 @@ class StateMachine(StateReads):
     @property
     def is_memory_full(self) -> bool:
         """Whether memory holds so many readings that a checkpoint is due, however short the log is."""
-        held = self._tables.series.facts.head.weight
+        held = self._tables.series.stats.head.weight
         is_segmented = self.feature_level >= features.SEGMENTS
         return is_segmented and held >= self._options.segments.memory_readings_max
 
@@ -292,7 +292,7 @@ class StateMachine(StateReads):
         """The single readings in memory, as a multiple of those that make a checkpoint due. 0 if none does."""
         if self.feature_level < features.SEGMENTS:
             return 0.0
-        return self._tables.series.facts.head.single_count / self._options.segments.memory_readings_max
+        return self._tables.series.stats.head.single_count / self._options.segments.memory_readings_max
 
     def checkpoint_cost(self) -> int:
         """Return the estimated size in bytes of a checkpoint made now."""

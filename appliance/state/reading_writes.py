@@ -85,7 +85,7 @@ class ReadingWrites:
         one = operation.write_one
         tables = self._tables
         row = tables.series.lists.row_of(one.series)
-        key = tables.series.facts.keys[row]
+        key = tables.series.stats.keys[row]
         value = _VALUE.pack(one.value)
         if operation.sequence:
             fingerprint = partial(fingerprint_singles, [key], bytes([one.series & 1]), value)
@@ -116,7 +116,7 @@ class ReadingWrites:
             plain,
             lambda: fingerprint_list(found.checksum, write.values),
             lambda: fingerprint_singles(found.keys(), found.kinds, write.values),
-            lambda: series.facts.keys[found.rows[0]],
+            lambda: series.stats.keys[found.rows[0]],
             apply,
         )
         if duplicate is not None:

@@ -168,17 +168,17 @@ class StateReads:
 
         A key is None if there was no such series, or if the log holds no write to it any more.
         """
-        facts = self._tables.series.facts
+        stats = self._tables.series.stats
         if len(numbers) > 1:
-            rows, is_known = facts.rows_of(np.array(numbers, np.int64))
+            rows, is_known = stats.rows_of(np.array(numbers, np.int64))
             if is_known.all():
-                return list(map(facts.keys.__getitem__, rows.tolist()))
+                return list(map(stats.keys.__getitem__, rows.tolist()))
         return [self._find_key(number, reader) for number in numbers]
 
     def _find_key(self, number: int, reader: StoreReader) -> SeriesKey | None:
-        facts = self._tables.series.facts
-        if (row := facts.row_of(number)) is not None:
-            return facts.keys[row]
+        stats = self._tables.series.stats
+        if (row := stats.row_of(number)) is not None:
+            return stats.keys[row]
         gone = self._tables.gone.fresh
         return gone[number][0] if number in gone else read_gone(reader, number)
 
@@ -199,15 +199,15 @@ class StateReads:
             rows = np.fromiter(map(table.rows.__getitem__, keys), np.intp, len(keys))
         except KeyError:
             return None
-        return None if has_repeats(rows) else listed_of(table.facts, rows)
+        return None if has_repeats(rows) else listed_of(table.stats, rows)
 
     def listed_one(self, key: SeriesKey) -> int | None:
         """Return one series as a write by number lists it. None if it cannot be listed."""
         table = self._tables.series
         row = table.rows.get(key)
-        if row is None or (kind := table.facts.kind[row]) == NO_KIND:
+        if row is None or (kind := table.stats.kind[row]) == NO_KIND:
             return None
-        return table.facts.number[row] * 2 + (kind == INTEGER)
+        return table.stats.number[row] * 2 + (kind == INTEGER)
 
     def with_numbers(self, operation: command_pb2.Operation) -> command_pb2.Operation:
         """Return an operation as the log shall have it, with series by number where that is possible."""
@@ -220,10 +220,10 @@ class StateReads:
 
         Each name is decoded when it is taken, so take some a turn.
         """
-        facts = self._tables.series.facts
-        is_there = (facts.array[KIND, : facts.count] != DELETED).tobytes()
+        stats = self._tables.series.stats
+        is_there = (stats.array[KIND, : stats.count] != DELETED).tobytes()
         # The list of keys only grows or is replaced, so it needs no copy.
-        return map(names_of, compress(facts.keys, is_there))
+        return map(names_of, compress(stats.keys, is_there))
 
 
 def latest_of(series: Series) -> SeriesLatest | None:

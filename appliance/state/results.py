@@ -108,7 +108,7 @@ class SeriesLatest:
 
 @dataclass(frozen=True, slots=True)
 class SeriesInfo:
-    """The figures of one series.
+    """The stats of one series.
 
     `reading_count` counts all written readings, including overwrites. `size_bytes` is the size of its blocks on this
     node, and may differ between nodes. The times and `integer` are None until the first reading.

@@ -205,7 +205,7 @@ steps = st.lists(
 def small_groups(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make groups small, so that series change while they are captured and are copied out of turn."""
     monkeypatch.setattr(stats, "GROUP_BITS", 1)
-    monkeypatch.setattr(stats.FrozenFacts.copy_some, "__defaults__", (1,))
+    monkeypatch.setattr(stats.FrozenStats.copy_some, "__defaults__", (1,))
 
 
 @settings(max_examples=250, deadline=None)

@@ -59,7 +59,7 @@ async def reads(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
     made = Reads(alone, request.param)
     yield made
     assert made.free == 2 * SERIES
-    assert not alone.node.state._tables.series.facts._copies
+    assert not alone.node.state._tables.series.stats._copies
     await end(alone)
 
 

@@ -33,7 +33,7 @@ from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series import stats
 from appliance.tsdb.series import table as series_table
 from appliance.tsdb.series.capture import NAMES_PER_TURN
-from appliance.tsdb.series.stats import GROUPS_PER_TURN, FrozenFacts
+from appliance.tsdb.series.stats import GROUPS_PER_TURN, FrozenStats
 from appliance.tsdb.series.table import SeriesTable
 from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.internal.v1 import command_pb2
@@ -98,7 +98,7 @@ async def test_reads_of_many_series_take_a_slice_per_turn_and_show_one_moment(
         looks[turns.count] += 1
         return True
 
-    with counted(FrozenFacts, "copy_some", monkeypatch, lambda: turns.count) as copies:
+    with counted(FrozenStats, "copy_some", monkeypatch, lambda: turns.count) as copies:
         running = asyncio.create_task(alone.node.query(QuerySpec("s*", "*", is_visible=is_visible)))
         latest = state.begin_latest("*", "")
         assert not latest.capture_some()
@@ -180,7 +180,7 @@ def test_the_memory_of_many_deleted_series_is_released(monkeypatch: pytest.Monke
         for pattern, rows in (("s0001", SERIES), ("s*", 0)):
             state.apply(state.position.index + 1, state.position.term, _entry(delete_series(pattern, "*")))
             leader.core.upkeep()
-            assert table.facts.count == rows
+            assert table.stats.count == rows
         assert (state.series_count, state.reading_count) == (0, 0)
 
 
@@ -193,10 +193,10 @@ async def test_a_cancelled_query_releases_its_moment(
     running = asyncio.create_task(alone.node.query(QuerySpec("*", "*")))
     await asyncio.sleep(0)
     table: SeriesTable = alone.node.state._tables.series
-    assert table.facts._copies
+    assert table.stats._copies
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
-    assert not table.facts._copies
+    assert not table.stats._copies
     await end(alone)
 
 
@@ -207,7 +207,7 @@ def test_a_checkpoint_of_many_series_captures_a_slice_per_turn(monkeypatch: pyte
         leader.core.submit(write_all(), made.clock.now_ns + 10**10, lambda _: None)
         made.run_for(50)
         told: list[object] = []
-        with counted(FrozenFacts, "copy_group", monkeypatch, lambda: leader.cycle_count) as calls:
+        with counted(FrozenStats, "copy_group", monkeypatch, lambda: leader.cycle_count) as calls:
             leader.core.checkpoint(told.append)
             made.run_for(50)
         assert told == [leader.core.state.position]

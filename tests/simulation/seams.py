@@ -22,7 +22,7 @@ from appliance.node.upkeep import log_sizes
 from appliance.node.writes import batch, forwarding, proposals
 from appliance.state.alarms import instances
 from appliance.tsdb.series import stats
-from appliance.tsdb.series.stats import GROUP_BITS, GROUPS_PER_TURN, FrozenFacts
+from appliance.tsdb.series.stats import GROUP_BITS, GROUPS_PER_TURN, FrozenStats
 from appliance.util.capture import ITEMS_PER_TURN, Moment
 from tests.simulation.guards import watched
 
@@ -42,7 +42,7 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (proposals, "PROPOSALS_PENDING_MAX", (40, 200)),
     (forwarding, "PROPOSALS_PENDING_MAX", (30, 150)),
     (stats, "GROUP_BITS", (0, 2, GROUP_BITS)),
-    (cast(FunctionType, FrozenFacts.copy_some), "__defaults__", ((1,), (4,), (GROUPS_PER_TURN,))),
+    (cast(FunctionType, FrozenStats.copy_some), "__defaults__", ((1,), (4,), (GROUPS_PER_TURN,))),
     (cast(FunctionType, Moment.capture_some), "__defaults__", ((1,), (4,), (ITEMS_PER_TURN,))),
 )
 TINIEST: Sizes = tuple((module, name, sizes[0]) for module, name, sizes in _TINY)

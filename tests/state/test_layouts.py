@@ -32,8 +32,8 @@ def series() -> NamedSeries:
 
 def tail() -> bytes:
     bits = int.from_bytes(struct.pack(">d", 1.5))
-    figures = tails.TailStats(3, -1, 5, bits, 11, 2, 6, 4, -2, RollUpProgress(9, ((60, -1),)))
-    return tails.encode_tail(figures, (Chunk(0, 1, b"T" * 8, b"V" * 8, 5, 5),))
+    stats = tails.TailStats(3, -1, 5, bits, 11, 2, 6, 4, -2, RollUpProgress(9, ((60, -1),)))
+    return tails.encode_tail(stats, (Chunk(0, 1, b"T" * 8, b"V" * 8, 5, 5),))
 
 
 def producer() -> Producer:
@@ -120,11 +120,11 @@ def test_records_survive_a_round_trip() -> None:
     )
     assert encode_series(decode_series(NUMBER, GOLDEN["series"][0])) == GOLDEN["series"][0]
     restored = decoded_tail(tail())
-    assert tails.encode_tail(restored.figures, restored.chunks) == tail()
-    assert tails.decode_figures(NUMBER, tail()) == (restored.figures, Waiting(4, 1))
+    assert tails.encode_tail(restored.stats, restored.chunks) == tail()
+    assert tails.decode_tail_stats(NUMBER, tail()) == (restored.stats, Waiting(4, 1))
     first_format = decoded_tail(b"\x01" + tail()[1:-42])
     assert first_format.chunks[0].count == 1
-    assert (first_format.figures.written_from, first_format.figures.roll_up) == (-1, None)
+    assert (first_format.stats.written_from, first_format.stats.roll_up) == (-1, None)
     block = decode_block(BLOCK_KEY, GOLDEN["blocks"][0])
     assert (block.sequence, block.min_time, block.max_time, block.chunks[0].values) == (2, -1, 9, b"V")
     assert block_bytes(block.chunks) == len(GOLDEN["blocks"][0])

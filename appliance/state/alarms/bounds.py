@@ -18,7 +18,7 @@ from appliance.state.alarms.instances import Now, Watch
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.present_readings import PresentReadings
 from appliance.tsdb.series.ref_cache import Watched
-from appliance.tsdb.series.stats import INTEGER, KIND, LAST_BITS, Facts
+from appliance.tsdb.series.stats import INTEGER, KIND, LAST_BITS, SeriesStats
 
 _PLACES_MIN: Final = 64
 _EXACT_MAX: Final = 1 << 53
@@ -99,7 +99,7 @@ class AlarmBounds:
         unix_ns[renewed] = now.unix_ns
         return Watched(rows[~is_renewable], places[~is_renewable])
 
-    def passed(self, watched: Watched, facts: Facts, present: PresentReadings) -> Iterator[Watch]:
+    def passed(self, watched: Watched, stats: SeriesStats, present: PresentReadings) -> Iterator[Watch]:
         """Yield the watches whose state the newest values may change, in the order of the list.
 
         Watches for silence are always among them. The bounds do not apply to a last reading of the future: such a
@@ -107,7 +107,7 @@ class AlarmBounds:
         """
         rows, places = watched
         if len(rows):
-            values = _newest_values(facts, rows)
+            values = _newest_values(stats, rows)
             is_steady = (self._low[places] <= values) & (values <= self._high[places])
             if (is_kept := present.is_kept(rows)) is not None:
                 is_steady = np.where(is_kept, present.are_ahead(rows), is_steady)
@@ -122,8 +122,8 @@ def watched_rows(found: Iterable[tuple[int, Iterable[Watch]]]) -> Watched:
     return Watched(rows, places)
 
 
-def _newest_values(facts: Facts, rows: Rows) -> NDArray[np.float64]:
-    bits = facts.array[LAST_BITS][rows]
-    is_integer = facts.array[KIND][rows] == INTEGER
+def _newest_values(stats: SeriesStats, rows: Rows) -> NDArray[np.float64]:
+    bits = stats.array[LAST_BITS][rows]
+    is_integer = stats.array[KIND][rows] == INTEGER
     values: NDArray[np.float64] = np.where(is_integer, bits.astype(np.float64), bits.view(np.float64))
     return values

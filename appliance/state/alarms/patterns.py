@@ -46,23 +46,23 @@ class PatternCheck:
         self._series = series
         self._rules = rules
         self._searches: dict[str, _Search] = {}
-        self._keys = series.facts.keys
+        self._keys = series.stats.keys
         self._finished_at: tuple[int, int] | None = None
 
     def advance(self, version: int) -> None:
         """Examine the next series. version: a number that changes when a rule changes or a series is deleted."""
-        facts = self._series.facts
-        if self._keys is not facts.keys:
+        stats = self._series.stats
+        if self._keys is not stats.keys:
             # The table was packed, so its rows have other numbers.
-            self._keys = facts.keys
+            self._keys = stats.keys
             for search in self._searches.values():
                 search.next_row = 0
-        elif self._finished_at == (version, facts.count):
+        elif self._finished_at == (version, stats.count):
             return
         kept = {name: search for name, search in self._searches.items() if self._is_valid(search)}
         self._searches = {name: kept.get(name) or _Search(state.rule) for name, state in self._rules.items()}
-        behind = [one for one in self._searches.values() if one.own is None and one.next_row < facts.count]
-        self._finished_at = None if behind else (version, facts.count)
+        behind = [one for one in self._searches.values() if one.own is None and one.next_row < stats.count]
+        self._finished_at = None if behind else (version, stats.count)
         if behind:
             self._examine(min(behind, key=lambda one: one.next_row))
 

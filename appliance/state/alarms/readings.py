@@ -62,7 +62,7 @@ class AlarmReadings:
         # An open moment must be told of each watch before it changes.
         if not self._watches.moments.is_any_open:
             watched = self._watches.bounds.renew_silences(watched, now)
-        for watch in self._watches.bounds.passed(watched, self._series.facts, self._present):
+        for watch in self._watches.bounds.passed(watched, self._series.stats, self._present):
             self._watches.tell(watch, now)
         self._note_list_ahead(rows)
         self._present.end_operation()
@@ -78,7 +78,7 @@ class AlarmReadings:
         """Update `ahead` after a list. One new series of the list is enough for a hint."""
         names = list(self.ahead.values())
         for row in rows[self._present.are_ahead(rows)][:1].tolist():
-            names.append(names_of(self._series.facts.keys[row]))
+            names.append(names_of(self._series.stats.keys[row]))
         for name in names:
             if (series := self._series.find(*name)) is not None:
                 self._note_ahead(name, series.row, self._watches_of.get(name, ()))

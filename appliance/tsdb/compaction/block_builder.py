@@ -69,11 +69,11 @@ class Built:
 class BlockBuilder:
     """Builds the blocks of one series at one checkpoint."""
 
-    def __init__(self, series_id: int, figures: TailStats, *, integer: bool, page_bytes: int) -> None:
+    def __init__(self, series_id: int, stats: TailStats, *, integer: bool, page_bytes: int) -> None:
         self._series_id = series_id
-        self._figures = figures
+        self._stats = stats
         self._integer = integer
-        self._sequence = figures.next_sequence
+        self._sequence = stats.next_sequence
         self._page_bytes = page_bytes
         self._target = block_target(page_bytes)
         self._built = Built()
@@ -140,12 +140,12 @@ class BlockBuilder:
 
         A longer block is late: with it, every search would look at several blocks in vain.
         """
-        figures = self._figures
+        stats = self._stats
         block_size = max(self._target, sum(map(block_bytes, groups)) / len(groups))
-        distance = (figures.last_time - figures.first_time) / (figures.size_bytes / block_size + len(groups))
+        distance = (stats.last_time - stats.first_time) / (stats.size_bytes / block_size + len(groups))
         begins = [group[0].min_time for group in groups]
         usual = median([after - before for before, after in pairwise(begins)] or [0])
-        return max(figures.span_max, GAP_BLOCKS * min(distance, usual))
+        return max(stats.span_max, GAP_BLOCKS * min(distance, usual))
 
     def _is_too_much(self, kept: list[Chunk]) -> bool:
         return block_bytes(kept) > KEPT_BLOCKS_MAX * self._target or len(kept) > KEPT_CHUNKS_MAX

@@ -31,13 +31,13 @@ from appliance.tsdb.format.row_groups import (
     sort_readings,
 )
 from appliance.tsdb.format.segments import COMPLETE, LEVEL_FOLDED, LEVEL_MERGED, Segment, read_segments
-from appliance.tsdb.format.stats import GROUP_BITS, StoredFacts, facts_record
+from appliance.tsdb.format.stats import GROUP_BITS, StoredStats, stats_record
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.stats import FOLDED_INDEX, PLACEMENT, SEGMENT_COUNT, SIZE_BYTES
 
 _IN_GROUP: Final = (1 << GROUP_BITS) - 1
-"""The bits of a series' number that differ within a group of facts."""
+"""The bits of a series' number that differ within a group of stats."""
 
 
 class MergedStrip(NamedTuple):
@@ -96,20 +96,20 @@ class _Merge:
     def next_strip(self) -> MergedStrip:
         first = self._target.reached + 1
         for key, record in self._reader.scan("facts", encode_id(first >> GROUP_BITS)):
-            facts = StoredFacts(key, record)
-            counts = facts.column(SEGMENT_COUNT)
-            places = np.flatnonzero((facts.numbers >= first) & (counts > 0))
+            stats = StoredStats(key, record)
+            counts = stats.column(SEGMENT_COUNT)
+            places = np.flatnonzero((stats.numbers >= first) & (counts > 0))
             if len(places):
-                return self._merge(facts, places[: self._fitting_count(facts, places)])
+                return self._merge(stats, places[: self._fitting_count(stats, places)])
         return self._end()
 
-    def _fitting_count(self, facts: StoredFacts, places: NDArray[np.intp]) -> int:
+    def _fitting_count(self, stats: StoredStats, places: NDArray[np.intp]) -> int:
         """Return how many of these series make a strip."""
-        count = self._foldable_count(facts, places)
+        count = self._foldable_count(stats, places)
         if self._target.level == LEVEL_FOLDED or count == len(places):
             return count
         # Up to 15 of 16 readings are in segments that this merge leaves alone. Only the row groups tell.
-        numbers = facts.numbers[places]
+        numbers = stats.numbers[places]
         room = self._sizes.strip_readings_max
         reached = 0
         extents = [self._extents(source, int(numbers[0]), int(numbers[-1])) for source in self._sources]
@@ -120,9 +120,9 @@ class _Merge:
             reached = last
         return len(places)
 
-    def _foldable_count(self, facts: StoredFacts, places: NDArray[np.intp]) -> int:
+    def _foldable_count(self, stats: StoredStats, places: NDArray[np.intp]) -> int:
         """Return how many of these series fit into a strip with their readings of all segments."""
-        totals = facts.column(SEGMENT_COUNT)[places].cumsum()
+        totals = stats.column(SEGMENT_COUNT)[places].cumsum()
         return max(int(totals.searchsorted(self._sizes.strip_readings_max, side="right")), 1)
 
     def _extents(self, source: Segment, first: int, last: int) -> Iterator[tuple[int, int]]:
@@ -131,9 +131,9 @@ class _Merge:
         stop = row_group_key(source.level, source.newest, last + 1, 0)
         return starmap(extent_of, self._reader.scan("sheets", start, stop))
 
-    def _merge(self, facts: StoredFacts, places: NDArray[np.intp]) -> MergedStrip:
-        columns = facts.columns()
-        numbers = facts.numbers[places]
+    def _merge(self, stats: StoredStats, places: NDArray[np.intp]) -> MergedStrip:
+        columns = stats.columns()
+        numbers = stats.numbers[places]
         found = self._readings_between(numbers, columns[FOLDED_INDEX, places])
         readings = sort_readings(found)
         counts = _counts(readings, numbers)
@@ -141,14 +141,14 @@ class _Merge:
         older_count = (columns[SEGMENT_COUNT, places] - counts)[is_folded].sum()
         if older_count > self._sizes.strip_readings_max and len(places) > 1:
             # Series that get blocks take their readings of older segments along.
-            return self._merge(facts, places[: self._foldable_count(facts, places)])
+            return self._merge(stats, places[: self._foldable_count(stats, places)])
         columns[SEGMENT_COUNT, places] += np.where(is_folded, 0, counts - _counts(found, numbers))
         for place in places[is_folded].tolist():
             self._fold(columns[:, place])
         target, row_groups = self._add_row_groups(readings, numbers[~is_folded])
         target = target._replace(reached=int(numbers[-1]))
         puts = [*self._tails.puts, *row_groups, target.record]
-        puts.append(facts_record(int(numbers[0]) >> GROUP_BITS, columns, facts.roll_ups))
+        puts.append(stats_record(int(numbers[0]) >> GROUP_BITS, columns, stats.roll_ups))
         batch = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
         return MergedStrip(batch, numbers, columns[PLACEMENT, places])
 
@@ -208,12 +208,12 @@ class _Merge:
 
 
 def _counts(readings: Readings, numbers: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Return the number of readings of each series. All are of one group of facts."""
+    """Return the number of readings of each series. All are of one group of stats."""
     return np.bincount(readings.numbers & _IN_GROUP, minlength=_IN_GROUP + 1).take(numbers & _IN_GROUP)
 
 
 def _only(readings: Readings, numbers: NDArray[np.int64]) -> Readings:
-    """Return the readings of some series. All are of one group of facts."""
+    """Return the readings of some series. All are of one group of stats."""
     is_wanted = np.zeros(_IN_GROUP + 1, np.bool_)
     is_wanted[numbers & _IN_GROUP] = True
     is_kept = is_wanted[readings.numbers & _IN_GROUP]

@@ -1,6 +1,6 @@
-"""The series' part of a checkpoint: the readings and figures that changed since the last one.
+"""The series' part of a checkpoint: the readings and stats that changed since the last one.
 
-Below feature level 6, both are written to each series' record in `heads`. From level 6 on, the figures of all series
+Below feature level 6, both are written to each series' record in `heads`. From level 6 on, the stats of all series
 are in `facts`. Series with few new readings share one segment (tsdb/format/segments.py). It is written in several
 transactions, and the last one makes it visible. Series with many new readings, or with dropped ones, get tails and
 blocks.
@@ -27,7 +27,7 @@ from appliance.tsdb.format.ids import encode_id
 from appliance.tsdb.format.row_groups import Readings, cut_row_groups, row_group_key, sort_readings
 from appliance.tsdb.format.segments import COMPLETE, Segment, orphans
 from appliance.tsdb.format.series import encode_series
-from appliance.tsdb.format.stats import GROUP_BITS, bounds_of, facts_record
+from appliance.tsdb.format.stats import GROUP_BITS, bounds_of, stats_record
 from appliance.tsdb.head import Rows
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.reader import StoredReadings
@@ -62,15 +62,15 @@ class SeriesCapture:
 
     def __init__(self, table: SeriesTable, options: TsdbOptions, *, index: int, is_segmented: bool) -> None:
         """Begin the capture at the entry `index`. `is_segmented` says that all nodes can read segments."""
-        facts = table.facts
+        stats = table.stats
         self._page_bytes = options.page_bytes
         self._sizes = options.segments
         self._index = index
         self._is_segmented = is_segmented
-        self._facts = facts.begin_copy()
-        self._head = facts.head.freeze()
-        self._changed = np.flatnonzero(facts.changed[: facts.count])
-        facts.changed[self._changed] = False
+        self._stats = stats.begin_copy()
+        self._head = stats.head.freeze()
+        self._changed = np.flatnonzero(stats.changed[: stats.count])
+        stats.changed[self._changed] = False
         self._renamed = table.renamed
         table.renamed = set()
         self._dropped = table.dropped
@@ -85,7 +85,7 @@ class SeriesCapture:
 
     def capture_some(self, groups: int = GROUPS_PER_TURN) -> bool:
         """Capture another slice. Return True when the records may be made."""
-        return self._facts.copy_some(groups)
+        return self._stats.copy_some(groups)
 
     def slices(self, read: Callable[[], StoreReader]) -> Iterator[Slice]:
         """Yield what may be written before the rest, in order."""
@@ -103,7 +103,7 @@ class SeriesCapture:
     ) -> list[tuple[str, bytes]]:
         """Add the remaining records. Return the key prefixes to delete. `reader` shows the current store."""
         for row in sorted(self._renamed):
-            if not self._is_segmented or self._facts.number[row] < self._stored.next_id:
+            if not self._is_segmented or self._stats.number[row] < self._stored.next_id:
                 puts.append(self._name_record(row))
         writer = TailWriter(reader, page_bytes=self._page_bytes)
         self._write_tails(writer, StoredReadings(reader))
@@ -113,45 +113,45 @@ class SeriesCapture:
         if self._segment is not None:
             puts.append(self._segment.record)
         if self._is_segmented:
-            self._add_facts(puts, deletes)
+            self._add_stats(puts, deletes)
         for number in self._dropped:
             deletes.extend((table, encode_id(number)) for table in ("series", "heads"))
         return [(table, encode_id(number)) for number in self._dropped for table in ("blocks", "late")]
 
     def release_some(self, table: SeriesTable) -> bool:
         """Release the memory of the stored records, one slice per turn. Return True when all is released."""
-        facts = table.facts
+        stats = table.stats
         if not self._is_released:
             self._is_released = True
-            facts.before_changes(self._changed)
+            stats.before_changes(self._changed)
             if len(self._changed):
                 # No merge ran meanwhile, so the rows in between are equal. A slice is ten times as fast as a list.
                 rows = slice(self._changed[0], self._changed[-1] + 1)
-                facts.array[PLACEMENT, rows] = self._facts.array[PLACEMENT, rows]
-            facts.head.release()
-            table.stored = Stored(self._next_id, has_facts=self._is_segmented, is_clean=self._is_segmented)
+                stats.array[PLACEMENT, rows] = self._stats.array[PLACEMENT, rows]
+            stats.head.release()
+            table.stored = Stored(self._next_id, has_stats=self._is_segmented, is_clean=self._is_segmented)
         for row in list(islice(self._cut_rows, CUTS_PER_TURN)):
             self._cut_rows.remove(row)
-            facts.before_change(row)
-            facts.extras[row] = facts.extras[row]._replace(cuts=Series(facts, row).cuts)
+            stats.before_change(row)
+            stats.extras[row] = stats.extras[row]._replace(cuts=Series(stats, row).cuts)
         return not self._cut_rows
 
     # names and segment, which are not visible yet
 
     def _new_names(self) -> Iterator[Slice]:
-        new = iter(sorted(row for row in self._renamed if self._facts.number[row] >= self._stored.next_id))
+        new = iter(sorted(row for row in self._renamed if self._stats.number[row] >= self._stored.next_id))
         while rows := list(islice(new, self._sizes.names_per_slice)):
             yield Slice([self._name_record(row) for row in rows], [])
 
     def _name_record(self, row: int) -> Record:
-        series = Series(self._facts, row)
+        series = Series(self._stats, row)
         return "series", encode_id(series.series_id), encode_series(series)
 
     def _row_groups(self) -> Iterator[Slice]:
         """Yield the readings of all series that have no tail of their own to write."""
         found = self._head.sorted()
-        array = self._facts.array
-        is_shared = np.zeros(self._facts.count, np.bool_)
+        array = self._stats.array
+        is_shared = np.zeros(self._stats.count, np.bool_)
         is_shared[self._changed] = True
         is_shared[self._own_tails] = False
         is_kept = is_shared[found.rows]
@@ -159,7 +159,7 @@ class SeriesCapture:
         by_row = sort_readings(by_row if is_kept.all() else by_row.select(is_kept))
         if not len(by_row.numbers):
             return
-        array[SEGMENT_COUNT] += np.bincount(by_row.numbers, minlength=self._facts.count)
+        array[SEGMENT_COUNT] += np.bincount(by_row.numbers, minlength=self._stats.count)
         readings = by_row._replace(numbers=array[NUMBER][by_row.numbers])
         size_bytes = 0
         waiting_bytes = 0
@@ -188,7 +188,7 @@ class SeriesCapture:
         """Return the changed rows whose readings go into tails and blocks."""
         if not self._is_segmented:
             return self._changed
-        counts = np.bincount(self._head.sorted().rows, minlength=self._facts.count)
+        counts = np.bincount(self._head.sorted().rows, minlength=self._stats.count)
         is_own = counts >= self._sizes.own_tail_readings_min
         is_own[list(self._head.chunked_rows() | self._cut_rows)] = True
         own: Rows = self._changed[is_own[self._changed]]
@@ -197,25 +197,25 @@ class SeriesCapture:
     # tails and blocks
 
     def _write_tails(self, writer: TailWriter, store: StoredReadings) -> None:
-        facts = self._facts
+        stats = self._stats
         for row, fresh in self._fresh(self._own_tails):
-            extra = facts.extras[row]
-            dropped = Series(facts, row).dropped if extra.cuts else ()
-            stored = stored_series(facts.array[:, row].tolist(), extra.roll_up, dropped)
-            if facts.segment_count[row]:
-                fresh = [*_from_segments(stored, facts.folded_index[row], store), *fresh]
+            extra = stats.extras[row]
+            dropped = Series(stats, row).dropped if extra.cuts else ()
+            stored = stored_series(stats.array[:, row].tolist(), extra.roll_up, dropped)
+            if stats.segment_count[row]:
+                fresh = [*_from_segments(stored, stats.folded_index[row], store), *fresh]
             placed = writer.add(stored, fresh)
-            facts.array[SIZE_BYTES : SIZE_BYTES + len(placed), row] = np.array(placed, np.uint64).view(
+            stats.array[SIZE_BYTES : SIZE_BYTES + len(placed), row] = np.array(placed, np.uint64).view(
                 np.int64
             )
-            facts.segment_count[row] = 0
-            facts.folded_index[row] = self._index if self._is_segmented else 0
+            stats.segment_count[row] = 0
+            stats.folded_index[row] = self._index if self._is_segmented else 0
 
     def _fresh(self, changed: Rows) -> Iterator[tuple[int, list[Chunk]]]:
         """Yield each row with its readings in memory, in the order in which they were written."""
         found = self._head.sorted()
         chunked = self._head.chunked_rows()
-        extras = self._facts.extras
+        extras = self._stats.extras
         begins = np.searchsorted(found.rows, changed)
         counts = np.searchsorted(found.rows, changed, side="right") - begins
         earliest, latest = _least_and_greatest(found.times, begins, counts)
@@ -224,7 +224,7 @@ class SeriesCapture:
             *(column.tolist() for column in columns), strict=True
         ):
             if row in chunked or extras[row].cuts:
-                series = Series(self._facts, row)
+                series = Series(self._stats, row)
                 yield row, self._head.chunks(row, series.cuts, integer=bool(series.integer))
             elif count:
                 times = found.times[begin : begin + count].tobytes()
@@ -233,15 +233,15 @@ class SeriesCapture:
             else:
                 yield row, []
 
-    # figures
+    # stats
 
-    def _add_facts(self, puts: list[Record], deletes: list[tuple[str, bytes]]) -> None:
-        """Write the figures of every group of series in which something changed."""
-        array = self._facts.array
-        extras = self._facts.extras
+    def _add_stats(self, puts: list[Record], deletes: list[tuple[str, bytes]]) -> None:
+        """Write the stats of every group of series in which something changed."""
+        array = self._stats.array
+        extras = self._stats.extras
         alive = np.flatnonzero(array[KIND] != DELETED)
         numbers = array[NUMBER][alive]
-        if self._stored.has_facts:
+        if self._stored.has_stats:
             changed = np.append(array[NUMBER][self._changed], np.array(self._dropped, np.int64))
         else:
             changed = numbers
@@ -252,11 +252,11 @@ class SeriesCapture:
                 continue
             rows = alive[begin:end]
             roll_ups = {
-                self._facts.number[row]: progress
+                self._stats.number[row]: progress
                 for row in rows.tolist()
                 if (progress := extras[row].roll_up) is not None
             }
-            puts.append(facts_record(group, array.take(rows, axis=1), roll_ups))
+            puts.append(stats_record(group, array.take(rows, axis=1), roll_ups))
 
 
 def _from_segments(series: StoredSeries, folded_index: int, store: StoredReadings) -> list[Chunk]:

@@ -49,14 +49,14 @@ from appliance.tsdb.series.stats import (
 
 
 class StoredSeries(NamedTuple):
-    """A series as the store has it, with its new figures.
+    """A series as the store has it, with its new stats.
 
     waiting: the readings in its tail. dropped: the spans whose readings were dropped.
     """
 
     number: int
     integer: bool
-    figures: TailStats
+    stats: TailStats
     waiting: Waiting
     dropped: tuple[Span, ...] = ()
 
@@ -64,8 +64,8 @@ class StoredSeries(NamedTuple):
 def stored_series(
     column: Sequence[int], roll_up: RollUpProgress | None = None, dropped: tuple[Span, ...] = ()
 ) -> StoredSeries:
-    """Return a series from its figures in the columns of tsdb/series/stats.py."""
-    figures = TailStats(
+    """Return a series from its stats in the columns of tsdb/series/stats.py."""
+    stats = TailStats(
         reading_count=column[READING_COUNT],
         first_time=column[FIRST_TIME],
         last_time=column[LAST_TIME],
@@ -78,7 +78,7 @@ def stored_series(
         roll_up=roll_up,
     )
     waiting = Waiting(column[WAITING_BYTES], column[WAITING_COUNT])
-    return StoredSeries(column[NUMBER], column[KIND] == INTEGER, figures, waiting, dropped)
+    return StoredSeries(column[NUMBER], column[KIND] == INTEGER, stats, waiting, dropped)
 
 
 class Placed(NamedTuple):
@@ -114,18 +114,18 @@ class TailWriter:
         if series.dropped or self._is_full(waiting):
             return self._rebuild(series, fresh)
         key = encode_id(series.number)
-        figures = series.figures
+        stats = series.stats
         old = self._reader.get("heads", key) if series.waiting.reading_count else None
         if old is None:
-            record = encode_tail(figures, [packed(chunk, integer=series.integer) for chunk in fresh])
+            record = encode_tail(stats, [packed(chunk, integer=series.integer) for chunk in fresh])
         elif fresh:
             record = old
             for chunk in fresh:
-                record = add_to_tail(record, figures, chunk, integer=series.integer)
+                record = add_to_tail(record, stats, chunk, integer=series.integer)
         else:
-            record = encode_tail(figures, decode_tail(key, old).chunks)
+            record = encode_tail(stats, decode_tail(key, old).chunks)
         self.puts.append(("heads", key, record))
-        return Placed(figures.size_bytes, figures.next_sequence, figures.span_max, *waiting)
+        return Placed(stats.size_bytes, stats.next_sequence, stats.span_max, *waiting)
 
     def _is_full(self, waiting: Waiting) -> bool:
         return waiting.size_bytes >= self._target or waiting.reading_count >= limits.BLOCK_READINGS_MAX
@@ -133,51 +133,51 @@ class TailWriter:
     def _rebuild(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
         """Write a tail that may fill a block, or that had readings dropped."""
         key = encode_id(series.number)
-        figures = series.figures
+        stats = series.stats
         dropped = series.dropped
         old = self._reader.get("heads", key)
         chunks = list(decode_tail(key, old).chunks) if old is not None else []
         if dropped:
             chunks = left_of(chunks, series)
             purged = Purged()
-            if figures.next_sequence:
-                purged = purge(self._reader, series.number, dropped, span_max=figures.span_max)
+            if stats.next_sequence:
+                purged = purge(self._reader, series.number, dropped, span_max=stats.span_max)
             self.purged_bytes += purged.removed_bytes
             self.puts.extend(purged.puts)
             self.deletes.extend(purged.deletes)
-            figures = figures._replace(size_bytes=max(figures.size_bytes - purged.removed_bytes, 0))
+            stats = stats._replace(size_bytes=max(stats.size_bytes - purged.removed_bytes, 0))
         chunks += fresh
         if self._is_full(waiting_of(chunks)) or len(chunks) > KEPT_CHUNKS_MAX:
-            figures, chunks = self._build(series, figures, chunks)
+            stats, chunks = self._build(series, stats, chunks)
         else:
             chunks = [packed(chunk, integer=series.integer) for chunk in chunks]
-        self.puts.append(("heads", key, encode_tail(figures, chunks)))
-        return Placed(figures.size_bytes, figures.next_sequence, figures.span_max, *waiting_of(chunks))
+        self.puts.append(("heads", key, encode_tail(stats, chunks)))
+        return Placed(stats.size_bytes, stats.next_sequence, stats.span_max, *waiting_of(chunks))
 
     def _build(
-        self, series: StoredSeries, figures: TailStats, chunks: list[Chunk]
+        self, series: StoredSeries, stats: TailStats, chunks: list[Chunk]
     ) -> tuple[TailStats, list[Chunk]]:
-        """Write blocks. Return the new figures and the chunks that fill no block."""
-        builder = BlockBuilder(series.number, figures, integer=series.integer, page_bytes=self._page_bytes)
+        """Write blocks. Return the new stats and the chunks that fill no block."""
+        builder = BlockBuilder(series.number, stats, integer=series.integer, page_bytes=self._page_bytes)
         built = builder.build(chunks)
         records = [
             (table, *encode_block(block))
             for table, blocks in (("blocks", built.blocks), ("late", built.late))
             for block in blocks
         ]
-        size_bytes = figures.size_bytes + sum(len(record) for _, _, record in records)
-        if built.blocks and figures.next_sequence:
+        size_bytes = stats.size_bytes + sum(len(record) for _, _, record in records)
+        if built.blocks and stats.next_sequence:
             superseded = supersede(self._reader, built.blocks, purged=series.dropped)
             self.deletes.extend(superseded.deletes)
             records += superseded.puts
             size_bytes -= superseded.removed_bytes
         self.puts.extend(records)
-        figures = figures._replace(
+        stats = stats._replace(
             size_bytes=max(size_bytes, 0),
             next_sequence=builder.next_sequence,
-            span_max=max(figures.span_max, built.span_max()),
+            span_max=max(stats.span_max, built.span_max()),
         )
-        return figures, built.kept
+        return stats, built.kept
 
 
 def left_of(chunks: Sequence[Chunk], series: StoredSeries) -> list[Chunk]:

@@ -11,8 +11,8 @@ from appliance.errors import CorruptData
 from appliance.storage.store import StoreReader
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
 from appliance.tsdb.format.series import decode_series
-from appliance.tsdb.format.stats import RollUps, StoredFacts
-from appliance.tsdb.format.tails import decode_figures
+from appliance.tsdb.format.stats import RollUps, StoredStats
+from appliance.tsdb.format.tails import decode_tail_stats
 from appliance.tsdb.series.stats import (
     COLUMNS,
     FLOAT,
@@ -28,13 +28,13 @@ from appliance.tsdb.series.stats import (
 class LoadedSeries(NamedTuple):
     """The series of a checkpoint, in the columns of tsdb/series/stats.py.
 
-    `has_facts` says whether the table `facts` held them.
+    `has_stats` says whether the table `facts` held them.
     """
 
     columns: NDArray[np.int64]
     keys: list[SeriesKey]
     extras: list[Extra]
-    has_facts: bool
+    has_stats: bool
 
 
 def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
@@ -42,9 +42,9 @@ def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
 
     An interrupted checkpoint may have left names from that id on.
     """
-    groups = [StoredFacts(key, value) for key, value in reader.scan("facts")]
-    has_facts = bool(groups)
-    if has_facts:
+    groups = [StoredStats(key, value) for key, value in reader.scan("facts")]
+    has_stats = bool(groups)
+    if has_stats:
         columns = np.concatenate([group.columns() for group in groups], axis=1)
         roll_ups = {number: progress for group in groups for number, progress in group.roll_ups.items()}
     else:
@@ -64,11 +64,11 @@ def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
         extras.append(Extra(series.unit, series.labels, progress) if has_more else NOTHING_ELSE)
     if wanted is not None:
         raise CorruptData("store series", f"series {wanted} has no name; rebuild this node from its peers")
-    return LoadedSeries(columns, keys, extras, has_facts)
+    return LoadedSeries(columns, keys, extras, has_stats)
 
 
 def _from_tails(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], RollUps]:
-    """Return the figures as checkpoints below feature level 6 wrote them."""
+    """Return the stats as checkpoints below feature level 6 wrote them."""
     columns: list[tuple[int, ...]] = []
     roll_ups: RollUps = {}
     tails = reader.scan("heads")
@@ -84,20 +84,20 @@ def _from_tails(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], R
                 f"store heads {key!r}",
                 f"series {series.sensor}/{series.metric} has no head; rebuild this node from its peers",
             )
-        figures, waiting = decode_figures(key, tail)
+        stats, waiting = decode_tail_stats(key, tail)
         kind = NO_KIND if series.integer is None else INTEGER if series.integer else FLOAT
-        if figures.roll_up is not None:
-            roll_ups[series.series_id] = figures.roll_up
+        if stats.roll_up is not None:
+            roll_ups[series.series_id] = stats.roll_up
         columns.append(
             (
                 series.series_id,
                 kind,
-                *figures[:4],
-                figures.written_from,
-                figures.dropped_before,
-                figures.size_bytes,
-                figures.next_sequence,
-                span_bits(figures.span_max),
+                *stats[:4],
+                stats.written_from,
+                stats.dropped_before,
+                stats.size_bytes,
+                stats.next_sequence,
+                span_bits(stats.span_max),
                 *waiting,
                 0,
                 0,

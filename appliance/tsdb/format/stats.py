@@ -1,12 +1,12 @@
-"""The table `facts`: the figures of 1,024 series in one record.
+"""The table `facts`: the stats of 1,024 series in one record.
 
 Golden bytes are in the tests. Big-endian, without padding:
 
-    facts      >Q number of the series >> 10
+    key        >Q number of the series >> 10
     value      >BH format, series; for each column >BI codec, size; the columns; >H series with roll-ups,
                each >QQH number, marked index, widths, each >Qq width, rolled from
 
-A series without a record here has its figures in `heads`: the store was written below feature level 6. Pure functions,
+A series without a record here has its stats in `heads`: the store was written below feature level 6. Pure functions,
 any thread.
 """
 
@@ -38,7 +38,7 @@ RollUps = dict[int, RollUpProgress]
 """The progress of roll-ups, with the number of the series as key."""
 
 
-def facts_record(group: int, columns: NDArray[np.int64], roll_ups: RollUps) -> Record:
+def stats_record(group: int, columns: NDArray[np.int64], roll_ups: RollUps) -> Record:
     """Return the record of a group. columns: those of tsdb/series/stats.py, for the series of the group."""
     packed = [
         _pack_constant(int(column[0]), len(column)) if is_constant else pack_column(column)
@@ -60,7 +60,7 @@ def _pack_constant(figure: int, count: int) -> tuple[int, bytes]:
     return pack_column(np.full(count, figure, np.int64))
 
 
-class StoredFacts:
+class StoredStats:
     """The record of a group. Columns and roll-ups are decoded when they are first asked for."""
 
     def __init__(self, key: bytes, record: bytes) -> None:
@@ -107,10 +107,10 @@ class StoredFacts:
         return place if place < self.count and self.numbers[place] == number else None
 
 
-def read_facts(reader: StoreReader, group: int) -> StoredFacts | None:
+def read_stats(reader: StoreReader, group: int) -> StoredStats | None:
     key = encode_id(group)
     record = reader.get("facts", key)
-    return None if record is None else StoredFacts(key, record)
+    return None if record is None else StoredStats(key, record)
 
 
 def _read_roll_ups(cursor: Cursor) -> RollUps:

@@ -1,4 +1,4 @@
-"""The table `heads`: a series' figures, and its newest readings that no block holds yet.
+"""The table `heads`: a series' stats, and its newest readings that no block holds yet.
 
 Golden bytes are in the tests. Format 2, big-endian, without padding, after the byte of the format:
 
@@ -38,7 +38,7 @@ T = TypeVar("T")
 
 
 class TailStats(NamedTuple):
-    """A series' figures at one moment."""
+    """A series' stats at one moment."""
 
     reading_count: int
     first_time: int
@@ -62,15 +62,15 @@ class Waiting(NamedTuple):
 class StoredTail(NamedTuple):
     """A decoded tail. chunks: in the order of writing."""
 
-    figures: TailStats
+    stats: TailStats
     chunks: tuple[Chunk, ...]
 
 
-def encode_tail(figures: TailStats, chunks: Sequence[Chunk]) -> bytes:
-    parts = [_begin(figures, len(chunks))]
+def encode_tail(stats: TailStats, chunks: Sequence[Chunk]) -> bytes:
+    parts = [_begin(stats, len(chunks))]
     for chunk in chunks:
         parts.extend((chunk_header(chunk), chunk.times, chunk.values))
-    return b"".join((*parts, _end(figures)))
+    return b"".join((*parts, _end(stats)))
 
 
 def waiting_of(chunks: Sequence[Chunk]) -> Waiting:
@@ -78,10 +78,10 @@ def waiting_of(chunks: Sequence[Chunk]) -> Waiting:
     return Waiting(sum(sizes), sum([chunk.count for chunk in chunks]))
 
 
-def add_to_tail(record: bytes, figures: TailStats, chunk: Chunk, *, integer: bool) -> bytes:
-    """Return the record with new figures and one more chunk."""
+def add_to_tail(record: bytes, stats: TailStats, chunk: Chunk, *, integer: bool) -> bytes:
+    """Return the record with new stats and one more chunk."""
     if record[0] != TAIL_FORMAT:
-        record = encode_tail(figures, decode_tail(b"", record).chunks)
+        record = encode_tail(stats, decode_tail(b"", record).chunks)
     begin = 1 + _TAIL.size
     count: int = _CHUNK_COUNT.unpack_from(record, _CHUNK_COUNT_AT)[0]
     end = begin
@@ -106,12 +106,12 @@ def add_to_tail(record: bytes, figures: TailStats, chunk: Chunk, *, integer: boo
     if chunk.count >= RAW_READINGS_MAX:
         chunk = packed(chunk, integer=integer)
     parts = (
-        _begin(figures, count + 1),
+        _begin(stats, count + 1),
         record[begin:end],
         chunk_header(chunk),
         chunk.times,
         chunk.values,
-        _end(figures),
+        _end(stats),
     )
     return b"".join(parts)
 
@@ -122,13 +122,13 @@ def decode_tail(key: bytes, record: bytes) -> StoredTail:
     def read(cursor: Cursor) -> StoredTail:
         *tail, chunk_count = cursor.unpack(_TAIL)
         chunks = tuple([_read_chunk(cursor) for _ in range(chunk_count)])
-        return StoredTail(_figures(cursor, tail, record), chunks)
+        return StoredTail(_stats(cursor, tail, record), chunks)
 
     return _decode(key, record, read)
 
 
-def decode_figures(key: bytes, record: bytes) -> tuple[TailStats, Waiting]:
-    """Decode the figures of a tail without its readings."""
+def decode_tail_stats(key: bytes, record: bytes) -> tuple[TailStats, Waiting]:
+    """Decode the stats of a tail without its readings."""
 
     def read(cursor: Cursor) -> tuple[TailStats, Waiting]:
         *tail, chunk_count = cursor.unpack(_TAIL)
@@ -140,7 +140,7 @@ def decode_figures(key: bytes, record: bytes) -> tuple[TailStats, Waiting]:
             cursor.take(times_size + values_size)
             waiting_bytes += _block_bytes(codec, count, times_size + values_size)
             waiting_count += count
-        return _figures(cursor, tail, record), Waiting(waiting_bytes, waiting_count)
+        return _stats(cursor, tail, record), Waiting(waiting_bytes, waiting_count)
 
     return _decode(key, record, read)
 
@@ -173,17 +173,17 @@ def _decode(key: bytes, record: bytes, read: Callable[[Cursor], T]) -> T:
     return decode("heads", key, record, read, wanted=FORMAT if record[:1] == bytes([FORMAT]) else TAIL_FORMAT)
 
 
-def _begin(figures: TailStats, chunk_count: int) -> bytes:
-    return b"\x02" + _TAIL.pack(*figures[:7], chunk_count)
+def _begin(stats: TailStats, chunk_count: int) -> bytes:
+    return b"\x02" + _TAIL.pack(*stats[:7], chunk_count)
 
 
-def _end(figures: TailStats) -> bytes:
-    marked_index, rolled_from = figures.roll_up or (0, ())
-    end = _ROLL_UP.pack(figures.written_from, figures.dropped_before, marked_index, len(rolled_from))
+def _end(stats: TailStats) -> bytes:
+    marked_index, rolled_from = stats.roll_up or (0, ())
+    end = _ROLL_UP.pack(stats.written_from, stats.dropped_before, marked_index, len(rolled_from))
     return b"".join((end, *(_ROLLED_FROM.pack(*rolled) for rolled in rolled_from)))
 
 
-def _figures(cursor: Cursor, tail: Sequence[int], record: bytes) -> TailStats:
+def _stats(cursor: Cursor, tail: Sequence[int], record: bytes) -> TailStats:
     reading_count, first_time, last_time, last_bits, size_bytes, next_sequence, span_max = tail
     check_countable(reading_count, size_bytes, next_sequence)
     written_from = first_time if reading_count else NOTHING_WRITTEN

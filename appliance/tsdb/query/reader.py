@@ -1,6 +1,6 @@
 """The readings of a series in the store: blocks, its tail, and segments that it shares with others.
 
-Invariant: all of it is from the reader's moment, including the figures, because those in memory may be older than the
+Invariant: all of it is from the reader's moment, including the stats, because those in memory may be older than the
 last checkpoint or merge. Row groups are decoded once for many series (`gathered`). Any thread, one at a time.
 """
 
@@ -27,7 +27,7 @@ from appliance.tsdb.format.row_groups import (
     row_group_key,
 )
 from appliance.tsdb.format.segments import Segment, read_segments, segments_of
-from appliance.tsdb.format.stats import GROUP_BITS, StoredFacts, read_facts
+from appliance.tsdb.format.stats import GROUP_BITS, StoredStats, read_stats
 from appliance.tsdb.format.tails import decode_tail
 from appliance.tsdb.head import Bits
 from appliance.tsdb.series.row import SPAN_LIMIT
@@ -73,7 +73,7 @@ class StoredReadings:
     def __init__(self, reader: StoreReader) -> None:
         self._reader = reader
         self._segments: list[Segment] | None = None
-        self._facts: tuple[int, StoredFacts | None] = -1, None
+        self._stats: tuple[int, StoredStats | None] = -1, None
         self._row_groups: dict[bytes, tuple[bytes, Readings]] = {}
         """The last row group that was decoded of each segment: neighbours are read one after the other."""
 
@@ -150,16 +150,16 @@ class StoredReadings:
     def _placement(self, number: int) -> _Placement | None:
         """Return the placement of a series, or None if the store has nothing of it."""
         group = number >> GROUP_BITS
-        if group != self._facts[0]:
-            self._facts = group, read_facts(self._reader, group)
-        facts = self._facts[1]
-        if facts is None:
+        if group != self._stats[0]:
+            self._stats = group, read_stats(self._reader, group)
+        stats = self._stats[1]
+        if stats is None:
             return self._former_placement(number)
-        place = facts.place_of(number)
+        place = stats.place_of(number)
         if place is None:
             return None
         sequence, span, waiting, segments, folded = (
-            int(facts.column(column)[place])
+            int(stats.column(column)[place])
             for column in (NEXT_SEQUENCE, SPAN_MAX, WAITING_COUNT, SEGMENT_COUNT, FOLDED_INDEX)
         )
         return _Placement(sequence, span & SPAN_LIMIT, bool(waiting), segments, folded)
@@ -170,8 +170,8 @@ class StoredReadings:
         record = self._reader.get("heads", key)
         if record is None:
             return None
-        figures = decode_tail(key, record).figures
-        return _Placement(figures.next_sequence, figures.span_max, True, 0, 0)
+        stats = decode_tail(key, record).stats
+        return _Placement(stats.next_sequence, stats.span_max, True, 0, 0)
 
     def _tail_runs(self, number: int, dropped: tuple[Span, ...]) -> list[Run]:
         key = encode_id(number)

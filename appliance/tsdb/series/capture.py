@@ -13,7 +13,7 @@ from typing import Final, Generic, TypeAlias, TypeVar
 
 from appliance.tsdb.encoding.series_keys import Names, names_of
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import DELETED, FrozenFacts
+from appliance.tsdb.series.stats import DELETED, FrozenStats
 from appliance.util.capture import drain
 
 NAMES_PER_TURN: Final = 512
@@ -26,9 +26,9 @@ class SeriesMoment(Generic[Taken]):
     """A capture of many series. `take` makes each result when it is read, or returns None to leave a series out."""
 
     def __init__(
-        self, facts: FrozenFacts, is_wanted: Callable[[Names], object], take: Callable[[Series], Taken | None]
+        self, stats: FrozenStats, is_wanted: Callable[[Names], object], take: Callable[[Series], Taken | None]
     ) -> None:
-        self._facts = facts
+        self._stats = stats
         self._is_wanted = is_wanted
         self._take = take
         self._next_row = 0
@@ -39,13 +39,13 @@ class SeriesMoment(Generic[Taken]):
         """Examine the next series. Return True when the results may be read."""
         if self.is_over:
             return True
-        if not self._facts.is_over:
-            self._facts.copy_some()
+        if not self._stats.is_over:
+            self._stats.copy_some()
             return False
-        keys = self._facts.keys
-        kinds = self._facts.kind
+        keys = self._stats.keys
+        kinds = self._stats.kind
         first = self._next_row
-        self._next_row = min(first + count, self._facts.count)
+        self._next_row = min(first + count, self._stats.count)
         is_wanted = self._is_wanted
         run = [
             (names, row)
@@ -54,18 +54,18 @@ class SeriesMoment(Generic[Taken]):
         ]
         run.sort()
         self._runs.append(run)
-        if self._next_row == self._facts.count:
+        if self._next_row == self._stats.count:
             self.close()
         return self.is_over
 
     def capture_all(self) -> None:
-        while not self.capture_some(max(self._facts.count, 1)):
+        while not self.capture_some(max(self._stats.count, 1)):
             pass
 
     def close(self) -> None:
         """End the moment, complete or not. A second call does nothing."""
         self.is_over = True
-        self._facts.close()
+        self._stats.close()
 
     @property
     def taken_count(self) -> int:
@@ -79,7 +79,7 @@ class SeriesMoment(Generic[Taken]):
         ordered = heapq.merge(*map(drain, runs))
         del runs
         for row in map(_ROW, ordered):
-            taken = self._take(Series(self._facts, row))
+            taken = self._take(Series(self._stats, row))
             if taken is not None:
                 yield taken
 

@@ -25,7 +25,7 @@ from appliance.tsdb.encoding.columns import Times, find
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
 from appliance.tsdb.head import Bits, Rows
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import DELETED, INTEGER, KIND, LAST_TIME, NUMBER, READING_COUNT, Facts
+from appliance.tsdb.series.stats import DELETED, INTEGER, KIND, LAST_TIME, NUMBER, READING_COUNT, SeriesStats
 
 FUTURE_AFTER_NS: Final = 300 * 1_000_000_000
 
@@ -55,8 +55,8 @@ class PresentReadings:
     that is not NaN, outside the future, and newer than the present reading.
     """
 
-    def __init__(self, facts: Facts) -> None:
-        self._facts = facts
+    def __init__(self, stats: SeriesStats) -> None:
+        self._stats = stats
         self.is_enabled = False
         self.notes_life = False
         self._kept: dict[int, Kept] = {}
@@ -80,7 +80,7 @@ class PresentReadings:
 
     def adopt_stored(self) -> None:
         """Add the series that got a reading of the future below the feature level."""
-        array = self._facts.array[:, : self._facts.count]
+        array = self._stats.array[:, : self._stats.count]
         for number in array[NUMBER][(array[LAST_TIME] > self._horizon) & (array[KIND] != DELETED)].tolist():
             self._keep(number, None)
 
@@ -102,7 +102,7 @@ class PresentReadings:
             return None
         if self._numbers is None:
             self._numbers = np.sort(np.fromiter(self._kept, np.int64, len(self._kept)))
-        return find(self._facts.array[NUMBER][rows], self._numbers)[1]
+        return find(self._stats.array[NUMBER][rows], self._numbers)[1]
 
     def is_alive(self, row: int) -> bool:
         """Return whether the current operation, which wrote this row, is a sign of life."""
@@ -134,23 +134,23 @@ class PresentReadings:
         """Take one reading of a series."""
         if not self.is_enabled:
             return
-        facts = self._facts
+        stats = self._stats
         horizon = self._horizon
-        if not (self.notes_life or self._kept or time > horizon or facts.last_time[row] > horizon):
+        if not (self.notes_life or self._kept or time > horizon or stats.last_time[row] > horizon):
             return
         if time > horizon:
             self._take(row, None, None, has_future=True)
         else:
-            is_nan = bits & _MAGNITUDE > _INFINITY and facts.kind[row] != INTEGER
+            is_nan = bits & _MAGNITUDE > _INFINITY and stats.kind[row] != INTEGER
             self._take(row, (time, bits), None if is_nan else time, has_future=False)
 
     def before_series(self, row: int, times: Times, bits: Bits, span: Span) -> None:
         """Take readings of one series. Of several at one time, the last counts."""
         if not self.is_enabled:
             return
-        facts = self._facts
+        stats = self._stats
         has_future = span.last > self._horizon
-        if not (self.notes_life or self._kept or has_future or facts.last_time[row] > self._horizon):
+        if not (self.notes_life or self._kept or has_future or stats.last_time[row] > self._horizon):
             return
         if has_future:
             is_present = times <= self._horizon
@@ -162,7 +162,7 @@ class PresentReadings:
         place = len(times) - 1 - int(times[::-1].argmax())
         newest = int(times[place]), int(bits[place])
         value_time: int | None = newest[0]
-        if newest[1] & _MAGNITUDE > _INFINITY and facts.kind[row] != INTEGER:
+        if newest[1] & _MAGNITUDE > _INFINITY and stats.kind[row] != INTEGER:
             value_times = times[bits & _MAGNITUDE <= _INFINITY]
             value_time = int(value_times.max()) if len(value_times) else None
         self._take(row, newest, value_time, has_future=has_future)
@@ -171,7 +171,7 @@ class PresentReadings:
         """Take one reading of each row. where: the same rows, or a slice."""
         if not self.is_enabled:
             return
-        array = self._facts.array
+        array = self._stats.array
         last_times = array[LAST_TIME][where]
         is_unusual = np.maximum(times, last_times) > self._horizon
         is_kept = self.is_kept(rows)
@@ -194,9 +194,9 @@ class PresentReadings:
 
     def _take(self, row: int, newest: Kept, value_time: int | None, *, has_future: bool) -> None:
         """Take a write. newest: its newest reading outside the future. value_time: that of the newest without NaN."""
-        facts = self._facts
-        number = facts.number[row]
-        last = (facts.last_time[row], facts.last_bits[row]) if facts.reading_count[row] else None
+        stats = self._stats
+        number = stats.number[row]
+        last = (stats.last_time[row], stats.last_bits[row]) if stats.reading_count[row] else None
         present = self._kept.get(number, last)
         if present is not None and present[0] > self._horizon and (newest or number not in self._kept):
             # The clock of an earlier leader was ahead.
@@ -244,8 +244,8 @@ class PresentReadings:
         return self._notes.item(row) if row < len(self._notes) else 0
 
     def _all_notes(self) -> NDArray[np.int64]:
-        if len(self._notes) < self._facts.count:
-            lacking = self._facts.array.shape[1] - len(self._notes)
+        if len(self._notes) < self._stats.count:
+            lacking = self._stats.array.shape[1] - len(self._notes)
             self._notes = np.append(self._notes, np.zeros(lacking, np.int64))
         return self._notes
 

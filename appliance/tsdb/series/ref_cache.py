@@ -16,7 +16,7 @@ from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.fingerprints import list_checksum
 from appliance.tsdb.series.ref_writes import Listed, decode_series
-from appliance.tsdb.series.stats import DELETED, FLOAT, KIND, NO_KIND, Facts
+from appliance.tsdb.series.stats import DELETED, FLOAT, KIND, NO_KIND, SeriesStats
 from appliance.util.bounded_cache import BoundedCache
 
 LISTS_BYTES_MAX: Final = 16 * MIB
@@ -37,11 +37,11 @@ _NOTHING_WATCHED: Final = Watched(np.empty(0, np.intp), np.empty(0, np.intp))
 class SeriesList:
     """The series of one numbered write. `rows` holds their rows in the order of the list."""
 
-    __slots__ = ("_checksum", "_facts", "kinds", "rows", "size_bytes", "watched", "watched_version", "where")
+    __slots__ = ("_checksum", "_stats", "kinds", "rows", "size_bytes", "watched", "watched_version", "where")
 
-    def __init__(self, facts: Facts, rows: Rows, kinds: bytes, size_bytes: int) -> None:
+    def __init__(self, stats: SeriesStats, rows: Rows, kinds: bytes, size_bytes: int) -> None:
         """Make a list. kinds: one byte for each series, 1 for integers."""
-        self._facts = facts
+        self._stats = stats
         self.rows = rows
         self.kinds = kinds
         self.where: Rows | slice = slice(int(rows[0]), int(rows[-1]) + 1) if _is_run(rows) else rows
@@ -55,7 +55,7 @@ class SeriesList:
         self.watched_version = -1
 
     def keys(self) -> list[SeriesKey]:
-        keys = self._facts.keys
+        keys = self._stats.keys
         return [keys[row] for row in self.rows.tolist()]
 
     @property
@@ -67,8 +67,8 @@ class SeriesList:
 
 
 class SeriesLists:
-    def __init__(self, facts: Facts) -> None:
-        self._facts = facts
+    def __init__(self, stats: SeriesStats) -> None:
+        self._stats = stats
         self._lists: BoundedCache[tuple[bytes, int], SeriesList] = BoundedCache(LISTS_BYTES_MAX)
         """The lists by their bytes and length, because an even list of any length has the same bytes."""
 
@@ -85,8 +85,8 @@ class SeriesLists:
 
     def row_of(self, listed: int) -> int:
         """Return the row of a series. listed: its number * 2 + integer. Raises SeriesGone, InvalidArgument."""
-        row = self._facts.row_of(listed >> 1)
-        if row is None or (kind := self._facts.kind[row]) == DELETED:
+        row = self._stats.row_of(listed >> 1)
+        if row is None or (kind := self._stats.kind[row]) == DELETED:
             raise _gone(listed >> 1)
         if kind == NO_KIND or kind - FLOAT != listed & 1:
             raise _mismatch()
@@ -99,9 +99,9 @@ class SeriesLists:
 
     def _read(self, packed: bytes, count: int) -> SeriesList:
         listed = decode_series(packed, count)
-        rows = rows_of(self._facts, listed)
+        rows = rows_of(self._stats, listed)
         return SeriesList(
-            self._facts,
+            self._stats,
             rows,
             (listed & 1).astype(np.uint8).tobytes(),
             _LIST_OVERHEAD + len(packed) + 9 * count,
@@ -117,13 +117,13 @@ def has_repeats(rows: Rows) -> bool:
     return bool((ordered[1:] == ordered[:-1]).any())
 
 
-def rows_of(facts: Facts, listed: Listed) -> Rows:
+def rows_of(stats: SeriesStats, listed: Listed) -> Rows:
     """Return the rows of listed series. Raises SeriesGone, InvalidArgument."""
     numbers = listed >> 1
-    rows, is_known = facts.rows_of(numbers)
+    rows, is_known = stats.rows_of(numbers)
     if not is_known.all():
         raise _gone(int(numbers[0]))
-    kinds = facts.array[KIND][rows]
+    kinds = stats.array[KIND][rows]
     if (kinds == DELETED).any():
         raise _gone(int(numbers[0]))
     if (kinds != FLOAT + (listed & 1)).any():

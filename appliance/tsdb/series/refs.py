@@ -22,7 +22,7 @@ from appliance.tsdb.series.ref_writes import (
     listed_write,
     single_column,
 )
-from appliance.tsdb.series.stats import INTEGER, KIND, NO_KIND, NUMBER, Facts
+from appliance.tsdb.series.stats import INTEGER, KIND, NO_KIND, NUMBER, SeriesStats
 from appliance.tsdb.series.table import SeriesTable, is_lone
 from raftberry.internal.v1 import command_pb2
 
@@ -33,15 +33,15 @@ FindKeys = Callable[[Sequence[int]], list[SeriesKey | None]]
 """Returns the keys of series by their numbers, deleted ones included. None: there was no such series."""
 
 
-def listed_of(facts: Facts, rows: Rows) -> Listed | None:
+def listed_of(stats: SeriesStats, rows: Rows) -> Listed | None:
     """Return series as a write by number lists them, or None if one was never written.
 
     Such a series may take either kind of value.
     """
-    kinds = facts.array[KIND][rows]
+    kinds = stats.array[KIND][rows]
     if (kinds == NO_KIND).any():
         return None
-    listed: Listed = facts.array[NUMBER][rows] * 2 + (kinds == INTEGER)
+    listed: Listed = stats.array[NUMBER][rows] * 2 + (kinds == INTEGER)
     return listed
 
 
@@ -61,13 +61,13 @@ def with_numbers(table: SeriesTable, operation: command_pb2.Operation) -> comman
     if len(rows) == 1:
         one = numbered.write_one
         message = messages[0]
-        one.series = table.facts.number[rows[0]] * 2 + message.integer
+        one.series = table.stats.number[rows[0]] * 2 + message.integer
         one.time_unix_nano = int.from_bytes(message.times, "little", signed=True)
         one.value = int.from_bytes(message.values, "little")
         return numbered
     times = np.frombuffer(b"".join([message.times for message in messages]), np.int64)
     bits = np.frombuffer(b"".join([message.values for message in messages]), np.int64)
-    listed = listed_of(table.facts, np.array(rows, np.intp))
+    listed = listed_of(table.stats, np.array(rows, np.intp))
     assert listed is not None, "row_of finds series that have a kind"
     series = encode_series(listed)
     numbered.write_listed.CopyFrom(listed_write(series, times, bits))

@@ -13,14 +13,14 @@ from typing import Final
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, names_of
 from appliance.tsdb.head import Cut
-from appliance.tsdb.series.stats import INTEGER, NO_KIND, Extra, FactColumns, RollUpProgress
+from appliance.tsdb.series.stats import INTEGER, NO_KIND, Extra, RollUpProgress, StatColumns
 
 SPAN_LIMIT: Final = (1 << 64) - 1
 """The longest distance of two times."""
 
 
 class Series:
-    """The figures of one series.
+    """The stats of one series.
 
     - `integer` is None until the first reading, and `labels` until SetSeries.
     - `last_value` is the value at `last_time`.
@@ -32,103 +32,103 @@ class Series:
     - `written_from` is the earliest time written since the series was marked for its roll-ups.
     """
 
-    __slots__ = ("facts", "row")
+    __slots__ = ("row", "stats")
 
-    def __init__(self, facts: FactColumns, row: int) -> None:
-        self.facts = facts
+    def __init__(self, stats: StatColumns, row: int) -> None:
+        self.stats = stats
         self.row = row
 
     @property
     def key(self) -> SeriesKey:
-        return self.facts.keys[self.row]
+        return self.stats.keys[self.row]
 
     @property
     def names(self) -> Names:
-        return names_of(self.facts.keys[self.row])
+        return names_of(self.stats.keys[self.row])
 
     @property
     def sensor(self) -> str:
-        return names_of(self.facts.keys[self.row])[0]
+        return names_of(self.stats.keys[self.row])[0]
 
     @property
     def metric(self) -> str:
-        return names_of(self.facts.keys[self.row])[1]
+        return names_of(self.stats.keys[self.row])[1]
 
     @property
     def name(self) -> str:
-        return "/".join(names_of(self.facts.keys[self.row]))
+        return "/".join(names_of(self.stats.keys[self.row]))
 
     @property
     def series_id(self) -> int:
-        return int(self.facts.number[self.row])
+        return int(self.stats.number[self.row])
 
     @property
     def integer(self) -> bool | None:
-        kind = self.facts.kind[self.row]
+        kind = self.stats.kind[self.row]
         return None if kind == NO_KIND else kind == INTEGER
 
     @property
     def reading_count(self) -> int:
-        return int(self.facts.reading_count[self.row])
+        return int(self.stats.reading_count[self.row])
 
     @property
     def first_time(self) -> int:
-        return int(self.facts.first_time[self.row])
+        return int(self.stats.first_time[self.row])
 
     @property
     def last_time(self) -> int:
-        return int(self.facts.last_time[self.row])
+        return int(self.stats.last_time[self.row])
 
     @property
     def last_value(self) -> float | int:
-        facts = self.facts
+        stats = self.stats
         row = self.row
-        value: float | int = (facts.last_bits if facts.kind[row] == INTEGER else facts.last_float)[row]
+        value: float | int = (stats.last_bits if stats.kind[row] == INTEGER else stats.last_float)[row]
         return value
 
     @property
     def size_bytes(self) -> int:
-        return int(self.facts.size_bytes[self.row])
+        return int(self.stats.size_bytes[self.row])
 
     @property
     def next_sequence(self) -> int:
-        return int(self.facts.next_sequence[self.row])
+        return int(self.stats.next_sequence[self.row])
 
     @property
     def span_max(self) -> int:
-        return int(self.facts.span_max[self.row]) & SPAN_LIMIT
+        return int(self.stats.span_max[self.row]) & SPAN_LIMIT
 
     @property
     def waiting_bytes(self) -> int:
-        return int(self.facts.waiting_bytes[self.row])
+        return int(self.stats.waiting_bytes[self.row])
 
     @property
     def waiting_count(self) -> int:
-        return int(self.facts.waiting_count[self.row])
+        return int(self.stats.waiting_count[self.row])
 
     @property
     def segment_count(self) -> int:
-        return int(self.facts.segment_count[self.row])
+        return int(self.stats.segment_count[self.row])
 
     @property
     def dropped_before(self) -> int:
-        return int(self.facts.dropped_before[self.row])
+        return int(self.stats.dropped_before[self.row])
 
     @dropped_before.setter
     def dropped_before(self, time: int) -> None:
-        self.facts.dropped_before[self.row] = time
+        self.stats.dropped_before[self.row] = time
 
     @property
     def written_from(self) -> int:
-        return int(self.facts.written_from[self.row])
+        return int(self.stats.written_from[self.row])
 
     @written_from.setter
     def written_from(self, time: int) -> None:
-        self.facts.written_from[self.row] = time
+        self.stats.written_from[self.row] = time
 
     @property
     def extra(self) -> Extra:
-        return self.facts.extras[self.row]
+        return self.stats.extras[self.row]
 
     @property
     def unit(self) -> str:
@@ -144,13 +144,13 @@ class Series:
 
     @roll_up.setter
     def roll_up(self, progress: RollUpProgress) -> None:
-        self.facts.extras[self.row] = self.extra._replace(roll_up=progress)
+        self.stats.extras[self.row] = self.extra._replace(roll_up=progress)
 
     @property
     def cuts(self) -> tuple[Cut, ...]:
         """Drops that the store does not know yet."""
         cuts = self.extra.cuts
-        return tuple(cut for cut in cuts if cut.place > self.facts.stored_place) if cuts else cuts
+        return tuple(cut for cut in cuts if cut.place > self.stats.stored_place) if cuts else cuts
 
     @property
     def dropped(self) -> tuple[Span, ...]:

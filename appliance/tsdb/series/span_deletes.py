@@ -30,7 +30,7 @@ def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings) -> N
     series = table.find(delete.sensor, delete.metric)
     if series is None or series.integer is None or not span.meets(series.first_time, series.last_time):
         return
-    ends = Ends(series.first_time, series.last_time, series.facts.last_bits[series.row])
+    ends = Ends(series.first_time, series.last_time, series.stats.last_bits[series.row])
     if any(span.first <= end <= span.last for end in ends[:2]):
         if series.reading_count != delete.reading_count:
             raise ConditionFailed(

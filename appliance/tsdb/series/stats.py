@@ -1,4 +1,4 @@
-"""The figures of all series in columns, with one row for each series.
+"""The stats of all series in columns, with one row for each series.
 
 Invariant: rows are in the order of the series' numbers. The row of a deleted series is marked and stays until the
 table is packed.
@@ -7,7 +7,7 @@ A copy shows the moment at which it was begun. The caller announces each change 
 copy then takes the row's group first. So a hundred thousand series are captured one slice per turn, while apply goes on
 between.
 
-Single figures are accessed through memoryviews, because numpy takes several times as long for one. Loop thread only,
+Single values are accessed through memoryviews, because numpy takes several times as long for one. Loop thread only,
 except for copies that are complete.
 """
 
@@ -98,8 +98,8 @@ class Extra(NamedTuple):
 NOTHING_ELSE: Final = Extra()
 
 
-class FactColumns:
-    """The columns by name for access to single figures, and by number in `array` for many."""
+class StatColumns:
+    """The columns by name for access to single values, and by number in `array` for many."""
 
     number: memoryview
     kind: memoryview
@@ -139,7 +139,7 @@ class FactColumns:
         self.last_float = array[LAST_BITS].view(np.float64).data
 
 
-class Facts(FactColumns):
+class SeriesStats(StatColumns):
     """The current columns. count: rows in use, deleted ones included."""
 
     def __init__(self) -> None:
@@ -148,7 +148,7 @@ class Facts(FactColumns):
         self.keys = []
         self.extras = []
         self.head = Head()
-        self._copies: list[FrozenFacts] = []
+        self._copies: list[FrozenStats] = []
         self._use(np.empty((len(COLUMNS), _ROWS_MIN), np.int64))
         self.changed = np.zeros(_ROWS_MIN, np.bool_)
         """Whether each row has changed since the last checkpoint began."""
@@ -224,8 +224,8 @@ class Facts(FactColumns):
             self.extras[row] = NOTHING_ELSE
         self.deleted_count += len(rows)
 
-    def begin_copy(self) -> FrozenFacts:
-        copy = FrozenFacts(self, self._copies.remove)
+    def begin_copy(self) -> FrozenStats:
+        copy = FrozenStats(self, self._copies.remove)
         self._copies.append(copy)
         return copy
 
@@ -254,20 +254,20 @@ class Facts(FactColumns):
         self.changed = np.append(self.changed, np.zeros(rows - len(self.changed), np.bool_))
 
 
-class FrozenFacts(FactColumns):
+class FrozenStats(StatColumns):
     """The columns as they were at one moment. Any thread may read them once all is copied."""
 
-    def __init__(self, facts: Facts, leave: Callable[[FrozenFacts], None]) -> None:
-        self.count = facts.count
-        self.keys = facts.keys
-        self.extras = [NOTHING_ELSE] * facts.count
-        self._head = facts.head.view()
-        self._stored_place = facts.head.stored_place
-        self._facts: Facts | None = facts
+    def __init__(self, stats: SeriesStats, leave: Callable[[FrozenStats], None]) -> None:
+        self.count = stats.count
+        self.keys = stats.keys
+        self.extras = [NOTHING_ELSE] * stats.count
+        self._head = stats.head.view()
+        self._stored_place = stats.head.stored_place
+        self._stats: SeriesStats | None = stats
         self._leave = leave
-        self._waiting = bytearray(b"\1") * -(-facts.count >> GROUP_BITS)
+        self._waiting = bytearray(b"\1") * -(-stats.count >> GROUP_BITS)
         self._next_group = 0
-        self._use(np.empty((len(COLUMNS), facts.count), np.int64))
+        self._use(np.empty((len(COLUMNS), stats.count), np.int64))
 
     def head_view(self) -> HeadView:
         return self._head
@@ -278,16 +278,16 @@ class FrozenFacts(FactColumns):
 
     @property
     def is_over(self) -> bool:
-        return self._facts is None
+        return self._stats is None
 
     def copy_group(self, group: int) -> None:
         """Copy a group unless it is copied already. Ignores groups of rows that were added later."""
-        if group < len(self._waiting) and self._waiting[group] and self._facts is not None:
+        if group < len(self._waiting) and self._waiting[group] and self._stats is not None:
             self._waiting[group] = 0
             begin = group << GROUP_BITS
             end = min((group + 1) << GROUP_BITS, self.count)
-            self.array[:, begin:end] = self._facts.array[:, begin:end]
-            self.extras[begin:end] = self._facts.extras[begin:end]
+            self.array[:, begin:end] = self._stats.array[:, begin:end]
+            self.extras[begin:end] = self._stats.extras[begin:end]
 
     def copy_some(self, groups: int = GROUPS_PER_TURN) -> bool:
         """Copy the next groups. Return True when the copy is complete."""
@@ -304,6 +304,6 @@ class FrozenFacts(FactColumns):
 
     def close(self) -> None:
         """End the copy, complete or not. A second call does nothing."""
-        if self._facts is not None:
-            self._facts = None
+        if self._stats is not None:
+            self._stats = None
             self._leave(self)

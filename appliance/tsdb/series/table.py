@@ -40,7 +40,7 @@ from appliance.tsdb.series.stats import (
     WAITING_BYTES,
     WRITTEN_FROM,
     Extra,
-    Facts,
+    SeriesStats,
     groups_of,
 )
 from raftberry.internal.v1 import command_pb2
@@ -48,7 +48,7 @@ from raftberry.internal.v1 import command_pb2
 _BITS: Final = struct.Struct("<q")
 
 TAIL_RECORD_BYTES: Final = 150
-FACTS_BYTES: Final = 20
+STATS_BYTES: Final = 20
 """The estimated size of a series in the table `facts`."""
 
 READING_BYTES: Final = 5
@@ -66,11 +66,11 @@ Taken = TypeVar("Taken")
 class Stored(NamedTuple):
     """The state of the last checkpoint. next_id: series from this id on are not in it.
 
-    has_facts: the figures are in `facts`. is_clean: no checkpoint was interrupted since.
+    has_stats: the stats are in `facts`. is_clean: no checkpoint was interrupted since.
     """
 
     next_id: int = 1
-    has_facts: bool = False
+    has_stats: bool = False
     is_clean: bool = False
 
 
@@ -92,9 +92,9 @@ class SeriesTable:
     def __init__(self, options: TsdbOptions) -> None:
         self.limit = SeriesLimit(options.series_max)
         self.rows: dict[SeriesKey, int] = {}
-        self.facts = Facts()
-        self.lists = SeriesLists(self.facts)
-        self.present = PresentReadings(self.facts)
+        self.stats = SeriesStats()
+        self.lists = SeriesLists(self.stats)
+        self.present = PresentReadings(self.stats)
         self.next_id = 1
         self.reading_count = 0
         self.stored = Stored()
@@ -112,11 +112,11 @@ class SeriesTable:
         keys: list[SeriesKey],
         extras: list[Extra],
         *,
-        has_facts: bool = False,
+        has_stats: bool = False,
     ) -> None:
         """Take over the series of a checkpoint, in order of ids."""
-        self.stored = Stored(self.next_id, has_facts)
-        self.facts.load(columns, keys, extras)
+        self.stored = Stored(self.next_id, has_stats)
+        self.stats.load(columns, keys, extras)
         self.rows = {key: row for row, key in enumerate(keys)}
         self.limit.add(keys)
         self.reading_count = int(columns[READING_COUNT].sum())
@@ -126,21 +126,21 @@ class SeriesTable:
 
     def by_key(self, key: SeriesKey) -> Series | None:
         row = self.rows.get(key)
-        return None if row is None else Series(self.facts, row)
+        return None if row is None else Series(self.stats, row)
 
     def get(self, names: Names) -> Series:
         """Return a series that exists."""
-        return Series(self.facts, self.rows[key_of(*names)])
+        return Series(self.stats, self.rows[key_of(*names)])
 
     def match(self, sensor: str, metric: str) -> list[Series]:
         """Find the series that two patterns mean, sorted by (sensor, metric)."""
         return [
-            Series(self.facts, self.rows[key]) for key in sorted(self._keys(sensor, metric), key=names_of)
+            Series(self.stats, self.rows[key]) for key in sorted(self._keys(sensor, metric), key=names_of)
         ]
 
     def unsorted(self, sensor: str, metric: str) -> Iterator[Series]:
         """Yield the series that two patterns mean, in an order that differs between nodes."""
-        return (Series(self.facts, self.rows[key]) for key in self._keys(sensor, metric))
+        return (Series(self.stats, self.rows[key]) for key in self._keys(sensor, metric))
 
     def _keys(self, sensor: str, metric: str) -> Iterable[SeriesKey]:
         """Return the keys of matching series. It examines every name only if there is a pattern."""
@@ -169,7 +169,7 @@ class SeriesTable:
         def is_wanted(names: Names) -> object:
             return is_sensor(names[0]) and is_metric(names[1]) and (is_visible is None or is_visible(*names))
 
-        return SeriesMoment(self.facts.begin_copy(), is_wanted, take)
+        return SeriesMoment(self.stats.begin_copy(), is_wanted, take)
 
     def write(self, columns: list[tuple[command_pb2.SeriesColumns, Columns]]) -> None:
         """Append what decode_write gave. Raises NotApplied, with nothing changed."""
@@ -180,9 +180,9 @@ class SeriesTable:
             span = Span(int(decoded.times.min()), int(decoded.times.max()))
             if message.count >= CHUNK_READINGS_MIN:
                 chunk = Chunk(message.codec, message.count, message.times, message.values, *span)
-                self.facts.head.add_chunk(row, chunk)
+                self.stats.head.add_chunk(row, chunk)
             else:
-                self.facts.head.append(row, decoded.times, bits)
+                self.stats.head.append(row, decoded.times, bits)
             self._note_written(row, decoded.times, bits, span)
 
     def write_lone(self, written: Sequence[command_pb2.SeriesColumns]) -> bool:
@@ -225,7 +225,7 @@ class SeriesTable:
         rows = np.array([self.rows.get(key, -1) for key in keys], np.intp)
         kinds = np.array([INTEGER if message.integer else FLOAT for message in messages])
         is_old = rows >= 0
-        if len(set(keys)) < len(keys) or (self.facts.array[KIND][rows[is_old]] != kinds[is_old]).any():
+        if len(set(keys)) < len(keys) or (self.stats.array[KIND][rows[is_old]] != kinds[is_old]).any():
             return None
         if new := np.flatnonzero(~is_old).tolist():
             for place in new:
@@ -236,7 +236,7 @@ class SeriesTable:
             created = self._create(new_keys)
             self.renamed.update(created)
             rows[~is_old] = created
-            columns = self.facts.array[:, created.start : created.stop]
+            columns = self.stats.array[:, created.start : created.stop]
             columns[KIND] = kinds[~is_old]
             columns[[FIRST_TIME, LAST_TIME]] = times[~is_old]
         return rows
@@ -251,12 +251,12 @@ class SeriesTable:
 
     def _write_rows(self, rows: Rows, where: Rows | slice, times: Times, bits: Bits) -> None:
         """Write one reading for each row. where: the same rows, or a slice, which is several times as fast."""
-        facts = self.facts
+        stats = self.stats
         self.present.before_rows(rows, where, times, bits)
-        facts.before_changes(rows)
-        facts.head.append(rows, times, bits)
-        facts.changed[where] = True
-        array = facts.array
+        stats.before_changes(rows)
+        stats.head.append(rows, times, bits)
+        stats.changed[where] = True
+        array = stats.array
         array[READING_COUNT][where] += 1
         is_newer = times >= array[LAST_TIME][where]
         if is_newer.all():
@@ -274,42 +274,42 @@ class SeriesTable:
         """Return the row of the series. None: there is none that takes such readings."""
         row = self.rows.get(key_of(message.sensor, message.metric))
         kind = INTEGER if message.integer else FLOAT
-        return row if row is not None and self.facts.kind[row] == kind else None
+        return row if row is not None and self.stats.kind[row] == kind else None
 
     def write_one(self, row: int, time: int, bits: int) -> None:
         """Write one reading of a series that has a kind."""
-        facts = self.facts
+        stats = self.stats
         self.present.before_one(row, time, bits)
-        facts.before_change(row)
-        facts.head.append_one(row, time, bits)
-        facts.changed[row] = True
-        facts.reading_count[row] += 1
-        if time >= facts.last_time[row]:
-            facts.last_time[row] = time
-            facts.last_bits[row] = bits
-        elif time < facts.first_time[row]:
-            facts.first_time[row] = time
-        if time < facts.written_from[row]:
-            facts.written_from[row] = time
+        stats.before_change(row)
+        stats.head.append_one(row, time, bits)
+        stats.changed[row] = True
+        stats.reading_count[row] += 1
+        if time >= stats.last_time[row]:
+            stats.last_time[row] = time
+            stats.last_bits[row] = bits
+        elif time < stats.first_time[row]:
+            stats.first_time[row] = time
+        if time < stats.written_from[row]:
+            stats.written_from[row] = time
         self.reading_count += 1
 
     def _note_written(self, row: int, times: Times, bits: Bits, span: Span) -> None:
-        """Update the figures of a row from `_writable`."""
-        facts = self.facts
+        """Update the stats of a row from `_writable`."""
+        stats = self.stats
         self.present.before_series(row, times, bits, span)
         count = len(times)
         min_time, max_time = span
         place = count - 1
         if times[place] != max_time:
             place -= int(np.argmax(times[::-1]))
-        if not facts.reading_count[row] or min_time < facts.first_time[row]:
-            facts.first_time[row] = min_time
-        if not facts.reading_count[row] or max_time >= facts.last_time[row]:
-            facts.last_time[row] = max_time
-            facts.last_bits[row] = int(bits[place])
-        facts.reading_count[row] += count
-        if min_time < facts.written_from[row]:
-            facts.written_from[row] = min_time
+        if not stats.reading_count[row] or min_time < stats.first_time[row]:
+            stats.first_time[row] = min_time
+        if not stats.reading_count[row] or max_time >= stats.last_time[row]:
+            stats.last_time[row] = max_time
+            stats.last_bits[row] = int(bits[place])
+        stats.reading_count[row] += count
+        if min_time < stats.written_from[row]:
+            stats.written_from[row] = min_time
         self.reading_count += count
 
     @property
@@ -317,34 +317,34 @@ class SeriesTable:
         return len(self.rows)
 
     def begin_change(self, series: Series) -> None:
-        """Announce a change of a series. Call it before setting a figure."""
-        self.facts.before_change(series.row)
-        self.facts.changed[series.row] = True
+        """Announce a change of a series. Call it before setting a value."""
+        self.stats.before_change(series.row)
+        self.stats.changed[series.row] = True
 
     def drop_before(self, series: Series, before: int) -> None:
         """Drop the existing readings before a time."""
         self._cut(series, Span(TIME_MIN, before - 1))
-        facts = self.facts
+        stats = self.stats
         row = series.row
-        facts.first_time[row] = max(facts.first_time[row], before)
-        facts.dropped_before[row] = max(facts.dropped_before[row], before)
+        stats.first_time[row] = max(stats.first_time[row], before)
+        stats.dropped_before[row] = max(stats.dropped_before[row], before)
 
     def drop_span(self, series: Series, span: Span, ends: Ends) -> None:
         """Drop the existing readings in a span of time. Some readings must remain; `ends` describes those."""
         self._cut(series, span)
-        facts = self.facts
+        stats = self.stats
         row = series.row
-        facts.first_time[row], facts.last_time[row], facts.last_bits[row] = ends
-        facts.written_from[row] = min(facts.written_from[row], span.first)
+        stats.first_time[row], stats.last_time[row], stats.last_bits[row] = ends
+        stats.written_from[row] = min(stats.written_from[row], span.first)
         self.present.after_delete(series, span)
 
     def _cut(self, series: Series, span: Span) -> None:
         self.begin_change(series)
-        facts = self.facts
+        stats = self.stats
         row = series.row
         extra = series.extra
         cuts = [cut for cut in series.cuts if not span.covers(cut.span)]
-        facts.extras[row] = extra._replace(cuts=(*cuts, facts.head.cut(span)))
+        stats.extras[row] = extra._replace(cuts=(*cuts, stats.head.cut(span)))
         self.cut_rows.add(row)
 
     def set_attributes(self, sensor: str, metric: str, unit: str, labels: Mapping[str, str]) -> None:
@@ -357,7 +357,7 @@ class SeriesTable:
             check_name("metric", metric)
             keys = [key_of(sensor, metric)]
             self.limit.check(keys)
-            series = Series(self.facts, self._create(keys)[0])
+            series = Series(self.stats, self._create(keys)[0])
         elif series.labels is not None:
             if (series.unit, series.labels) != (unit, labels):
                 raise ConditionFailed(
@@ -366,7 +366,7 @@ class SeriesTable:
                 )
             return
         self.begin_change(series)
-        self.facts.extras[series.row] = series.extra._replace(unit=unit, labels=labels)
+        self.stats.extras[series.row] = series.extra._replace(unit=unit, labels=labels)
         self.renamed.add(series.row)
 
     def delete_matching(self, sensor: str, metric: str) -> int:
@@ -385,46 +385,46 @@ class SeriesTable:
         if not keys:
             return
         rows = np.array([self.rows.pop(key) for key in keys], np.intp)
-        numbers = self.facts.array[NUMBER][rows].tolist()
+        numbers = self.stats.array[NUMBER][rows].tolist()
         self.limit.remove(keys)
         self.present.forget(numbers)
         self.dropped.extend(numbers)
         self.deleted.extend(zip(numbers, keys, strict=True))
         self.lists.forget()
-        self.reading_count -= int(self.facts.array[READING_COUNT][rows].sum())
-        self.facts.delete(rows)
+        self.reading_count -= int(self.stats.array[READING_COUNT][rows].sum())
+        self.stats.delete(rows)
         gone = rows.tolist()
         self.renamed.difference_update(gone)
         self.cut_rows.difference_update(gone)
 
     def pack(self) -> None:
         """Give up the rows of deleted series, once they are many. No checkpoint is under way."""
-        facts = self.facts
-        if facts.deleted_count < max(ROWS_PACKED_MIN, facts.count // 4):
+        stats = self.stats
+        if stats.deleted_count < max(ROWS_PACKED_MIN, stats.count // 4):
             return
-        moved = facts.pack()
+        moved = stats.pack()
         self.lists.forget()
-        facts.head.move(moved)
-        self.rows = {key: row for row, key in enumerate(facts.keys)}
+        stats.head.move(moved)
+        self.rows = {key: row for row, key in enumerate(stats.keys)}
         self.renamed = {int(moved[row]) for row in self.renamed}
         self.cut_rows = {int(moved[row]) for row in self.cut_rows}
 
     def moved(self, numbers: NDArray[np.int64], placement: NDArray[np.int64]) -> None:
         """Record the new places of some series' readings in the store."""
-        facts = self.facts
-        rows, is_here = facts.rows_of(numbers)
+        stats = self.stats
+        rows, is_here = stats.rows_of(numbers)
         rows = rows[is_here]
-        facts.before_changes(rows)
-        facts.array[PLACEMENT, rows] = placement[:, is_here]
+        stats.before_changes(rows)
+        stats.array[PLACEMENT, rows] = placement[:, is_here]
 
     def checkpoint_bytes(self, *, is_segmented: bool) -> int:
         """Return the estimated size of a checkpoint of the series."""
-        changed = np.flatnonzero(self.facts.changed[: self.facts.count])
+        changed = np.flatnonzero(self.stats.changed[: self.stats.count])
         if is_segmented:
-            written_count = min(len(groups_of(changed)) << GROUP_BITS, self.facts.count)
-            return FACTS_BYTES * written_count + READING_BYTES * self.facts.head.count
-        stored = int(self.facts.array[WAITING_BYTES][changed].sum())
-        return TAIL_RECORD_BYTES * len(changed) + stored + READING_BYTES * self.facts.head.count
+            written_count = min(len(groups_of(changed)) << GROUP_BITS, self.stats.count)
+            return STATS_BYTES * written_count + READING_BYTES * self.stats.head.count
+        stored = int(self.stats.array[WAITING_BYTES][changed].sum())
+        return TAIL_RECORD_BYTES * len(changed) + stored + READING_BYTES * self.stats.head.count
 
     def _check_write(self, columns: list[tuple[command_pb2.SeriesColumns, Columns]]) -> None:
         new: dict[SeriesKey, bool] = {}
@@ -451,15 +451,15 @@ class SeriesTable:
         row = self.rows.get(key)
         if row is None:
             (row,) = self._create([key])
-        self.facts.before_change(row)
-        self.facts.changed[row] = True
-        if self.facts.kind[row] == NO_KIND:
-            self.facts.kind[row] = INTEGER if message.integer else FLOAT
+        self.stats.before_change(row)
+        self.stats.changed[row] = True
+        if self.stats.kind[row] == NO_KIND:
+            self.stats.kind[row] = INTEGER if message.integer else FLOAT
             self.renamed.add(row)
         return row
 
     def _create(self, keys: list[SeriesKey]) -> range:
-        rows = self.facts.add(self.next_id, keys)
+        rows = self.stats.add(self.next_id, keys)
         self.next_id += len(keys)
         self.rows.update(zip(keys, rows, strict=True))
         self.limit.add(keys)

@@ -40,7 +40,7 @@ def view_series(series: Series) -> SeriesView:
         sensor=series.sensor,
         metric=series.metric,
         integer=series.integer,
-        head=series.facts.head_view(),
+        head=series.stats.head_view(),
         row=series.row,
         cuts=series.cuts,
         reading_count=series.reading_count,

@@ -11,7 +11,7 @@ import pytest
 
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tools.importer.table import blocks
-from appliance.tools.importer.table.column_stats import ColumnFacts, Example, TableFacts
+from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.columns import plan_columns
 from appliance.tools.importer.table.layout import Layout
 from appliance.tools.importer.table.options import ImportOptions
@@ -257,9 +257,9 @@ def test_ten_times_the_file_takes_far_less_than_a_hundred_times_the_work(
 def test_planning_ten_times_the_columns_takes_far_less_than_a_hundred_times_the_work(name: str) -> None:
     def cpu_s(count: int) -> float:
         names = ("time", "first", *map(name.format, range(count)))
-        facts = TableFacts([ColumnFacts({"0": Example("1", 2)})] * len(names), frozenset(), NOW)
+        stats = TableStats([ColumnStats({"0": Example("1", 2)})] * len(names), frozenset(), NOW)
         before = process_time()
-        assert plan_columns(Layout(",", names, 1, 1, 0), facts, TimePlan((0,)), ImportOptions()).values
+        assert plan_columns(Layout(",", names, 1, 1, 0), stats, TimePlan((0,)), ImportOptions()).values
         return process_time() - before
 
     assert cpu_s(20_000) < 30 * cpu_s(2000) + 0.2

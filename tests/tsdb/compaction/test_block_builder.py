@@ -91,7 +91,7 @@ def test_a_tail_of_more_chunks_than_its_record_can_count_is_made_into_blocks() -
     stored = [chunk for block in (*built.blocks, *built.late) for chunk in block.chunks]
     kept_and_stored = sorted([*stored, *built.kept], key=lambda chunk: chunk.min_time)
     assert kept_and_stored == tail
-    assert len(encode_tail(figures_of(tail), built.kept)) < 4 * block_target(4096)
+    assert len(encode_tail(stats_of(tail), built.kept)) < 4 * block_target(4096)
 
 
 @pytest.mark.parametrize("beyond", [-1, 0, 1])
@@ -124,7 +124,7 @@ def chunk_of(number: int, *, size_bytes: int) -> Chunk:
     return Chunk(CODEC_PCODEC, AS_IS_READINGS_MIN, half, half, begin, begin + SECOND)
 
 
-def figures_of(tail: list[Chunk]) -> TailStats:
+def stats_of(tail: list[Chunk]) -> TailStats:
     return TailStats(
         reading_count=sum(chunk.count for chunk in tail),
         first_time=tail[0].min_time,
@@ -140,4 +140,4 @@ def figures_of(tail: list[Chunk]) -> TailStats:
 
 
 def builder_of(tail: list[Chunk]) -> BlockBuilder:
-    return BlockBuilder(1, figures_of(tail), integer=False, page_bytes=4096)
+    return BlockBuilder(1, stats_of(tail), integer=False, page_bytes=4096)

@@ -1,4 +1,4 @@
-"""Checkpoints from feature level 6 on: segments, tails and figures beside a state that never wrote a checkpoint."""
+"""Checkpoints from feature level 6 on: segments, tails and stats beside a state that never wrote a checkpoint."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ steps = st.lists(
 def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the limits small, so that some series go into segments and others have their own tails."""
     monkeypatch.setattr(stats, "GROUP_BITS", 1)
-    monkeypatch.setattr(stats.FrozenFacts.copy_some, "__defaults__", (1,))
+    monkeypatch.setattr(stats.FrozenStats.copy_some, "__defaults__", (1,))
 
 
 def merge(node: Node) -> None:

@@ -1,4 +1,4 @@
-"""Golden bytes of segments, row groups and figures of series, and invalid bytes."""
+"""Golden bytes of segments, row groups and series stats, and invalid bytes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from appliance.tsdb.format.row_groups import (
     sort_readings,
 )
 from appliance.tsdb.format.segments import Segment, decode_segment, segments_of
-from appliance.tsdb.format.stats import StoredFacts, facts_record
+from appliance.tsdb.format.stats import StoredStats, stats_record
 from appliance.tsdb.series.stats import COLUMNS, RollUpProgress
 
 SEGMENT = Segment(1, 9, reading_count=3, size_bytes=70, reached=5, first_time=-1, last_time=8)
@@ -39,7 +39,7 @@ def figures(count: int) -> np.ndarray:
 
 GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
     "meta": (
-        encode_meta(Meta(1, 2, 3, 4, has_facts=True)),
+        encode_meta(Meta(1, 2, 3, 4, has_stats=True)),
         "02 0000000000000001 0000000000000002 0000000000000003 0000000000000004",
         decode_meta,
     ),
@@ -57,12 +57,12 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
         lambda record: decode_row_group(row_group_key(1, 9, 7, 0), record),
     ),
     "facts": (
-        facts_record(0, figures(1), ROLL_UPS)[2],
+        stats_record(0, figures(1), ROLL_UPS)[2],
         "01 0001"
         + "00 00000008" * len(COLUMNS)
         + "".join(f"{5 + place:02x}" + "00" * 7 for place in range(len(COLUMNS)))
         + "0001 0000000000000005 0000000000000009 0001 000000000000003c ffffffffffffffff",
-        lambda record: ((facts := StoredFacts(bytes(8), record)).columns(), facts.roll_ups),
+        lambda record: ((stats := StoredStats(bytes(8), record)).columns(), stats.roll_ups),
     ),
 }
 
@@ -88,9 +88,9 @@ def test_a_record_that_is_cut_short_or_too_long_is_refused(table: str) -> None:
 
 def test_records_are_read_back() -> None:
     assert decode_segment(SEGMENT.key, SEGMENT.record[2]) == SEGMENT
-    facts = StoredFacts(bytes(8), facts_record(0, figures(40), ROLL_UPS)[2])
-    assert facts.columns().tolist() == figures(40).tolist()
-    assert (facts.roll_ups, facts.place_of(6), facts.place_of(99)) == (ROLL_UPS, 1, None)
+    stats = StoredStats(bytes(8), stats_record(0, figures(40), ROLL_UPS)[2])
+    assert stats.columns().tolist() == figures(40).tolist()
+    assert (stats.roll_ups, stats.place_of(6), stats.place_of(99)) == (ROLL_UPS, 1, None)
 
 
 anything = st.integers(-(1 << 63), (1 << 63) - 1)

@@ -25,7 +25,7 @@ class Example:
 
 
 @dataclass(slots=True)
-class ColumnFacts:
+class ColumnStats:
     """The shapes of the cells of one column, each with its first cell as an example."""
 
     shapes: dict[str, Example] = field(default_factory=dict)
@@ -77,10 +77,10 @@ class ColumnFacts:
 
 
 @dataclass(slots=True)
-class TableFacts:
+class TableStats:
     """The columns of one table."""
 
-    columns: list[ColumnFacts]
+    columns: list[ColumnStats]
     time_places: frozenset[int]
     """Columns whose names say that their numbers may be times."""
 
@@ -88,5 +88,5 @@ class TableFacts:
 
     def add(self, block: Block) -> None:
         """Add the next block."""
-        for place, (facts, column) in enumerate(zip(self.columns, block.columns, strict=True)):
-            facts.add(column, block, is_time=place in self.time_places, now_unix_nano=self.now_unix_nano)
+        for place, (stats, column) in enumerate(zip(self.columns, block.columns, strict=True)):
+            stats.add(column, block, is_time=place in self.time_places, now_unix_nano=self.now_unix_nano)

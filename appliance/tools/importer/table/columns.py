@@ -11,7 +11,7 @@ from typing import Final
 from appliance.names.from_tags import switch_value
 from appliance.tools.importer.numbers import COMMA, POINT, Kind, separator_in, value_shape
 from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
-from appliance.tools.importer.table.column_stats import ColumnFacts, Example, TableFacts
+from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.influx_columns import Role, roles_of_version_1, roles_of_version_2
 from appliance.tools.importer.table.layout import Form, Layout
 from appliance.tools.importer.table.options import ImportOptions
@@ -105,7 +105,7 @@ class ColumnPlan:
     """Why each column in `left_out` is not read. Empty if an option says so."""
 
 
-def plan_columns(layout: Layout, table: TableFacts, times: TimePlan, options: ImportOptions) -> ColumnPlan:
+def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: ImportOptions) -> ColumnPlan:
     """Return the role of each column. Raise FileRefused if none holds numbers, or if they can be read in two ways.
 
     One of InfluxDB's tables may hold only text. Its plan has no values.
@@ -162,7 +162,7 @@ def check_named_columns(names: Sequence[str], options: ImportOptions) -> None:
 
 
 def plan_wide_columns(
-    names: Sequence[str], sensors: Sequence[str], table: TableFacts, options: ImportOptions
+    names: Sequence[str], sensors: Sequence[str], table: TableStats, options: ImportOptions
 ) -> ColumnPlan:
     """Return the role of each column of a wide export.
 
@@ -184,17 +184,17 @@ def plan_wide_columns(
     return ColumnPlan(Naming.WIDE, (), (), values, left_out, decimal)
 
 
-def _why_not_read(name: str, table: TableFacts, place: int) -> str:
+def _why_not_read(name: str, table: TableStats, place: int) -> str:
     """Return why a column gives no readings."""
-    facts = table.columns[place]
-    if texts := facts.shapes_of_kind(Kind.TEXT):
+    stats = table.columns[place]
+    if texts := stats.shapes_of_kind(Kind.TEXT):
         is_times = all(map(time_shape, texts))
         return "times" if is_times else f"text such as {quoted(next(iter(texts.values())).cell)}"
-    if not facts.shapes_of_kind(Kind.NUMBER):
+    if not stats.shapes_of_kind(Kind.NUMBER):
         return "empty"
     if name in ROW_NUMBERS:
         return "row numbers" if name else "no name"
-    return "times" if may_be_epoch(facts, now_unix_nano=table.now_unix_nano) else ""
+    return "times" if may_be_epoch(stats, now_unix_nano=table.now_unix_nano) else ""
 
 
 def _named_columns(folded: Sequence[str], names: Sequence[str]) -> set[int]:
@@ -214,14 +214,14 @@ def _naming(layout: Layout, folded: Sequence[str], options: ImportOptions) -> Na
     return Naming.COLUMNS
 
 
-def _is_key(name: str, facts: ColumnFacts) -> bool:
+def _is_key(name: str, stats: ColumnStats) -> bool:
     """Return whether the cells of a column decide to which series a row belongs."""
-    return name in KEY_NAMES and any(facts.shapes)
+    return name in KEY_NAMES and any(stats.shapes)
 
 
 def _fields(
     names: Sequence[str],
-    table: TableFacts,
+    table: TableStats,
     roles: Sequence[Role],
     places: Sequence[int],
     options: ImportOptions,
@@ -250,7 +250,7 @@ def _fields(
 
 
 def _value_places(
-    layout: Layout, table: TableFacts, places: Sequence[int], options: ImportOptions
+    layout: Layout, table: TableStats, places: Sequence[int], options: ImportOptions
 ) -> list[int]:
     """Return those of the places whose columns hold readings."""
     names = layout.names
@@ -263,13 +263,13 @@ def _value_places(
     return [place for place in places if _is_value(names[place], table, place, options)]
 
 
-def _is_value(name: str, table: TableFacts, place: int, options: ImportOptions) -> bool:
+def _is_value(name: str, table: TableStats, place: int, options: ImportOptions) -> bool:
     """Return whether a column holds readings. Raise FileRefused if only some of its cells are numbers."""
-    facts = table.columns[place]
-    if name.casefold() in ROW_NUMBERS or may_be_epoch(facts, now_unix_nano=table.now_unix_nano):
+    stats = table.columns[place]
+    if name.casefold() in ROW_NUMBERS or may_be_epoch(stats, now_unix_nano=table.now_unix_nano):
         return False
-    numbers = facts.shapes_of_kind(Kind.NUMBER)
-    texts = facts.shapes_of_kind(Kind.TEXT)
+    numbers = stats.shapes_of_kind(Kind.NUMBER)
+    texts = stats.shapes_of_kind(Kind.TEXT)
     if options.takes_switches:
         switches = {shape for shape in texts if switch_value(shape) is not None}
         numbers |= {shape: texts[shape] for shape in switches}
@@ -284,9 +284,9 @@ def _is_value(name: str, table: TableFacts, place: int, options: ImportOptions) 
     return bool(numbers)
 
 
-def _refuse_without_values(names: Sequence[str], table: TableFacts, times: TimePlan, keys: set[int]) -> None:
-    for place, facts in enumerate(table.columns):
-        texts = facts.shapes_of_kind(Kind.TEXT)
+def _refuse_without_values(names: Sequence[str], table: TableStats, times: TimePlan, keys: set[int]) -> None:
+    for place, stats in enumerate(table.columns):
+        texts = stats.shapes_of_kind(Kind.TEXT)
         if place in times.columns or place in keys or not texts:
             continue
         example = next(iter(texts.values()))
@@ -323,13 +323,13 @@ def _value_columns(layout: Layout, places: Sequence[int]) -> tuple[ValueColumn, 
     return tuple(columns)
 
 
-def _decimal(columns: Sequence[ColumnFacts], options: ImportOptions) -> str:
+def _decimal(columns: Sequence[ColumnStats], options: ImportOptions) -> str:
     """Return POINT or COMMA for the whole file. One cell that can be read in only one way decides."""
     if options.decimal:
         return options.decimal
     found: dict[str, Example] = {}
-    for facts in columns:
-        found = {**facts.decimals, **found}
+    for stats in columns:
+        found = {**stats.decimals, **found}
     if len(found) == 2:
         point = found[POINT]
         comma = found[COMMA]
@@ -339,8 +339,8 @@ def _decimal(columns: Sequence[ColumnFacts], options: ImportOptions) -> str:
         )
     if found:
         return next(iter(found))
-    for facts in columns:
-        for shape, example in facts.shapes_of_kind(Kind.NUMBER).items():
+    for stats in columns:
+        for shape, example in stats.shapes_of_kind(Kind.NUMBER).items():
             if separator_in(shape) == "," and len(value_shape(shape).decimals) == 2:
                 plain = example.cell.replace(",", "")
                 raise FileRefused(

@@ -7,7 +7,7 @@ from typing import Final
 
 from appliance.names.from_tags import SENSOR_TAGS
 from appliance.tools.importer.numbers import Kind
-from appliance.tools.importer.table.column_stats import ColumnFacts, TableFacts
+from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.influx_tables import declared
 from appliance.tools.importer.table.layout import Layout
 
@@ -33,7 +33,7 @@ class Role(Enum):
     OTHER = auto()
 
 
-def roles_of_version_1(layout: Layout, table: TableFacts) -> list[Role]:
+def roles_of_version_1(layout: Layout, table: TableStats) -> list[Role]:
     """Return the role of each column of a table that has the column `name`.
 
     `GROUP BY *` puts all tags into the column `tags`. Without it each tag has a column, like a field.
@@ -42,16 +42,16 @@ def roles_of_version_1(layout: Layout, table: TableFacts) -> list[Role]:
     own = {folded.index(name) for name in ("name", "tags") if name in folded}
     is_grouped = "tags" in folded and any(table.columns[folded.index("tags")].shapes)
     roles = []
-    for place, (name, facts) in enumerate(zip(layout.names, table.columns, strict=True)):
-        role = _by_cells(facts)
+    for place, (name, stats) in enumerate(zip(layout.names, table.columns, strict=True)):
+        role = _by_cells(stats)
         may_be_names = role is Role.MIXED or name in SENSOR_TAGS
-        has_decimals = any("." in shape for shape in facts.shapes_of_kind(Kind.NUMBER))
+        has_decimals = any("." in shape for shape in stats.shapes_of_kind(Kind.NUMBER))
         is_tag = not is_grouped and (role is Role.TEXT or (may_be_names and not has_decimals))
         roles.append(Role.KEY if place in own or is_tag else role)
     return roles
 
 
-def roles_of_version_2(layout: Layout, table: TableFacts) -> list[Role]:
+def roles_of_version_2(layout: Layout, table: TableStats) -> list[Role]:
     """Return the role of each column of a table that has `_measurement` or `_field`.
 
     Its numbers stand in `_value`. After `pivot()` each field has a column instead.
@@ -60,8 +60,8 @@ def roles_of_version_2(layout: Layout, table: TableFacts) -> list[Role]:
     types = declared(layout, "#datatype") or ("",) * len(names)
     grouped = {name for name, cell in zip(names, declared(layout, "#group"), strict=False) if cell == "true"}
     roles = []
-    for name, kind, facts in zip(names, types, table.columns, strict=True):
-        role = _by_type(kind) if kind else _by_cells(facts)
+    for name, kind, stats in zip(names, types, table.columns, strict=True):
+        role = _by_type(kind) if kind else _by_cells(stats)
         if name in _OWN_COLUMNS:
             role = Role.OTHER
         elif name in ("_measurement", "_field") or name in grouped:
@@ -83,12 +83,12 @@ def _by_type(kind: str) -> Role:
     return {"boolean": Role.BOOLEAN, "string": Role.TEXT}.get(kind, Role.OTHER)
 
 
-def _by_cells(facts: ColumnFacts) -> Role:
-    filled = {shape.lower() for shape in facts.shapes if shape}
+def _by_cells(stats: ColumnStats) -> Role:
+    filled = {shape.lower() for shape in stats.shapes if shape}
     if not filled:
         return Role.OTHER
     if filled <= {"true", "false"}:
         return Role.BOOLEAN
-    if not facts.shapes_of_kind(Kind.NUMBER):
+    if not stats.shapes_of_kind(Kind.NUMBER):
         return Role.TEXT
-    return Role.MIXED if facts.shapes_of_kind(Kind.TEXT) else Role.NUMBER
+    return Role.MIXED if stats.shapes_of_kind(Kind.TEXT) else Role.NUMBER

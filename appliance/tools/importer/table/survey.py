@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from appliance.tools.importer.refusal import another_table
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.column_stats import ColumnFacts, TableFacts
+from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import ColumnPlan, plan_columns, plan_wide_columns
 from appliance.tools.importer.table.date_order import DateEvidence
 from appliance.tools.importer.table.layout import Form, Layout, names_time
@@ -38,7 +38,7 @@ class Survey:
         self._names = frozenset(layout.repeated_names or layout.names)
         self._options = options
         self._now_unix_nano = now_unix_nano
-        self._facts = self._no_facts(frozenset())
+        self._stats = self._no_stats(frozenset())
         self._time_columns: tuple[int, ...] = ()
         self._dates = DateEvidence(now_unix_nano)
 
@@ -49,10 +49,10 @@ class Survey:
         """
         if not self._time_columns:
             whole = block.at(range(block.row_count - 1)) if is_unfinished and block.row_count > 1 else block
-            facts = self._no_facts(frozenset())
-            facts.add(whole)
-            self._time_columns = find_time_columns(self._layout, facts, whole, self._options)
-            self._facts = self._no_facts(frozenset(self._time_columns[:1]))
+            stats = self._no_stats(frozenset())
+            stats.add(whole)
+            self._time_columns = find_time_columns(self._layout, stats, whole, self._options)
+            self._stats = self._no_stats(frozenset(self._time_columns[:1]))
         if self._layout.form is Form.PLAIN:
             place = [name.casefold() for name in self._layout.names].index("value")
             block.columns[place] = with_usual_digits(block.columns[place])
@@ -79,8 +79,8 @@ class Survey:
 
     def add(self, block: Block) -> None:
         """Add the facts of the next block."""
-        self._facts.add(block)
-        shapes = map(time_shape, self._facts.columns[self._time_columns[0]].shapes)
+        self._stats.add(block)
+        shapes = map(time_shape, self._stats.columns[self._time_columns[0]].shapes)
         if not self._options.dates and any(shape and shape.needs_order for shape in shapes):
             self._dates.add(block, self._time_columns)
 
@@ -88,11 +88,11 @@ class Survey:
         """Return how to read the table. Raise FileRefused if there is no way, or more than one."""
         names = self._layout.names
         order, note = (self._options.dates, "") if self._options.dates else self._dates.decide()
-        times = plan_times(self._layout, self._facts, self._time_columns, order, self._options)
+        times = plan_times(self._layout, self._stats, self._time_columns, order, self._options)
         if self._layout.sensors:
-            columns = plan_wide_columns(names, self._layout.sensors, self._facts, self._options)
+            columns = plan_wide_columns(names, self._layout.sensors, self._stats, self._options)
         else:
-            columns = plan_columns(self._layout, self._facts, times, self._options)
+            columns = plan_columns(self._layout, self._stats, times, self._options)
         return TablePlan(self._layout, times, columns, note)
 
     def _leave_out(self, block: Block, place: int) -> None:
@@ -105,7 +105,7 @@ class Survey:
                 raise another_table(block.lines[place])
         self.rows_left_out += 1
 
-    def _no_facts(self, time_places: frozenset[int]) -> TableFacts:
+    def _no_stats(self, time_places: frozenset[int]) -> TableStats:
         """Return empty facts. They will hold the range of numbers at these places, and below names of times."""
         names = self._layout.names
         chosen = self._options.time_column.casefold()
@@ -114,4 +114,4 @@ class Survey:
             for place, name in enumerate(names)
             if names_time(name) or (chosen and name.casefold() == chosen)
         )
-        return TableFacts([ColumnFacts() for _ in names], may_be_times, self._now_unix_nano)
+        return TableStats([ColumnStats() for _ in names], may_be_times, self._now_unix_nano)

@@ -10,7 +10,7 @@ from typing import Final
 
 from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.column_stats import ColumnFacts, Example, TableFacts
+from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.layout import Form, Layout, names_time
 from appliance.tools.importer.table.number_times import (
     BY_SIZE,
@@ -70,7 +70,7 @@ def is_no_reading(cell: str) -> bool:
 
 
 def find_time_columns(
-    layout: Layout, table: TableFacts, block: Block, options: ImportOptions
+    layout: Layout, table: TableStats, block: Block, options: ImportOptions
 ) -> tuple[int, ...]:
     """Return the column of the times, or the columns of the date and the time of day. `table` describes `block`."""
     names = layout.names
@@ -89,51 +89,51 @@ def find_time_columns(
 
 
 def plan_times(
-    layout: Layout, table: TableFacts, places: tuple[int, ...], order: str, options: ImportOptions
+    layout: Layout, table: TableStats, places: tuple[int, ...], order: str, options: ImportOptions
 ) -> TimePlan:
     """Return how to read the times in these columns. Raise FileRefused if there is no way, or more than one."""
-    facts = table.columns[places[0]]
+    stats = table.columns[places[0]]
     is_plain = layout.form is Form.PLAIN and not options.skips_bad_cells
-    shapes = time_cells(facts)
+    shapes = time_cells(stats)
     numbers = [shape for shape in shapes if NUMBER_SHAPE.fullmatch(shape)]
     others = [shape for shape in shapes if not _is_written(shape) and not NUMBER_SHAPE.fullmatch(shape)]
     if others and not options.skips_bad_cells:
-        _refuse_cell(facts.shapes[others[0]], layout.names[places[0]])
+        _refuse_cell(stats.shapes[others[0]], layout.names[places[0]])
     if not numbers:
         unit = ""
     elif options.time_unit:
         unit = options.time_unit
     elif len(numbers) == len(shapes):
         choose = plain_time_unit if is_plain else choose_unit
-        unit = choose(facts.numbers, now_unix_nano=table.now_unix_nano)
+        unit = choose(stats.numbers, now_unix_nano=table.now_unix_nano)
     else:
-        unit = _unit_among_others(facts, table.now_unix_nano, is_plain=is_plain)
+        unit = _unit_among_others(stats, table.now_unix_nano, is_plain=is_plain)
     zone, source = _zone_of(
-        [layout.names[place] for place in places], layout.stated_zone, facts, unit, options
+        [layout.names[place] for place in places], layout.stated_zone, stats, unit, options
     )
     return TimePlan(places, unit, order, layout.form is Form.PLAIN, zone, source)
 
 
-def time_cells(facts: ColumnFacts) -> list[str]:
+def time_cells(stats: ColumnStats) -> list[str]:
     """Return the shapes in a time column, without those of rows that hold no reading."""
-    return [shape for shape in facts.shapes if not is_no_reading(shape)]
+    return [shape for shape in stats.shapes if not is_no_reading(shape)]
 
 
-def may_be_epoch(facts: ColumnFacts, *, now_unix_nano: int) -> bool:
+def may_be_epoch(stats: ColumnStats, *, now_unix_nano: int) -> bool:
     """Return whether all numbers of a column can be times since 1970 in some unit."""
-    return len(fitting_units(facts.numbers, now_unix_nano=now_unix_nano)) == 1
+    return len(fitting_units(stats.numbers, now_unix_nano=now_unix_nano)) == 1
 
 
-def _unit_among_others(facts: ColumnFacts, now_unix_nano: int, *, is_plain: bool) -> str:
+def _unit_among_others(stats: ColumnStats, now_unix_nano: int, *, is_plain: bool) -> str:
     """Return the unit of the numbers in a column that also has other cells."""
-    fitting = fitting_units(facts.numbers, now_unix_nano=now_unix_nano)
+    fitting = fitting_units(stats.numbers, now_unix_nano=now_unix_nano)
     if is_plain and fitting not in (["ms"], ["us"]):
         return SECONDS_OR_NANO
     return fitting[0] if len(fitting) == 1 else BY_SIZE
 
 
 def _with_hour(
-    places: tuple[int, ...], names: Sequence[str], columns: Sequence[ColumnFacts]
+    places: tuple[int, ...], names: Sequence[str], columns: Sequence[ColumnStats]
 ) -> tuple[int, ...]:
     """Add the column `HH` behind a column of dates, as the Dutch weather service writes it."""
     place = places[0]
@@ -159,41 +159,41 @@ def _chosen(names: Sequence[str], name: str) -> tuple[int, ...]:
 
 
 def _candidates(
-    names: Sequence[str], columns: Sequence[ColumnFacts], now_unix_nano: int
+    names: Sequence[str], columns: Sequence[ColumnStats], now_unix_nano: int
 ) -> list[tuple[int, ...]]:
     """Return the columns that hold times, and adjacent columns of the date and the time of day."""
     joined = _date_and_clock(names, columns)
     used = {place for pair in joined for place in pair}
     whole = [
         (place,)
-        for place, facts in enumerate(columns)
-        if place not in used and not facts.is_text and any(time_shape(shape) for shape in time_cells(facts))
+        for place, stats in enumerate(columns)
+        if place not in used and not stats.is_text and any(time_shape(shape) for shape in time_cells(stats))
     ]
     candidates: list[tuple[int, ...]] = [*joined, *whole]
     # A date in words is a note, if another column holds times.
     in_digits = [one for one in candidates if not _names_months(columns[one[0]])]
-    if in_digits or any(may_be_epoch(facts, now_unix_nano=now_unix_nano) for facts in columns):
+    if in_digits or any(may_be_epoch(stats, now_unix_nano=now_unix_nano) for stats in columns):
         candidates = in_digits
     good = [one for one in candidates if all(_is_good(columns[place]) for place in one)]
     if not candidates:
         good = [
             (place,)
-            for place, facts in enumerate(columns)
-            if facts.numbers.lowest and all(NUMBER_SHAPE.fullmatch(shape) for shape in time_cells(facts))
+            for place, stats in enumerate(columns)
+            if stats.numbers.lowest and all(NUMBER_SHAPE.fullmatch(shape) for shape in time_cells(stats))
         ]
-        candidates = [(place,) for place, facts in enumerate(columns) if facts.numbers.lowest]
+        candidates = [(place,) for place, stats in enumerate(columns) if stats.numbers.lowest]
     return good or candidates
 
 
-def _names_months(facts: ColumnFacts) -> bool:
-    return all(found.month for shape in facts.shapes if (found := time_shape(shape)))
+def _names_months(stats: ColumnStats) -> bool:
+    return all(found.month for shape in stats.shapes if (found := time_shape(shape)))
 
 
-def _is_good(facts: ColumnFacts) -> bool:
-    return all(_is_written(shape) for shape in time_cells(facts))
+def _is_good(stats: ColumnStats) -> bool:
+    return all(_is_written(shape) for shape in time_cells(stats))
 
 
-def _date_and_clock(names: Sequence[str], columns: Sequence[ColumnFacts]) -> list[tuple[int, ...]]:
+def _date_and_clock(names: Sequence[str], columns: Sequence[ColumnStats]) -> list[tuple[int, ...]]:
     """Return pairs of adjacent columns, of which one holds dates and the other times of day."""
 
     def holds(place: int, form: Callable[[str], bool]) -> bool:
@@ -241,11 +241,11 @@ def _refuse_cell(example: Example, name: str) -> None:
 
 
 def _zone_of(
-    names: Sequence[str], stated: StatedZone | None, facts: ColumnFacts, unit: str, options: ImportOptions
+    names: Sequence[str], stated: StatedZone | None, stats: ColumnStats, unit: str, options: ImportOptions
 ) -> tuple[Zone, str]:
     """Return the zone of times that name none, and the source of this zone."""
     has_local_times = unit in WALL_UNITS or any(
-        not found.has_zone for shape in time_cells(facts) if (found := time_shape(shape))
+        not found.has_zone for shape in time_cells(stats) if (found := time_shape(shape))
     )
     if not has_local_times:
         return UTC_ZONE, ""

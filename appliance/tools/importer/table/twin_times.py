@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from appliance.tools.importer.cells import group_by_shape
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.column_stats import TableFacts
+from appliance.tools.importer.table.column_stats import TableStats
 from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, read_number_times
 from appliance.tools.importer.table.written_times import DATE_ORDERS, DAY_FIRST, read_times, time_shape
 from appliance.tools.importer.table.zones import GRID_NS, HOUR_NS, NANO
@@ -33,7 +33,7 @@ _NAMES_UTC: Final = re.compile(r"(?<![a-z])(?:utc|gmt)(?![a-z]|\s?[-+])")
 
 
 def find_twin(
-    local: tuple[int, ...], names: Sequence[str], table: TableFacts, block: Block
+    local: tuple[int, ...], names: Sequence[str], table: TableStats, block: Block
 ) -> tuple[int, ...]:
     """Return the column with the times of the columns `local` and a known zone. Return `local` if there is none."""
     rows = np.unique(np.linspace(0, block.row_count - 1, SAMPLE_ROWS).astype(np.intp)).tolist()
@@ -44,15 +44,15 @@ def find_twin(
     readings = [_local_seconds(cells, order) for order in DATE_ORDERS]
     if all(np.isnan(one).all() for one in readings):
         return local
-    for place, facts in enumerate(table.columns):
+    for place, stats in enumerate(table.columns):
         name = names[place].casefold()
         if (
             place in local
-            or "" in facts.shapes
+            or "" in stats.shapes
             or _OTHER_EVENT.findall(name) != _OTHER_EVENT.findall(own_name)
         ):
             continue
-        if facts.numbers.lowest or any(map(time_shape, facts.shapes)):
+        if stats.numbers.lowest or any(map(time_shape, stats.shapes)):
             other = _utc_seconds([block.cell(row, place) for row in rows], name)
             if any(_differ_by_zone(one, other) for one in readings):
                 return (place,)
