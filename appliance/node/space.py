@@ -55,8 +55,8 @@ class Space:
         self.log_can_shrink = False
         """True if a checkpoint will allow the log to be trimmed. This happens before readings are dropped."""
 
-        self.is_merging = False
-        """True while segments may hold dropped readings. The used space is known after they are merged."""
+        self.is_compacting = False
+        """True while segments may hold dropped readings. The used space is known after they are compacted."""
 
         self._waits_for_checkpoint = False
         self._obstacle = ""
@@ -126,7 +126,7 @@ class Space:
         options = self._options()
         if options.when_full != DROP_OLDEST or self._waits_for_checkpoint:
             return False
-        if self.log_can_shrink or self.is_merging:
+        if self.log_can_shrink or self.is_compacting:
             return False
         return self.is_tight
 
@@ -149,7 +149,7 @@ class Space:
         return self.quota_bytes // LOG_SLACK_PART
 
     def segment_bytes_max(self) -> int | None:
-        """Return the size of segments above which all of them are merged. None: no limit."""
+        """Return the size of segments above which all of them are compacted. None: no limit."""
         return self.log_slack_bytes() if self.is_tight else None
 
     def dropped(self) -> None:

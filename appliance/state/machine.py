@@ -42,7 +42,7 @@ from appliance.state.results import Applied, EntryOutcome, KeyChange, OperationR
 from appliance.state.retention.policies import RETENTION_KINDS
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
-from appliance.tsdb.compaction.compact import MergedStrip, merge_some
+from appliance.tsdb.compaction.compact import CompactionBatch, compact_some
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.query.engine import PreparedQuery, begin_query
 from appliance.tsdb.query.spec import QuerySpec
@@ -265,20 +265,20 @@ class StateMachine(StateReads):
             self._checkpoint = None
         return is_over
 
-    def merge_some(
+    def compact_some(
         self, read: Callable[[], StoreReader], *, bytes_max: int | None = None
-    ) -> MergedStrip | None:
-        """Return the next part of a merge, or None if none is due.
+    ) -> CompactionBatch | None:
+        """Return the next part of a compaction, or None if none is due.
 
-        Any thread may call this, while nothing else writes to the store. bytes_max: all segments are merged when they
-        have more.
+        Any thread may call this, while nothing else writes to the store. bytes_max: all segments are compacted when
+        they have more.
         """
-        return merge_some(read, self._options, bytes_max=bytes_max)
+        return compact_some(read, self._options, bytes_max=bytes_max)
 
-    def moved(self, strip: MergedStrip) -> None:
-        """Update the places of readings that a durable merge moved."""
+    def moved(self, batch: CompactionBatch) -> None:
+        """Update the places of readings that a durable compaction moved."""
         assert self._checkpoint is None, "a checkpoint is under way"
-        self._tables.series.moved(strip.numbers, strip.placement)
+        self._tables.series.moved(batch.numbers, batch.placement)
 
     @property
     def is_memory_full(self) -> bool:

@@ -16,16 +16,16 @@ class SegmentSizes:
     """The number of readings in memory at which a checkpoint is due. With eight times as many, leaders were lost."""
 
     own_tail_readings_min: int = 2_048
-    """The number of readings in a checkpoint or merge from which a series gets its own tail and blocks.
+    """The number of readings in a checkpoint or compaction from which a series gets its own tail and blocks.
 
     About a block's worth. Fewer would wait in a tail, which each checkpoint writes again.
     """
 
-    merged_count: int = 16
-    """Segments of one level that are merged into one of the next."""
+    segments_per_compaction: int = 16
+    """Segments of one level that are compacted into one of the next."""
 
-    strip_readings_max: int = 1 << 17
-    """The readings in one transaction of a merge."""
+    batch_readings_max: int = 1 << 17
+    """The readings in one transaction of a compaction."""
 
     slice_bytes: int = 512 * KIB
     """The size of one transaction of a checkpoint before the last, which makes them visible."""

@@ -39,7 +39,11 @@ from tests.legacy.objects.machine import StateMachine as ObjectMachine
 from tests.state.fakes import FakeStore, columns
 
 SIZES = SegmentSizes(
-    own_tail_readings_min=4, merged_count=2, strip_readings_max=20, slice_bytes=400, names_per_slice=2
+    own_tail_readings_min=4,
+    segments_per_compaction=2,
+    batch_readings_max=20,
+    slice_bytes=400,
+    names_per_slice=2,
 )
 OPTIONS = StateOptions(series_max=24, producers_max=3, page_bytes=160, segments=SIZES)
 SENSORS = ("a", "b", "c")

@@ -50,7 +50,7 @@ class EarlierStateMachine(ObjectMachine):
     def find_keys(self, numbers: Sequence[int], reader: StoreReader) -> None:
         raise AssertionError("a write by number reached the earlier version")
 
-    def merge_some(self, read: object, *, bytes_max: int | None) -> None:
+    def compact_some(self, read: object, *, bytes_max: int | None) -> None:
         return None
 
 

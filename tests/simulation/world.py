@@ -55,12 +55,12 @@ from tests.simulation.workload import Client
 SMALL_SEGMENTS = SegmentSizes(
     memory_readings_max=150,
     own_tail_readings_min=12,
-    merged_count=3,
-    strip_readings_max=40,
+    segments_per_compaction=3,
+    batch_readings_max=40,
     slice_bytes=600,
     names_per_slice=3,
 )
-"""Segment sizes so small that merges happen within minutes."""
+"""Segment sizes so small that compactions happen within minutes."""
 
 HEAL_NS_MAX = 30 * SECOND_NS
 REST_NS_MAX = 15 * SECOND_NS

@@ -14,7 +14,7 @@ from appliance.model import Position
 from appliance.node.parts import NodeParts
 from appliance.node.space import Space, frees_space
 from appliance.node.upkeep.checkpoint_run import CheckpointRun, Phase
-from appliance.node.upkeep.compaction import Merges
+from appliance.node.upkeep.compaction import Compactions
 from appliance.state import Applied
 from appliance.state.entry import command_bytes
 from appliance.storage.store import Record
@@ -57,7 +57,7 @@ class Checkpoints:
         """Last entry that deleted something while the store was full. The checkpoint that covers it frees the
         space."""
 
-        self.merges = Merges(node, space, self._merged)
+        self.compactions = Compactions(node, space, self._compacted)
         self.run: CheckpointRun | None = None
         """The running checkpoint."""
 
@@ -92,7 +92,7 @@ class Checkpoints:
         Its callers get the next one.
         """
         self.run = None
-        self.merges.installed()
+        self.compactions.installed()
         self._next_callers = [*self._callers, *self._next_callers]
         self._callers = []
         self.latest = position
@@ -111,8 +111,8 @@ class Checkpoints:
         is_freeing = self._space.needs_checkpoint and not is_dropping
         has_deleted = self._deleted_index > self.latest.index and not is_dropping
         is_needed = bool(self._next_callers) or is_freeing or has_deleted or self._space.log_can_shrink
-        if self.merges.has_turn or not (is_needed or self._is_due()):
-            self.merges.cycle()
+        if self.compactions.has_turn or not (is_needed or self._is_due()):
+            self.compactions.cycle()
             return
         if self._node.state.position.index <= self.latest.index:
             self.answer_callers()
@@ -122,7 +122,7 @@ class Checkpoints:
         self.run = self._begin(is_freeing=is_freeing)
         self._advance(self.run)
 
-    def _merged(self, store_bytes: int) -> None:
+    def _compacted(self, store_bytes: int) -> None:
         self.store_bytes = store_bytes
 
     def _is_due(self) -> bool:
@@ -169,7 +169,7 @@ class Checkpoints:
     def _end(self, run: CheckpointRun) -> None:
         node = self._node
         self.run = None
-        self.merges.checkpointed()
+        self.compactions.checkpointed()
         if run.is_freeing:
             self._space.checkpointed(run.purged_bytes)
         node.events.record("checkpointed", node.log.term, run.position.index, log_bytes=run.log_bytes)

@@ -77,7 +77,7 @@ class Housekeeping:
         self.scrub.cycle()
         self._measure()
         self.space.log_can_shrink = self._can_shrink_log()
-        self.space.is_merging = self.checkpoints.merges.is_active
+        self.space.is_compacting = self.checkpoints.compactions.is_active
         self.retention.cycle(self._clock_doubt())
 
     def _own_records(self) -> list[Record]:

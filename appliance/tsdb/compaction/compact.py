@@ -1,10 +1,10 @@
-"""Merges segments, one strip of series in each transaction.
+"""Compacts segments, one batch of series in each transaction.
 
 Several segments of one level become one of the next. If they have many readings of a series, these go into the
-series' tail and blocks, together with those in older segments. A merge changes where readings are stored, never which
-readings exist. So it may stop after any strip and continue after a restart.
+series' tail and blocks, together with those in older segments. A compaction changes where readings are stored, never
+which readings exist. So it may stop after any batch and continue after a restart.
 
-Invariant: no checkpoint is written meanwhile. `merge_some` runs on any thread.
+Invariant: no checkpoint is written meanwhile. `compact_some` runs on any thread.
 """
 
 from __future__ import annotations
@@ -30,58 +30,58 @@ from appliance.tsdb.format.row_groups import (
     row_group_key,
     sort_readings,
 )
-from appliance.tsdb.format.segments import COMPLETE, LEVEL_FOLDED, LEVEL_MERGED, Segment, read_segments
+from appliance.tsdb.format.segments import COMPLETE, LEVEL_COMPACTED, LEVEL_TAILS, Segment, read_segments
 from appliance.tsdb.format.stats import GROUP_BITS, StoredStats, stats_record
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.query.reader import StoredReadings
-from appliance.tsdb.series.stats import FOLDED_INDEX, PLACEMENT, SEGMENT_COUNT, SIZE_BYTES
+from appliance.tsdb.series.stats import COMPACTED_INDEX, PLACEMENT, SEGMENT_COUNT, SIZE_BYTES
 
 _IN_GROUP: Final = (1 << GROUP_BITS) - 1
 """The bits of a series' number that differ within a group of stats."""
 
 
-class MergedStrip(NamedTuple):
-    """A part of a merge. batch: for the store.
+class CompactionBatch(NamedTuple):
+    """A part of a compaction. changes: for the store.
 
     numbers, placement: the series whose readings moved, and their new placement (columns of tsdb/series/stats.py).
     """
 
-    batch: StoreBatch
+    changes: StoreBatch
     numbers: NDArray[np.int64]
     placement: NDArray[np.int64]
 
 
-def merge_some(
+def compact_some(
     read: Callable[[], StoreReader], options: TsdbOptions, *, bytes_max: int | None = None
-) -> MergedStrip | None:
-    """Return the next strip, or None if no merge is due.
+) -> CompactionBatch | None:
+    """Return the next batch, or None if no compaction is due.
 
-    bytes_max: all segments are merged when they have more.
+    bytes_max: all segments are compacted when they have more.
     """
     with read() as reader:
         segments = read_segments(reader)
-        target = _target(segments, options.segments.merged_count, bytes_max)
+        target = _target(segments, options.segments.segments_per_compaction, bytes_max)
         if target is None:
             return None
-        sources = [segment for segment in segments if target.merges(segment)]
-        return _Merge(reader, target, sources, options).next_strip()
+        sources = [segment for segment in segments if target.replaces(segment)]
+        return _Compaction(reader, target, sources, options).next_batch()
 
 
-def _target(segments: list[Segment], merged_count: int, bytes_max: int | None) -> Segment | None:
-    """Return the merge in progress, or one that is due, or None."""
+def _target(segments: list[Segment], segments_per_compaction: int, bytes_max: int | None) -> Segment | None:
+    """Return the compaction in progress, or one that is due, or None."""
     for segment in segments:
         if not segment.is_complete:
             return segment
-    for level in (0, LEVEL_MERGED):
+    for level in (0, LEVEL_COMPACTED):
         found = [segment for segment in segments if segment.level == level]
-        if len(found) >= merged_count:
-            return Segment(level + 1, found[merged_count - 1].newest, reached=0)
+        if len(found) >= segments_per_compaction:
+            return Segment(level + 1, found[segments_per_compaction - 1].newest, reached=0)
     if bytes_max is not None and sum(segment.size_bytes for segment in segments) > bytes_max:
-        return Segment(LEVEL_FOLDED, segments[-1].newest, reached=0)
+        return Segment(LEVEL_TAILS, segments[-1].newest, reached=0)
     return None
 
 
-class _Merge:
+class _Compaction:
     def __init__(
         self, reader: StoreReader, target: Segment, sources: list[Segment], options: TsdbOptions
     ) -> None:
@@ -93,24 +93,24 @@ class _Merge:
         self._store = StoredReadings(reader)
         self._tails = TailWriter(reader, page_bytes=options.page_bytes)
 
-    def next_strip(self) -> MergedStrip:
+    def next_batch(self) -> CompactionBatch:
         first = self._target.reached + 1
         for key, record in self._reader.scan("facts", encode_id(first >> GROUP_BITS)):
             stats = StoredStats(key, record)
             counts = stats.column(SEGMENT_COUNT)
             places = np.flatnonzero((stats.numbers >= first) & (counts > 0))
             if len(places):
-                return self._merge(stats, places[: self._fitting_count(stats, places)])
+                return self._compact(stats, places[: self._fitting_count(stats, places)])
         return self._end()
 
     def _fitting_count(self, stats: StoredStats, places: NDArray[np.intp]) -> int:
-        """Return how many of these series make a strip."""
-        count = self._foldable_count(stats, places)
-        if self._target.level == LEVEL_FOLDED or count == len(places):
+        """Return how many of these series make a batch."""
+        count = self._safe_count(stats, places)
+        if self._target.level == LEVEL_TAILS or count == len(places):
             return count
-        # Up to 15 of 16 readings are in segments that this merge leaves alone. Only the row groups tell.
+        # Up to 15 of 16 readings are in segments that this compaction leaves alone. Only the row groups tell.
         numbers = stats.numbers[places]
-        room = self._sizes.strip_readings_max
+        room = self._sizes.batch_readings_max
         reached = 0
         extents = [self._extents(source, int(numbers[0]), int(numbers[-1])) for source in self._sources]
         for last, reading_count in heapq.merge(*extents):
@@ -120,10 +120,10 @@ class _Merge:
             reached = last
         return len(places)
 
-    def _foldable_count(self, stats: StoredStats, places: NDArray[np.intp]) -> int:
-        """Return how many of these series fit into a strip with their readings of all segments."""
+    def _safe_count(self, stats: StoredStats, places: NDArray[np.intp]) -> int:
+        """Return how many of these series fit into a batch with their readings of all segments."""
         totals = stats.column(SEGMENT_COUNT)[places].cumsum()
-        return max(int(totals.searchsorted(self._sizes.strip_readings_max, side="right")), 1)
+        return max(int(totals.searchsorted(self._sizes.batch_readings_max, side="right")), 1)
 
     def _extents(self, source: Segment, first: int, last: int) -> Iterator[tuple[int, int]]:
         """Return last series and number of readings of the row groups that end with one of these series."""
@@ -131,51 +131,53 @@ class _Merge:
         stop = row_group_key(source.level, source.newest, last + 1, 0)
         return starmap(extent_of, self._reader.scan("sheets", start, stop))
 
-    def _merge(self, stats: StoredStats, places: NDArray[np.intp]) -> MergedStrip:
+    def _compact(self, stats: StoredStats, places: NDArray[np.intp]) -> CompactionBatch:
         columns = stats.columns()
         numbers = stats.numbers[places]
-        found = self._readings_between(numbers, columns[FOLDED_INDEX, places])
+        found = self._readings_between(numbers, columns[COMPACTED_INDEX, places])
         readings = sort_readings(found)
         counts = _counts(readings, numbers)
-        is_folded = counts >= (1 if self._target.level == LEVEL_FOLDED else self._sizes.own_tail_readings_min)
-        older_count = (columns[SEGMENT_COUNT, places] - counts)[is_folded].sum()
-        if older_count > self._sizes.strip_readings_max and len(places) > 1:
+        goes_to_tail = counts >= (
+            1 if self._target.level == LEVEL_TAILS else self._sizes.own_tail_readings_min
+        )
+        older_count = (columns[SEGMENT_COUNT, places] - counts)[goes_to_tail].sum()
+        if older_count > self._sizes.batch_readings_max and len(places) > 1:
             # Series that get blocks take their readings of older segments along.
-            return self._merge(stats, places[: self._foldable_count(stats, places)])
-        columns[SEGMENT_COUNT, places] += np.where(is_folded, 0, counts - _counts(found, numbers))
-        for place in places[is_folded].tolist():
-            self._fold(columns[:, place])
-        target, row_groups = self._add_row_groups(readings, numbers[~is_folded])
+            return self._compact(stats, places[: self._safe_count(stats, places)])
+        columns[SEGMENT_COUNT, places] += np.where(goes_to_tail, 0, counts - _counts(found, numbers))
+        for place in places[goes_to_tail].tolist():
+            self._move_to_tail(columns[:, place])
+        target, row_groups = self._add_row_groups(readings, numbers[~goes_to_tail])
         target = target._replace(reached=int(numbers[-1]))
         puts = [*self._tails.puts, *row_groups, target.record]
         puts.append(stats_record(int(numbers[0]) >> GROUP_BITS, columns, stats.roll_ups))
-        batch = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
-        return MergedStrip(batch, numbers, columns[PLACEMENT, places])
+        changes = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
+        return CompactionBatch(changes, numbers, columns[PLACEMENT, places])
 
-    def _readings_between(self, numbers: NDArray[np.int64], folded: NDArray[np.int64]) -> Readings:
+    def _readings_between(self, numbers: NDArray[np.int64], compacted: NDArray[np.int64]) -> Readings:
         """Return the readings of some series in the sources, in the order of writing."""
         parts = [
             _only(
                 self._store.between(source, int(numbers[0]), int(numbers[-1])),
-                numbers[folded < source.newest],
+                numbers[compacted < source.newest],
             )
             for source in self._sources
         ]
         return join_readings(parts)
 
-    def _fold(self, column: NDArray[np.int64]) -> None:
-        """Move a series' readings from segments into its tail and blocks, up to the newest merged segment."""
+    def _move_to_tail(self, column: NDArray[np.int64]) -> None:
+        """Move a series' readings from segments into its tail and blocks, up to the newest compacted segment."""
         series = stored_series(column.tolist())
-        readings = self._store.readings_of(series.number, int(column[FOLDED_INDEX]), self._target.newest)
+        readings = self._store.readings_of(series.number, int(column[COMPACTED_INDEX]), self._target.newest)
         placed = self._tails.add(series, raw_chunk(readings.times, readings.bits))
         column[SIZE_BYTES : SIZE_BYTES + len(placed)] = np.array(placed, np.uint64).view(np.int64)
         column[SEGMENT_COUNT] -= len(readings.numbers)
-        column[FOLDED_INDEX] = self._target.newest
+        column[COMPACTED_INDEX] = self._target.newest
 
     def _add_row_groups(
         self, readings: Readings, kept: NDArray[np.int64]
     ) -> tuple[Segment, list[tuple[str, bytes, bytes]]]:
-        """Return the merge's segment after it took the readings of the kept series, and their row groups."""
+        """Return the compaction's segment after it took the readings of the kept series, and their row groups."""
         target = self._target
         readings = _only(readings, kept)
         if not len(readings.numbers):
@@ -192,19 +194,19 @@ class _Merge:
         )
         return target, row_groups
 
-    def _end(self) -> MergedStrip:
-        """Return the last part of the merge, which deletes the merged segments."""
+    def _end(self) -> CompactionBatch:
+        """Return the last part of the compaction, which deletes the compacted segments."""
         target = self._target._replace(reached=COMPLETE)
         is_needed = target.reading_count > 0
         gone = self._sources if is_needed else [*self._sources, target]
-        batch = StoreBatch(
+        changes = StoreBatch(
             position=self._reader.position,
             puts=[target.record] if is_needed else [],
             deletes=[("segments", segment.key) for segment in gone],
             delete_prefixes=[("sheets", segment.key) for segment in self._sources],
         )
         nothing = np.empty(0, np.int64)
-        return MergedStrip(batch, nothing, np.empty((PLACEMENT.stop - PLACEMENT.start, 0), np.int64))
+        return CompactionBatch(changes, nothing, np.empty((PLACEMENT.stop - PLACEMENT.start, 0), np.int64))
 
 
 def _counts(readings: Readings, numbers: NDArray[np.int64]) -> NDArray[np.int64]:

@@ -125,7 +125,7 @@ class SeriesCapture:
             self._is_released = True
             stats.before_changes(self._changed)
             if len(self._changed):
-                # No merge ran meanwhile, so the rows in between are equal. A slice is ten times as fast as a list.
+                # No compaction ran meanwhile, so the rows in between are equal. A slice is ten times as fast as a list.
                 rows = slice(self._changed[0], self._changed[-1] + 1)
                 stats.array[PLACEMENT, rows] = self._stats.array[PLACEMENT, rows]
             stats.head.release()
@@ -203,13 +203,13 @@ class SeriesCapture:
             dropped = Series(stats, row).dropped if extra.cuts else ()
             stored = stored_series(stats.array[:, row].tolist(), extra.roll_up, dropped)
             if stats.segment_count[row]:
-                fresh = [*_from_segments(stored, stats.folded_index[row], store), *fresh]
+                fresh = [*_from_segments(stored, stats.compacted_index[row], store), *fresh]
             placed = writer.add(stored, fresh)
             stats.array[SIZE_BYTES : SIZE_BYTES + len(placed), row] = np.array(placed, np.uint64).view(
                 np.int64
             )
             stats.segment_count[row] = 0
-            stats.folded_index[row] = self._index if self._is_segmented else 0
+            stats.compacted_index[row] = self._index if self._is_segmented else 0
 
     def _fresh(self, changed: Rows) -> Iterator[tuple[int, list[Chunk]]]:
         """Yield each row with its readings in memory, in the order in which they were written."""
@@ -259,8 +259,8 @@ class SeriesCapture:
             puts.append(stats_record(group, array.take(rows, axis=1), roll_ups))
 
 
-def _from_segments(series: StoredSeries, folded_index: int, store: StoredReadings) -> list[Chunk]:
-    readings = store.readings_of(series.number, folded_index, COMPLETE)
+def _from_segments(series: StoredSeries, compacted_index: int, store: StoredReadings) -> list[Chunk]:
+    readings = store.readings_of(series.number, compacted_index, COMPLETE)
     chunks = raw_chunk(readings.times, readings.bits)
     return left_of(chunks, series) if series.dropped else chunks
 

@@ -1,4 +1,4 @@
-"""Writes tails and blocks of single series, for checkpoints and merges.
+"""Writes tails and blocks of single series, for checkpoints and compactions.
 
 Invariant: the written records hold the readings that the store had and the new ones, except those that were dropped.
 Readings that fill a block leave the tail: see block_builder.py. Any thread may call this, while nothing else writes to

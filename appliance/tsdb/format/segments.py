@@ -1,15 +1,15 @@
-"""Segments: the readings of many series that one checkpoint stored in row groups, and merged segments.
+"""Segments: the readings of many series that one checkpoint stored in row groups, and compacted segments.
 
-A checkpoint writes one segment of level 0. Several of them are merged into one of level 1, and several of level 1
+A checkpoint writes one segment of level 0. Several of them are compacted into one of level 1, and several of level 1
 into tails and blocks. Golden bytes are in the tests.
 
     segments   >BQ level, log index of      format 1, >QQQqq readings, bytes, last series that it holds for certain,
                its newest checkpoint        first time, last time
 
-Invariant: each reading counts once. A merge proceeds from series to series (tsdb/compaction/compact.py). Up to the last
-series that it reached, its own segment counts; after it, the segments that it merges count. Readings of a series up to
-its `folded_index` are in tails and blocks, and don't count here. Row groups without a record in this table are ignored,
-and the next checkpoint deletes them. Pure functions, any thread.
+Invariant: each reading counts once. A compaction proceeds from series to series (tsdb/compaction/compact.py). Up to the
+last series that it reached, its own segment counts; after it, the segments that it replaces count. Readings of a series
+up to its `compacted_index` are in tails and blocks, and don't count here. Row groups without a record in this table are
+ignored, and the next checkpoint deletes them. Pure functions, any thread.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from typing import Final, NamedTuple
 from appliance.storage.store import Record, StoreReader
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
 
-LEVEL_MERGED: Final = 1
-LEVEL_FOLDED: Final = 2
-"""A merge of this level leaves no segment: every series goes into tails and blocks."""
+LEVEL_COMPACTED: Final = 1
+LEVEL_TAILS: Final = 2
+"""A compaction of this level leaves no segment: every series goes into tails and blocks."""
 
 COMPLETE: Final = (1 << 64) - 1
 
@@ -60,7 +60,7 @@ class Segment(NamedTuple):
     def is_complete(self) -> bool:
         return self.reached == COMPLETE
 
-    def merges(self, other: Segment) -> bool:
+    def replaces(self, other: Segment) -> bool:
         """Return whether this segment takes the place of the other one."""
         return other.level < self.level and other.newest <= self.newest
 
@@ -74,18 +74,18 @@ def decode_segment(key: bytes, record: bytes) -> Segment:
 
 
 def read_segments(reader: StoreReader) -> list[Segment]:
-    """Return all segments, oldest first. The output of a running merge comes after its inputs."""
+    """Return all segments, oldest first. The output of a running compaction comes after its inputs."""
     found = [decode_segment(key, record) for key, record in reader.scan("segments")]
     return sorted(found, key=lambda segment: (segment.newest, segment.level))
 
 
-def segments_of(segments: Iterable[Segment], number: int, folded_index: int) -> Iterator[Segment]:
+def segments_of(segments: Iterable[Segment], number: int, compacted_index: int) -> Iterator[Segment]:
     """Yield the segments that count for a series, the oldest first."""
     segments = list(segments)
-    merging = [segment for segment in segments if not segment.is_complete]
+    unfinished = [segment for segment in segments if not segment.is_complete]
     for segment in segments:
-        is_merged = any(one.merges(segment) and number <= one.reached for one in merging)
-        if segment.newest > folded_index and number <= segment.reached and not is_merged:
+        is_replaced = any(one.replaces(segment) and number <= one.reached for one in unfinished)
+        if segment.newest > compacted_index and number <= segment.reached and not is_replaced:
             yield segment
 
 

@@ -1,7 +1,7 @@
 """The readings of a series in the store: blocks, its tail, and segments that it shares with others.
 
 Invariant: all of it is from the reader's moment, including the stats, because those in memory may be older than the
-last checkpoint or merge. Row groups are decoded once for many series (`gathered`). Any thread, one at a time.
+last checkpoint or compaction. Row groups are decoded once for many series (`gathered`). Any thread, one at a time.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from appliance.tsdb.format.stats import GROUP_BITS, StoredStats, read_stats
 from appliance.tsdb.format.tails import decode_tail
 from appliance.tsdb.head import Bits
 from appliance.tsdb.series.row import SPAN_LIMIT
-from appliance.tsdb.series.stats import FOLDED_INDEX, NEXT_SEQUENCE, SEGMENT_COUNT, SPAN_MAX, WAITING_COUNT
+from appliance.tsdb.series.stats import COMPACTED_INDEX, NEXT_SEQUENCE, SEGMENT_COUNT, SPAN_MAX, WAITING_COUNT
 from appliance.tsdb.series.view import SeriesView
 
 Order = tuple[int, int, int]
@@ -64,7 +64,7 @@ class _Placement(NamedTuple):
     span_max: int
     has_tail: bool
     segment_count: int
-    folded_index: int
+    compacted_index: int
 
 
 class StoredReadings:
@@ -99,7 +99,7 @@ class StoredReadings:
         if placement.segment_count:
             found = self._gathered.get(number)
             if found is None or first < self._gathered_span[0] or last > self._gathered_span[1]:
-                found = self._segment_chunks(number, placement.folded_index, first, last)
+                found = self._segment_chunks(number, placement.compacted_index, first, last)
             runs.append([Run((_SEGMENT, 0, 0), chunk, dropped) for chunk in found])
         yield from heapq.merge(*runs, key=begin_of)
 
@@ -122,9 +122,9 @@ class StoredReadings:
         yield from waiting
         self._gathered = {}
 
-    def readings_of(self, number: int, folded_index: int, upto_index: int) -> Readings:
+    def readings_of(self, number: int, compacted_index: int, upto_index: int) -> Readings:
         """Return the readings of a series in the segments up to a checkpoint, in the order of writing."""
-        segments = segments_of(self._all_segments(), number, folded_index)
+        segments = segments_of(self._all_segments(), number, compacted_index)
         return join_readings(
             [self.between(one, number, number) for one in segments if one.newest <= upto_index]
         )
@@ -145,7 +145,7 @@ class StoredReadings:
         for number in sorted(view.series_id for view in views if view.segment_count):
             placement = self._placement(number)
             if placement is not None and placement.segment_count:
-                self._gathered[number] = self._segment_chunks(number, placement.folded_index, first, last)
+                self._gathered[number] = self._segment_chunks(number, placement.compacted_index, first, last)
 
     def _placement(self, number: int) -> _Placement | None:
         """Return the placement of a series, or None if the store has nothing of it."""
@@ -158,11 +158,11 @@ class StoredReadings:
         place = stats.place_of(number)
         if place is None:
             return None
-        sequence, span, waiting, segments, folded = (
+        sequence, span, waiting, segments, compacted = (
             int(stats.column(column)[place])
-            for column in (NEXT_SEQUENCE, SPAN_MAX, WAITING_COUNT, SEGMENT_COUNT, FOLDED_INDEX)
+            for column in (NEXT_SEQUENCE, SPAN_MAX, WAITING_COUNT, SEGMENT_COUNT, COMPACTED_INDEX)
         )
-        return _Placement(sequence, span & SPAN_LIMIT, bool(waiting), segments, folded)
+        return _Placement(sequence, span & SPAN_LIMIT, bool(waiting), segments, compacted)
 
     def _former_placement(self, number: int) -> _Placement | None:
         """Return the placement from a store below feature level 6."""
@@ -181,9 +181,9 @@ class StoredReadings:
             (Run((_TAIL, place, 0), chunk, dropped) for place, chunk in enumerate(chunks)), key=begin_of
         )
 
-    def _segment_chunks(self, number: int, folded_index: int, first: int, last: int) -> list[Chunk]:
+    def _segment_chunks(self, number: int, compacted_index: int, first: int, last: int) -> list[Chunk]:
         """Return the series' readings in the segments that meet a span of time, as one chunk or none."""
-        segments = segments_of(self._all_segments(), number, folded_index)
+        segments = segments_of(self._all_segments(), number, compacted_index)
         met = [one for one in segments if one.first_time <= last and one.last_time >= first]
         if not self._was_asked:
             # Most readers want one series only. Whole row groups pay from the second on.

@@ -39,13 +39,15 @@ INTEGER: Final = 2
 
 COLUMNS: Final = (
     "number", "kind", "reading_count", "first_time", "last_time", "last_bits", "written_from", "dropped_before",
-    "size_bytes", "next_sequence", "span_max", "waiting_bytes", "waiting_count", "segment_count", "folded_index",
+    "size_bytes", "next_sequence", "span_max", "waiting_bytes", "waiting_count", "segment_count",
+    "compacted_index",
 )  # fmt: skip
 (NUMBER, KIND, READING_COUNT, FIRST_TIME, LAST_TIME, LAST_BITS, WRITTEN_FROM, DROPPED_BEFORE, SIZE_BYTES,
- NEXT_SEQUENCE, SPAN_MAX, WAITING_BYTES, WAITING_COUNT, SEGMENT_COUNT, FOLDED_INDEX) = range(len(COLUMNS))  # fmt: skip
+ NEXT_SEQUENCE, SPAN_MAX, WAITING_BYTES, WAITING_COUNT, SEGMENT_COUNT,
+ COMPACTED_INDEX) = range(len(COLUMNS))  # fmt: skip
 
-PLACEMENT: Final = slice(SIZE_BYTES, FOLDED_INDEX + 1)
-"""The columns that describe a series' readings in the store. Only checkpoints and merges change them."""
+PLACEMENT: Final = slice(SIZE_BYTES, COMPACTED_INDEX + 1)
+"""The columns that describe a series' readings in the store. Only checkpoints and compactions change them."""
 
 GROUP_BITS: Final = 10
 """The lower bits of a row's number. The rows of one group differ only in these."""
@@ -115,7 +117,7 @@ class StatColumns:
     waiting_bytes: memoryview
     waiting_count: memoryview
     segment_count: memoryview
-    folded_index: memoryview
+    compacted_index: memoryview
     last_float: memoryview
     """A view of last_bits as floats. Both share their memory."""
 

@@ -162,7 +162,7 @@ def _write_until_merged(node: Node) -> BySeries:
     """Write over old readings and behind them: enough for a block in two series, and few in the others."""
     stub = reading_pb2_grpc.ReadingServiceStub(node.channel)
     sent: list[reading_pb2.Readings] = []
-    for number in range(SegmentSizes().merged_count + 4):
+    for number in range(SegmentSizes().segments_per_compaction + 4):
         times = range(FIRST_TIME + 40 * number, FIRST_TIME + 40 * (number + 1))
         requests = [write_request(*name, times, [number] * 40) for name in (("long", "t"), (PARTS[0], "odd"))]
         requests.append(reading_pb2.WriteRequest(readings=numbered_list(PARTS[number % 2]).readings))

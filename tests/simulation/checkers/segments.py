@@ -1,4 +1,4 @@
-"""The segments on a disk are whole, wherever a crash meets a checkpoint or a merge."""
+"""The segments on a disk are whole, wherever a crash meets a checkpoint or a compaction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The size of a merge's transactions."""
+"""The size of a compaction's transactions."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from appliance.tsdb.options import SegmentSizes
 from tests.state.fakes import Cluster, columns
 
 SERIES = 100
-SIZES = SegmentSizes(own_tail_readings_min=32, merged_count=8, strip_readings_max=500)
+SIZES = SegmentSizes(own_tail_readings_min=32, segments_per_compaction=8, batch_readings_max=500)
 
 
 def new_cluster() -> Cluster:
@@ -18,9 +18,9 @@ def new_cluster() -> Cluster:
     return cluster
 
 
-def write_and_merge(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
-    """Write the segments of one merge. Return the number of series in each of its strips."""
-    for _ in range(SIZES.merged_count):
+def write_and_compact(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
+    """Write the segments of one compaction. Return the number of series in each of its batches."""
+    for _ in range(SIZES.segments_per_compaction):
         times = [10 * cluster.state.position.index + step for step in range(per_checkpoint)]
         written = [
             columns(times, [(time + one) ** 0.5 for time in times], f"s{one}") for one in range(SERIES)
@@ -29,25 +29,25 @@ def write_and_merge(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
         cluster.checkpoint()
     before = cluster.hash()
     counts = []
-    while strip := cluster.state.merge_some(cluster.store.reader):
-        cluster.store.commit(strip.batch)
-        cluster.state.moved(strip)
-        counts.append(len(strip.numbers))
+    while batch := cluster.state.compact_some(cluster.store.reader):
+        cluster.store.commit(batch.changes)
+        cluster.state.moved(batch)
+        counts.append(len(batch.numbers))
     assert cluster.hash() == before
     assert sum(counts) == SERIES
     return counts
 
 
-def test_strips_keep_their_size_while_merged_segments_pile_up() -> None:
+def test_batches_keep_their_size_while_compacted_segments_pile_up() -> None:
     cluster = new_cluster()
-    first, *_, last = (write_and_merge(cluster, per_checkpoint=3) for _ in range(6))
+    first, *_, last = (write_and_compact(cluster, per_checkpoint=3) for _ in range(6))
     assert len(last) <= len(first) + 1
-    assert max(last) * 3 * SIZES.merged_count <= 1.5 * SIZES.strip_readings_max
+    assert max(last) * 3 * SIZES.segments_per_compaction <= 1.5 * SIZES.batch_readings_max
 
 
-def test_a_strip_counts_the_older_readings_of_series_that_get_blocks() -> None:
+def test_a_batch_counts_the_older_readings_of_series_that_get_blocks() -> None:
     cluster = new_cluster()
     for _ in range(5):
-        write_and_merge(cluster, per_checkpoint=3)
-    counts = write_and_merge(cluster, per_checkpoint=4)
-    assert max(counts) * 5 * 3 * SIZES.merged_count <= SIZES.strip_readings_max
+        write_and_compact(cluster, per_checkpoint=3)
+    counts = write_and_compact(cluster, per_checkpoint=4)
+    assert max(counts) * 5 * 3 * SIZES.segments_per_compaction <= SIZES.batch_readings_max

@@ -25,7 +25,9 @@ from tests.state.fakes import Cluster, columns, write
 steps = st.lists(
     st.one_of(
         st.lists(operations, max_size=4),
-        st.sampled_from(["checkpoint", "checkpoint", "begin", "end", "restart", "merge", "merge", "look"]),
+        st.sampled_from(
+            ["checkpoint", "checkpoint", "begin", "end", "restart", "compact", "compact", "look"]
+        ),
     ),
     max_size=40,
 )
@@ -38,13 +40,13 @@ def small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stats.FrozenStats.copy_some, "__defaults__", (1,))
 
 
-def merge(node: Node) -> None:
-    """Write one strip of a merge, if one is due and no checkpoint is under way."""
+def compact(node: Node) -> None:
+    """Write one batch of a compaction, if one is due and no checkpoint is under way."""
     if node.work is None:
-        strip = node.state.merge_some(node.store.reader, bytes_max=2_000)
-        if strip is not None:
-            node.store.commit(strip.batch)
-            node.state.moved(strip)
+        batch = node.state.compact_some(node.store.reader, bytes_max=2_000)
+        if batch is not None:
+            node.store.commit(batch.changes)
+            node.state.moved(batch)
 
 
 @settings(max_examples=250, deadline=None)
@@ -68,8 +70,8 @@ def test_segments_hold_the_same_readings_as_a_state_without_a_checkpoint(
                 node.begin_checkpoint()
             case "end":
                 node.end_checkpoint()
-            case "merge":
-                merge(node)
+            case "compact":
+                compact(node)
             case "restart":
                 node.restart()
             case "look":
@@ -118,7 +120,7 @@ def some_step(rng: random.Random, turn: int, twin: Node) -> list[command_pb2.Ope
 
 @pytest.mark.parametrize("seed", [0, 1, 3])
 @pytest.mark.slow
-def test_readings_stay_through_checkpoints_merges_drops_and_crashes(seed: int) -> None:
+def test_readings_stay_through_checkpoints_compactions_drops_and_crashes(seed: int) -> None:
     rng = random.Random(seed)
     node, twin = Node(StateMachine), Node(StateMachine)
     seen: set[object] = set()
@@ -136,7 +138,7 @@ def test_readings_stay_through_checkpoints_merges_drops_and_crashes(seed: int) -
             case 7:
                 node.restart()
             case _:
-                merge(node)
+                compact(node)
         seen.update(table for table, _ in node.store.tables)
         seen.update(segment.level for segment in read_segments(node.store.reader()))
         if turn % 50 == 0:

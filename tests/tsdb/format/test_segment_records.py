@@ -119,12 +119,12 @@ def test_a_row_group_under_the_key_of_another_is_damage() -> None:
         check_row_group(row_group_key(1, 9, 8, 0), encode_row_group(READINGS))
 
 
-def test_a_running_merge_counts_up_to_its_last_finished_series() -> None:
-    old, new, merged = Segment(0, 3), Segment(0, 5), Segment(1, 4, reached=20)
-    segments = [old, merged, new]
-    assert list(segments_of(segments, 20, 0)) == [merged, new]
+def test_a_running_compaction_counts_up_to_its_last_finished_series() -> None:
+    old, new, compacted = Segment(0, 3), Segment(0, 5), Segment(1, 4, reached=20)
+    segments = [old, compacted, new]
+    assert list(segments_of(segments, 20, 0)) == [compacted, new]
     assert list(segments_of(segments, 21, 0)) == [old, new]
-    assert list(segments_of(segments, 21, folded_index=3)) == [new]
+    assert list(segments_of(segments, 21, compacted_index=3)) == [new]
 
 
 @pytest.mark.parametrize("config", _VALUE_CHOICES)
