@@ -25,8 +25,8 @@ ROLL_UPS_OUTLIVE: Final = 3
 ALARMS: Final = 4
 """Readings can raise alarms: see state/alarms/table.py."""
 
-NUMBERED_SERIES: Final = 5
-"""Writes may name series by number: see tsdb/series/ref_writes.py."""
+SERIES_REFS: Final = 5
+"""Writes may name series by ref: see tsdb/series/ref_writes.py."""
 
 SEGMENTS: Final = 6
 """Checkpoints write readings of many series together: see tsdb/format/segments.py. Spans of readings can be deleted."""
@@ -50,8 +50,8 @@ LEVEL: Final = 8
 """The highest level that this version knows."""
 
 REQUIRED: Final[Mapping[str, int]] = {
-    "write_listed": NUMBERED_SERIES,
-    "write_one": NUMBERED_SERIES,
+    "write_listed": SERIES_REFS,
+    "write_one": SERIES_REFS,
     "delete_readings": SEGMENTS,
     "set_zone": CALENDAR_ROLL_UPS,
     "set_alarm": ALARMS,

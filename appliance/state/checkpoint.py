@@ -213,7 +213,7 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     meta = decode_meta(record)
     tables.elapsed_ns = meta.elapsed_ns
     tables.keys.revision = meta.revision
-    tables.series.next_id = meta.next_series_id
+    tables.series.next_id = meta.next_series_ref
     tables.producers.uses = meta.producer_uses
     if (record := reader.get("meta", FEATURES_KEY)) is not None:
         tables.feature_level = decode_features(record)
@@ -229,7 +229,7 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     tables.producers.load([decode_producer(key, value) for key, value in reader.scan("producers")])
     tables.outcomes.load(decode_id("outcomes", key) for key, _ in reader.scan("outcomes"))
     tables.gone.load(reader.scan("gone"))
-    loaded = load_series(reader, meta.next_series_id)
+    loaded = load_series(reader, meta.next_series_ref)
     tables.series.load(loaded.columns, loaded.keys, loaded.extras, has_stats=loaded.has_stats)
 
 

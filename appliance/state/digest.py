@@ -151,7 +151,7 @@ def _series_digest(view: SeriesView, store: StoredReadings, count: Callable[[int
         values.update(np.ascontiguousarray(column).data)
         count(len(piece.times))
     counters = (
-        f"{view.series_id} {view.reading_count} {view.first_time} {view.last_time} "
+        f"{view.series_ref} {view.reading_count} {view.first_time} {view.last_time} "
         f"{view.written_from} {view.dropped_before} {view.roll_up} "
     )
     return counters.encode() + times.digest() + values.digest()

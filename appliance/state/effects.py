@@ -13,7 +13,7 @@ from appliance.errors import CorruptData
 from appliance.state.operations import decode_command
 from appliance.state.results import EntryEffects, EntryOutcome, KeyChange, KeyEvent, KeyEventKind
 from appliance.tsdb.series.ref_writes import NamedList
-from appliance.tsdb.series.refs import WRITES_BY_NUMBER, FindKeys, named_readings
+from appliance.tsdb.series.refs import WRITES_BY_REF, FindKeys, named_readings
 from raftberry.internal.v1 import command_pb2
 
 
@@ -34,7 +34,7 @@ def effects(
             readings.extend(operation.write.columns)
         elif operation.HasField("roll_up") and ordinal not in skipped:
             readings.extend(operation.roll_up.columns)
-        elif operation.WhichOneof("kind") in WRITES_BY_NUMBER and ordinal not in skipped:
+        elif operation.WhichOneof("kind") in WRITES_BY_REF and ordinal not in skipped:
             readings.append(_named(operation, outcome.index, find_keys))
     key_events = tuple(
         _key_event(message.operations[change.ordinal], change) for change in outcome.key_changes

@@ -57,22 +57,22 @@ _NO_DEADLINE: Final = (1 << 64) - 1
 class Meta:
     revision: int
     elapsed_ns: int
-    next_series_id: int
+    next_series_ref: int
     producer_uses: int
     has_stats: bool = False
 
 
 def encode_meta(meta: Meta) -> bytes:
     """Encode the counters. An older version, which would look for the stats in `heads`, refuses format 2."""
-    figures = _META.pack(meta.revision, meta.elapsed_ns, meta.next_series_id, meta.producer_uses)
+    figures = _META.pack(meta.revision, meta.elapsed_ns, meta.next_series_ref, meta.producer_uses)
     return bytes([_META_WITH_STATS if meta.has_stats else FORMAT]) + figures
 
 
 def decode_meta(record: bytes) -> Meta:
     def read(cursor: Cursor) -> Meta:
-        revision, elapsed_ns, next_series_id, uses = cursor.unpack(_META)
-        meta = Meta(revision, elapsed_ns, next_series_id, uses, has_stats)
-        check_countable(meta.revision, meta.next_series_id, meta.producer_uses)
+        revision, elapsed_ns, next_series_ref, uses = cursor.unpack(_META)
+        meta = Meta(revision, elapsed_ns, next_series_ref, uses, has_stats)
+        check_countable(meta.revision, meta.next_series_ref, meta.producer_uses)
         return meta
 
     has_stats = record[:1] == bytes([_META_WITH_STATS])

@@ -152,7 +152,7 @@ class StateMachine(StateReads):
         self._key_changes.clear()
         tables.outcomes.add(outcome)
         if deleted := tables.series.deleted:
-            if tables.feature_level >= features.NUMBERED_SERIES:
+            if tables.feature_level >= features.SERIES_REFS:
                 tables.gone.add(index, deleted)
             tables.series.deleted = []
         return Applied(
@@ -278,7 +278,7 @@ class StateMachine(StateReads):
     def moved(self, batch: CompactionBatch) -> None:
         """Update the places of readings that a durable compaction moved."""
         assert self._checkpoint is None, "a checkpoint is under way"
-        self._tables.series.moved(batch.numbers, batch.placement)
+        self._tables.series.moved(batch.refs, batch.placement)
 
     @property
     def is_memory_full(self) -> bool:

@@ -1,4 +1,4 @@
-"""Applies writes of readings, with series by name or by number.
+"""Applies writes of readings, with series by name or by ref.
 
 Invariant: both forms of the same readings have the same effect, and each is recognized as a retry of the other. Loop
 thread.
@@ -21,12 +21,12 @@ from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of
 from appliance.tsdb.series.fingerprints import (
     fingerprint_columns,
     fingerprint_list,
-    fingerprint_lone,
+    fingerprint_single,
     fingerprint_singles,
     fingerprint_write,
 )
 from appliance.tsdb.series.ref_writes import decode_readings
-from appliance.tsdb.series.table import decode_write, is_lone
+from appliance.tsdb.series.table import decode_write, is_single
 from raftberry.internal.v1 import command_pb2
 
 _VALUE: Final = struct.Struct("<Q")
@@ -43,8 +43,8 @@ class ReadingWrites:
     def write(self, operation: command_pb2.Operation, plain: OperationResult, now: Now) -> OperationResult:
         """Write columns of series by name. plain: the result to return if the write took effect."""
         write = operation.write
-        if is_lone(write):
-            return self._write_lone(operation, plain, now)
+        if is_single(write):
+            return self._write_single(operation, plain, now)
         columns = decode_write(write)
 
         def apply() -> None:
@@ -56,23 +56,23 @@ class ReadingWrites:
         )
         return duplicate or self._judged(write, plain, now)
 
-    def _write_lone(
+    def _write_single(
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
     ) -> OperationResult:
         write = operation.write
         series = self._tables.series
 
         def apply() -> None:
-            if not series.write_lone(write.columns):
+            if not series.write_single(write.columns):
                 series.write(decode_write(write))
             self.reading_count += len(write.columns)
 
-        is_list = len(write.columns) > 1 and self._tables.feature_level >= features.NUMBERED_SERIES
+        is_list = len(write.columns) > 1 and self._tables.feature_level >= features.SERIES_REFS
         duplicate = self._once(
             operation,
             plain,
-            lambda: fingerprint_columns(write) if is_list else fingerprint_lone(write),
-            (lambda: fingerprint_lone(write)) if is_list else None,
+            lambda: fingerprint_columns(write) if is_list else fingerprint_single(write),
+            (lambda: fingerprint_single(write)) if is_list else None,
             partial(_first_key, write),
             apply,
         )
@@ -81,7 +81,7 @@ class ReadingWrites:
     def write_one(
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
     ) -> OperationResult:
-        """Write one reading of a series that is named by its number."""
+        """Write one reading of a series that is named by its ref."""
         one = operation.write_one
         tables = self._tables
         row = tables.series.lists.row_of(one.series)
@@ -101,7 +101,7 @@ class ReadingWrites:
     def write_listed(
         self, operation: command_pb2.Operation, plain: OperationResult, now: Now
     ) -> OperationResult:
-        """Write one reading of each of a list of series, which are named by their numbers."""
+        """Write one reading of each of a list of series, which are named by their refs."""
         write = operation.write_listed
         series = self._tables.series
         found = series.lists.find(write.series, write.count)

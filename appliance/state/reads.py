@@ -164,7 +164,7 @@ class StateReads:
         return keeps_spelling(self._tables, sensor, metric)
 
     def find_keys(self, numbers: Sequence[int], reader: StoreReader) -> list[SeriesKey | None]:
-        """Return the keys of series by number, deleted ones included. `reader` reads the current store.
+        """Return the keys of series by ref, deleted ones included. `reader` reads the current store.
 
         A key is None if there was no such series, or if the log holds no write to it any more.
         """
@@ -184,16 +184,16 @@ class StateReads:
 
     @property
     def takes_numbers(self) -> bool:
-        """Whether writes may name series by number."""
-        return self._tables.feature_level >= features.NUMBERED_SERIES
+        """Whether writes may name series by ref."""
+        return self._tables.feature_level >= features.SERIES_REFS
 
     @property
     def numbering(self) -> object:
-        """An object that is replaced whenever the number of a series may have become void."""
+        """An object that is replaced whenever the ref of a series may have become void."""
         return self._tables.series.lists.generation
 
     def listed(self, keys: list[SeriesKey]) -> Listed | None:
-        """Return series as a write by number lists them. None if one cannot be listed or occurs twice."""
+        """Return series as a write by ref lists them. None if one cannot be listed or occurs twice."""
         table = self._tables.series
         try:
             rows = np.fromiter(map(table.rows.__getitem__, keys), np.intp, len(keys))
@@ -202,15 +202,15 @@ class StateReads:
         return None if has_repeats(rows) else listed_of(table.stats, rows)
 
     def listed_one(self, key: SeriesKey) -> int | None:
-        """Return one series as a write by number lists it. None if it cannot be listed."""
+        """Return one series as a write by ref lists it. None if it cannot be listed."""
         table = self._tables.series
         row = table.rows.get(key)
         if row is None or (kind := table.stats.kind[row]) == NO_KIND:
             return None
-        return table.stats.number[row] * 2 + (kind == INTEGER)
+        return table.stats.ref[row] * 2 + (kind == INTEGER)
 
     def with_numbers(self, operation: command_pb2.Operation) -> command_pb2.Operation:
-        """Return an operation as the log shall have it, with series by number where that is possible."""
+        """Return an operation as the log shall have it, with series by ref where that is possible."""
         if not operation.HasField("write") or not self.takes_numbers:
             return operation
         return with_numbers(self._tables.series, operation)

@@ -50,7 +50,7 @@ class Home:
 
     def __init__(self) -> None:
         self.cluster = Cluster()
-        self.cluster.apply(raise_feature_level(features.NUMBERED_SERIES))
+        self.cluster.apply(raise_feature_level(features.SERIES_REFS))
         self.apply(request(NAMES))
         self.listed = ListedRequests(SimpleNamespace(state=self.cluster.state))  # type: ignore[arg-type]
 

@@ -18,7 +18,7 @@ from tests.state.fakes import Cluster, columns
 def both_forms(count, metric="m"):
     """Return the effects of one reading of each of some series: written by name, and by number."""
     cluster = Cluster()
-    cluster.apply(raise_feature_level(features.NUMBERED_SERIES))
+    cluster.apply(raise_feature_level(features.SERIES_REFS))
     write = write_readings(
         [columns([one], [-one], f"s{one}", metric, integer=one % 3 == 0) for one in range(count)]
     )

@@ -62,7 +62,7 @@ class FakeNode:
         if operation.HasField("write"):
             return operation
         table = self.state._tables.series
-        keys = {int(table.stats.number[row]): key for key, row in table.rows.items()}
+        keys = {int(table.stats.ref[row]): key for key, row in table.rows.items()}
         written = with_names(operation, lambda numbers: [keys.get(number) for number in numbers])
         assert written is not None
         return written

@@ -251,7 +251,7 @@ def test_writes_by_number_have_the_effect_of_those_by_name(
     for place, step in enumerate(script):
         if place == raised_at:
             for one in (by_number, by_name):
-                one.apply([raise_feature_level(features.NUMBERED_SERIES)])
+                one.apply([raise_feature_level(features.SERIES_REFS)])
         for operation in step if isinstance(step, list) else ():
             numbered = by_number.state.with_numbers(operation)
             found, expected = by_number.apply([numbered]), by_name.apply([operation])

@@ -68,7 +68,7 @@ def test_below_the_level_all_tokens_share_a_producer() -> None:
 
 def test_an_equal_checksum_for_another_series_is_no_retry() -> None:
     boards = Boards()
-    with patch.object(reading_writes, "fingerprint_lone", return_value=7):
+    with patch.object(reading_writes, "fingerprint_single", return_value=7):
         boards.write("balcony", 1, sensor="balcony")
         assert boards.write("freezer", 1).verdict is Verdict.APPLIED
 

@@ -47,7 +47,7 @@ from appliance.tsdb.query.aggregate import has_integer_results
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
-from appliance.tsdb.series.table import SeriesTable, decode_columns_of, is_lone
+from appliance.tsdb.series.table import SeriesTable, decode_columns_of, is_single
 from raftberry.internal.v1 import command_pb2
 
 RETENTION_KINDS: Final = (
@@ -390,7 +390,7 @@ class Retention:
             raise ConditionFailed(
                 "the series was marked again, or deleted, since these windows were computed"
             )
-        is_written = is_lone(rolled) and self._series.write_lone(rolled.columns)
+        is_written = is_single(rolled) and self._series.write_single(rolled.columns)
         if rolled.columns and not is_written:
             self._series.write(decode_columns_of(rolled.columns))
         next_time = (

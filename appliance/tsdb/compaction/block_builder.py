@@ -69,8 +69,8 @@ class Built:
 class BlockBuilder:
     """Builds the blocks of one series at one checkpoint."""
 
-    def __init__(self, series_id: int, stats: TailStats, *, integer: bool, page_bytes: int) -> None:
-        self._series_id = series_id
+    def __init__(self, series_ref: int, stats: TailStats, *, integer: bool, page_bytes: int) -> None:
+        self._series_id = series_ref
         self._stats = stats
         self._integer = integer
         self._sequence = stats.next_sequence

@@ -37,17 +37,17 @@ from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.stats import COMPACTED_INDEX, PLACEMENT, SEGMENT_COUNT, SIZE_BYTES
 
 _IN_GROUP: Final = (1 << GROUP_BITS) - 1
-"""The bits of a series' number that differ within a group of stats."""
+"""The bits of a series' ref that differ within a group of stats."""
 
 
 class CompactionBatch(NamedTuple):
     """A part of a compaction. changes: for the store.
 
-    numbers, placement: the series whose readings moved, and their new placement (columns of tsdb/series/stats.py).
+    refs, placement: the series whose readings moved, and their new placement (columns of tsdb/series/stats.py).
     """
 
     changes: StoreBatch
-    numbers: NDArray[np.int64]
+    refs: NDArray[np.int64]
     placement: NDArray[np.int64]
 
 
@@ -98,7 +98,7 @@ class _Compaction:
         for key, record in self._reader.scan("facts", encode_id(first >> GROUP_BITS)):
             stats = StoredStats(key, record)
             counts = stats.column(SEGMENT_COUNT)
-            places = np.flatnonzero((stats.numbers >= first) & (counts > 0))
+            places = np.flatnonzero((stats.refs >= first) & (counts > 0))
             if len(places):
                 return self._compact(stats, places[: self._fitting_count(stats, places)])
         return self._end()
@@ -109,14 +109,14 @@ class _Compaction:
         if self._target.level == LEVEL_TAILS or count == len(places):
             return count
         # Up to 15 of 16 readings are in segments that this compaction leaves alone. Only the row groups tell.
-        numbers = stats.numbers[places]
+        refs = stats.refs[places]
         room = self._sizes.batch_readings_max
         reached = 0
-        extents = [self._extents(source, int(numbers[0]), int(numbers[-1])) for source in self._sources]
+        extents = [self._extents(source, int(refs[0]), int(refs[-1])) for source in self._sources]
         for last, reading_count in heapq.merge(*extents):
             room -= reading_count
             if room < 0:
-                return max(count, int(numbers.searchsorted(reached, side="right")))
+                return max(count, int(refs.searchsorted(reached, side="right")))
             reached = last
         return len(places)
 
@@ -133,10 +133,10 @@ class _Compaction:
 
     def _compact(self, stats: StoredStats, places: NDArray[np.intp]) -> CompactionBatch:
         columns = stats.columns()
-        numbers = stats.numbers[places]
-        found = self._readings_between(numbers, columns[COMPACTED_INDEX, places])
+        refs = stats.refs[places]
+        found = self._readings_between(refs, columns[COMPACTED_INDEX, places])
         readings = sort_readings(found)
-        counts = _counts(readings, numbers)
+        counts = _counts(readings, refs)
         goes_to_tail = counts >= (
             1 if self._target.level == LEVEL_TAILS else self._sizes.own_tail_readings_min
         )
@@ -144,22 +144,22 @@ class _Compaction:
         if older_count > self._sizes.batch_readings_max and len(places) > 1:
             # Series that get blocks take their readings of older segments along.
             return self._compact(stats, places[: self._safe_count(stats, places)])
-        columns[SEGMENT_COUNT, places] += np.where(goes_to_tail, 0, counts - _counts(found, numbers))
+        columns[SEGMENT_COUNT, places] += np.where(goes_to_tail, 0, counts - _counts(found, refs))
         for place in places[goes_to_tail].tolist():
             self._move_to_tail(columns[:, place])
-        target, row_groups = self._add_row_groups(readings, numbers[~goes_to_tail])
-        target = target._replace(reached=int(numbers[-1]))
+        target, row_groups = self._add_row_groups(readings, refs[~goes_to_tail])
+        target = target._replace(reached=int(refs[-1]))
         puts = [*self._tails.puts, *row_groups, target.record]
-        puts.append(stats_record(int(numbers[0]) >> GROUP_BITS, columns, stats.roll_ups))
+        puts.append(stats_record(int(refs[0]) >> GROUP_BITS, columns, stats.roll_ups))
         changes = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
-        return CompactionBatch(changes, numbers, columns[PLACEMENT, places])
+        return CompactionBatch(changes, refs, columns[PLACEMENT, places])
 
-    def _readings_between(self, numbers: NDArray[np.int64], compacted: NDArray[np.int64]) -> Readings:
+    def _readings_between(self, refs: NDArray[np.int64], compacted: NDArray[np.int64]) -> Readings:
         """Return the readings of some series in the sources, in the order of writing."""
         parts = [
             _only(
-                self._store.between(source, int(numbers[0]), int(numbers[-1])),
-                numbers[compacted < source.newest],
+                self._store.between(source, int(refs[0]), int(refs[-1])),
+                refs[compacted < source.newest],
             )
             for source in self._sources
         ]
@@ -168,10 +168,10 @@ class _Compaction:
     def _move_to_tail(self, column: NDArray[np.int64]) -> None:
         """Move a series' readings from segments into its tail and blocks, up to the newest compacted segment."""
         series = stored_series(column.tolist())
-        readings = self._store.readings_of(series.number, int(column[COMPACTED_INDEX]), self._target.newest)
+        readings = self._store.readings_of(series.ref, int(column[COMPACTED_INDEX]), self._target.newest)
         placed = self._tails.add(series, raw_chunk(readings.times, readings.bits))
         column[SIZE_BYTES : SIZE_BYTES + len(placed)] = np.array(placed, np.uint64).view(np.int64)
-        column[SEGMENT_COUNT] -= len(readings.numbers)
+        column[SEGMENT_COUNT] -= len(readings.refs)
         column[COMPACTED_INDEX] = self._target.newest
 
     def _add_row_groups(
@@ -180,14 +180,14 @@ class _Compaction:
         """Return the compaction's segment after it took the readings of the kept series, and their row groups."""
         target = self._target
         readings = _only(readings, kept)
-        if not len(readings.numbers):
+        if not len(readings.refs):
             return target, []
         row_groups = [
             ("sheets", row_group_key(target.level, target.newest, last, place), record)
             for place, (last, record) in enumerate(cut_row_groups(readings, self._row_group_bytes))
         ]
         target = target._replace(
-            reading_count=target.reading_count + len(readings.numbers),
+            reading_count=target.reading_count + len(readings.refs),
             size_bytes=target.size_bytes + sum(len(record) for _, _, record in row_groups),
             first_time=min(target.first_time, int(readings.times.min())),
             last_time=max(target.last_time, int(readings.times.max())),
@@ -209,14 +209,14 @@ class _Compaction:
         return CompactionBatch(changes, nothing, np.empty((PLACEMENT.stop - PLACEMENT.start, 0), np.int64))
 
 
-def _counts(readings: Readings, numbers: NDArray[np.int64]) -> NDArray[np.int64]:
+def _counts(readings: Readings, refs: NDArray[np.int64]) -> NDArray[np.int64]:
     """Return the number of readings of each series. All are of one group of stats."""
-    return np.bincount(readings.numbers & _IN_GROUP, minlength=_IN_GROUP + 1).take(numbers & _IN_GROUP)
+    return np.bincount(readings.refs & _IN_GROUP, minlength=_IN_GROUP + 1).take(refs & _IN_GROUP)
 
 
-def _only(readings: Readings, numbers: NDArray[np.int64]) -> Readings:
+def _only(readings: Readings, refs: NDArray[np.int64]) -> Readings:
     """Return the readings of some series. All are of one group of stats."""
     is_wanted = np.zeros(_IN_GROUP + 1, np.bool_)
-    is_wanted[numbers & _IN_GROUP] = True
-    is_kept = is_wanted[readings.numbers & _IN_GROUP]
+    is_wanted[refs & _IN_GROUP] = True
+    is_kept = is_wanted[readings.refs & _IN_GROUP]
     return readings if is_kept.all() else readings.select(is_kept)

@@ -110,7 +110,7 @@ def _replace(changed: Purged, old: _Stored, is_left: NDArray[np.bool_]) -> None:
         columns = _columns(old.block)
         chunk = pack_chunk(Columns(columns.times[is_left], columns.values[is_left]))
         key, record = encode_block(
-            Block(old.block.series_id, old.block.sequence, old.block.integer, (chunk,))
+            Block(old.block.series_ref, old.block.sequence, old.block.integer, (chunk,))
         )
         changed.puts.append(("blocks", key, record))
         changed.removed_bytes -= len(record)
@@ -124,7 +124,7 @@ def _across(reader: StoreReader, block: Block) -> Iterator[_Stored]:
     first = block.min_time
     last = block.max_time
     start = max(first - LONGER_MAX * (last - first), TIME_MIN)
-    records = reader.scan("blocks", block_key(block.series_id, start, 0), key_behind(block.series_id, last))
+    records = reader.scan("blocks", block_key(block.series_ref, start, 0), key_behind(block.series_ref, last))
     for key, record in islice(records, OVERLAPPING_MAX):
         found = decode_block(key, record)
         if found.max_time >= first:
@@ -132,5 +132,5 @@ def _across(reader: StoreReader, block: Block) -> Iterator[_Stored]:
 
 
 def _columns(block: Block) -> Columns:
-    where = f"blocks of series {block.series_id}"
+    where = f"blocks of series {block.series_ref}"
     return concatenate([load_chunk(chunk, integer=block.integer, where=where) for chunk in block.chunks])

@@ -36,8 +36,8 @@ from appliance.tsdb.series.stats import (
     DELETED,
     GROUPS_PER_TURN,
     KIND,
-    NUMBER,
     PLACEMENT,
+    REF,
     SEGMENT_COUNT,
     SIZE_BYTES,
 )
@@ -103,7 +103,7 @@ class SeriesCapture:
     ) -> list[tuple[str, bytes]]:
         """Add the remaining records. Return the key prefixes to delete. `reader` shows the current store."""
         for row in sorted(self._renamed):
-            if not self._is_segmented or self._stats.number[row] < self._stored.next_id:
+            if not self._is_segmented or self._stats.ref[row] < self._stored.next_id:
                 puts.append(self._name_record(row))
         writer = TailWriter(reader, page_bytes=self._page_bytes)
         self._write_tails(writer, StoredReadings(reader))
@@ -114,9 +114,9 @@ class SeriesCapture:
             puts.append(self._segment.record)
         if self._is_segmented:
             self._add_stats(puts, deletes)
-        for number in self._dropped:
-            deletes.extend((table, encode_id(number)) for table in ("series", "heads"))
-        return [(table, encode_id(number)) for number in self._dropped for table in ("blocks", "late")]
+        for ref in self._dropped:
+            deletes.extend((table, encode_id(ref)) for table in ("series", "heads"))
+        return [(table, encode_id(ref)) for ref in self._dropped for table in ("blocks", "late")]
 
     def release_some(self, table: SeriesTable) -> bool:
         """Release the memory of the stored records, one slice per turn. Return True when all is released."""
@@ -139,13 +139,13 @@ class SeriesCapture:
     # names and segment, which are not visible yet
 
     def _new_names(self) -> Iterator[Slice]:
-        new = iter(sorted(row for row in self._renamed if self._stats.number[row] >= self._stored.next_id))
+        new = iter(sorted(row for row in self._renamed if self._stats.ref[row] >= self._stored.next_id))
         while rows := list(islice(new, self._sizes.names_per_slice)):
             yield Slice([self._name_record(row) for row in rows], [])
 
     def _name_record(self, row: int) -> Record:
         series = Series(self._stats, row)
-        return "series", encode_id(series.series_id), encode_series(series)
+        return "series", encode_id(series.series_ref), encode_series(series)
 
     def _row_groups(self) -> Iterator[Slice]:
         """Yield the readings of all series that have no tail of their own to write."""
@@ -157,10 +157,10 @@ class SeriesCapture:
         is_kept = is_shared[found.rows]
         by_row = Readings(found.rows, found.times, found.bits)
         by_row = sort_readings(by_row if is_kept.all() else by_row.select(is_kept))
-        if not len(by_row.numbers):
+        if not len(by_row.refs):
             return
-        array[SEGMENT_COUNT] += np.bincount(by_row.numbers, minlength=self._stats.count)
-        readings = by_row._replace(numbers=array[NUMBER][by_row.numbers])
+        array[SEGMENT_COUNT] += np.bincount(by_row.refs, minlength=self._stats.count)
+        readings = by_row._replace(refs=array[REF][by_row.refs])
         size_bytes = 0
         waiting_bytes = 0
         puts: list[Record] = []
@@ -176,7 +176,7 @@ class SeriesCapture:
         self._segment = Segment(
             0,
             self._index,
-            len(readings.numbers),
+            len(readings.refs),
             size_bytes + waiting_bytes,
             COMPLETE,
             int(readings.times.min()),
@@ -240,19 +240,19 @@ class SeriesCapture:
         array = self._stats.array
         extras = self._stats.extras
         alive = np.flatnonzero(array[KIND] != DELETED)
-        numbers = array[NUMBER][alive]
+        refs = array[REF][alive]
         if self._stored.has_stats:
-            changed = np.append(array[NUMBER][self._changed], np.array(self._dropped, np.int64))
+            changed = np.append(array[REF][self._changed], np.array(self._dropped, np.int64))
         else:
-            changed = numbers
+            changed = refs
         groups = np.unique(changed >> GROUP_BITS).tolist()
-        for group, (begin, end) in zip(groups, bounds_of(numbers, groups), strict=True):
+        for group, (begin, end) in zip(groups, bounds_of(refs, groups), strict=True):
             if begin == end:
                 deletes.append(("facts", encode_id(group)))
                 continue
             rows = alive[begin:end]
             roll_ups = {
-                self._stats.number[row]: progress
+                self._stats.ref[row]: progress
                 for row in rows.tolist()
                 if (progress := extras[row].roll_up) is not None
             }
@@ -260,7 +260,7 @@ class SeriesCapture:
 
 
 def _from_segments(series: StoredSeries, compacted_index: int, store: StoredReadings) -> list[Chunk]:
-    readings = store.readings_of(series.number, compacted_index, COMPLETE)
+    readings = store.readings_of(series.ref, compacted_index, COMPLETE)
     chunks = raw_chunk(readings.times, readings.bits)
     return left_of(chunks, series) if series.dropped else chunks
 

@@ -40,7 +40,7 @@ class SeriesBytes(NamedTuple):
     stay.
     """
 
-    series_id: int
+    series_ref: int
     sensor: str
     metric: str
     first_time: int
@@ -85,7 +85,7 @@ def bytes_of(series: Series, droppable_before: int) -> SeriesBytes | None:
     if series.integer is None:
         return None
     return SeriesBytes(
-        series.series_id,
+        series.series_ref,
         series.sensor,
         series.metric,
         series.first_time,
@@ -139,13 +139,13 @@ def spans_of(series: list[SeriesBytes], reader: StoreReader, *, now: int) -> Spa
     for one in series:
         if not one.has_blocks:
             spans.add(one.first_time, one.last_time, one, now=now, size=one.size_bytes)
-    with_blocks = {one.series_id: one for one in series if one.has_blocks}
+    with_blocks = {one.series_ref: one for one in series if one.has_blocks}
     with reader:
         keys, stride = _sample(reader, with_blocks)
         for block in _read(reader, keys):
             for chunk in block.chunks:
                 size = stride * (len(chunk.times) + len(chunk.values))
-                one = with_blocks[block.series_id]
+                one = with_blocks[block.series_ref]
                 spans.add(chunk.min_time, chunk.max_time, one, now=now, size=size)
     return spans
 

@@ -23,7 +23,7 @@ class Purged:
     removed_bytes: int = 0
 
 
-def purge(reader: StoreReader, number: int, spans: Sequence[Span], *, span_max: int) -> Purged:
+def purge(reader: StoreReader, ref: int, spans: Sequence[Span], *, span_max: int) -> Purged:
     """Remove the readings of some spans of time from a series' blocks.
 
     Reads every block that may reach into a span. span_max: the length of the longest block that is not late.
@@ -32,8 +32,8 @@ def purge(reader: StoreReader, number: int, spans: Sequence[Span], *, span_max: 
     seen: set[bytes] = set()
     for table, reach in (("blocks", span_max), ("late", TIME_MAX - TIME_MIN)):
         for span in spans:
-            start = block_key(number, max(span.first - reach, TIME_MIN), 0)
-            for key, record in reader.scan(table, start, key_behind(number, span.last)):
+            start = block_key(ref, max(span.first - reach, TIME_MIN), 0)
+            for key, record in reader.scan(table, start, key_behind(ref, span.last)):
                 block = decode_block(key, record)
                 if key not in seen and span.meets(block.min_time, block.max_time):
                     seen.add(key)
@@ -46,8 +46,8 @@ def _purge(
 ) -> None:
     purged.deletes.append((table, key))
     purged.removed_bytes += len(record)
-    where = f"blocks of series {block.series_id}"
+    where = f"blocks of series {block.series_ref}"
     if left := chunks_without(block.chunks, spans, integer=block.integer, where=where):
-        put = encode_block(Block(block.series_id, block.sequence, block.integer, tuple(left)))
+        put = encode_block(Block(block.series_ref, block.sequence, block.integer, tuple(left)))
         purged.puts.append((table, *put))
         purged.removed_bytes -= len(put[1])

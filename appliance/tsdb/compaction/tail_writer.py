@@ -37,8 +37,8 @@ from appliance.tsdb.series.stats import (
     LAST_BITS,
     LAST_TIME,
     NEXT_SEQUENCE,
-    NUMBER,
     READING_COUNT,
+    REF,
     SIZE_BYTES,
     SPAN_MAX,
     WAITING_BYTES,
@@ -54,7 +54,7 @@ class StoredSeries(NamedTuple):
     waiting: the readings in its tail. dropped: the spans whose readings were dropped.
     """
 
-    number: int
+    ref: int
     integer: bool
     stats: TailStats
     waiting: Waiting
@@ -78,7 +78,7 @@ def stored_series(
         roll_up=roll_up,
     )
     waiting = Waiting(column[WAITING_BYTES], column[WAITING_COUNT])
-    return StoredSeries(column[NUMBER], column[KIND] == INTEGER, stats, waiting, dropped)
+    return StoredSeries(column[REF], column[KIND] == INTEGER, stats, waiting, dropped)
 
 
 class Placed(NamedTuple):
@@ -113,7 +113,7 @@ class TailWriter:
         )
         if series.dropped or self._is_full(waiting):
             return self._rebuild(series, fresh)
-        key = encode_id(series.number)
+        key = encode_id(series.ref)
         stats = series.stats
         old = self._reader.get("heads", key) if series.waiting.reading_count else None
         if old is None:
@@ -132,7 +132,7 @@ class TailWriter:
 
     def _rebuild(self, series: StoredSeries, fresh: Sequence[Chunk]) -> Placed:
         """Write a tail that may fill a block, or that had readings dropped."""
-        key = encode_id(series.number)
+        key = encode_id(series.ref)
         stats = series.stats
         dropped = series.dropped
         old = self._reader.get("heads", key)
@@ -141,7 +141,7 @@ class TailWriter:
             chunks = left_of(chunks, series)
             purged = Purged()
             if stats.next_sequence:
-                purged = purge(self._reader, series.number, dropped, span_max=stats.span_max)
+                purged = purge(self._reader, series.ref, dropped, span_max=stats.span_max)
             self.purged_bytes += purged.removed_bytes
             self.puts.extend(purged.puts)
             self.deletes.extend(purged.deletes)
@@ -158,7 +158,7 @@ class TailWriter:
         self, series: StoredSeries, stats: TailStats, chunks: list[Chunk]
     ) -> tuple[TailStats, list[Chunk]]:
         """Write blocks. Return the new stats and the chunks that fill no block."""
-        builder = BlockBuilder(series.number, stats, integer=series.integer, page_bytes=self._page_bytes)
+        builder = BlockBuilder(series.ref, stats, integer=series.integer, page_bytes=self._page_bytes)
         built = builder.build(chunks)
         records = [
             (table, *encode_block(block))
@@ -182,5 +182,5 @@ class TailWriter:
 
 def left_of(chunks: Sequence[Chunk], series: StoredSeries) -> list[Chunk]:
     """Return the readings in a series' chunks that were not dropped."""
-    where = f"readings of series {series.number}"
+    where = f"readings of series {series.ref}"
     return chunks_without(chunks, series.dropped, integer=series.integer, where=where)

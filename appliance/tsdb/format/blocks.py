@@ -30,7 +30,7 @@ class Block(Struct, frozen=True, eq=False, gc=False):
     Within a chunk, readings may be unsorted.
     """
 
-    series_id: int
+    series_ref: int
     sequence: int
     integer: bool
     chunks: tuple[Chunk, ...]
@@ -44,16 +44,16 @@ class Block(Struct, frozen=True, eq=False, gc=False):
         return self.chunks[-1].max_time
 
 
-def block_key(series_id: int, min_time: int, sequence: int) -> bytes:
+def block_key(series_ref: int, min_time: int, sequence: int) -> bytes:
     """Return the key of a block. The blocks of a series sort by min_time, as signed numbers do."""
-    return _BLOCK_KEY.pack(series_id, min_time + _SIGN, sequence)
+    return _BLOCK_KEY.pack(series_ref, min_time + _SIGN, sequence)
 
 
-def key_behind(series_id: int, last: int) -> bytes:
+def key_behind(series_ref: int, last: int) -> bytes:
     """Return a key that sorts after all blocks of a series that begin at `last` or before."""
     if last < _SIGN - 1:
-        return block_key(series_id, last + 1, 0)
-    return block_key(series_id + 1, -_SIGN, 0)
+        return block_key(series_ref, last + 1, 0)
+    return block_key(series_ref + 1, -_SIGN, 0)
 
 
 def block_bytes(chunks: Sequence[Chunk]) -> int:
@@ -64,7 +64,7 @@ def block_bytes(chunks: Sequence[Chunk]) -> int:
 
 def encode_block(block: Block) -> tuple[bytes, bytes]:
     """Return the key and the value of a block."""
-    key = block_key(block.series_id, block.min_time, block.sequence)
+    key = block_key(block.series_ref, block.min_time, block.sequence)
     columns = [column for chunk in block.chunks for column in (chunk.times, chunk.values)]
     header = _BLOCK.pack(block.integer, len(block.chunks))
     return key, b"".join((bytes([BLOCK_FORMAT]), header, *map(chunk_header, block.chunks), *columns))
@@ -72,7 +72,7 @@ def encode_block(block: Block) -> tuple[bytes, bytes]:
 
 def decode_block(key: bytes, record: bytes) -> Block:
     def read(cursor: Cursor) -> Block:
-        series_id, _, sequence = _BLOCK_KEY.unpack(key)
+        series_ref, _, sequence = _BLOCK_KEY.unpack(key)
         integer, chunk_count = cursor.unpack(_BLOCK)
         if not chunk_count:
             raise ValueError("no readings")
@@ -83,7 +83,7 @@ def decode_block(key: bytes, record: bytes) -> Block:
                 raise ValueError(f"{count} readings")
             times = cursor.take(times_size)
             chunks.append(Chunk(codec, count, times, cursor.take(values_size), min_time, max_time))
-        return Block(series_id, sequence, bool(integer), tuple(chunks))
+        return Block(series_ref, sequence, bool(integer), tuple(chunks))
 
     if record[:1] == _FORMAT:
         return _decode_block_1(key, record)
@@ -92,11 +92,11 @@ def decode_block(key: bytes, record: bytes) -> Block:
 
 def _decode_block_1(key: bytes, record: bytes) -> Block:
     def read(cursor: Cursor) -> Block:
-        series_id, min_time, sequence = _BLOCK_KEY.unpack(key)
+        series_ref, min_time, sequence = _BLOCK_KEY.unpack(key)
         codec, integer, count, max_time, times_size = cursor.unpack(_BLOCK_1)
         if not 0 < count <= limits.BLOCK_READINGS_MAX:
             raise ValueError(f"{count} readings")
         chunk = Chunk(codec, count, cursor.take(times_size), cursor.rest(), min_time - _SIGN, max_time)
-        return Block(series_id, sequence, bool(integer), (chunk,))
+        return Block(series_ref, sequence, bool(integer), (chunk,))
 
     return decode("blocks", key, record, read)

@@ -1,4 +1,4 @@
-"""The names of deleted series, kept while the log may hold writes that name them by number.
+"""The names of deleted series, kept while the log may hold writes that name them by ref.
 
 They are needed to replay a watch from the journal, and to apply such a write again after a restart. They are
 forgotten with the log's entries, as outcomes are. Golden bytes are in the tests.
@@ -27,13 +27,13 @@ _INDEX: Final = struct.Struct(">Q")
 class GoneSeries:
     """The deleted series. fresh: those that no checkpoint has stored yet.
 
-    fresh maps the number of a series to its key and the index of its deletion.
+    fresh maps the ref of a series to its key and the index of its deletion.
     """
 
     def __init__(self) -> None:
         self.fresh: dict[int, tuple[SeriesKey, int]] = {}
         self._stored: deque[tuple[int, array[int]]] = deque()
-        """Numbers of series with the index of their deletion, in ascending order."""
+        """Refs of series with the index of their deletion, in ascending order."""
 
         self._forgotten: list[int] = []
 
@@ -45,18 +45,18 @@ class GoneSeries:
         self._stored.extend(sorted(by_index.items()))
 
     def add(self, index: int, deleted: Iterable[tuple[int, SeriesKey]]) -> None:
-        for number, key in deleted:
-            self.fresh[number] = key, index
+        for ref, key in deleted:
+            self.fresh[ref] = key, index
 
     def forget_to(self, index: int) -> None:
         """Forget the series that were deleted up to index, as the log no longer holds those entries."""
         while self._stored and self._stored[0][0] <= index:
             self._forgotten.extend(self._stored.popleft()[1])
         if self.fresh and next(iter(self.fresh.values()))[1] <= index:
-            self.fresh = {number: gone for number, gone in self.fresh.items() if gone[1] > index}
+            self.fresh = {ref: gone for ref, gone in self.fresh.items() if gone[1] > index}
 
     def take_changes(self) -> tuple[dict[int, tuple[SeriesKey, int]], list[int]]:
-        """Return the new series and the forgotten numbers since the last call, for a checkpoint."""
+        """Return the new series and the forgotten refs since the last call, for a checkpoint."""
         forgotten = self._forgotten
         self._forgotten = []
         return dict(self.fresh), forgotten
@@ -64,19 +64,19 @@ class GoneSeries:
     def stored(self, written: dict[int, tuple[SeriesKey, int]]) -> None:
         """Record that a checkpoint holds these series now."""
         by_index: dict[int, array[int]] = {}
-        for number, (_, index) in written.items():
-            if self.fresh.pop(number, None) is None:
-                self._forgotten.append(number)
+        for ref, (_, index) in written.items():
+            if self.fresh.pop(ref, None) is None:
+                self._forgotten.append(ref)
             else:
-                by_index.setdefault(index, array("Q")).append(number)
+                by_index.setdefault(index, array("Q")).append(ref)
         self._stored.extend(by_index.items())
 
 
-def gone_record(number: int, key: SeriesKey, index: int) -> Record:
+def gone_record(ref: int, key: SeriesKey, index: int) -> Record:
     sensor, metric = names_of(key)
     return (
         "gone",
-        encode_id(number),
+        encode_id(ref),
         b"".join((bytes([FORMAT]), _INDEX.pack(index), encode_text(sensor), encode_text(metric))),
     )
 
@@ -89,8 +89,8 @@ def decode_gone(key: bytes, record: bytes) -> tuple[SeriesKey, int]:
     return decode("gone", key, record, read)
 
 
-def read_gone(reader: StoreReader, number: int) -> SeriesKey | None:
+def read_gone(reader: StoreReader, ref: int) -> SeriesKey | None:
     """Return the key of a deleted series from a checkpoint, or None."""
-    key = encode_id(number)
+    key = encode_id(ref)
     record = reader.get("gone", key)
     return None if record is None else decode_gone(key, record)[0]

@@ -19,7 +19,7 @@ from appliance.tsdb.series.stats import (
     INTEGER,
     NO_KIND,
     NOTHING_ELSE,
-    NUMBER,
+    REF,
     Extra,
     span_bits,
 )
@@ -46,20 +46,20 @@ def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
     has_stats = bool(groups)
     if has_stats:
         columns = np.concatenate([group.columns() for group in groups], axis=1)
-        roll_ups = {number: progress for group in groups for number, progress in group.roll_ups.items()}
+        roll_ups = {ref: progress for group in groups for ref, progress in group.roll_ups.items()}
     else:
         columns, roll_ups = _from_tails(reader, next_id)
     keys: list[SeriesKey] = []
     extras: list[Extra] = []
-    numbers = iter(columns[NUMBER].tolist())
-    wanted = next(numbers, None)
+    refs = iter(columns[REF].tolist())
+    wanted = next(refs, None)
     for key, value in reader.scan("series"):
         series = decode_series(key, value)
-        if series.series_id != wanted:
+        if series.series_ref != wanted:
             continue
-        wanted = next(numbers, None)
+        wanted = next(refs, None)
         keys.append(key_of(series.sensor, series.metric))
-        progress = roll_ups.get(series.series_id)
+        progress = roll_ups.get(series.series_ref)
         has_more = series.labels is not None or progress is not None
         extras.append(Extra(series.unit, series.labels, progress) if has_more else NOTHING_ELSE)
     if wanted is not None:
@@ -75,7 +75,7 @@ def _from_tails(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], R
     tail_key, tail = next(tails, (b"", b""))
     for key, value in reader.scan("series"):
         series = decode_series(key, value)
-        if series.series_id >= next_id:
+        if series.series_ref >= next_id:
             break
         while tail_key < key and tail:
             tail_key, tail = next(tails, (b"", b""))
@@ -87,10 +87,10 @@ def _from_tails(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], R
         stats, waiting = decode_tail_stats(key, tail)
         kind = NO_KIND if series.integer is None else INTEGER if series.integer else FLOAT
         if stats.roll_up is not None:
-            roll_ups[series.series_id] = stats.roll_up
+            roll_ups[series.series_ref] = stats.roll_up
         columns.append(
             (
-                series.series_id,
+                series.series_ref,
                 kind,
                 *stats[:4],
                 stats.written_from,

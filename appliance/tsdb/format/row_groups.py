@@ -5,7 +5,7 @@ bytes are in the tests. Format 1, big-endian, without padding:
 
     key        >BQQI level, index and last series of the row group, its place; see segments.py for the first two
     value      >BII format, series, readings; four columns, each >BI codec, size, then the bytes:
-               numbers of the series, readings of each, times, values
+               refs of the series, readings of each, times, values
 
 A time is stored as the difference to the previous time of the same series. The first time of a series is stored as
 the difference to the first time of the previous series. Values of every kind are stored as float64, which keeps all
@@ -28,8 +28,8 @@ from appliance.tsdb.encoding.columns import Times, pack_column, unpack_column
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
 from appliance.tsdb.head import Bits
 
-Numbers = NDArray[np.int64]
-"""Numbers of series."""
+Refs = NDArray[np.int64]
+"""Refs of series."""
 
 ROW_GROUP_READINGS_MAX: Final = limits.BLOCK_READINGS_MAX
 
@@ -62,15 +62,15 @@ _FILLED: Final = 0.96
 class Readings(NamedTuple):
     """Readings of many series: sorted by series, those of each by time, each time once."""
 
-    numbers: Numbers
+    refs: Refs
     times: Times
     bits: Bits
 
     def part(self, begin: int, end: int) -> Readings:
-        return Readings(self.numbers[begin:end], self.times[begin:end], self.bits[begin:end])
+        return Readings(self.refs[begin:end], self.times[begin:end], self.bits[begin:end])
 
     def select(self, which: NDArray[np.bool_] | NDArray[np.intp]) -> Readings:
-        return Readings(self.numbers[which], self.times[which], self.bits[which])
+        return Readings(self.refs[which], self.times[which], self.bits[which])
 
 
 NO_READINGS: Final = Readings(*(np.empty(0, np.int64) for _ in range(3)))
@@ -78,20 +78,20 @@ NO_READINGS: Final = Readings(*(np.empty(0, np.int64) for _ in range(3)))
 
 def sort_readings(readings: Readings) -> Readings:
     """Sort readings that were written in this order. Of a series' equal times the last stays."""
-    if (readings.numbers[1:] < readings.numbers[:-1]).any():
-        readings = readings.select(np.argsort(readings.numbers, kind="stable"))
-    numbers, times, _ = readings
-    if not ((numbers[1:] == numbers[:-1]) & (times[1:] <= times[:-1])).any():
+    if (readings.refs[1:] < readings.refs[:-1]).any():
+        readings = readings.select(np.argsort(readings.refs, kind="stable"))
+    refs, times, _ = readings
+    if not ((refs[1:] == refs[:-1]) & (times[1:] <= times[:-1])).any():
         return readings
-    readings = readings.select(np.lexsort((times, numbers)))
-    numbers, times, _ = readings
-    return readings.select(np.append((numbers[1:] != numbers[:-1]) | (times[1:] != times[:-1]), True))
+    readings = readings.select(np.lexsort((times, refs)))
+    refs, times, _ = readings
+    return readings.select(np.append((refs[1:] != refs[:-1]) | (times[1:] != times[:-1]), True))
 
 
-def edges_of(numbers: Numbers) -> NDArray[np.intp]:
-    """Return where each series begins in sorted numbers, and where the last one ends."""
-    is_edge = np.ones(len(numbers) + 1, np.bool_)
-    np.not_equal(numbers[1:], numbers[:-1], out=is_edge[1:-1])
+def edges_of(refs: Refs) -> NDArray[np.intp]:
+    """Return where each series begins in sorted refs, and where the last one ends."""
+    is_edge = np.ones(len(refs) + 1, np.bool_)
+    np.not_equal(refs[1:], refs[:-1], out=is_edge[1:-1])
     return is_edge.nonzero()[0]
 
 
@@ -107,20 +107,20 @@ def row_group_key(level: int, index: int, last: int, place: int) -> bytes:
 
 
 def encode_row_group(readings: Readings, values_config: ChunkConfig = _VALUES) -> bytes:
-    numbers, times, bits = readings
-    edges = edges_of(numbers)
+    refs, times, bits = readings
+    edges = edges_of(refs)
     starts = edges[:-1]
     # Differences beyond 63 bits wrap around. The decoder's sums wrap in the same way, so times stay exact.
     steps = _steps_of(times)
     steps[starts] = _steps_of(times[starts])
     columns = (
-        pack_column(numbers[starts]),
+        pack_column(refs[starts]),
         pack_column(edges[1:] - starts),
         pack_column(steps, _STEPS),
         pack_column(bits.view(np.float64), values_config),
     )
     parts = [part for codec, packed in columns for part in (_COLUMN.pack(codec, len(packed)), packed)]
-    return b"".join((_HEADER.pack(FORMAT, len(starts), len(numbers)), *parts))
+    return b"".join((_HEADER.pack(FORMAT, len(starts), len(refs)), *parts))
 
 
 def _steps_of(times: Times) -> Times:
@@ -144,13 +144,13 @@ def decode_row_group(key: bytes, record: bytes) -> Readings:
     return decode("sheets", key, record, read)
 
 
-def decode_series_of(key: bytes, record: bytes, number: int) -> tuple[Times, Bits]:
+def decode_series_of(key: bytes, record: bytes, ref: int) -> tuple[Times, Bits]:
     """Decode a row group only as far as one series needs, and return its readings. Raises like `decode_row_group`."""
 
     def read(cursor: Cursor) -> tuple[Times, Bits]:
         starting, counts, count = _read_series(cursor)
-        place = int(starting.searchsorted(number))
-        if place == len(starting) or starting[place] != number:
+        place = int(starting.searchsorted(ref))
+        if place == len(starting) or starting[place] != ref:
             cursor.rest()
             return NO_READINGS.times, NO_READINGS.bits
         ends = counts[: place + 1].cumsum()
@@ -175,20 +175,16 @@ def extent_of(key: bytes, record: bytes) -> tuple[int, int]:
     return decode("sheets", key, record, read)
 
 
-def _read_series(cursor: Cursor) -> tuple[Numbers, NDArray[np.int64], int]:
+def _read_series(cursor: Cursor) -> tuple[Refs, NDArray[np.int64], int]:
     """Return the series of a row group, the number of readings of each, and the number of all."""
     series_count, count = cursor.unpack(_COUNTS)
     if not 0 < series_count <= count <= ROW_GROUP_READINGS_MAX:
         raise ValueError(f"{count} readings of {series_count} series")
-    numbers = _unpack(cursor, series_count)
+    refs = _unpack(cursor, series_count)
     counts = _unpack(cursor, series_count)
-    if (
-        np.count_nonzero(counts <= 0)
-        or counts.sum() != count
-        or np.count_nonzero(numbers[1:] <= numbers[:-1])
-    ):
+    if np.count_nonzero(counts <= 0) or counts.sum() != count or np.count_nonzero(refs[1:] <= refs[:-1]):
         raise ValueError("its series make no sense")
-    return numbers, counts, count
+    return refs, counts, count
 
 
 def cut_row_groups(readings: Readings, size_max: int) -> Iterator[tuple[int, bytes]]:
@@ -196,7 +192,7 @@ def cut_row_groups(readings: Readings, size_max: int) -> Iterator[tuple[int, byt
     wanted = int(size_max / _BYTES_PER_READING)
     config = _VALUES
     row_groups_left = 0
-    while total := len(readings.numbers):
+    while total := len(readings.refs):
         if not row_groups_left:
             config = _best_config(readings.bits)
             row_groups_left = _ROW_GROUPS_PER_CHOICE
@@ -204,7 +200,7 @@ def cut_row_groups(readings: Readings, size_max: int) -> Iterator[tuple[int, byt
         record = encode_row_group(readings.part(0, count), config)
         wanted = int(count * _FILLED * size_max / len(record))
         if len(record) <= size_max or count == 1:
-            yield int(readings.numbers[count - 1]), record
+            yield int(readings.refs[count - 1]), record
             readings = readings.part(count, total)
             row_groups_left -= 1
         elif 3 * wanted < 2 * count:
@@ -229,7 +225,7 @@ def _unpack(
 def check_row_group(key: bytes, record: bytes) -> None:
     """Raise CorruptData unless the row group holds what its key says."""
     readings = decode_row_group(key, record)
-    if len(key) != _KEY.size or _KEY.unpack(key)[2] != int(readings.numbers[-1]):
+    if len(key) != _KEY.size or _KEY.unpack(key)[2] != int(readings.refs[-1]):
         raise CorruptData(
             f"store sheets {key.hex()}", "it holds other series; rebuild this node from its peers"
         )

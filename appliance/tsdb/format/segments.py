@@ -79,13 +79,13 @@ def read_segments(reader: StoreReader) -> list[Segment]:
     return sorted(found, key=lambda segment: (segment.newest, segment.level))
 
 
-def segments_of(segments: Iterable[Segment], number: int, compacted_index: int) -> Iterator[Segment]:
+def segments_of(segments: Iterable[Segment], ref: int, compacted_index: int) -> Iterator[Segment]:
     """Yield the segments that count for a series, the oldest first."""
     segments = list(segments)
     unfinished = [segment for segment in segments if not segment.is_complete]
     for segment in segments:
-        is_replaced = any(one.replaces(segment) and number <= one.reached for one in unfinished)
-        if segment.newest > compacted_index and number <= segment.reached and not is_replaced:
+        is_replaced = any(one.replaces(segment) and ref <= one.reached for one in unfinished)
+        if segment.newest > compacted_index and ref <= segment.reached and not is_replaced:
             yield segment
 
 

@@ -22,7 +22,7 @@ _KINDS: Final = {0: None, 1: False, 2: True}
 class NamedSeries(NamedTuple):
     """A record of the table `series`. Its attributes have the names of those of Series."""
 
-    series_id: int
+    series_ref: int
     sensor: str
     metric: str
     integer: bool | None
@@ -54,7 +54,7 @@ def decode_series(key: bytes, record: bytes) -> NamedSeries:
         labels = {cursor.text(): cursor.text() for _ in range(cursor.unpack(_COUNT)[0])}
         if kind not in _KINDS:
             raise ValueError(f"kind {kind}")
-        number = decode_id("series", key)
-        return NamedSeries(number, sensor, metric, _KINDS[kind], unit, labels if has_attributes else None)
+        ref = decode_id("series", key)
+        return NamedSeries(ref, sensor, metric, _KINDS[kind], unit, labels if has_attributes else None)
 
     return decode("series", key, record, read)

@@ -2,9 +2,9 @@
 
 Golden bytes are in the tests. Big-endian, without padding:
 
-    key        >Q number of the series >> 10
+    key        >Q ref of the series >> 10
     value      >BH format, series; for each column >BI codec, size; the columns; >H series with roll-ups,
-               each >QQH number, marked index, widths, each >Qq width, rolled from
+               each >QQH ref, marked index, widths, each >Qq width, rolled from
 
 A series without a record here has its stats in `heads`: the store was written below feature level 6. Pure functions,
 any thread.
@@ -24,10 +24,10 @@ from appliance.storage.store import Record, StoreReader
 from appliance.tsdb.encoding.columns import pack_column, unpack_column
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
 from appliance.tsdb.format.ids import encode_id
-from appliance.tsdb.series.stats import COLUMNS, NUMBER, RollUpProgress
+from appliance.tsdb.series.stats import COLUMNS, REF, RollUpProgress
 
 GROUP_BITS: Final = 10
-"""The lower bits of a series' number. The series of one record differ only in these."""
+"""The lower bits of a series' ref. The series of one record differ only in these."""
 
 _COUNT: Final = struct.Struct(">H")
 _COLUMN: Final = struct.Struct(">BI")
@@ -35,7 +35,7 @@ _ROLL_UP: Final = struct.Struct(">QQH")
 _ROLLED_FROM: Final = struct.Struct(">Qq")
 
 RollUps = dict[int, RollUpProgress]
-"""The progress of roll-ups, with the number of the series as key."""
+"""The progress of roll-ups, with the ref of the series as key."""
 
 
 def stats_record(group: int, columns: NDArray[np.int64], roll_ups: RollUps) -> Record:
@@ -48,8 +48,8 @@ def stats_record(group: int, columns: NDArray[np.int64], roll_ups: RollUps) -> R
     parts += [_COLUMN.pack(codec, len(column)) for codec, column in packed]
     parts += [column for _, column in packed]
     parts.append(_COUNT.pack(len(roll_ups)))
-    for number, progress in sorted(roll_ups.items()):
-        parts.append(_ROLL_UP.pack(number, progress.marked_index, len(progress.rolled_from)))
+    for ref, progress in sorted(roll_ups.items()):
+        parts.append(_ROLL_UP.pack(ref, progress.marked_index, len(progress.rolled_from)))
         parts += [_ROLLED_FROM.pack(*rolled) for rolled in progress.rolled_from]
     return "facts", encode_id(group), b"".join(parts)
 
@@ -98,13 +98,13 @@ class StoredStats:
         return np.array([self._decode(place) for place in range(len(COLUMNS))])
 
     @property
-    def numbers(self) -> NDArray[np.int64]:
-        return self.column(NUMBER)
+    def refs(self) -> NDArray[np.int64]:
+        return self.column(REF)
 
-    def place_of(self, number: int) -> int | None:
+    def place_of(self, ref: int) -> int | None:
         """Return the place of a series in the columns, or None if the group does not have it."""
-        place = int(self.numbers.searchsorted(number))
-        return place if place < self.count and self.numbers[place] == number else None
+        place = int(self.refs.searchsorted(ref))
+        return place if place < self.count and self.refs[place] == ref else None
 
 
 def read_stats(reader: StoreReader, group: int) -> StoredStats | None:
@@ -116,13 +116,13 @@ def read_stats(reader: StoreReader, group: int) -> StoredStats | None:
 def _read_roll_ups(cursor: Cursor) -> RollUps:
     found: RollUps = {}
     for _ in range(cursor.unpack(_COUNT)[0]):
-        number, marked_index, width_count = cursor.unpack(_ROLL_UP)
+        ref, marked_index, width_count = cursor.unpack(_ROLL_UP)
         rolled_from = [cursor.unpack(_ROLLED_FROM) for _ in range(width_count)]
-        found[number] = RollUpProgress(marked_index, tuple((width, time) for width, time in rolled_from))
+        found[ref] = RollUpProgress(marked_index, tuple((width, time) for width, time in rolled_from))
     return found
 
 
-def bounds_of(numbers: NDArray[np.int64], groups: Sequence[int]) -> list[tuple[int, int]]:
-    """Return where the series of each group begin and end in ascending numbers."""
+def bounds_of(refs: NDArray[np.int64], groups: Sequence[int]) -> list[tuple[int, int]]:
+    """Return where the series of each group begin and end in ascending refs."""
     edges = np.array([[group << GROUP_BITS, (group + 1) << GROUP_BITS] for group in groups], np.int64)
-    return [(int(begin), int(end)) for begin, end in np.searchsorted(numbers, edges.reshape(-1, 2))]
+    return [(int(begin), int(end)) for begin, end in np.searchsorted(refs, edges.reshape(-1, 2))]

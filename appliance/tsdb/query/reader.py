@@ -83,23 +83,23 @@ class StoredReadings:
 
     def runs(self, view: SeriesView, first: int, last: int) -> Iterator[Run]:
         """Yield the runs that may hold readings with first <= time <= last, in order of their first time."""
-        number = view.series_id
+        ref = view.series_ref
         dropped = view.dropped
-        placement = self._placement(number)
+        placement = self._placement(ref)
         if placement is None:
             return
         runs: list[Iterable[Run]] = []
         if placement.has_tail:
-            runs.append(self._tail_runs(number, dropped))
+            runs.append(self._tail_runs(ref, dropped))
         if placement.next_sequence:
-            stop = key_behind(number, last)
+            stop = key_behind(ref, last)
             starts = (("blocks", max(first - placement.span_max, TIME_MIN)), ("late", TIME_MIN))
-            scans = (self._reader.scan(table, block_key(number, start, 0), stop) for table, start in starts)
+            scans = (self._reader.scan(table, block_key(ref, start, 0), stop) for table, start in starts)
             runs += [_block_runs(scan, dropped) for scan in scans]
         if placement.segment_count:
-            found = self._gathered.get(number)
+            found = self._gathered.get(ref)
             if found is None or first < self._gathered_span[0] or last > self._gathered_span[1]:
-                found = self._segment_chunks(number, placement.compacted_index, first, last)
+                found = self._segment_chunks(ref, placement.compacted_index, first, last)
             runs.append([Run((_SEGMENT, 0, 0), chunk, dropped) for chunk in found])
         yield from heapq.merge(*runs, key=begin_of)
 
@@ -122,40 +122,38 @@ class StoredReadings:
         yield from waiting
         self._gathered = {}
 
-    def readings_of(self, number: int, compacted_index: int, upto_index: int) -> Readings:
+    def readings_of(self, ref: int, compacted_index: int, upto_index: int) -> Readings:
         """Return the readings of a series in the segments up to a checkpoint, in the order of writing."""
-        segments = segments_of(self._all_segments(), number, compacted_index)
-        return join_readings(
-            [self.between(one, number, number) for one in segments if one.newest <= upto_index]
-        )
+        segments = segments_of(self._all_segments(), ref, compacted_index)
+        return join_readings([self.between(one, ref, ref) for one in segments if one.newest <= upto_index])
 
     def between(self, segment: Segment, first: int, last: int) -> Readings:
         """Return a segment's readings of the series from first to last."""
         found: list[Readings] = []
         for row_group in self._row_groups_from(segment, first):
-            begin, end = row_group.numbers.searchsorted((first, last + 1)).tolist()
+            begin, end = row_group.refs.searchsorted((first, last + 1)).tolist()
             found.append(row_group.part(begin, end))
-            if end < len(row_group.numbers):
+            if end < len(row_group.refs):
                 break
         return join_readings(found)
 
     def _gather(self, views: Iterable[SeriesView], first: int, last: int) -> None:
         self._gathered = {}
         self._gathered_span = (first, last)
-        for number in sorted(view.series_id for view in views if view.segment_count):
-            placement = self._placement(number)
+        for ref in sorted(view.series_ref for view in views if view.segment_count):
+            placement = self._placement(ref)
             if placement is not None and placement.segment_count:
-                self._gathered[number] = self._segment_chunks(number, placement.compacted_index, first, last)
+                self._gathered[ref] = self._segment_chunks(ref, placement.compacted_index, first, last)
 
-    def _placement(self, number: int) -> _Placement | None:
+    def _placement(self, ref: int) -> _Placement | None:
         """Return the placement of a series, or None if the store has nothing of it."""
-        group = number >> GROUP_BITS
+        group = ref >> GROUP_BITS
         if group != self._stats[0]:
             self._stats = group, read_stats(self._reader, group)
         stats = self._stats[1]
         if stats is None:
-            return self._former_placement(number)
-        place = stats.place_of(number)
+            return self._former_placement(ref)
+        place = stats.place_of(ref)
         if place is None:
             return None
         sequence, span, waiting, segments, compacted = (
@@ -164,41 +162,41 @@ class StoredReadings:
         )
         return _Placement(sequence, span & SPAN_LIMIT, bool(waiting), segments, compacted)
 
-    def _former_placement(self, number: int) -> _Placement | None:
+    def _former_placement(self, ref: int) -> _Placement | None:
         """Return the placement from a store below feature level 6."""
-        key = encode_id(number)
+        key = encode_id(ref)
         record = self._reader.get("heads", key)
         if record is None:
             return None
         stats = decode_tail(key, record).stats
         return _Placement(stats.next_sequence, stats.span_max, True, 0, 0)
 
-    def _tail_runs(self, number: int, dropped: tuple[Span, ...]) -> list[Run]:
-        key = encode_id(number)
+    def _tail_runs(self, ref: int, dropped: tuple[Span, ...]) -> list[Run]:
+        key = encode_id(ref)
         record = self._reader.get("heads", key)
         chunks = () if record is None else decode_tail(key, record).chunks
         return sorted(
             (Run((_TAIL, place, 0), chunk, dropped) for place, chunk in enumerate(chunks)), key=begin_of
         )
 
-    def _segment_chunks(self, number: int, compacted_index: int, first: int, last: int) -> list[Chunk]:
+    def _segment_chunks(self, ref: int, compacted_index: int, first: int, last: int) -> list[Chunk]:
         """Return the series' readings in the segments that meet a span of time, as one chunk or none."""
-        segments = segments_of(self._all_segments(), number, compacted_index)
+        segments = segments_of(self._all_segments(), ref, compacted_index)
         met = [one for one in segments if one.first_time <= last and one.last_time >= first]
         if not self._was_asked:
             # Most readers want one series only. Whole row groups pay from the second on.
             self._was_asked = True
-            parts = [part for one in met for part in self._series_in(one, number)]
+            parts = [part for one in met for part in self._series_in(one, ref)]
             return raw_chunk(*map(np.concatenate, zip(*parts, strict=True))) if parts else []
-        readings = join_readings([self.between(one, number, number) for one in met])
+        readings = join_readings([self.between(one, ref, ref) for one in met])
         return raw_chunk(readings.times, readings.bits)
 
-    def _series_in(self, segment: Segment, number: int) -> Iterator[tuple[Times, Bits]]:
+    def _series_in(self, segment: Segment, ref: int) -> Iterator[tuple[Times, Bits]]:
         """Yield the readings of a series from each of the segment's row groups that may hold it."""
-        start = row_group_key(segment.level, segment.newest, number, 0)
-        beyond = row_group_key(segment.level, segment.newest, number + 1, 0)
+        start = row_group_key(segment.level, segment.newest, ref, 0)
+        beyond = row_group_key(segment.level, segment.newest, ref + 1, 0)
         for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
-            yield decode_series_of(key, record, number)
+            yield decode_series_of(key, record, ref)
             if key >= beyond:
                 return
 
@@ -207,14 +205,14 @@ class StoredReadings:
             self._segments = read_segments(self._reader)
         return self._segments
 
-    def _row_groups_from(self, segment: Segment, number: int) -> Iterator[Readings]:
+    def _row_groups_from(self, segment: Segment, ref: int) -> Iterator[Readings]:
         """Yield the segment's row groups, starting with the first that may hold the series."""
         last_key, last_row_group = self._row_groups.get(segment.key, (b"", None))
-        if last_row_group is not None and last_row_group.numbers[0] < number <= last_row_group.numbers[-1]:
+        if last_row_group is not None and last_row_group.refs[0] < ref <= last_row_group.refs[-1]:
             yield last_row_group
             start = last_key + b"\0"
         else:
-            start = row_group_key(segment.level, segment.newest, number, 0)
+            start = row_group_key(segment.level, segment.newest, ref, 0)
         for key, record in self._reader.scan("sheets", start, prefix_stop(segment.key)):
             row_group = decode_row_group(key, record)
             self._row_groups[segment.key] = key, row_group

@@ -1,10 +1,10 @@
 """Checksums that distinguish a retried write from another write with the same sequence.
 
 Invariant: the checksum depends on the content, not on its form. A retry may come through another node, which knows
-fewer numbers of series or packs columns differently. That node may also give another time to a reading that came
+fewer refs of series or packs columns differently. That node may also give another time to a reading that came
 without one. So the time of a single reading is left out.
 
-From features.NUMBERED_SERIES on, several single readings have a checksum over columns. Earlier writes are recognized
+From features.SERIES_REFS on, several single readings have a checksum over columns. Earlier writes are recognized
 by `fingerprint_singles`. Pure functions.
 """
 
@@ -26,7 +26,7 @@ _HEADER: Final = struct.Struct("<IB")
 def fingerprint_write(columns: list[tuple[command_pb2.SeriesColumns, Columns]]) -> int:
     """Return the CRC-32 over names, kinds, values and times of decoded columns.
 
-    The time of a lone reading is left out.
+    The time of a single reading is left out.
     """
     checksum = 0
     for message, decoded in columns:
@@ -37,7 +37,7 @@ def fingerprint_write(columns: list[tuple[command_pb2.SeriesColumns, Columns]]) 
     return checksum
 
 
-def fingerprint_lone(write: command_pb2.WriteReadings) -> int:
+def fingerprint_single(write: command_pb2.WriteReadings) -> int:
     """Return the fingerprint_write of single readings, without decoding them."""
     checksum = 0
     for message in write.columns:
@@ -47,7 +47,7 @@ def fingerprint_lone(write: command_pb2.WriteReadings) -> int:
 
 
 def fingerprint_singles(keys: Iterable[SeriesKey], kinds: bytes, values: bytes) -> int:
-    """Return the fingerprint_lone of readings by key. kinds: one byte for each series, 1 for integers."""
+    """Return the fingerprint_single of readings by key. kinds: one byte for each series, 1 for integers."""
     checksum = 0
     for place, key in enumerate(keys):
         checksum = zlib.crc32(b"%b\0%b\0" % encoded_names_of(key), checksum)

@@ -7,7 +7,7 @@ until a later one overtakes the last. For all other series, the last reading is 
 Invariant: the table depends on the applied entries alone. It is empty below features.PRESENT_READINGS. Loop thread
 only.
 
-    record of a group   format 1, then for each series >QBqq number, 1 if it has a present reading, time, value's bits
+    record of a group   format 1, then for each series >QBqq ref, 1 if it has a present reading, time, value's bits
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from appliance.tsdb.encoding.columns import Times, find
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
 from appliance.tsdb.head import Bits, Rows
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import DELETED, INTEGER, KIND, LAST_TIME, NUMBER, READING_COUNT, SeriesStats
+from appliance.tsdb.series.stats import DELETED, INTEGER, KIND, LAST_TIME, READING_COUNT, REF, SeriesStats
 
 FUTURE_AFTER_NS: Final = 300 * 1_000_000_000
 
 _GROUP_BITS: Final = 10
-"""The lower bits of a series' number. The series of one record differ only in these."""
+"""The lower bits of a series' ref. The series of one record differ only in these."""
 
 _SERIES: Final = struct.Struct(">QBqq")
 _BITS: Final = struct.Struct("<q")
@@ -62,7 +62,7 @@ class PresentReadings:
         self._kept: dict[int, Kept] = {}
         """The series whose last reading is of the future, by number."""
 
-        self._numbers: NDArray[np.int64] | None = None
+        self._refs: NDArray[np.int64] | None = None
         """A cache of the keys of `_kept`, sorted."""
 
         self._dirty_groups: set[int] = set()
@@ -81,16 +81,16 @@ class PresentReadings:
     def adopt_stored(self) -> None:
         """Add the series that got a reading of the future below the feature level."""
         array = self._stats.array[:, : self._stats.count]
-        for number in array[NUMBER][(array[LAST_TIME] > self._horizon) & (array[KIND] != DELETED)].tolist():
-            self._keep(number, None)
+        for ref in array[REF][(array[LAST_TIME] > self._horizon) & (array[KIND] != DELETED)].tolist():
+            self._keep(ref, None)
 
     # Reads
 
     def of(self, series: Series) -> Reading | None:
         """Return the present reading of a series, or None if it has none."""
-        if not self._kept or series.series_id not in self._kept:
+        if not self._kept or series.series_ref not in self._kept:
             return None if series.integer is None else Reading(series.last_time, series.last_value)
-        kept = self._kept[series.series_id]
+        kept = self._kept[series.series_ref]
         if kept is None or kept[0] < series.first_time:
             return None
         time, bits = kept
@@ -100,9 +100,9 @@ class PresentReadings:
         """Return for each row whether its last reading is of the future. None: this is true of no series."""
         if not self._kept:
             return None
-        if self._numbers is None:
-            self._numbers = np.sort(np.fromiter(self._kept, np.int64, len(self._kept)))
-        return find(self._stats.array[NUMBER][rows], self._numbers)[1]
+        if self._refs is None:
+            self._refs = np.sort(np.fromiter(self._kept, np.int64, len(self._kept)))
+        return find(self._stats.array[REF][rows], self._refs)[1]
 
     def is_alive(self, row: int) -> bool:
         """Return whether the current operation, which wrote this row, is a sign of life."""
@@ -195,10 +195,10 @@ class PresentReadings:
     def _take(self, row: int, newest: Kept, value_time: int | None, *, has_future: bool) -> None:
         """Take a write. newest: its newest reading outside the future. value_time: that of the newest without NaN."""
         stats = self._stats
-        number = stats.number[row]
+        ref = stats.ref[row]
         last = (stats.last_time[row], stats.last_bits[row]) if stats.reading_count[row] else None
-        present = self._kept.get(number, last)
-        if present is not None and present[0] > self._horizon and (newest or number not in self._kept):
+        present = self._kept.get(ref, last)
+        if present is not None and present[0] > self._horizon and (newest or ref not in self._kept):
             # The clock of an earlier leader was ahead.
             present = None
         if self.notes_life:
@@ -210,35 +210,35 @@ class PresentReadings:
             present = newest
         is_last = last is None or (newest is not None and newest[0] >= last[0]) or present is last
         if has_future or not is_last:
-            self._keep(number, present)
-        elif number in self._kept:
-            self.forget([number])
+            self._keep(ref, present)
+        elif ref in self._kept:
+            self.forget([ref])
 
     def after_delete(self, series: Series, span: Span) -> None:
         """Take a delete of some readings of a series."""
-        number = series.series_id
-        if number not in self._kept:
+        ref = series.series_ref
+        if ref not in self._kept:
             return
-        kept = self._kept[number]
+        kept = self._kept[ref]
         if series.last_time <= self._horizon:
-            self.forget([number])
+            self.forget([ref])
         elif kept is not None and span.first <= kept[0] <= span.last:
-            self._keep(number, None)
+            self._keep(ref, None)
 
-    def forget(self, numbers: Iterable[int]) -> None:
+    def forget(self, refs: Iterable[int]) -> None:
         """Remove series that were deleted, or whose last reading is the present one again."""
-        for number in [number for number in numbers if number in self._kept]:
-            del self._kept[number]
-            self._numbers = None
-            self._dirty_groups.add(number >> _GROUP_BITS)
+        for ref in [ref for ref in refs if ref in self._kept]:
+            del self._kept[ref]
+            self._refs = None
+            self._dirty_groups.add(ref >> _GROUP_BITS)
 
-    def _keep(self, number: int, kept: Kept) -> None:
-        if number not in self._kept:
-            self._numbers = None
-        elif self._kept[number] == kept:
+    def _keep(self, ref: int, kept: Kept) -> None:
+        if ref not in self._kept:
+            self._refs = None
+        elif self._kept[ref] == kept:
             return
-        self._kept[number] = kept
-        self._dirty_groups.add(number >> _GROUP_BITS)
+        self._kept[ref] = kept
+        self._dirty_groups.add(ref >> _GROUP_BITS)
 
     def _note_of(self, row: int) -> int:
         return self._notes.item(row) if row < len(self._notes) else 0
@@ -253,7 +253,7 @@ class PresentReadings:
 
     def records(self) -> dict[int, bytes]:
         """Return the record of each group."""
-        return {group: self._record(group) for group in {number >> _GROUP_BITS for number in self._kept}}
+        return {group: self._record(group) for group in {ref >> _GROUP_BITS for ref in self._kept}}
 
     def take_changes(self) -> dict[int, bytes | None]:
         """Return the records of the groups that changed since the last call. None: the group is empty now."""
@@ -264,15 +264,13 @@ class PresentReadings:
     def load(self, kept: dict[int, Kept]) -> None:
         """Load what `decode_group` returned."""
         self._kept.update(kept)
-        self._numbers = None
+        self._refs = None
 
     def _record(self, group: int) -> bytes:
         parts = [bytes([FORMAT])]
-        for number in filter(
-            self._kept.__contains__, range(group << _GROUP_BITS, (group + 1) << _GROUP_BITS)
-        ):
-            kept = self._kept[number]
-            parts.append(_SERIES.pack(number, kept is not None, *(kept or (0, 0))))
+        for ref in filter(self._kept.__contains__, range(group << _GROUP_BITS, (group + 1) << _GROUP_BITS)):
+            kept = self._kept[ref]
+            parts.append(_SERIES.pack(ref, kept is not None, *(kept or (0, 0))))
         return b"".join(parts)
 
 
@@ -281,7 +279,7 @@ def decode_group(key: bytes, record: bytes) -> dict[int, Kept]:
 
     def read(cursor: Cursor) -> dict[int, Kept]:
         found = list(_SERIES.iter_unpack(cursor.rest()))
-        check_countable(0, *(number for number, *_ in found))
-        return {number: (time, bits) if has_one else None for number, has_one, time, bits in found}
+        check_countable(0, *(ref for ref, *_ in found))
+        return {ref: (time, bits) if has_one else None for ref, has_one, time, bits in found}
 
     return decode("alarms", key, record, read)

@@ -1,4 +1,4 @@
-"""Cache of the series lists in numbered writes. It keeps the rows for the next write with the same list.
+"""Cache of the series lists in writes by ref. It keeps the rows for the next write with the same list.
 
 Invariant: a cached list names existing series, each once, with the right kind. Code that deletes a series or moves
 rows calls `forget`. The cache changes no result, because another node may not have the list. Loop thread only.
@@ -35,7 +35,7 @@ _NOTHING_WATCHED: Final = Watched(np.empty(0, np.intp), np.empty(0, np.intp))
 
 
 class SeriesList:
-    """The series of one numbered write. `rows` holds their rows in the order of the list."""
+    """The series of one write by ref. `rows` holds their rows in the order of the list."""
 
     __slots__ = ("_checksum", "_stats", "kinds", "rows", "size_bytes", "watched", "watched_version", "where")
 
@@ -84,7 +84,7 @@ class SeriesLists:
         return found
 
     def row_of(self, listed: int) -> int:
-        """Return the row of a series. listed: its number * 2 + integer. Raises SeriesGone, InvalidArgument."""
+        """Return the row of a series. listed: its ref * 2 + integer. Raises SeriesGone, InvalidArgument."""
         row = self._stats.row_of(listed >> 1)
         if row is None or (kind := self._stats.kind[row]) == DELETED:
             raise _gone(listed >> 1)
@@ -119,13 +119,13 @@ def has_repeats(rows: Rows) -> bool:
 
 def rows_of(stats: SeriesStats, listed: Listed) -> Rows:
     """Return the rows of listed series. Raises SeriesGone, InvalidArgument."""
-    numbers = listed >> 1
-    rows, is_known = stats.rows_of(numbers)
+    refs = listed >> 1
+    rows, is_known = stats.rows_of(refs)
     if not is_known.all():
-        raise _gone(int(numbers[0]))
+        raise _gone(int(refs[0]))
     kinds = stats.array[KIND][rows]
     if (kinds == DELETED).any():
-        raise _gone(int(numbers[0]))
+        raise _gone(int(refs[0]))
     if (kinds != FLOAT + (listed & 1)).any():
         raise _mismatch()
     if has_repeats(rows):
@@ -133,8 +133,8 @@ def rows_of(stats: SeriesStats, listed: Listed) -> Rows:
     return rows
 
 
-def _gone(number: int) -> SeriesGone:
-    return SeriesGone(f"series number {number} or one beside it was deleted: nothing was written")
+def _gone(ref: int) -> SeriesGone:
+    return SeriesGone(f"series number {ref} or one beside it was deleted: nothing was written")
 
 
 def _mismatch() -> InvalidArgument:

@@ -1,6 +1,6 @@
-"""One reading of each of many series, as the log has it: numbers in place of names.
+"""One reading of each of many series, as the log has it: refs in place of names.
 
-    series   of each its number * 2, + 1 if it holds integers. Behind byte 0 raw <q; 1 first and step, <qq; 2 pcodec
+    series   of each its ref * 2, + 1 if it holds integers. Behind byte 0 raw <q; 1 first and step, <qq; 2 pcodec
     times    behind byte 0 raw <q; 1 one <q for all; 2 pcodec
     values   8 bytes each, as they are in memory
 
@@ -25,7 +25,7 @@ from appliance.tsdb.head import Bits
 from raftberry.internal.v1 import command_pb2
 
 Listed = NDArray[np.int64]
-"""Series as the field has them: number * 2 + integer."""
+"""Series as the field has them: ref * 2 + integer."""
 
 _RAW: Final = b"\0"
 _EVEN: Final = b"\1"

@@ -1,4 +1,4 @@
-"""Converts writes between two forms: series by name, as clients send them, and by number, as in the log.
+"""Converts writes between two forms: series by name, as clients send them, and by ref, as in the log.
 
 Invariant: a number is taken from the applied state only. So the entry that created the series comes before the write
 in every log that can win an election. Called on the loop thread.
@@ -22,56 +22,56 @@ from appliance.tsdb.series.ref_writes import (
     listed_write,
     single_column,
 )
-from appliance.tsdb.series.stats import INTEGER, KIND, NO_KIND, NUMBER, SeriesStats
-from appliance.tsdb.series.table import SeriesTable, is_lone
+from appliance.tsdb.series.stats import INTEGER, KIND, NO_KIND, REF, SeriesStats
+from appliance.tsdb.series.table import SeriesTable, is_single
 from raftberry.internal.v1 import command_pb2
 
-WRITES_BY_NUMBER: Final = frozenset({"write_one", "write_listed"})
-"""The kinds of operation that name series by number."""
+WRITES_BY_REF: Final = frozenset({"write_one", "write_listed"})
+"""The kinds of operation that name series by ref."""
 
 FindKeys = Callable[[Sequence[int]], list[SeriesKey | None]]
-"""Returns the keys of series by their numbers, deleted ones included. None: there was no such series."""
+"""Returns the keys of series by their refs, deleted ones included. None: there was no such series."""
 
 
 def listed_of(stats: SeriesStats, rows: Rows) -> Listed | None:
-    """Return series as a write by number lists them, or None if one was never written.
+    """Return series as a write by ref lists them, or None if one was never written.
 
     Such a series may take either kind of value.
     """
     kinds = stats.array[KIND][rows]
     if (kinds == NO_KIND).any():
         return None
-    listed: Listed = stats.array[NUMBER][rows] * 2 + (kinds == INTEGER)
+    listed: Listed = stats.array[REF][rows] * 2 + (kinds == INTEGER)
     return listed
 
 
 def with_numbers(table: SeriesTable, operation: command_pb2.Operation) -> command_pb2.Operation:
-    """Return a write of single readings with numbers instead of names, and any other operation as it is."""
+    """Return a write of single readings with refs instead of names, and any other operation as it is."""
     write = operation.write
-    if not is_lone(write):
+    if not is_single(write):
         return operation
     messages = list(write.columns)
     found = [table.row_of(message) for message in messages]
     rows = [row for row in found if row is not None]
     if len(set(rows)) < len(messages):
         return operation
-    numbered = command_pb2.Operation(
+    by_ref = command_pb2.Operation(
         producer_id=operation.producer_id, sequence=operation.sequence, token=operation.token
     )
     if len(rows) == 1:
-        one = numbered.write_one
+        one = by_ref.write_one
         message = messages[0]
-        one.series = table.stats.number[rows[0]] * 2 + message.integer
+        one.series = table.stats.ref[rows[0]] * 2 + message.integer
         one.time_unix_nano = int.from_bytes(message.times, "little", signed=True)
         one.value = int.from_bytes(message.values, "little")
-        return numbered
+        return by_ref
     times = np.frombuffer(b"".join([message.times for message in messages]), np.int64)
     bits = np.frombuffer(b"".join([message.values for message in messages]), np.int64)
     listed = listed_of(table.stats, np.array(rows, np.intp))
     assert listed is not None, "row_of finds series that have a kind"
     series = encode_series(listed)
-    numbered.write_listed.CopyFrom(listed_write(series, times, bits))
-    return numbered
+    by_ref.write_listed.CopyFrom(listed_write(series, times, bits))
+    return by_ref
 
 
 def with_names(operation: command_pb2.Operation, find_keys: FindKeys) -> command_pb2.Operation | None:
@@ -91,7 +91,7 @@ def with_names(operation: command_pb2.Operation, find_keys: FindKeys) -> command
 def named_readings(
     operation: command_pb2.Operation, find_keys: FindKeys
 ) -> command_pb2.SeriesColumns | NamedList | None:
-    """Return the readings of a write by number with their names, or None if a series never existed."""
+    """Return the readings of a write by ref with their names, or None if a series never existed."""
     if operation.HasField("write_one"):
         one = operation.write_one
         (key,) = find_keys([one.series >> 1])

@@ -59,8 +59,8 @@ class Series:
         return "/".join(names_of(self.stats.keys[self.row]))
 
     @property
-    def series_id(self) -> int:
-        return int(self.stats.number[self.row])
+    def series_ref(self) -> int:
+        return int(self.stats.ref[self.row])
 
     @property
     def integer(self) -> bool | None:

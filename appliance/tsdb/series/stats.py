@@ -1,6 +1,6 @@
 """The stats of all series in columns, with one row for each series.
 
-Invariant: rows are in the order of the series' numbers. The row of a deleted series is marked and stays until the
+Invariant: rows are in the order of the series' refs. The row of a deleted series is marked and stays until the
 table is packed.
 
 A copy shows the moment at which it was begun. The caller announces each change of a row (`before_change`), and the
@@ -29,7 +29,7 @@ NO_READINGS: Final = (0, -1)
 
 NOTHING_DROPPED: Final = -(1 << 63)
 NOTHING_WRITTEN: Final = (1 << 63) - 1
-"""The value of written_from when nothing waits. A lone reading at this very time is never rolled up."""
+"""The value of written_from when nothing waits. A single reading at this very time is never rolled up."""
 
 DELETED: Final = -1
 NO_KIND: Final = 0
@@ -38,11 +38,11 @@ INTEGER: Final = 2
 """The values of the column `kind`. A series has no kind until its first reading."""
 
 COLUMNS: Final = (
-    "number", "kind", "reading_count", "first_time", "last_time", "last_bits", "written_from", "dropped_before",
+    "ref", "kind", "reading_count", "first_time", "last_time", "last_bits", "written_from", "dropped_before",
     "size_bytes", "next_sequence", "span_max", "waiting_bytes", "waiting_count", "segment_count",
     "compacted_index",
 )  # fmt: skip
-(NUMBER, KIND, READING_COUNT, FIRST_TIME, LAST_TIME, LAST_BITS, WRITTEN_FROM, DROPPED_BEFORE, SIZE_BYTES,
+(REF, KIND, READING_COUNT, FIRST_TIME, LAST_TIME, LAST_BITS, WRITTEN_FROM, DROPPED_BEFORE, SIZE_BYTES,
  NEXT_SEQUENCE, SPAN_MAX, WAITING_BYTES, WAITING_COUNT, SEGMENT_COUNT,
  COMPACTED_INDEX) = range(len(COLUMNS))  # fmt: skip
 
@@ -103,7 +103,7 @@ NOTHING_ELSE: Final = Extra()
 class StatColumns:
     """The columns by name for access to single values, and by number in `array` for many."""
 
-    number: memoryview
+    ref: memoryview
     kind: memoryview
     reading_count: memoryview
     first_time: memoryview
@@ -162,14 +162,14 @@ class SeriesStats(StatColumns):
     def stored_place(self) -> int:
         return self.head.stored_place
 
-    def add(self, first_number: int, keys: list[SeriesKey]) -> range:
-        """Add series without a kind, with consecutive numbers. Return their rows."""
+    def add(self, first_ref: int, keys: list[SeriesKey]) -> range:
+        """Add series without a kind, with consecutive refs. Return their rows."""
         begin = self.count
         end = begin + len(keys)
         if end > self.array.shape[1]:
             self._grow(end + end // 8)
         self.array[:, begin:end] = _NEW_ROW
-        self.array[NUMBER, begin:end] = np.arange(first_number, first_number + len(keys))
+        self.array[REF, begin:end] = np.arange(first_ref, first_ref + len(keys))
         self.changed[begin:end] = True
         self.keys.extend(keys)
         self.extras.extend([NOTHING_ELSE] * len(keys))
@@ -187,23 +187,23 @@ class SeriesStats(StatColumns):
         self._use(array)
         self.changed = np.zeros(array.shape[1], np.bool_)
 
-    def row_of(self, number: int) -> int | None:
-        """Return the row of a number, or None. A deleted series has one until rows are packed."""
-        row = number - self.number[0] if self.count else 0
-        if 0 <= row < self.count and self.number[row] == number:
+    def row_of(self, ref: int) -> int | None:
+        """Return the row of a ref, or None. A deleted series has one until rows are packed."""
+        row = ref - self.ref[0] if self.count else 0
+        if 0 <= row < self.count and self.ref[row] == ref:
             return row
-        row = bisect_left(self.number, number, 0, self.count)
-        return row if row < self.count and self.number[row] == number else None
+        row = bisect_left(self.ref, ref, 0, self.count)
+        return row if row < self.count and self.ref[row] == ref else None
 
-    def rows_of(self, numbers: NDArray[np.int64]) -> tuple[Rows, NDArray[np.bool_]]:
-        """Return the row of each number, and whether it has one."""
+    def rows_of(self, refs: NDArray[np.int64]) -> tuple[Rows, NDArray[np.bool_]]:
+        """Return the row of each ref, and whether it has one."""
         if not self.count:
-            return np.zeros(len(numbers), np.intp), np.zeros(len(numbers), np.bool_)
-        known = self.array[NUMBER, : self.count]
-        if self.number[self.count - 1] - self.number[0] >= self.count:
-            return find(numbers, known)
-        # No number is missing, so there is nothing to search.
-        rows = numbers - self.number[0]
+            return np.zeros(len(refs), np.intp), np.zeros(len(refs), np.bool_)
+        known = self.array[REF, : self.count]
+        if self.ref[self.count - 1] - self.ref[0] >= self.count:
+            return find(refs, known)
+        # No ref is missing, so there is nothing to search.
+        rows = refs - self.ref[0]
         is_known = (rows >= 0) & (rows < self.count)
         return rows * is_known, is_known
 

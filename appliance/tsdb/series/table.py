@@ -34,9 +34,9 @@ from appliance.tsdb.series.stats import (
     LAST_BITS,
     LAST_TIME,
     NO_KIND,
-    NUMBER,
     PLACEMENT,
     READING_COUNT,
+    REF,
     WAITING_BYTES,
     WRITTEN_FROM,
     Extra,
@@ -185,7 +185,7 @@ class SeriesTable:
                 self.stats.head.append(row, decoded.times, bits)
             self._note_written(row, decoded.times, bits, span)
 
-    def write_lone(self, written: Sequence[command_pb2.SeriesColumns]) -> bool:
+    def write_single(self, written: Sequence[command_pb2.SeriesColumns]) -> bool:
         """Write single readings, many times as fast as `write`.
 
         Return False, with nothing done, if the write is not that simple. Raises NotApplied, with nothing changed.
@@ -385,11 +385,11 @@ class SeriesTable:
         if not keys:
             return
         rows = np.array([self.rows.pop(key) for key in keys], np.intp)
-        numbers = self.stats.array[NUMBER][rows].tolist()
+        refs = self.stats.array[REF][rows].tolist()
         self.limit.remove(keys)
-        self.present.forget(numbers)
-        self.dropped.extend(numbers)
-        self.deleted.extend(zip(numbers, keys, strict=True))
+        self.present.forget(refs)
+        self.dropped.extend(refs)
+        self.deleted.extend(zip(refs, keys, strict=True))
         self.lists.forget()
         self.reading_count -= int(self.stats.array[READING_COUNT][rows].sum())
         self.stats.delete(rows)
@@ -409,10 +409,10 @@ class SeriesTable:
         self.renamed = {int(moved[row]) for row in self.renamed}
         self.cut_rows = {int(moved[row]) for row in self.cut_rows}
 
-    def moved(self, numbers: NDArray[np.int64], placement: NDArray[np.int64]) -> None:
+    def moved(self, refs: NDArray[np.int64], placement: NDArray[np.int64]) -> None:
         """Record the new places of some series' readings in the store."""
         stats = self.stats
-        rows, is_here = stats.rows_of(numbers)
+        rows, is_here = stats.rows_of(refs)
         rows = rows[is_here]
         stats.before_changes(rows)
         stats.array[PLACEMENT, rows] = placement[:, is_here]
@@ -482,7 +482,7 @@ def decode_columns_of(
     return [(columns, decode_columns(columns)) for columns in written]
 
 
-def is_lone(write: command_pb2.WriteReadings | command_pb2.RollUpReadings) -> bool:
+def is_single(write: command_pb2.WriteReadings | command_pb2.RollUpReadings) -> bool:
     """Return whether each column has one raw reading of the right size, as single sensors and gateways send."""
     written = write.columns
     if len(written) == 1:

@@ -17,7 +17,7 @@ class SeriesView:
     `head` and `row` locate its readings in memory. `cuts` says which of them were dropped.
     """
 
-    series_id: int
+    series_ref: int
     sensor: str
     metric: str
     integer: bool | None
@@ -36,7 +36,7 @@ class SeriesView:
 
 def view_series(series: Series) -> SeriesView:
     return SeriesView(
-        series_id=series.series_id,
+        series_ref=series.series_ref,
         sensor=series.sensor,
         metric=series.metric,
         integer=series.integer,

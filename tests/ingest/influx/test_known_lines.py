@@ -30,7 +30,7 @@ def body(step: int, *, rooms: int = ROOMS) -> str:
 def numbering_server(*, is_token_required: bool = False) -> Server:
     """Return a server whose cluster knows series by number."""
     server = Server(is_token_required=is_token_required)
-    server.node.apply(raise_feature_level(features.NUMBERED_SERIES))
+    server.node.apply(raise_feature_level(features.SERIES_REFS))
     return server
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from fnmatch import fnmatchcase
 
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of
-from appliance.tsdb.series.refs import WRITES_BY_NUMBER, with_names
+from appliance.tsdb.series.refs import WRITES_BY_REF, with_names
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.failure import CheckFailed
 
@@ -24,7 +24,7 @@ class SeriesNumbers:
         kind = operation.WhichOneof("kind")
         if not took_effect:
             return operation
-        if kind in WRITES_BY_NUMBER:
+        if kind in WRITES_BY_REF:
             named = with_names(operation, lambda numbers: [self._live(number) for number in numbers])
             if named is None:
                 raise CheckFailed(

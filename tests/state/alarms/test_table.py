@@ -397,7 +397,7 @@ listed_step = st.one_of(
 @given(st.lists(listed_step, max_size=30))
 def test_alarms_judge_a_list_as_they_judge_single_series(steps: list[tuple[Any, ...]]) -> None:
     node = Home(*LISTED_RULES)
-    node.done(node.apply(raise_feature_level(features.NUMBERED_SERIES)))
+    node.done(node.apply(raise_feature_level(features.SERIES_REFS)))
     for kind, *arguments in [("list", [0.0] * 3, [0] * 3, 1), *steps]:
         match kind:
             case "list":
@@ -437,7 +437,7 @@ def test_alarms_judge_a_list_as_they_judge_single_series(steps: list[tuple[Any, 
 
 def test_a_list_looks_only_at_series_whose_alarm_may_change() -> None:
     home = Home(Rule("hot", "*", "temperature", Condition.ABOVE, 10.0, 8.0, MINUTE))
-    home.done(home.apply(raise_feature_level(features.NUMBERED_SERIES)))
+    home.done(home.apply(raise_feature_level(features.SERIES_REFS)))
     looked_at: list[str] = []
     is_bad = Rule.is_bad
 
@@ -458,7 +458,7 @@ def test_a_list_looks_only_at_series_whose_alarm_may_change() -> None:
 
 def test_silences_of_a_list_are_renewed_together_and_still_stored_captured_and_ended() -> None:
     home = Home(replace(SILENT, sensor="*", for_ns=MINUTE))
-    home.done(home.apply(raise_feature_level(features.NUMBERED_SERIES)))
+    home.done(home.apply(raise_feature_level(features.SERIES_REFS)))
 
     def write_all(count: int) -> None:
         for _ in range(count):
@@ -496,7 +496,7 @@ def test_a_list_of_series_keeps_its_alarms_when_more_names_come_than_are_remembe
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     home = Home(Rule("hot", "*", "temperature", Condition.ABOVE, 10.0, 8.0, MINUTE))
-    home.done(home.apply(raise_feature_level(features.NUMBERED_SERIES)))
+    home.done(home.apply(raise_feature_level(features.SERIES_REFS)))
     monkeypatch.setattr(limits, "SERIES_MAX", 2)
     for time, value in enumerate((5.0, 5.0, 20.0)):
         together = write_readings([columns([time], [value], sensor, "temperature") for sensor in "abcd"])

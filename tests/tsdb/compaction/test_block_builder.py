@@ -36,7 +36,7 @@ def noisy(times: list[int]) -> list[float]:
 
 def stored_chunks(node: Cluster) -> int:
     """Return the number of chunks that no block holds."""
-    key = encode_id(node.the_series().series_id)
+    key = encode_id(node.the_series().series_ref)
     return len(decode_tail(key, node.store.tables["heads", key]).chunks)
 
 

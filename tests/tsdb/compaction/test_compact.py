@@ -32,7 +32,7 @@ def write_and_compact(cluster: Cluster, *, per_checkpoint: int) -> list[int]:
     while batch := cluster.state.compact_some(cluster.store.reader):
         cluster.store.commit(batch.changes)
         cluster.state.moved(batch)
-        counts.append(len(batch.numbers))
+        counts.append(len(batch.refs))
     assert cluster.hash() == before
     assert sum(counts) == SERIES
     return counts

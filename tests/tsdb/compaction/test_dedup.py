@@ -411,7 +411,7 @@ class Run:
         for name in self.node.state.series_names():
             series = self.node.state.find_series(*name)
             assert series is not None
-            assert series.size_bytes == sizes[series.series_id]
+            assert series.size_bytes == sizes[series.series_ref]
 
 
 def assert_same(

@@ -109,7 +109,7 @@ def test_row_groups_give_back_every_time_and_every_bit(
     for last, record in cut_row_groups(readings, size_max):
         check_row_group(row_group_key(0, 1, last, 0), record)
         row_group = decode_row_group(b"", record)
-        assert len(record) <= size_max or len(row_group.numbers) == 1
+        assert len(record) <= size_max or len(row_group.refs) == 1
         found += zip(*(column.tolist() for column in row_group), strict=True)
     assert found == rows
 
@@ -155,5 +155,5 @@ def test_each_series_of_a_row_group_can_be_decoded_alone(count: int, time_max: i
     readings = sort_readings(Readings(numbers, rng.integers(-time_max, time_max, size=count), bits))
     record = encode_row_group(readings)
     for number in range(82):
-        expected = readings.select(readings.numbers == number)
+        expected = readings.select(readings.refs == number)
         assert np.array_equal(decode_series_of(b"", record, number), expected[1:])

@@ -1,4 +1,4 @@
-"""Writes by number: their bytes, which are durable, and what apply refuses."""
+"""Writes by ref: their bytes, which are durable, and what apply refuses."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def test_names_that_are_too_long_match_no_series() -> None:
 def node() -> Cluster:
     """Return a cluster with two series of floats and one of integers, with the numbers 1 to 3."""
     node = Cluster()
-    node.apply(raise_feature_level(features.NUMBERED_SERIES))
+    node.apply(raise_feature_level(features.SERIES_REFS))
     node.apply(
         write_readings(
             [columns([1], [1.0], "a"), columns([1], [1.0], "b"), columns([1], [1], "c", integer=True)]
