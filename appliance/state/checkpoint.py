@@ -45,7 +45,7 @@ from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.format.deleted_series import gone_record
 from appliance.tsdb.format.ids import decode_id, encode_id
 from appliance.tsdb.format.load import load_series
-from appliance.util.capture import ITEMS_PER_TURN, Moment
+from appliance.util.capture import ITEMS_PER_TURN, Capture
 
 
 class CheckpointWork:
@@ -57,8 +57,8 @@ class CheckpointWork:
         meta: Meta,
         position: Position,
         series: SeriesCapture,
-        producers: Moment[Producer, Record],
-        alarms: Moment[Watch, Record],
+        producers: Capture[Producer, Record],
+        alarms: Capture[Watch, Record],
         keys: dict[str, KeyRecord | None],
         configuration: Configuration | None,
         outcomes: list[EntryOutcome],

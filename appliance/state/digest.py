@@ -31,7 +31,7 @@ from appliance.tsdb.query.reader import StoredReadings
 from appliance.tsdb.series.capture import Found
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.view import SeriesView, view_series
-from appliance.util.capture import Moment
+from appliance.util.capture import Capture
 
 _VIEW: Final[Callable[[tuple[SeriesView, bytes]], SeriesView]] = itemgetter(0)
 
@@ -51,11 +51,11 @@ class PreparedHash:
     counters: tuple[int, ...]
     configuration: Configuration
     keys: list[KeyRecord]
-    producers: Moment[Producer, tuple[str, bytes]]
+    producers: Capture[Producer, tuple[str, bytes]]
     access: list[tuple[bytes, bytes]]
     policies: list[tuple[bytes, bytes]]
     alarms: list[tuple[bytes, bytes]]
-    watches: Moment[Watch, tuple[bytes, bytes]]
+    watches: Capture[Watch, tuple[bytes, bytes]]
     series: Found[tuple[SeriesView, bytes]]
     reader: StoreReader
 

@@ -26,7 +26,7 @@ from appliance import limits
 from appliance.errors import InvalidArgument, SequenceReused, SequenceTooOld
 from appliance.names.globs import check_name
 from appliance.state.access import TokenRecord
-from appliance.util.capture import Moments
+from appliance.util.capture import Captures
 
 DETAILS_MIN: Final = 8
 DETAILS_MAX: Final = 256
@@ -190,7 +190,7 @@ class ProducerTable:
 
         self.uses = 0
         self.dirty: set[str] = set()
-        self.moments: Moments[Producer] = Moments()
+        self.moments: Captures[Producer] = Captures()
 
     @property
     def is_full(self) -> bool:

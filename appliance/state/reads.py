@@ -84,9 +84,9 @@ class StateReads:
 
         Series without a reading are left out.
         """
-        moment = self.begin_latest(sensor, metric)
-        moment.capture_all()
-        return moment.results()
+        capture = self.begin_latest(sensor, metric)
+        capture.capture_all()
+        return capture.results()
 
     def begin_latest(
         self, sensor: str, metric: str, is_visible: Callable[[str, str], bool] | None = None
@@ -96,9 +96,9 @@ class StateReads:
 
     def series(self, sensor: str, metric: str) -> Iterator[SeriesInfo]:
         """Return series by globs ('' is '*'), in order of (sensor, metric)."""
-        moment = self.begin_series(sensor, metric)
-        moment.capture_all()
-        return moment.results()
+        capture = self.begin_series(sensor, metric)
+        capture.capture_all()
+        return capture.results()
 
     def begin_series(
         self, sensor: str, metric: str, is_visible: Callable[[str, str], bool] | None = None

@@ -1,6 +1,6 @@
 """Captures many series (or other items) as they were at one moment, a few at a time.
 
-Invariant: an item is taken as it was when the moment began. The caller announces each change of an item
+Invariant: an item is taken as it was when the capture began. The caller announces each change of an item
 (`before_change`), and the item is then taken at once, out of turn. So ten thousand series are read, or captured for a
 checkpoint, without holding the loop: one slice per turn, while apply goes on between. Loop thread, except for
 `results`.
@@ -20,11 +20,11 @@ Item = TypeVar("Item")
 Taken = TypeVar("Taken")
 
 
-class Moments(Generic[Item]):
-    """The moments in progress. `before_change` is cheap when there are none."""
+class Captures(Generic[Item]):
+    """The captures in progress. `before_change` is cheap when there are none."""
 
     def __init__(self) -> None:
-        self._open: list[Moment[Item, Any]] = []
+        self._open: list[Capture[Item, Any]] = []
 
     def begin(
         self,
@@ -32,35 +32,35 @@ class Moments(Generic[Item]):
         take: Callable[[Item], Taken | None],
         key: Callable[[Item], Any],
         number: Callable[[Item], int] | None = None,
-    ) -> Moment[Item, Taken]:
-        """Begin a moment. The caller captures all of it, or closes it.
+    ) -> Capture[Item, Taken]:
+        """Begin a capture. The caller takes all of it, or closes it.
 
         take: returns what to keep of an item, or None to leave it out. key: the order of the results.
 
         number: returns an item's number, which must ascend along the items. It replaces a set of the items, which
         takes 10 ms of the loop for 100,000. An item with a number between theirs may then be taken needlessly.
         """
-        moment = Moment(items, take, key, number, self._open.remove)
-        self._open.append(moment)
-        return moment
+        capture = Capture(items, take, key, number, self._open.remove)
+        self._open.append(capture)
+        return capture
 
     @property
     def is_any_open(self) -> bool:
         return bool(self._open)
 
     def before_change(self, item: Item) -> None:
-        for moment in self._open:
-            moment.before_change(item)
+        for capture in self._open:
+            capture.before_change(item)
 
 
-class Moment(Generic[Item, Taken]):
+class Capture(Generic[Item, Taken]):
     def __init__(
         self,
         items: Collection[Item],
         take: Callable[[Item], Taken | None],
         key: Callable[[Item], Any],
         number: Callable[[Item], int] | None,
-        leave: Callable[[Moment[Item, Any]], None],
+        leave: Callable[[Capture[Item, Any]], None],
     ) -> None:
         self._take = take
         self._key = key
@@ -114,7 +114,7 @@ class Moment(Generic[Item, Taken]):
         self.capture_some(len(self._items))
 
     def close(self) -> None:
-        """End the moment, complete or not. A second call does nothing."""
+        """End the capture, complete or not. A second call does nothing."""
         if not self.is_over:
             self.is_over = True
             self._items = []

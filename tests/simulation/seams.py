@@ -23,7 +23,7 @@ from appliance.node.writes import batch, forwarding, proposals
 from appliance.state.alarms import instances
 from appliance.tsdb.series import stats
 from appliance.tsdb.series.stats import GROUP_BITS, GROUPS_PER_TURN, FrozenStats
-from appliance.util.capture import ITEMS_PER_TURN, Moment
+from appliance.util.capture import ITEMS_PER_TURN, Capture
 from tests.simulation.guards import watched
 
 Owner = ModuleType | FunctionType
@@ -43,7 +43,7 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (forwarding, "PROPOSALS_PENDING_MAX", (30, 150)),
     (stats, "GROUP_BITS", (0, 2, GROUP_BITS)),
     (cast(FunctionType, FrozenStats.copy_some), "__defaults__", ((1,), (4,), (GROUPS_PER_TURN,))),
-    (cast(FunctionType, Moment.capture_some), "__defaults__", ((1,), (4,), (ITEMS_PER_TURN,))),
+    (cast(FunctionType, Capture.capture_some), "__defaults__", ((1,), (4,), (ITEMS_PER_TURN,))),
 )
 TINIEST: Sizes = tuple((module, name, sizes[0]) for module, name, sizes in _TINY)
 

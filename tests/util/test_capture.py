@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from appliance.util.capture import Moment, Moments
+from appliance.util.capture import Capture, Captures
 
 
 class Item:
@@ -32,58 +32,60 @@ def number_of(item: Item) -> int:
 
 
 def begin(
-    items: list[Item], number: Callable[[Item], int] | None = number_of, moments: Moments[Item] | None = None
-) -> Moment[Item, Taken]:
-    return (moments or Moments()).begin(items, Taken, lambda item: -item.number, number)
+    items: list[Item],
+    number: Callable[[Item], int] | None = number_of,
+    captures: Captures[Item] | None = None,
+) -> Capture[Item, Taken]:
+    return (captures or Captures()).begin(items, Taken, lambda item: -item.number, number)
 
 
 @pytest.mark.parametrize("number", [number_of, None], ids=["numbered", "set"])
 @pytest.mark.parametrize("count", [0, 1, 10])
-def test_a_moment_shows_changed_items_as_they_were_and_hides_new_ones(
+def test_a_capture_shows_changed_items_as_they_were_and_hides_new_ones(
     number: Callable[[Item], int] | None, count: int
 ) -> None:
-    moments: Moments[Item] = Moments()
+    captures: Captures[Item] = Captures()
     items = [Item(place) for place in range(count)]
-    moment = begin(items, number, moments)
-    while not moment.capture_some(3):
+    capture = begin(items, number, captures)
+    while not capture.capture_some(3):
         for item in [*items, Item(count)]:
             for _ in range(2):
-                moments.before_change(item)
+                captures.before_change(item)
                 item.value += 1
-    moments.before_change(Item(0))
-    assert [taken.seen for taken in moment.results()] == [(place, 0) for place in reversed(range(count))]
+    captures.before_change(Item(0))
+    assert [taken.seen for taken in capture.results()] == [(place, 0) for place in reversed(range(count))]
 
 
 def test_each_old_item_is_taken_once_and_new_items_are_not() -> None:
     taken = []
-    moments: Moments[Item] = Moments()
+    captures: Captures[Item] = Captures()
     items = [Item(place) for place in range(10)]
-    moment: Moment[Item, Taken] = moments.begin(items, taken.append, number_of, number_of)
-    while not moment.capture_some(4):
+    capture: Capture[Item, Taken] = captures.begin(items, taken.append, number_of, number_of)
+    while not capture.capture_some(4):
         for item in [*items, Item(10)]:
-            moments.before_change(item)
+            captures.before_change(item)
     assert sorted(map(number_of, taken)) == list(range(10))
 
 
 def test_an_unlisted_item_between_the_listed_ones_is_not_seen() -> None:
-    moments: Moments[Item] = Moments()
-    moment = begin([Item(number) for number in (0, 2, 4)], moments=moments)
-    moments.before_change(Item(1))
-    while not moment.capture_some(2):
-        moments.before_change(Item(3))
-    assert [taken.seen for taken in moment.results()] == [(4, 0), (2, 0), (0, 0)]
+    captures: Captures[Item] = Captures()
+    capture = begin([Item(number) for number in (0, 2, 4)], captures=captures)
+    captures.before_change(Item(1))
+    while not capture.capture_some(2):
+        captures.before_change(Item(3))
+    assert [taken.seen for taken in capture.results()] == [(4, 0), (2, 0), (0, 0)]
 
 
-def test_beginning_a_moment_hashes_no_numbered_item() -> None:
+def test_beginning_a_capture_hashes_no_numbered_item() -> None:
     Item.hashed = 0
     begin([Item(place) for place in range(10)])
     assert Item.hashed == 0
 
 
 def test_each_result_is_forgotten_as_it_is_given() -> None:
-    moment = begin([Item(place) for place in range(10)])
-    while not moment.capture_some(4):
+    capture = begin([Item(place) for place in range(10)])
+    while not capture.capture_some(4):
         pass
-    given = [weakref.ref(taken) for taken in moment.results()]
+    given = [weakref.ref(taken) for taken in capture.results()]
     assert [one() for one in given[:-1]] == [None] * 9
-    assert list(moment.results()) == []
+    assert list(capture.results()) == []

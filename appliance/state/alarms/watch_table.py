@@ -12,7 +12,7 @@ from appliance.state.alarms.instances import Now, Watch, WatchKey
 from appliance.state.alarms.schedule import AlarmSchedule
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
-from appliance.util.capture import Moments
+from appliance.util.capture import Captures
 
 
 class WatchTable:
@@ -22,7 +22,7 @@ class WatchTable:
         self._series = series
         self._present = series.present
         self.by_key: dict[WatchKey, Watch] = {}
-        self.moments: Moments[Watch] = Moments()
+        self.moments: Captures[Watch] = Captures()
         self.schedule = AlarmSchedule()
         self.bounds = AlarmBounds()
         self.dirty: dict[WatchKey, None] = {}

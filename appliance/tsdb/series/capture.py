@@ -22,7 +22,7 @@ NAMES_PER_TURN: Final = 512
 Taken = TypeVar("Taken")
 
 
-class SeriesMoment(Generic[Taken]):
+class SeriesCapture(Generic[Taken]):
     """A capture of many series. `take` makes each result when it is read, or returns None to leave a series out."""
 
     def __init__(
@@ -85,7 +85,7 @@ class SeriesMoment(Generic[Taken]):
 
 
 class FoundSeries(Generic[Taken]):
-    """A finished capture of one series or none, with the interface of SeriesMoment."""
+    """A finished capture of one series or none, with the interface of SeriesCapture."""
 
     is_over = True
 
@@ -109,6 +109,6 @@ class FoundSeries(Generic[Taken]):
         return iter(found)
 
 
-Found: TypeAlias = SeriesMoment[Taken] | FoundSeries[Taken]
+Found: TypeAlias = SeriesCapture[Taken] | FoundSeries[Taken]
 
 _ROW: Final = itemgetter(1)

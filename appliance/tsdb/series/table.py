@@ -20,7 +20,7 @@ from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Columns, Times, de
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
 from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, Rows, bits_of
 from appliance.tsdb.options import TsdbOptions
-from appliance.tsdb.series.capture import Found, FoundSeries, SeriesMoment
+from appliance.tsdb.series.capture import Found, FoundSeries, SeriesCapture
 from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.present_readings import PresentReadings
 from appliance.tsdb.series.ref_cache import SeriesList, SeriesLists
@@ -169,7 +169,7 @@ class SeriesTable:
         def is_wanted(names: Names) -> object:
             return is_sensor(names[0]) and is_metric(names[1]) and (is_visible is None or is_visible(*names))
 
-        return SeriesMoment(self.stats.begin_copy(), is_wanted, take)
+        return SeriesCapture(self.stats.begin_copy(), is_wanted, take)
 
     def write(self, columns: list[tuple[command_pb2.SeriesColumns, Columns]]) -> None:
         """Append what decode_write gave. Raises NotApplied, with nothing changed."""

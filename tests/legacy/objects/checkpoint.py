@@ -22,7 +22,8 @@ from appliance.state.producers import Producer
 from appliance.state.results import EntryOutcome, KeyRecord
 from appliance.storage.store import Record, StoreBatch, StoreReader
 from appliance.tsdb.encoding.columns import CODEC_RAW, pack, value_dtype
-from appliance.util.capture import ITEMS_PER_TURN, Moment
+from appliance.util.capture import ITEMS_PER_TURN
+from appliance.util.capture import Capture as Moment
 from tests.legacy.objects.blocks import KEPT_CHUNKS_MAX, BlockBuilder, Built, block_target
 from tests.legacy.objects.layouts import (
     FEATURES_KEY,

@@ -17,7 +17,7 @@ from appliance.state.configuration import encode_record
 from appliance.state.producers import Producer
 from appliance.state.results import KeyRecord
 from appliance.storage.store import StoreReader
-from appliance.util.capture import Moment
+from appliance.util.capture import Capture as Moment
 from tests.legacy.objects.layouts import encode_key, encode_member, encode_producer, encode_series
 from tests.legacy.objects.series import Series
 from tests.legacy.objects.sweep import TIME_MAX, TIME_MIN, SeriesView, read_ascending, view_series

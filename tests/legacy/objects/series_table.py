@@ -16,7 +16,9 @@ from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
 from appliance.names.globs import check_name, check_pattern, is_pattern, matcher
 from appliance.state.results import StateOptions
 from appliance.tsdb.encoding.columns import CODEC_RAW, Columns, decode_columns
-from appliance.util.capture import ITEMS_PER_TURN, Moment, Moments
+from appliance.util.capture import ITEMS_PER_TURN
+from appliance.util.capture import Capture as Moment
+from appliance.util.capture import Captures as Moments
 from raftberry.internal.v1 import command_pb2
 from tests.legacy.objects.series import Series
 
