@@ -53,7 +53,7 @@ KEEP_MIN_NS: Final = 60_000_000_000
 
 ALARM_RULES_MAX: Final = 100
 ALARM_TARGETS_MAX: Final = 10
-ALARM_WATCHES_MAX: Final = 10_000
+ALARM_INSTANCES_MAX: Final = 10_000
 """The number of series or sensors that all alarm rules watch together. Checking all of them takes 3 ms."""
 
 ALARM_EVENTS_MAX: Final = 1_000

@@ -44,7 +44,7 @@ ROWS: Final = (
     ("Policies", f"{limits.POLICIES_MAX:,}, with {limits.ROLL_UPS_MAX} widths of roll-ups each"),
     (
         "Alarms",
-        f"{limits.ALARM_RULES_MAX}, {limits.ALARM_TARGETS_MAX} targets, {limits.ALARM_WATCHES_MAX:,} watched series",
+        f"{limits.ALARM_RULES_MAX}, {limits.ALARM_TARGETS_MAX} targets, {limits.ALARM_INSTANCES_MAX:,} watched series",
     ),
     ("Tokens", f"{limits.TOKENS_MAX:,}, with {limits.SCOPES_MAX} globs of a kind each"),
     ("Open invites", f"{limits.INVITES_MAX}, for {limits.INVITE_TTL_S_MAX // 86_400} days at most"),

@@ -8,7 +8,7 @@ from typing import Final
 from appliance.api import validate
 from appliance.errors import InvalidArgument
 from appliance.state.alarms.events import GIVEN_UP, OPEN, SENT
-from appliance.state.alarms.instances import AlarmState, Watch
+from appliance.state.alarms.instances import AlarmInstance, AlarmState
 from appliance.state.alarms.rules import Condition, Rule, Target
 from appliance.state.alarms.table import AlarmTable
 from appliance.state.alarms.texts import sentence
@@ -70,43 +70,45 @@ def state_messages(alarms: AlarmTable, elapsed_ns: int, may_read: MayRead) -> li
 
     Alarms that watch none of these are left out.
     """
-    watches: dict[str, list[Watch]] = {name: [] for name in sorted(alarms.rules)}
-    for (name, sensor, metric), watch in alarms.watches.items():
+    instances: dict[str, list[AlarmInstance]] = {name: [] for name in sorted(alarms.rules)}
+    for (name, sensor, metric), instance in alarms.instances.items():
         if may_read is None or may_read(sensor, metric):
-            watches[name].append(watch)
+            instances[name].append(instance)
     # A warning tells that series exist, so only a reader of all series gets it.
     warnings = alarms.pattern_warnings() if may_read is None else {}
     return [
         _state_message(alarms.rules[name], alarms, found, elapsed_ns, warnings.get(name, ""))
-        for name, found in watches.items()
+        for name, found in instances.items()
         if found or may_read is None
     ]
 
 
 def _state_message(
-    one: AlarmState, alarms: AlarmTable, watches: list[Watch], elapsed_ns: int, warning: str
+    one: AlarmState, alarms: AlarmTable, instances: list[AlarmInstance], elapsed_ns: int, warning: str
 ) -> alarm_pb2.AlarmState:
-    ringing = sorted((watch for watch in watches if watch.is_ringing), key=lambda watch: watch.key)
+    ringing = sorted(
+        (instance for instance in instances if instance.is_ringing), key=lambda instance: instance.key
+    )
     return alarm_pb2.AlarmState(
         alarm=alarm_message(one.rule),
-        watched_count=len(watches),
-        running_count=sum(watch.is_bad and not watch.is_ringing for watch in watches),
-        ringing=[ringing_message(watch, alarms, elapsed_ns) for watch in ringing],
+        watched_count=len(instances),
+        running_count=sum(instance.is_bad and not instance.is_ringing for instance in instances),
+        ringing=[ringing_message(instance, alarms, elapsed_ns) for instance in ringing],
         muted_nano=max(0, one.muted_until_ns - elapsed_ns),
         warning=warning,
     )
 
 
-def ringing_message(watch: Watch, alarms: AlarmTable, elapsed_ns: int) -> alarm_pb2.RingingSeries:
-    _, sensor, metric = watch.key
+def ringing_message(instance: AlarmInstance, alarms: AlarmTable, elapsed_ns: int) -> alarm_pb2.RingingSeries:
+    _, sensor, metric = instance.key
     message = alarm_pb2.RingingSeries(
         sensor=sensor,
         metric=metric,
-        since_unix_nano=watch.shown_since_unix_ns,
-        muted=watch.is_muted(elapsed_ns),
-        recovering=watch.is_recovering,
+        since_unix_nano=instance.shown_since_unix_ns,
+        muted=instance.is_muted(elapsed_ns),
+        recovering=instance.is_recovering,
     )
-    series = alarms.series_of(watch)
+    series = alarms.series_of(instance)
     if series is not None and (present := alarms.present_of(series)) is not None:
         message.unit = series.unit
         if series.integer:

@@ -16,8 +16,8 @@ from itertools import islice
 from appliance import features
 from appliance.errors import CorruptData
 from appliance.model import Configuration, Position
-from appliance.state.alarms.instances import Watch
-from appliance.state.alarms.records import stored_watch
+from appliance.state.alarms.instances import AlarmInstance
+from appliance.state.alarms.records import stored_instance
 from appliance.state.configuration import CONFIGURATION_KEY, decode_record, encode_record
 from appliance.state.layouts import (
     FEATURES_KEY,
@@ -58,7 +58,7 @@ class CheckpointWork:
         position: Position,
         series: SeriesCapture,
         producers: Capture[Producer, Record],
-        alarms: Capture[Watch, Record],
+        alarms: Capture[AlarmInstance, Record],
         keys: dict[str, KeyRecord | None],
         configuration: Configuration | None,
         outcomes: list[EntryOutcome],
@@ -166,7 +166,7 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
     policy_puts, policy_deletes = tables.retention.policies.take_changes()
     puts.extend(("policies", key, record) for key, record in policy_puts)
     deletes.extend(("policies", key) for key in policy_deletes)
-    alarm_puts, alarm_deletes, watches = tables.alarms.take_changes()
+    alarm_puts, alarm_deletes, instances = tables.alarms.take_changes()
     puts.extend(("alarms", key, record) for key, record in alarm_puts)
     deletes.extend(("alarms", key) for key in alarm_deletes)
     is_segmented = tables.feature_level >= features.SEGMENTS
@@ -175,7 +175,7 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
         position=tables.position,
         series=SeriesCapture(series, options, index=tables.position.index, is_segmented=is_segmented),
         producers=producers.moments.begin(changed, _producer_record, lambda one: one.producer_id),
-        alarms=tables.alarms.moments.begin(watches, _watch_record, lambda watch: watch.key),
+        alarms=tables.alarms.moments.begin(instances, _instance_record, lambda instance: instance.key),
         keys=keys.take_changes(),
         configuration=tables.configuration if tables.configuration_changed else None,
         outcomes=list(outcomes.fresh.values()),
@@ -248,5 +248,5 @@ def _producer_record(producer: Producer) -> Record:
     return "producers", producer.producer_id.encode(), encode_producer(producer)
 
 
-def _watch_record(watch: Watch) -> Record:
-    return "alarms", *stored_watch(watch)
+def _instance_record(instance: AlarmInstance) -> Record:
+    return "alarms", *stored_instance(instance)

@@ -16,8 +16,8 @@ from typing import Final
 import numpy as np
 
 from appliance.model import Configuration, Position
-from appliance.state.alarms.instances import Watch
-from appliance.state.alarms.records import stored_watch
+from appliance.state.alarms.instances import AlarmInstance
+from appliance.state.alarms.records import stored_instance
 from appliance.state.configuration import encode_record
 from appliance.state.layouts import encode_key, encode_member, encode_producer
 from appliance.state.producers import Producer
@@ -55,18 +55,18 @@ class PreparedHash:
     access: list[tuple[bytes, bytes]]
     policies: list[tuple[bytes, bytes]]
     alarms: list[tuple[bytes, bytes]]
-    watches: Capture[Watch, tuple[bytes, bytes]]
+    instances: Capture[AlarmInstance, tuple[bytes, bytes]]
     series: Found[tuple[SeriesView, bytes]]
     reader: StoreReader
 
     def capture_some(self) -> bool:
         """Capture another slice. Return True when the hash can be run."""
-        return self.series.capture_some() and self.producers.capture_some() and self.watches.capture_some()
+        return self.series.capture_some() and self.producers.capture_some() and self.instances.capture_some()
 
     def close(self) -> None:
         self.series.close()
         self.producers.close()
-        self.watches.close()
+        self.instances.close()
         self.reader.close()
 
     def run(self, count: Callable[[int], None] = _ignore) -> bytes:
@@ -86,8 +86,8 @@ class PreparedHash:
                 digest.update(_framed(producer_id.encode(), record_bytes))
             for key, record_bytes in (*self.access, *self.policies):
                 digest.update(_framed(key, record_bytes))
-            assert self.watches.is_over, "captured in part"
-            for key, record_bytes in (*self.alarms, *self.watches.results()):
+            assert self.instances.is_over, "captured in part"
+            for key, record_bytes in (*self.alarms, *self.instances.results()):
                 digest.update(_framed(b"alarms", key, record_bytes))
             assert self.series.is_over, "captured in part"
             store = StoredReadings(self.reader)
@@ -124,8 +124,8 @@ def begin_hash(tables: Tables, reader: StoreReader) -> PreparedHash:
         access=tables.access.records(),
         policies=tables.retention.policies.records(),
         alarms=tables.alarms.records(),
-        watches=tables.alarms.moments.begin(
-            tables.alarms.watches.values(), stored_watch, lambda watch: watch.key
+        instances=tables.alarms.moments.begin(
+            tables.alarms.instances.values(), stored_instance, lambda instance: instance.key
         ),
         series=tables.series.begin_matching("", "", _view_and_attributes),
         reader=reader,

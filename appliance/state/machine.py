@@ -395,7 +395,7 @@ class StateMachine(StateReads):
     def _delete_series(self, operation: command_pb2.Operation) -> OperationResult:
         pattern = operation.delete_series
         count = self._tables.series.delete_matching(pattern.sensor, pattern.metric)
-        if count and self._tables.alarms.watches:
+        if count and self._tables.alarms.instances:
             self._tables.alarms.series_deleted([pattern.sensor], self._now)
         return self._took_effect(series_count=count)
 
@@ -407,7 +407,7 @@ class StateMachine(StateReads):
         if self._tables.alarms.rules:
             written = [(columns.sensor, columns.metric) for columns in operation.roll_up.columns]
             self._tables.alarms.written(written, self._now)
-        if self.series_count < series_count and self._tables.alarms.watches:
+        if self.series_count < series_count and self._tables.alarms.instances:
             sensors = {drop.sensor for drop in operation.drop_readings.series}
             self._tables.alarms.series_deleted(sensors, self._now)
         return self._took_effect()

@@ -1,6 +1,6 @@
 """Lists the alarms that ring, for the first page, and lets operators mute them.
 
-Invariant: all watches are examined at most once per LOOK_AGAIN_S, however many pages ask. The event loop can run
+Invariant: all instances are examined at most once per LOOK_AGAIN_S, however many pages ask. The event loop can run
 other work after each slice of them. The answer comes from this node's own state, so it needs no majority.
 """
 
@@ -18,7 +18,7 @@ from starlette.responses import JSONResponse, Response
 from appliance.errors import InvalidArgument
 from appliance.limits import ALARM_TIME_MAX_NS
 from appliance.names.globs import matcher
-from appliance.state.alarms.instances import Watch
+from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.operations import mute_alarm
 from appliance.state.alarms.rules import Rule
 from appliance.state.alarms.texts import number_text
@@ -42,10 +42,10 @@ class Alarms:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._ringing: list[Watch] = []
+        self._ringing: list[AlarmInstance] = []
         self._by_series: dict[Name, str] = {}
         self._silences: dict[str, list[Rule]] = {}
-        self._limits: dict[Name, list[Watch]] = {}
+        self._limits: dict[Name, list[AlarmInstance]] = {}
         self._looked_s = -LOOK_AGAIN_S
         self._lock = asyncio.Lock()
 
@@ -54,7 +54,7 @@ class Alarms:
         return len(self._ringing)
 
     async def look(self) -> None:
-        """Examine all watches, unless this was done within LOOK_AGAIN_S."""
+        """Examine all instances, unless this was done within LOOK_AGAIN_S."""
         async with self._lock:
             if time.monotonic() - self._looked_s >= LOOK_AGAIN_S:
                 await self._look()
@@ -65,25 +65,25 @@ class Alarms:
 
     async def _look(self) -> None:
         elapsed_ns = self._node.elapsed_ns()
-        watches = list(self._node.state.alarms.watches.values())
-        ringing: list[Watch] = []
+        instances = list(self._node.state.alarms.instances.values())
+        ringing: list[AlarmInstance] = []
         by_series: dict[Name, str] = {}
         silences: dict[str, list[Rule]] = {}
-        limits: dict[Name, list[Watch]] = {}
-        async for part in slices(watches):
-            for watch in part:
-                _, sensor, metric = watch.key
-                if watch.rule.is_silence:
-                    silences.setdefault(sensor, []).append(watch.rule)
+        limits: dict[Name, list[AlarmInstance]] = {}
+        async for part in slices(instances):
+            for instance in part:
+                _, sensor, metric = instance.key
+                if instance.rule.is_silence:
+                    silences.setdefault(sensor, []).append(instance.rule)
                 else:
-                    limits.setdefault((sensor, metric), []).append(watch)
-                if watch.is_ringing:
-                    ringing.append(watch)
+                    limits.setdefault((sensor, metric), []).append(instance)
+                if instance.is_ringing:
+                    ringing.append(instance)
                     # An alarm that rings takes precedence over a muted one.
                     if by_series.get((sensor, metric)) != "ringing":
-                        by_series[sensor, metric] = watch.state(elapsed_ns)
-        newest_first = in_order((-watch.since_ns, watch.key, watch) for watch in ringing)
-        self._ringing = [watch async for part in newest_first for _, _, watch in part]
+                        by_series[sensor, metric] = instance.state(elapsed_ns)
+        newest_first = in_order((-instance.since_ns, instance.key, instance) for instance in ringing)
+        self._ringing = [instance async for part in newest_first for _, _, instance in part]
         self._by_series = by_series
         self._silences = silences
         self._limits = limits
@@ -112,25 +112,25 @@ class Alarms:
         """Return the condition and the limit of each alarm that watches values of the series."""
         return [
             {
-                "alarm": watch.key[0],
-                "condition": watch.rule.condition.name.lower(),
-                "limit": watch.rule.limit,
+                "alarm": instance.key[0],
+                "condition": instance.rule.condition.name.lower(),
+                "limit": instance.rule.limit,
             }
-            for watch in self._limits.get(name, ())
+            for instance in self._limits.get(name, ())
         ]
 
     async def shown(self) -> list[dict[str, Any]]:
         """Return the alarms that ring, the newest first."""
         elapsed_ns = self._node.elapsed_ns()
         return [
-            self._describe(watch, elapsed_ns)
+            self._describe(instance, elapsed_ns)
             async for part in slices(self._ringing[:SHOWN_MAX], ROWS_AT_ONCE)
-            for watch in part
+            for instance in part
         ]
 
-    def _describe(self, watch: Watch, elapsed_ns: int) -> dict[str, Any]:
-        alarm, sensor, metric = watch.key
-        rule = watch.rule
+    def _describe(self, instance: AlarmInstance, elapsed_ns: int) -> dict[str, Any]:
+        alarm, sensor, metric = instance.key
+        rule = instance.rule
         series = self._node.state.find_series(sensor, metric) if metric else None
         unit = series.unit if series else ""
         condition = rule.condition.name.lower()
@@ -145,23 +145,23 @@ class Alarms:
             "condition": condition,
             "limit": None if rule.is_silence else rule.limit,
             "text": condition if rule.is_silence else f"{condition}{limit}",
-            "since_ms": watch.shown_since_unix_ns / NS_PER_MS,
-            "phase": _phase(watch, present),
-            "muted": watch.is_muted(elapsed_ns),
+            "since_ms": instance.shown_since_unix_ns / NS_PER_MS,
+            "phase": _phase(instance, present),
+            "muted": instance.is_muted(elapsed_ns),
         }
 
 
-def _phase(watch: Watch, present: Reading | None) -> str:
+def _phase(instance: AlarmInstance, present: Reading | None) -> str:
     """Return what is true of a ringing alarm now.
 
     bad: its condition holds. was_bad: the value is NaN, or between the limit and `until`. recovering: it is good, but
     not for long enough. never_heard: the silent sensor has no readings.
     """
-    if watch.is_recovering:
+    if instance.is_recovering:
         return "recovering"
-    if watch.rule.is_silence:
-        return "never_heard" if watch.is_never_heard else "bad"
-    return "bad" if present is not None and watch.rule.is_bad(present.value, was_bad=False) else "was_bad"
+    if instance.rule.is_silence:
+        return "never_heard" if instance.is_never_heard else "bad"
+    return "bad" if present is not None and instance.rule.is_bad(present.value, was_bad=False) else "was_bad"
 
 
 def _means(rule: Rule, metric: str) -> bool:

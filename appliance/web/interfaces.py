@@ -16,7 +16,7 @@ from appliance.node.status.figures import Figures
 from appliance.node.status.observing import Observer
 from appliance.node.status.status import NodeStatus
 from appliance.state import SeriesInfo
-from appliance.state.alarms.instances import Watch, WatchKey
+from appliance.state.alarms.instances import AlarmInstance, InstanceKey
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.tsdb.series.present_readings import Reading
 from appliance.tsdb.series.row import Series
@@ -32,7 +32,7 @@ class QueryResult(Protocol):
 
 class AlarmTable(Protocol):
     @property
-    def watches(self) -> Mapping[WatchKey, Watch]: ...
+    def instances(self) -> Mapping[InstanceKey, AlarmInstance]: ...
     def present_of(self, series: Series | None) -> Reading | None: ...
 
 

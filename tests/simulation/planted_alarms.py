@@ -24,14 +24,14 @@ Plant = Callable[[Patch], None]
 
 def time_lost_at_a_restart(patch: Patch) -> None:
     """Forget at a restart since when each alarm's condition holds."""
-    original = instances.load_watch
+    original = instances.load_instance
 
     def forgetful(*arguments: object) -> object:
-        watch = original(*arguments)  # type: ignore[arg-type]
-        watch.since[0] = 0
-        return watch
+        instance = original(*arguments)  # type: ignore[arg-type]
+        instance.since[0] = 0
+        return instance
 
-    patch.setattr(sys.modules[AlarmTable.__module__], "load_watch", forgetful)
+    patch.setattr(sys.modules[AlarmTable.__module__], "load_instance", forgetful)
 
 
 def everybody_sends(patch: Patch) -> None:

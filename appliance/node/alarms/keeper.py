@@ -35,7 +35,7 @@ class AlarmKeeper:
         if not self._has_majority():
             return
         alarms = node.state.alarms
-        if not alarms.watches or not node.engine.has_committed_in_term or node.writes.is_held:
+        if not alarms.instances or not node.engine.has_committed_in_term or node.writes.is_held:
             return
         if self._proposed_at >= node.state.position.index:
             return
@@ -64,7 +64,7 @@ class AlarmKeeper:
             ]
             + [
                 f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: "
-                f"there are {limits.ALARM_WATCHES_MAX} watched series, the limit; set it with a narrower pattern"
+                f"there are {limits.ALARM_INSTANCES_MAX} watched series, the limit; set it with a narrower pattern"
                 for name, state in sorted(self._node.state.alarms.rules.items())
                 if state.left_out is not None
             ]

@@ -1,8 +1,8 @@
-"""The range of values that leaves each watch unchanged. It is kept in columns, to check a thousand series at once.
+"""The range of values that leaves each instance unchanged. It is kept in columns, to check a thousand series at once.
 
-Invariant: a value within the bounds of a watch does not change the watch's `is_bad`. The rule judges values beyond
-them, so bounds may be too narrow and never too wide. The times of the watches are columns too, because every reading
-renews the time of a silence. Loop thread only.
+Invariant: a value within the bounds of an instance does not change the instance's `is_bad`. The rule judges values
+beyond them, so bounds may be too narrow and never too wide. The times of the instances are columns too, because every
+reading renews the time of a silence. Loop thread only.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.alarms.instances import Now, Watch
+from appliance.state.alarms.instances import AlarmInstance, Now
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.present_readings import PresentReadings
 from appliance.tsdb.series.ref_cache import Watched
@@ -26,33 +26,33 @@ _EXACT_MAX: Final = 1 << 53
 
 
 class AlarmBounds:
-    """The bounds of all watches. Each watch has a place, which is free again when the watch is removed."""
+    """The bounds of all instances. Each instance has a place, which is free again when the instance is removed."""
 
     def __init__(self) -> None:
         self._low: NDArray[np.float64] = np.empty(_PLACES_MIN)
         self._high: NDArray[np.float64] = np.empty(_PLACES_MIN)
         self._since: NDArray[np.object_] = np.zeros((_PLACES_MIN, 2), object)
         self.is_renewable: NDArray[np.bool_] = np.zeros(_PLACES_MIN, bool)
-        """Whether each watch, by place, is a silence for which a reading only renews the time. Such a watch does not
-        ring, and the next checkpoint will write it anyway."""
+        """Whether each instance, by place, is a silence for which a reading only renews the time. Such an instance does
+        not ring, and the next checkpoint will write it anyway."""
 
         self._is_silence: NDArray[np.bool_] = np.zeros(_PLACES_MIN, bool)
-        self._watches: list[Watch] = []
+        self._instances: list[AlarmInstance] = []
         self._free: list[int] = []
 
-    def add(self, watch: Watch) -> None:
+    def add(self, instance: AlarmInstance) -> None:
         if self._free:
-            watch.place = self._free.pop()
-            self._watches[watch.place] = watch
+            instance.place = self._free.pop()
+            self._instances[instance.place] = instance
         else:
-            watch.place = len(self._watches)
-            self._watches.append(watch)
-            if watch.place == len(self._low):
+            instance.place = len(self._instances)
+            self._instances.append(instance)
+            if instance.place == len(self._low):
                 self._grow()
-        self._share_time(watch)
-        self.is_renewable[watch.place] = False
-        self._is_silence[watch.place] = watch.rule.is_silence
-        self.changed(watch)
+        self._share_time(instance)
+        self.is_renewable[instance.place] = False
+        self._is_silence[instance.place] = instance.rule.is_silence
+        self.changed(instance)
 
     def _grow(self) -> None:
         self._low = np.tile(self._low, 2)
@@ -60,26 +60,26 @@ class AlarmBounds:
         self._since = np.tile(self._since, (2, 1))
         self.is_renewable = np.tile(self.is_renewable, 2)
         self._is_silence = np.tile(self._is_silence, 2)
-        for watch in self._watches:
-            self._share_time(watch)
+        for instance in self._instances:
+            self._share_time(instance)
 
-    def _share_time(self, watch: Watch) -> None:
-        self._since[watch.place] = watch.since
-        watch.since = self._since[watch.place]
+    def _share_time(self, instance: AlarmInstance) -> None:
+        self._since[instance.place] = instance.since
+        instance.since = self._since[instance.place]
 
-    def changed(self, watch: Watch) -> None:
-        """Update the bounds of a watch whose is_bad changed."""
-        low, high = watch.rule.steady_range(was_bad=watch.is_bad)
-        self._low[watch.place] = math.nextafter(low, math.inf) if abs(low) >= _EXACT_MAX else low
-        self._high[watch.place] = math.nextafter(high, -math.inf) if abs(high) >= _EXACT_MAX else high
+    def changed(self, instance: AlarmInstance) -> None:
+        """Update the bounds of an instance whose is_bad changed."""
+        low, high = instance.rule.steady_range(was_bad=instance.is_bad)
+        self._low[instance.place] = math.nextafter(low, math.inf) if abs(low) >= _EXACT_MAX else low
+        self._high[instance.place] = math.nextafter(high, -math.inf) if abs(high) >= _EXACT_MAX else high
 
-    def remove(self, watch: Watch) -> None:
-        """Remove a watch. Callers that remember its place must forget it."""
-        self._free.append(watch.place)
-        watch.since = watch.since.copy()
+    def remove(self, instance: AlarmInstance) -> None:
+        """Remove an instance. Callers that remember its place must forget it."""
+        self._free.append(instance.place)
+        instance.since = instance.since.copy()
 
     def concerned(self, watched: Watched, is_heard: NDArray[np.bool_]) -> Watched:
-        """Return these watches without the silences whose row was not heard."""
+        """Return these instances without the silences whose row was not heard."""
         if is_heard.all():
             return watched
         rows, places = watched
@@ -87,7 +87,7 @@ class AlarmBounds:
         return Watched(rows[is_concerned], places[is_concerned])
 
     def renew_silences(self, watched: Watched, now: Now) -> Watched:
-        """Set the time of the renewable watches among these, and return the others."""
+        """Set the time of the renewable instances among these, and return the others."""
         rows, places = watched
         is_renewable = self.is_renewable[places]
         if not is_renewable.any():
@@ -99,10 +99,12 @@ class AlarmBounds:
         unix_ns[renewed] = now.unix_ns
         return Watched(rows[~is_renewable], places[~is_renewable])
 
-    def passed(self, watched: Watched, stats: SeriesStats, present: PresentReadings) -> Iterator[Watch]:
-        """Yield the watches whose state the newest values may change, in the order of the list.
+    def passed(
+        self, watched: Watched, stats: SeriesStats, present: PresentReadings
+    ) -> Iterator[AlarmInstance]:
+        """Yield the instances whose state the newest values may change, in the order of the list.
 
-        Watches for silence are always among them. The bounds do not apply to a last reading of the future: such a
+        Instances for silence are always among them. The bounds do not apply to a last reading of the future: such a
         series is judged whenever it gets another reading.
         """
         rows, places = watched
@@ -112,12 +114,12 @@ class AlarmBounds:
             if (is_kept := present.is_kept(rows)) is not None:
                 is_steady = np.where(is_kept, present.are_ahead(rows), is_steady)
             for place in places[~is_steady].tolist():
-                yield self._watches[place]
+                yield self._instances[place]
 
 
-def watched_rows(found: Iterable[tuple[int, Iterable[Watch]]]) -> Watched:
-    """Return the pairs of row and watch as columns. found: rows of series, each with its watches."""
-    pairs = [(row, watch.place) for row, watches in found for watch in watches]
+def watched_rows(found: Iterable[tuple[int, Iterable[AlarmInstance]]]) -> Watched:
+    """Return the pairs of row and instance as columns. found: rows of series, each with its instances."""
+    pairs = [(row, instance.place) for row, instances in found for instance in instances]
     rows, places = np.array(pairs, np.intp).reshape(-1, 2).T.copy()
     return Watched(rows, places)
 

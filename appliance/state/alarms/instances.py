@@ -17,11 +17,11 @@ from raftberry.internal.v1 import command_pb2
 
 NEVER: Final = (1 << 63) - 1
 UNTIL_OVER: Final = NEVER
-"""The value of muted_until_ns for a watch that is muted until its alarm is over."""
+"""The value of muted_until_ns for an instance that is muted until its alarm is over."""
 
 ENTRY_EVERY_MIN_NS: Final = 5 * 1_000_000_000
 
-WatchKey = tuple[str, str, str]
+InstanceKey = tuple[str, str, str]
 """Names of the rule, the sensor and the metric. The metric of a silence is empty."""
 
 
@@ -34,14 +34,14 @@ class Now(NamedTuple):
 
 @dataclass(slots=True)
 class AlarmState:
-    """A rule with the state that all of its watches share. left_out: see AlarmRecord."""
+    """A rule with the state that all of its instances share. left_out: see AlarmRecord."""
 
     rule: Rule
     muted_until_ns: int = 0
     left_out: tuple[str, str] | None = None
 
 
-class Watch:
+class AlarmInstance:
     """The state of one watched series or sensor.
 
     `is_bad` says whether the newest value is bad, and `since_ns` when that last changed. For a silence, `is_bad`
@@ -58,10 +58,10 @@ class Watch:
 
     def __init__(self, rule: Rule, sensor: str, metric: str, now: Now) -> None:
         self.rule = rule
-        self.key: WatchKey = (rule.name, sensor, "" if rule.is_silence else metric)
+        self.key: InstanceKey = (rule.name, sensor, "" if rule.is_silence else metric)
         self.is_bad = False
         self.since: NDArray[np.object_] = np.array(now, object)
-        """The two times of a Now. While the watch has a place, this is a view of its row in AlarmBounds."""
+        """The two times of a Now. While the instance has a place, this is a view of its row in AlarmBounds."""
 
         self.is_ringing = False
         self.is_told = False
@@ -107,7 +107,7 @@ class Watch:
 
     @property
     def is_plain_silence(self) -> bool:
-        """Whether the watch only waits for readings, as most silences do all the time."""
+        """Whether the instance only waits for readings, as most silences do all the time."""
         return self.rule.is_silence and not self.is_ringing
 
     @property
@@ -127,7 +127,7 @@ class Watch:
 
     @property
     def entry_every_ns(self) -> int:
-        """How often time must be written to the log while this watch's time runs.
+        """How often time must be written to the log while this instance's time runs.
 
         A restart of all nodes loses the time that was not written. A mute may last longer because of that, and causes
         no entries.
@@ -149,33 +149,35 @@ class Watch:
         )
 
 
-def watch_record_key(key: WatchKey) -> bytes:
+def instance_record_key(key: InstanceKey) -> bytes:
     """Return a digest of the names, because three names can be longer than a key of the store."""
     return sha256("\0".join(key).encode()).digest()[:16]
 
 
-def watch_record(watch: Watch) -> bytes:
-    alarm, sensor, metric = watch.key
+def instance_record(instance: AlarmInstance) -> bytes:
+    alarm, sensor, metric = instance.key
     return command_pb2.WatchRecord(
         alarm=alarm,
         sensor=sensor,
         metric=metric,
-        bad=watch.is_bad,
-        since_nano=watch.since_ns,
-        since_unix_nano=watch.since_unix_ns,
-        ringing=watch.is_ringing,
-        told=watch.is_told,
-        muted_until_nano=watch.muted_until_ns,
-        silent_before_nano=0 if watch.is_never_heard else watch.silent_before_ns,
-        never_heard=watch.is_never_heard,
+        bad=instance.is_bad,
+        since_nano=instance.since_ns,
+        since_unix_nano=instance.since_unix_ns,
+        ringing=instance.is_ringing,
+        told=instance.is_told,
+        muted_until_nano=instance.muted_until_ns,
+        silent_before_nano=0 if instance.is_never_heard else instance.silent_before_ns,
+        never_heard=instance.is_never_heard,
     ).SerializeToString(deterministic=True)
 
 
-def load_watch(rule: Rule, record: command_pb2.WatchRecord) -> Watch:
-    watch = Watch(rule, record.sensor, record.metric, Now(record.since_nano, record.since_unix_nano))
-    watch.is_bad = record.bad
-    watch.is_ringing = record.ringing
-    watch.is_told = record.told
-    watch.muted_until_ns = record.muted_until_nano
-    watch.silent_before_ns = NEVER if record.never_heard else record.silent_before_nano
-    return watch
+def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
+    instance = AlarmInstance(
+        rule, record.sensor, record.metric, Now(record.since_nano, record.since_unix_nano)
+    )
+    instance.is_bad = record.bad
+    instance.is_ringing = record.ringing
+    instance.is_told = record.told
+    instance.muted_until_ns = record.muted_until_nano
+    instance.silent_before_ns = NEVER if record.never_heard else record.silent_before_nano
+    return instance

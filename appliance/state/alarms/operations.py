@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from appliance.state.alarms.instances import Watch
+from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.rules import Rule, Target, rule_message, target_message
 from raftberry.internal.v1 import command_pb2
 
@@ -39,9 +39,9 @@ def mute_alarm(
     )
 
 
-def turn_alarms(due: Iterable[Watch], taker: int) -> command_pb2.Operation:
+def turn_alarms(due: Iterable[AlarmInstance], taker: int) -> command_pb2.Operation:
     """Return an operation that begins or ends alarms. taker: the member that sends the messages."""
-    turns = [watch.turn() for watch in due]
+    turns = [instance.turn() for instance in due]
     return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(turns=turns, taker=taker))
 
 

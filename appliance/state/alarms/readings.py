@@ -1,6 +1,6 @@
-"""Finds the watches of series that were written, and updates them.
+"""Finds the instances of series that were written, and updates them.
 
-Invariant: the state alone decides whether a watch exists. The caches of this module never change the result. Loop
+Invariant: the state alone decides whether an instance exists. The caches of this module never change the result. Loop
 thread only.
 """
 
@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from appliance import limits
 from appliance.state.alarms.bounds import watched_rows
-from appliance.state.alarms.instances import AlarmState, Now, Watch
+from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.watch_table import WatchTable
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of
@@ -20,59 +20,59 @@ from appliance.tsdb.series.table import SeriesTable
 
 
 class AlarmReadings:
-    """The way from a written series to its watches."""
+    """The way from a written series to its instances."""
 
-    def __init__(self, series: SeriesTable, rules: RuleTable, watches: WatchTable) -> None:
+    def __init__(self, series: SeriesTable, rules: RuleTable, instances: WatchTable) -> None:
         self._series = series
         self._present = series.present
         self._rules = rules
-        self._watches = watches
+        self._instances = instances
         self.ahead: dict[str, Names] = {}
         """A series of each rule whose latest write was of the future. It is a hint for the status, and no state."""
 
-        self._watches_of: dict[Names, tuple[Watch, ...]] = {}
-        """A cache of the watches of each series. It is cleared when a rule changes or a watch is removed."""
+        self._instances_of: dict[Names, tuple[AlarmInstance, ...]] = {}
+        """A cache of the instances of each series. It is cleared when a rule changes or an instance is removed."""
 
         self.version = 0
-        """A number that changes whenever series may have other watches than before."""
+        """A number that changes whenever series may have other instances than before."""
 
     def written(self, names: Iterable[Names], now: Now) -> None:
-        """Update the watches of these series, which have just been written."""
+        """Update the instances of these series, which have just been written."""
         for name in names:
-            watches = self._watches_for_series(name, now)
-            if watches:
+            instances = self._instances_for_series(name, now)
+            if instances:
                 row = self._series.rows[key_of(*name)]
                 is_alive = self._present.is_alive(row)
                 is_judged = is_alive or not self._present.is_ahead(row)
-                for watch in watches:
-                    if is_alive if watch.rule.is_silence else is_judged:
-                        self._watches.tell(watch, now)
+                for instance in instances:
+                    if is_alive if instance.rule.is_silence else is_judged:
+                        self._instances.tell(instance, now)
                 if self.ahead or not is_alive:
-                    self._note_ahead(name, row, watches)
+                    self._note_ahead(name, row, instances)
         self._present.end_operation()
 
     def written_listed(self, found: SeriesList, now: Now) -> None:
-        """Update the watches of a list of series. The list remembers its watches."""
+        """Update the instances of a list of series. The list remembers its instances."""
         if found.watched_version != self.version:
-            watches = (self._watches_for_series(names, now) for names in map(names_of, found.keys()))
-            found.watched = watched_rows(zip(found.rows.tolist(), watches, strict=True))
+            instances = (self._instances_for_series(names, now) for names in map(names_of, found.keys()))
+            found.watched = watched_rows(zip(found.rows.tolist(), instances, strict=True))
             found.watched_version = self.version
         rows = found.watched.rows
-        watched = self._watches.bounds.concerned(found.watched, self._present.are_alive(rows))
-        # An open moment must be told of each watch before it changes.
-        if not self._watches.moments.is_any_open:
-            watched = self._watches.bounds.renew_silences(watched, now)
-        for watch in self._watches.bounds.passed(watched, self._series.stats, self._present):
-            self._watches.tell(watch, now)
+        watched = self._instances.bounds.concerned(found.watched, self._present.are_alive(rows))
+        # An open capture must be told of each instance before it changes.
+        if not self._instances.moments.is_any_open:
+            watched = self._instances.bounds.renew_silences(watched, now)
+        for instance in self._instances.bounds.passed(watched, self._series.stats, self._present):
+            self._instances.tell(instance, now)
         self._note_list_ahead(rows)
         self._present.end_operation()
 
-    def _note_ahead(self, name: Names, row: int, watches: Iterable[Watch]) -> None:
-        for watch in watches:
+    def _note_ahead(self, name: Names, row: int, instances: Iterable[AlarmInstance]) -> None:
+        for instance in instances:
             if self._present.is_ahead(row):
-                self.ahead[watch.rule.name] = name
-            elif self.ahead.get(watch.rule.name) == name and self._present.is_alive(row):
-                del self.ahead[watch.rule.name]
+                self.ahead[instance.rule.name] = name
+            elif self.ahead.get(instance.rule.name) == name and self._present.is_alive(row):
+                del self.ahead[instance.rule.name]
 
     def _note_list_ahead(self, rows: Rows) -> None:
         """Update `ahead` after a list. One new series of the list is enough for a hint."""
@@ -81,45 +81,47 @@ class AlarmReadings:
             names.append(names_of(self._series.stats.keys[row]))
         for name in names:
             if (series := self._series.find(*name)) is not None:
-                self._note_ahead(name, series.row, self._watches_of.get(name, ()))
+                self._note_ahead(name, series.row, self._instances_of.get(name, ()))
 
-    def _watches_for_series(self, name: Names, now: Now) -> tuple[Watch, ...]:
-        """Return the watches of a series that has just been written."""
-        watches = self._watches_of.get(name)
-        return self._find_watches(name, now) if watches is None else watches
+    def _instances_for_series(self, name: Names, now: Now) -> tuple[AlarmInstance, ...]:
+        """Return the instances of a series that has just been written."""
+        instances = self._instances_of.get(name)
+        return self._find_instances(name, now) if instances is None else instances
 
-    def _find_watches(self, name: Names, now: Now) -> tuple[Watch, ...]:
-        """Look up the watches of a series, and begin those that rules demand and that do not exist yet."""
-        found: list[Watch] = []
+    def _find_instances(self, name: Names, now: Now) -> tuple[AlarmInstance, ...]:
+        """Look up the instances of a series, and begin those that rules demand and that do not exist yet."""
+        found: list[AlarmInstance] = []
         rules = [rule for _, rules in self._rules.by_globs.matching(*name) for rule in rules]
         for state in map(self._rules.states.__getitem__, sorted(rules)):
             if state.rule.means_metric(name[1]):
-                watch = self._watch_of(state, name) or self._begin(state, name, now)
-                if watch is not None:
-                    found.append(watch)
-        if len(self._watches_of) >= limits.SERIES_MAX:
-            self._watches_of.clear()
-        self._watches_of[name] = tuple(found)
-        return self._watches_of[name]
+                instance = self._instance_of(state, name) or self._begin(state, name, now)
+                if instance is not None:
+                    found.append(instance)
+        if len(self._instances_of) >= limits.SERIES_MAX:
+            self._instances_of.clear()
+        self._instances_of[name] = tuple(found)
+        return self._instances_of[name]
 
-    def _watch_of(self, state: AlarmState, name: Names) -> Watch | None:
-        return self._watches.by_key.get((state.rule.name, name[0], "" if state.rule.is_silence else name[1]))
+    def _instance_of(self, state: AlarmState, name: Names) -> AlarmInstance | None:
+        return self._instances.by_key.get(
+            (state.rule.name, name[0], "" if state.rule.is_silence else name[1])
+        )
 
-    def _begin(self, state: AlarmState, name: Names, now: Now) -> Watch | None:
-        """Add a watch for a series, or record in the rule that there are too many watches."""
-        if len(self._watches.by_key) >= limits.ALARM_WATCHES_MAX:
+    def _begin(self, state: AlarmState, name: Names, now: Now) -> AlarmInstance | None:
+        """Add an instance for a series, or record in the rule that there are too many instances."""
+        if len(self._instances.by_key) >= limits.ALARM_INSTANCES_MAX:
             if state.left_out is None:
                 state.left_out = name
                 self._rules.dirty_rules.add(state.rule.name)
             return None
-        return self._watches.add(Watch(state.rule, *name, now))
+        return self._instances.add(AlarmInstance(state.rule, *name, now))
 
     def clear_cache(self) -> None:
-        self._watches_of.clear()
+        self._instances_of.clear()
         self.version += 1
 
     def forget_found(self) -> None:
-        """Clear the cache of watches. Series that were left out are tried again, as there may be space now."""
+        """Clear the cache of instances. Series that were left out are tried again, as there may be space now."""
         self.clear_cache()
         self.ahead.clear()
         for state in self._rules.states.values():

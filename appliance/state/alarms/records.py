@@ -1,6 +1,6 @@
 """Records of alarms in the store. Pure functions.
 
-table alarms: key: one letter for the kind, then the name, the event's number or a digest of the watch's names
+table alarms: key: one letter for the kind, then the name, the event's number or a digest of the instance's names
               value: format 1, then an encoded AlarmRecord, AlarmTarget, AlarmEvent, NodeProblem or WatchRecord,
               deterministic; for a group of present readings, see tsdb/series/present_readings.py
 """
@@ -13,7 +13,13 @@ from google.protobuf.message import DecodeError
 
 from appliance.errors import CorruptData, InvalidArgument, WrittenByNewer
 from appliance.state.alarms.events import GIVEN_UP, OPEN
-from appliance.state.alarms.instances import AlarmState, Watch, WatchKey, watch_record, watch_record_key
+from appliance.state.alarms.instances import (
+    AlarmInstance,
+    AlarmState,
+    InstanceKey,
+    instance_record,
+    instance_record_key,
+)
 from appliance.state.alarms.node_problems import ProblemKey
 from appliance.state.alarms.rules import Target, rule_message, rule_of, target_message, target_of
 from appliance.tsdb.series.present_readings import Kept, decode_group
@@ -25,8 +31,8 @@ _TARGET: Final = b"t"
 _EVENT: Final = b"e"
 _PRESENT: Final = b"n"
 _PROBLEM: Final = b"p"
-_WATCH: Final = b"w"
-"""The letters are in the order of loading: events, rules and targets come before the watches."""
+_INSTANCE: Final = b"w"
+"""The letters are in the order of loading: events, rules and targets come before the instances."""
 
 Stored = (
     command_pb2.AlarmEvent
@@ -50,8 +56,8 @@ def event_key(number: int) -> bytes:
     return _EVENT + number.to_bytes(8, "big")
 
 
-def watch_key(key: WatchKey) -> bytes:
-    return _WATCH + watch_record_key(key)
+def instance_key(key: InstanceKey) -> bytes:
+    return _INSTANCE + instance_record_key(key)
 
 
 def present_key(group: int) -> bytes:
@@ -78,8 +84,8 @@ def stored_event(event: command_pb2.AlarmEvent) -> tuple[bytes, bytes]:
     return event_key(event.id), _FORMAT + event.SerializeToString(deterministic=True)
 
 
-def stored_watch(watch: Watch) -> tuple[bytes, bytes]:
-    return watch_key(watch.key), _FORMAT + watch_record(watch)
+def stored_instance(instance: AlarmInstance) -> tuple[bytes, bytes]:
+    return instance_key(instance.key), _FORMAT + instance_record(instance)
 
 
 def decode_record(key: bytes, value: bytes) -> Stored:
@@ -116,7 +122,7 @@ def _decode(kind: bytes, value: bytes) -> Stored:
         return target_of(command_pb2.AlarmTarget.FromString(value))
     if kind == _PROBLEM:
         return command_pb2.NodeProblem.FromString(value)
-    if kind == _WATCH:
+    if kind == _INSTANCE:
         return command_pb2.WatchRecord.FromString(value)
     record = command_pb2.AlarmRecord.FromString(value)
     left_out = (record.left_out.sensor, record.left_out.metric) if record.HasField("left_out") else None

@@ -1,6 +1,6 @@
-"""Alarms on readings, replicated: rules, targets, watches, events and open messages.
+"""Alarms on readings, replicated: rules, targets, instances, events and open messages.
 
-Invariant: every node judges a reading when it applies it, so all nodes have the same watches at the same index.
+Invariant: every node judges a reading when it applies it, so all nodes have the same instances at the same index.
 
 An alarm begins and ends by the operation `turn_alarms`. The leader proposes it when `schedule` says that it is due.
 Loop thread only.
@@ -20,13 +20,14 @@ from appliance.errors import (
 )
 from appliance.names.globs import matcher
 from appliance.state.alarms.events import AlarmEvents
-from appliance.state.alarms.instances import AlarmState, Now, Watch, load_watch
+from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now, load_instance
 from appliance.state.alarms.node_problems import NODES_ALARM, ProblemKey, problem_event
 from appliance.state.alarms.patterns import PatternCheck
 from appliance.state.alarms.readings import AlarmReadings
 from appliance.state.alarms.records import (
     decode_record,
     event_key,
+    instance_key,
     present_key,
     rule_key,
     stored_event,
@@ -34,7 +35,6 @@ from appliance.state.alarms.records import (
     stored_rule,
     stored_target,
     target_key,
-    watch_key,
 )
 from appliance.state.alarms.ringing import AlarmRinging
 from appliance.state.alarms.rule_table import RuleTable
@@ -69,14 +69,14 @@ class AlarmTable:
         self._present = series.present
         self.events = AlarmEvents()
         self._rules = RuleTable(self.events)
-        self._watches = WatchTable(series)
-        self._readings = AlarmReadings(series, self._rules, self._watches)
-        self._ringing = AlarmRinging(series, self._rules, self._watches, self.events)
+        self._instances = WatchTable(series)
+        self._readings = AlarmReadings(series, self._rules, self._instances)
+        self._ringing = AlarmRinging(series, self._rules, self._instances, self.events)
         self.rules = self._rules.states
         self.targets = self._rules.targets
-        self.watches = self._watches.by_key
-        self.moments = self._watches.moments
-        self.schedule = self._watches.schedule
+        self.instances = self._instances.by_key
+        self.moments = self._instances.moments
+        self.schedule = self._instances.schedule
         self.ahead = self._readings.ahead
         self._patterns = PatternCheck(series, self.rules)
         self.node_problems: set[ProblemKey] = set()
@@ -97,9 +97,9 @@ class AlarmTable:
         """Apply an operation. Raises NotApplied, with nothing changed."""
         self._appliers[operation.WhichOneof("kind") or ""](operation, now)
 
-    def series_of(self, watch: Watch) -> Series | None:
+    def series_of(self, instance: AlarmInstance) -> Series | None:
         """Return the watched series, or None for a silence, which watches a sensor."""
-        _, sensor, metric = watch.key
+        _, sensor, metric = instance.key
         return self._series.find(sensor, metric)
 
     def present_of(self, series: Series | None) -> Reading | None:
@@ -107,12 +107,12 @@ class AlarmTable:
         return None if series is None else self._present.of(series)
 
     def state_counts(self, elapsed_ns: int) -> Counter[str]:
-        """Count the watches by state: see Watch.state."""
-        return Counter(watch.state(elapsed_ns) for watch in self.watches.values())
+        """Count the instances by state: see AlarmInstance.state."""
+        return Counter(instance.state(elapsed_ns) for instance in self.instances.values())
 
     def told_names(self) -> set[str]:
         """Return the names of the alarms that ring and whose beginning was reported in a message."""
-        names = {watch.rule.name for watch in self.watches.values() if watch.is_told}
+        names = {instance.rule.name for instance in self.instances.values() if instance.is_told}
         return names | {NODES_ALARM} if self.node_problems else names
 
     def check_patterns(self) -> None:
@@ -126,30 +126,30 @@ class AlarmTable:
     # Readings
 
     def written(self, names: Iterable[Names], now: Now) -> None:
-        """Update the watches of these series, which have just been written."""
+        """Update the instances of these series, which have just been written."""
         self._readings.written(names, now)
 
     def written_listed(self, found: SeriesList, now: Now) -> None:
-        """Update the watches of a list of series."""
+        """Update the instances of a list of series."""
         self._readings.written_listed(found, now)
 
     def series_deleted(self, sensors: Collection[str], now: Now) -> None:
         """End the alarms of deleted series. sensors: their names, or one glob."""
         is_sensor = matcher(next(iter(sensors))) if len(sensors) == 1 else sensors.__contains__
-        watches = [watch for key, watch in sorted(self.watches.items()) if is_sensor(key[1])]
-        heard = sensors_heard(self._series, [watch for watch in watches if watch.rule.is_silence])
-        for watch in watches:
-            _, of_sensor, metric = watch.key
+        instances = [instance for key, instance in sorted(self.instances.items()) if is_sensor(key[1])]
+        heard = sensors_heard(self._series, [instance for instance in instances if instance.rule.is_silence])
+        for instance in instances:
+            _, of_sensor, metric = instance.key
             is_there = (
-                watch.key in heard
-                if watch.rule.is_silence
+                instance.key in heard
+                if instance.rule.is_silence
                 else self._series.find(of_sensor, metric) is not None
             )
             if not is_there:
-                if watch.is_ringing:
-                    watch.set_bad(False, now)
-                    self._ringing.record(watch, now, is_deleted=True)
-                self._watches.drop(watch)
+                if instance.is_ringing:
+                    instance.set_bad(False, now)
+                    self._ringing.record(instance, now, is_deleted=True)
+                self._instances.drop(instance)
         self._readings.forget_found()
 
     # Rules
@@ -160,20 +160,20 @@ class AlarmTable:
             raise NotFound(f"there is no alarm target {unknown[0]}: nothing was changed")
         if rule.name not in self.rules and len(self.rules) >= limits.ALARM_RULES_MAX:
             raise Overloaded(f"there are {limits.ALARM_RULES_MAX} alarms, the limit: delete one first")
-        watches = first_watches(self._series, rule, now)
-        kept_count = sum(1 for key in self.watches if key[0] != rule.name)
-        if kept_count + len(watches) > limits.ALARM_WATCHES_MAX:
+        instances = first_watches(self._series, rule, now)
+        kept_count = sum(1 for key in self.instances if key[0] != rule.name)
+        if kept_count + len(instances) > limits.ALARM_INSTANCES_MAX:
             raise Overloaded(
-                f"this alarm would watch {len(watches)} series, and there is room for "
-                f"{limits.ALARM_WATCHES_MAX - kept_count}: nothing was changed; use a narrower pattern"
+                f"this alarm would watch {len(instances)} series, and there is room for "
+                f"{limits.ALARM_INSTANCES_MAX - kept_count}: nothing was changed; use a narrower pattern"
             )
         if rule.name in self.rules:
             self._remove(rule.name)
         self._put(AlarmState(rule))
-        for watch in watches.values():
-            self._watches.add(watch)
+        for instance in instances.values():
+            self._instances.add(instance)
             if not rule.is_silence:
-                self._watches.judge(watch, self._series.get(watch.key[1:]), now)
+                self._instances.judge(instance, self._series.get(instance.key[1:]), now)
 
     def _delete_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
         self._rules.state_of(operation.delete_alarm.name)
@@ -185,11 +185,11 @@ class AlarmTable:
         self._readings.clear_cache()
 
     def _remove(self, name: str) -> None:
-        """Remove a rule and its watches. Alarms that ring end without a message."""
+        """Remove a rule and its instances. Alarms that ring end without a message."""
         self._rules.remove(name)
         self._present.notes_life = bool(self.rules)
-        for watch in [watch for key, watch in self.watches.items() if key[0] == name]:
-            self._watches.drop(watch)
+        for instance in [instance for key, instance in self.instances.items() if key[0] == name]:
+            self._instances.drop(instance)
         self._readings.forget_found()
 
     # Messages
@@ -213,7 +213,7 @@ class AlarmTable:
     # Records
 
     def records(self) -> list[tuple[bytes, bytes]]:
-        """Return all records except the watches as they are stored, sorted by key."""
+        """Return all records except the instances as they are stored, sorted by key."""
         return sorted(
             [
                 *map(stored_rule, self.rules.values()),
@@ -224,8 +224,8 @@ class AlarmTable:
             ]
         )
 
-    def take_changes(self) -> tuple[list[tuple[bytes, bytes]], list[bytes], list[Watch]]:
-        """Return the changes since the last call, for a checkpoint: records, deleted keys and watches."""
+    def take_changes(self) -> tuple[list[tuple[bytes, bytes]], list[bytes], list[AlarmInstance]]:
+        """Return the changes since the last call, for a checkpoint: records, deleted keys and instances."""
         found: dict[bytes, bytes | None] = {}
         for name in self._rules.dirty_rules:
             state = self.rules.get(name)
@@ -241,12 +241,12 @@ class AlarmTable:
             found[record_key] = record if problem in self.node_problems else None
         for group, changed in self._present.take_changes().items():
             found[present_key(group)] = changed
-        watches = [self.watches[key] for key in self._watches.dirty if key in self.watches]
+        instances = [self.instances[key] for key in self._instances.dirty if key in self.instances]
         deletes = [key for key in sorted(found) if found[key] is None]
-        deletes += [watch_key(key) for key in self._watches.dirty if key not in self.watches]
+        deletes += [instance_key(key) for key in self._instances.dirty if key not in self.instances]
         self._forget_changes()
         self.events.dirty = {}
-        return [(key, value) for key, value in sorted(found.items()) if value is not None], deletes, watches
+        return [(key, value) for key, value in sorted(found.items()) if value is not None], deletes, instances
 
     def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """Load the records of a checkpoint, in the order of keys. Raises CorruptData, WrittenByNewer."""
@@ -268,13 +268,13 @@ class AlarmTable:
                     f"there is no alarm {stored.alarm}; rebuild this node from its peers",
                 )
             else:
-                watch = load_watch(self.rules[stored.alarm].rule, stored)
-                self._watches.add(watch)
+                instance = load_instance(self.rules[stored.alarm].rule, stored)
+                self._instances.add(instance)
         self._forget_changes()
 
     def _forget_changes(self) -> None:
         self._rules.dirty_rules = set()
         self._rules.dirty_targets = set()
         self._dirty_problems = set()
-        self._watches.dirty = {}
-        self._watches.bounds.is_renewable.fill(False)
+        self._instances.dirty = {}
+        self._instances.bounds.is_renewable.fill(False)

@@ -25,7 +25,7 @@ _LIST_OVERHEAD: Final = 500
 
 
 class Watched(NamedTuple):
-    """The rows of watched series, each with the place of its watch (state/alarms/bounds.py)."""
+    """The rows of watched series, each with the place of its instance (state/alarms/bounds.py)."""
 
     rows: Rows
     places: Rows

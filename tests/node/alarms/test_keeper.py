@@ -219,7 +219,7 @@ def test_many_sensors_that_stop_share_few_messages(calm_home: Cluster) -> None:
 def test_the_status_names_series_that_no_alarm_watches(
     home: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("appliance.limits.ALARM_WATCHES_MAX", 1)
+    monkeypatch.setattr("appliance.limits.ALARM_INSTANCES_MAX", 1)
     submit(home, set_alarm(Rule("all", "*", "*", Condition.ABOVE, 1.0, 1.0)))
     read(home, 0.0, "one")
     read(home, 0.0, "two")

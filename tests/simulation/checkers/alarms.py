@@ -191,7 +191,7 @@ class AlarmChecker(Checker):
         begun = [(event.rule.name, event.ringing) for event in found]
         require(begun == expected, "alarm", f"{begun} at {applied.index}, the log says {expected}")
         self.counts["future_ignored"] = self._reference.ignored_count
-        for watch in alarms.watches.values():
+        for watch in alarms.instances.values():
             watched = self._reference.watched[watch.rule.name]
             # The time of a good value counts for nothing, and the reference takes it from the alarm's setting.
             if watch.rule.is_silence or watch.is_bad or watched.is_bad:

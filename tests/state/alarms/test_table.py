@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from appliance import features, limits
 from appliance.model import Verdict
 from appliance.state import Applied, StateOptions
-from appliance.state.alarms.instances import Now, watch_record
+from appliance.state.alarms.instances import Now, instance_record
 from appliance.state.alarms.operations import (
     close_notices,
     delete_alarm,
@@ -159,9 +159,9 @@ def test_a_deleted_series_ends_its_alarm_with_a_message_that_any_node_may_take()
         *_, first, second = home.state.alarms.events.by_id.values()
         assert {first.rule.name, second.rule.name} == {"freezer", "greenhouse"}
         assert (first.deleted, first.ringing, first.notices[0].taker) == (True, False, 0)
-        assert not home.state.alarms.watches
+        assert not home.state.alarms.instances
         home.read(-18)
-        assert len(home.state.alarms.watches) == 2
+        assert len(home.state.alarms.instances) == 2
 
 
 def test_a_replaced_rule_starts_over_without_a_message() -> None:
@@ -259,7 +259,7 @@ def test_roll_ups_are_watched_only_by_a_pattern_that_names_them() -> None:
     home.read(1)
     home.read(1, metric="temperature@1m.mean")
     home.read(1, metric="temperature@1m.max")
-    assert sorted(home.state.alarms.watches) == [
+    assert sorted(home.state.alarms.instances) == [
         ("freezer", "freezer", "temperature"),
         ("means", "freezer", "temperature@1m.mean"),
     ]
@@ -268,7 +268,7 @@ def test_roll_ups_are_watched_only_by_a_pattern_that_names_them() -> None:
 def test_series_beyond_the_limit_are_named_and_watched_when_there_is_room(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(limits, "ALARM_WATCHES_MAX", 2)
+    monkeypatch.setattr(limits, "ALARM_INSTANCES_MAX", 2)
     home = Home(replace(FREEZER, sensor="*"))
     for sensor in ("a", "b", "c", "d"):
         home.read(-18, sensor)
@@ -280,7 +280,7 @@ def test_series_beyond_the_limit_are_named_and_watched_when_there_is_room(
     home.apply(delete_series("a", "*"))
     assert state.left_out is None
     home.read(-18, "d")
-    assert [key[1] for key in home.state.alarms.watches] == ["b", "d"]
+    assert [key[1] for key in home.state.alarms.instances] == ["b", "d"]
 
 
 @pytest.mark.parametrize(
@@ -364,7 +364,7 @@ def test_nodes_agree_regardless_of_restarts_and_checkpoints(steps: list[tuple[ob
     for index, command in node.commands.items():
         other.state.apply(index, 1, command)
     assert node.hash() == other.hash()
-    if any(watch.is_ringing for watch in node.state.alarms.watches.values()):
+    if any(instance.is_ringing for instance in node.state.alarms.instances.values()):
         assert node.state.alarms.events.by_id
 
 
@@ -429,8 +429,8 @@ def test_alarms_judge_a_list_as_they_judge_single_series(steps: list[tuple[Any, 
         for index, command in node.commands.items():
             other.state.apply(index, 1, command)
     assert node.state.alarms.records() == alarms.records()
-    assert {key: watch_record(watch) for key, watch in node.state.alarms.watches.items()} == {
-        key: watch_record(watch) for key, watch in alarms.watches.items()
+    assert {key: instance_record(instance) for key, instance in node.state.alarms.instances.items()} == {
+        key: instance_record(instance) for key, instance in alarms.instances.items()
     }
     assert node.hash() == other.hash()
 
@@ -467,14 +467,14 @@ def test_silences_of_a_list_are_renewed_together_and_still_stored_captured_and_e
             home.done(home.apply(home.state.with_numbers(together)))
 
     def states() -> set[tuple[int, bool]]:
-        return {(watch.since_ns, watch.is_bad) for watch in home.state.alarms.watches.values()}
+        return {(instance.since_ns, instance.is_bad) for instance in home.state.alarms.instances.values()}
 
     write_all(2)
-    with patch.object(home.state.alarms._watches, "tell", side_effect=AssertionError):
+    with patch.object(home.state.alarms._instances, "tell", side_effect=AssertionError):
         write_all(1)
     heard_ns = home.state.elapsed_ns
     alarms = home.state.alarms
-    moment = alarms.moments.begin(alarms.watches.values(), lambda one: one.since_ns, lambda one: one.key)
+    moment = alarms.moments.begin(alarms.instances.values(), lambda one: one.since_ns, lambda one: one.key)
     write_all(1)
     moment.capture_all()
     assert set(moment.results()) == {heard_ns}
@@ -501,4 +501,4 @@ def test_a_list_of_series_keeps_its_alarms_when_more_names_come_than_are_remembe
     for time, value in enumerate((5.0, 5.0, 20.0)):
         together = write_readings([columns([time], [value], sensor, "temperature") for sensor in "abcd"])
         home.done(home.apply(home.state.with_numbers(together)))
-    assert [watch.is_bad for watch in home.state.alarms.watches.values()] == [True] * 4
+    assert [instance.is_bad for instance in home.state.alarms.instances.values()] == [True] * 4

@@ -113,7 +113,7 @@ def test_deleting_all_readings_of_a_series_ends_its_alarm() -> None:
     home.wait(0)
     delete_span(home, 0, YEAR_2036, None)
     assert home.state.alarms.events.by_id[2].deleted
-    assert not home.state.alarms.watches
+    assert not home.state.alarms.instances
 
 
 @pytest.mark.parametrize(
@@ -148,7 +148,7 @@ def test_a_silence_is_dated_from_the_last_reading_before_the_alarm_was_set() -> 
     home.restart()
     assert home.wait(QUIET.for_ns - 1) == []
     assert [sentence(event) for event in home.wait(1)] == ["freezer has sent nothing for 3 d"]
-    (watch,) = home.state.alarms.watches.values()
+    (watch,) = home.state.alarms.instances.values()
     assert watch.shown_since_unix_ns == NOW - 3 * DAY
     home.read_at(home.unix_ns, 1)
     assert watch.shown_since_unix_ns == home.unix_ns
@@ -225,7 +225,7 @@ def test_every_form_of_write_follows_the_rules_whenever_a_node_restarts(
         for sensor in heard_ns:
             assert repr(present(home, sensor)) == repr(Reading(*newest[sensor]) if sensor in newest else None)
             if has_alarms:
-                watches = home.state.alarms.watches
+                watches = home.state.alarms.instances
                 assert watches["greenhouse", sensor, ""].since_ns == heard_ns[sensor]
                 assert watches["freezer", sensor, "temperature"].is_bad is is_bad.get(sensor, False)
     other = Cluster()
