@@ -139,7 +139,7 @@ def event_message(event: command_pb2.AlarmEvent) -> alarm_pb2.AlarmEvent:
         text=sentence(event),
         time_unix_nano=event.time_unix_nano,
         notices=[
-            alarm_pb2.AlarmNotice(target=notice.target, outcome=_OUTCOMES[notice.outcome])
-            for notice in event.notices
+            alarm_pb2.AlarmNotice(target=notification.target, outcome=_OUTCOMES[notification.outcome])
+            for notification in event.notices
         ],
     )

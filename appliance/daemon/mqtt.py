@@ -23,7 +23,7 @@ from appliance.ingest.series import Series
 from appliance.model import ClusterId, Role, hex_id
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
-from appliance.notify.mqtt import MqttSender, is_notice
+from appliance.notify.mqtt import MqttSender, is_notification
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.v1 import reading_pb2
 
@@ -55,7 +55,9 @@ def make_subscriber(options: MqttOptions, core: NodeCore, node: Node, left_out: 
         left_out,
         options.topics,
         stored_number=partial(_stored_number, node),
-        is_own=lambda arrival: is_notice(arrival.topic, arrival.payload, core.state.alarms.targets.values()),
+        is_own=lambda arrival: is_notification(
+            arrival.topic, arrival.payload, core.state.alarms.targets.values()
+        ),
     )
     return Subscriber(
         node,

@@ -355,9 +355,9 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         # The Observing is made below, because it needs this server's tally.
         ask_peers=lambda names, timeout_s: observing.peer_statuses(names, timeout_s),  # noqa: PLW0108
     )
-    intake = Common()
-    mqtt = make_subscriber(config.mqtt, core, parts.node, intake.tallies.left_out)
-    facts = NodeFacts(config, client.tally, trust.certificate_ends, trust.authority_pem, intake, mqtt)
+    ingest = Common()
+    mqtt = make_subscriber(config.mqtt, core, parts.node, ingest.tallies.left_out)
+    facts = NodeFacts(config, client.tally, trust.certificate_ends, trust.authority_pem, ingest, mqtt)
     observing = make_observing(core, parts.node, parts.links, facts)
     parts.upcalls.on_observing = observing.on_frame
     serving.peer_server.answer_authority = trust.authority_for(lambda member: member in core.members)
@@ -373,7 +373,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
             trust.devices_address,
             parts.node,
             access,
-            intake,
+            ingest,
             is_any_host_allowed=access.is_required or config.security.insecure,
         ),
         taking_backups(

@@ -45,7 +45,7 @@ class NodeFacts:
     authority_pem: Callable[[], bytes] = bytes
     """The certificate of the cluster's CA, which is public."""
 
-    intake: Common = field(default_factory=Common)
+    ingest: Common = field(default_factory=Common)
     """Shared state of the ports that accept readings by HTTP."""
 
     mqtt: Subscriber | None = None
@@ -54,10 +54,10 @@ class NodeFacts:
         return read_resources(self.config.data)
 
     def request_counts(self) -> Mapping[tuple[str, str], int]:
-        return {**self.counts, **self.intake.tallies.requests}
+        return {**self.counts, **self.ingest.tallies.requests}
 
     def left_out_counts(self) -> Mapping[tuple[str, str], int]:
-        return self.intake.tallies.left_out.counts
+        return self.ingest.tallies.left_out.counts
 
     def certificates(self) -> Mapping[str, float]:
         return self.certificate_ends()
@@ -117,7 +117,7 @@ async def open_web(
     observing = observing or Observing(
         node.name, lambda: describe(node.status(), facts), EventLog(system_clock.wall_ns), system_clock
     )
-    writing = Writing(node, access, facts.intake)
+    writing = Writing(node, access, facts.ingest)
     queries = Queries(node, HttpAccess(access, "read"), authorization_of, HEADERS)
     app = make_app(
         node,
@@ -126,13 +126,13 @@ async def open_web(
         access,
         is_any_host_allowed=config.security.insecure,
         others=[
-            *make_routes(writing, facts.intake.tallies.requests, queries.respond),
+            *make_routes(writing, facts.ingest.tallies.requests, queries.respond),
             authority_route(facts.authority_pem),
         ],
         refuse=refusal,
     )
     posts = PlainPosts(
-        plain_endpoints(writing, facts.intake.tallies.requests),
+        plain_endpoints(writing, facts.ingest.tallies.requests),
         is_any_host_allowed=config.security.insecure or access.is_required,
     )
     server = WebServer(app, config.web.address, posts=posts, tls=tls)

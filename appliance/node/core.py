@@ -20,7 +20,7 @@ from appliance.model import Member, MemberId, Position, Role
 from appliance.node.alarms.heartbeats import Heartbeats
 from appliance.node.alarms.keeper import AlarmKeeper
 from appliance.node.alarms.node_problems import NodeProblems
-from appliance.node.alarms.notifications import NoticeDelivery
+from appliance.node.alarms.notifications import NotificationDelivery
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
 from appliance.node.integrity.verification import Verification
@@ -152,7 +152,7 @@ class NodeCore:
         self._has_applied_administration = False
         self.verification = Verification(self)
         self.alarms = AlarmKeeper(self)
-        self.notices = NoticeDelivery(self, hooks.notices)
+        self.notices = NotificationDelivery(self, hooks.notices)
         self.heartbeats = Heartbeats(self, hooks.notices, self.notices.may_send)
         self.node_problems = NodeProblems(self, hooks.notices, self.notices.may_send, self._lack_of_space)
         self.interruption_listeners: list[Callable[[], None]] = []

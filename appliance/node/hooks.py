@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from appliance.model import ClusterId, Member, MemberId
-from appliance.node.alarms.interfaces import NoSender, NoticeSender
+from appliance.node.alarms.interfaces import NoSender, NotificationSender
 from appliance.storage.store import Store
 from raftberry.internal.v1 import peer_pb2
 
@@ -28,7 +28,7 @@ class NodeHooks:
     wake: Callable[[], None]
     """Run a cycle soon."""
 
-    notices: NoticeSender = field(default_factory=NoSender)
+    notices: NotificationSender = field(default_factory=NoSender)
     """Sends the messages about alarms."""
 
     on_store_replaced: Callable[[Store], None] = _ignore

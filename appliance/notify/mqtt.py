@@ -116,7 +116,7 @@ def topic_of(target: Target) -> str:
     return target.url.removeprefix(MQTT_PREFIX)
 
 
-def is_notice(topic: str, payload: bytes, targets: Iterable[Target]) -> bool:
+def is_notification(topic: str, payload: bytes, targets: Iterable[Target]) -> bool:
     """Return whether a message is about an alarm, and not from a device that uses a neighbouring topic."""
     return payload.startswith(_MARKS[0]) and any(
         target.kind == "mqtt"

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from appliance.errors import InvalidArgument
-from appliance.node.alarms.interfaces import Delivery, Message, NoticeSender, Verdict
+from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Verdict
 from appliance.notify.http_post import Answer, HttpPost, NotSent, Withheld
 from appliance.notify.requests import body_of
 from appliance.state.alarms.urls import parse_url
@@ -37,7 +37,7 @@ class WebhookSender:
         http: HttpPost,
         on_loop: Post,
         are_members_local: Callable[[], bool],
-        mqtt: NoticeSender | None = None,
+        mqtt: NotificationSender | None = None,
     ) -> None:
         self._http = http
         self._on_loop = on_loop
@@ -80,7 +80,7 @@ class WebhookSender:
 
 
 def webhook_sender(
-    loop: asyncio.AbstractEventLoop, addresses: Callable[[], Iterable[str]], mqtt: NoticeSender | None
+    loop: asyncio.AbstractEventLoop, addresses: Callable[[], Iterable[str]], mqtt: NotificationSender | None
 ) -> WebhookSender:
     """Make the sender of a node. addresses: those of the members, which show whether all are on this machine."""
     trusted = ssl.create_default_context(capath=CERTIFICATES)

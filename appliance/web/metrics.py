@@ -181,12 +181,12 @@ def _reading_alarms(figures: Figures) -> Iterator[Metric]:
         "raftberry_notices_total", "Messages about alarms that this node tried to send.", labels=["outcome"]
     )
     for outcome in ("sent", "failed", "given_up"):
-        notices.add_metric([outcome], figures.notice_counts.get(outcome, 0))
+        notices.add_metric([outcome], figures.notification_counts.get(outcome, 0))
     yield notices
     yield GaugeMetricFamily(
         "raftberry_notices_open",
         "Messages about alarms that are not sent yet.",
-        value=figures.open_notice_count,
+        value=figures.open_notification_count,
     )
 
 

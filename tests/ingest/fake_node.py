@@ -1,4 +1,4 @@
-"""A fake node for the intake tests. It has the real state machine, and fails in the order that a test sets."""
+"""A fake node for the ingest tests. It has the real state machine, and fails in the order that a test sets."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ from appliance.ingest.mqtt.address import Broker
 from appliance.ingest.mqtt.connection import Connection
 from appliance.ingest.mqtt.inbox import Arrival
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
-from appliance.notify.mqtt import MqttSender, is_notice
+from appliance.notify.mqtt import MqttSender, is_notification
 from appliance.state.alarms.rules import Target
 from tests.ingest.mqtt.mosquitto import Mosquitto
 from tests.notify.test_requests import message
@@ -85,7 +85,7 @@ async def test_a_test_message_is_published_but_not_retained(broker: Mosquitto) -
     (arrival,) = await reader.take()
     reader.close()
     assert (arrival.topic, json.loads(arrival.payload)["text"]) == ("home/alarms", "This is a test.")
-    assert is_notice(arrival.topic, arrival.payload, [TARGET])
+    assert is_notification(arrival.topic, arrival.payload, [TARGET])
     assert await kept(broker) == {}
 
 
@@ -109,7 +109,7 @@ async def test_a_message_to_an_absent_or_silent_broker_counts_as_not_sent() -> N
 
 def test_messages_of_devices_near_a_targets_topic_are_not_alarms() -> None:
     reading = b'{"id": "7", "temperature": 21.5}'
-    assert not is_notice("home/alarms/siren", reading, [TARGET])
+    assert not is_notification("home/alarms/siren", reading, [TARGET])
     notice = b'{"id": "7", "title": "x", "ringing": true, "text": "x", "alarms": []}'
-    assert is_notice("home/alarms/freezer", notice, [TARGET])
-    assert not is_notice("home/alarmsystem", notice, [TARGET])
+    assert is_notification("home/alarms/freezer", notice, [TARGET])
+    assert not is_notification("home/alarmsystem", notice, [TARGET])

@@ -102,7 +102,7 @@ class Phone:
 
 @dataclass(frozen=True, slots=True)
 class PhoneSender:
-    """The NoticeSender of one process. Requests take time, and end with the process."""
+    """The NotificationSender of one process. Requests take time, and end with the process."""
 
     phone: Phone
     process: Process

@@ -16,7 +16,7 @@ from appliance.consensus import ConsensusOptions
 from appliance.consensus.events import ConsensusEvent
 from appliance.errors import CorruptData, StorageFailed
 from appliance.model import ClusterId, Configuration, Member, MemberId
-from appliance.node.alarms.interfaces import NoSender, NoticeSender
+from appliance.node.alarms.interfaces import NoSender, NotificationSender
 from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
@@ -34,7 +34,7 @@ UPKEEP_AFTER_NS = 20 * MICROSECOND_NS
 
 
 class Phone(Protocol):
-    def sender(self, process: Process) -> NoticeSender:
+    def sender(self, process: Process) -> NotificationSender:
         """Return the sender for the messages of a process."""
 
 

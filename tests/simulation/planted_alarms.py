@@ -8,7 +8,7 @@ from typing import Final
 
 from appliance.node.alarms.interfaces import Message
 from appliance.node.alarms.keeper import AlarmKeeper
-from appliance.node.alarms.notifications import NoticeDelivery
+from appliance.node.alarms.notifications import NotificationDelivery
 from appliance.state import producers
 from appliance.state.alarms import instances, operations
 from appliance.state.alarms.table import AlarmTable
@@ -36,15 +36,21 @@ def time_lost_at_a_restart(patch: Patch) -> None:
 
 def everybody_sends(patch: Patch) -> None:
     """Let followers send messages too."""
-    mutate(patch, NoticeDelivery, "_go_through", "elif notice.taker != node.me.member_id:", "elif False:")
     mutate(
         patch,
-        NoticeDelivery,
+        NotificationDelivery,
+        "_go_through",
+        "elif notification.taker != node.me.member_id:",
+        "elif False:",
+    )
+    mutate(
+        patch,
+        NotificationDelivery,
         "cycle",
         "if node.engine.has_committed_in_term and self.may_send():",
         "if True:",
     )
-    patch.setattr(NoticeDelivery, "may_send", lambda _: True)
+    patch.setattr(NotificationDelivery, "may_send", lambda _: True)
 
 
 def sent_before_the_commit(patch: Patch) -> None:
@@ -73,7 +79,7 @@ def no_wait_for_reports(patch: Patch) -> None:
     """Let a new leader send at once, though the previous leader may have sent the same messages a moment ago."""
     mutate(
         patch,
-        NoticeDelivery,
+        NotificationDelivery,
         "_is_settled",
         "return now_ns - self._led_since_ns >= REPORTS_WITHIN_NS",
         "return True",

@@ -86,8 +86,8 @@ async def test_alarms_on_readings_are_counted_by_state_and_their_messages_by_out
             return replace(
                 super().figures(),
                 reading_alarm_counts={"running": 3, "ringing": 2, "quiet": 9},
-                notice_counts={"sent": 5, "given_up": 1},
-                open_notice_count=4,
+                notification_counts={"sent": 5, "given_up": 1},
+                open_notification_count=4,
             )
 
     samples = await scrape(Alarmed())

@@ -31,13 +31,13 @@ def post(*headers: str, body: str = "a x=1", target: str = "/write", host: str =
 @asynccontextmanager
 async def port(endpoints: dict[str, Endpoint] | None = None) -> AsyncIterator[server.WebServer]:
     """Serve the write paths. endpoints: those for plain requests, in place of the real ones."""
-    intake = Server(is_token_required=True)
-    intake.add_token("good", write=("a",))
-    requests = intake.tallies.requests
+    ingest = Server(is_token_required=True)
+    ingest.add_token("good", write=("a",))
+    requests = ingest.tallies.requests
     gate = Gate(
-        make_app(intake.writing, requests), allows=lambda _: True, is_any_host_allowed=False, refuse=refusal
+        make_app(ingest.writing, requests), allows=lambda _: True, is_any_host_allowed=False, refuse=refusal
     )
-    plain = plain_endpoints(intake.writing, requests) if endpoints is None else endpoints
+    plain = plain_endpoints(ingest.writing, requests) if endpoints is None else endpoints
     web = server.WebServer(gate, "127.0.0.1:0", posts=PlainPosts(plain, is_any_host_allowed=False))
     await web.start()
     try:

@@ -252,7 +252,9 @@ def _event_row(event: alarm_pb2.AlarmEvent) -> Row:
         "time": Instant(event.time_unix_nano),
         "alarm": event.alarm,
         "text": event.text,
-        "messages": [f"{notice.target} {_OUTCOMES[notice.outcome]}" for notice in event.notices],
+        "messages": [
+            f"{notification.target} {_OUTCOMES[notification.outcome]}" for notification in event.notices
+        ],
         "sensor": event.sensor,
         "metric": event.metric,
         "ringing": event.ringing,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import partial
 
-from appliance.node.alarms.interfaces import Delivery, Message, NoticeSender, Verdict
+from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Verdict
 from appliance.node.alarms.notification_queue import TargetQueue
 from appliance.node.parts import NodeParts
 
@@ -28,7 +28,7 @@ class _Listener:
 class DirectNotes:
     """The notes about one subject. A new note replaces the one that still waits."""
 
-    def __init__(self, node: NodeParts, sender: NoticeSender) -> None:
+    def __init__(self, node: NodeParts, sender: NotificationSender) -> None:
         self._node = node
         self._sender = sender
         self._listeners: dict[str, _Listener] = {}

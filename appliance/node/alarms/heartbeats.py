@@ -12,7 +12,7 @@ from typing import Final
 
 from appliance.errors import InvalidArgument
 from appliance.model import hex_id
-from appliance.node.alarms.interfaces import Delivery, Message, NoticeSender, Verdict
+from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Verdict
 from appliance.node.alarms.notification_queue import RETRY_AFTER_MAX_NS
 from appliance.node.parts import NodeParts
 from appliance.state.alarms.rules import Target
@@ -33,7 +33,7 @@ NTFY_SH_MESSAGES_PER_DAY: Final = 250
 
 
 class Heartbeats:
-    def __init__(self, node: NodeParts, sender: NoticeSender, may_send: Callable[[], bool]) -> None:
+    def __init__(self, node: NodeParts, sender: NotificationSender, may_send: Callable[[], bool]) -> None:
         """Send heartbeats with `sender`. may_send: returns whether this node is certainly the leader. Any thread."""
         self._node = node
         self._sender = sender

@@ -50,7 +50,7 @@ class Delivery:
     is_replaceable: bool = False
 
 
-class NoticeSender(Protocol):
+class NotificationSender(Protocol):
     def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
         """Send a message. Call `may_send`, from any thread, after the connection is open.
 

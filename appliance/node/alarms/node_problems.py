@@ -13,7 +13,7 @@ from typing import Final
 from appliance import features
 from appliance.model import Member, MemberId
 from appliance.node.alarms.direct_notes import DirectNotes
-from appliance.node.alarms.interfaces import NoticeSender
+from appliance.node.alarms.interfaces import NotificationSender
 from appliance.node.parts import NodeParts
 from appliance.state.alarms.node_problems import DOWN, FULL, ProblemKey, report_node
 from appliance.state.alarms.texts import duration_text
@@ -38,7 +38,7 @@ class NodeProblems:
     def __init__(
         self,
         node: NodeParts,
-        sender: NoticeSender,
+        sender: NotificationSender,
         is_leading: Callable[[], bool],
         lack_of_space: Callable[[MemberId], str],
     ) -> None:

@@ -14,11 +14,11 @@ from functools import partial
 from typing import Final
 
 from appliance.errors import NotApplied, NotFound, RateLimited
-from appliance.node.alarms.interfaces import Delivery, Message, NoticeSender, Verdict
+from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Verdict
 from appliance.node.alarms.notification_queue import SECOND_NS, TargetQueue
 from appliance.node.parts import NodeParts
 from appliance.node.writes.outcome import Outcome
-from appliance.state.alarms.operations import NoticeKey, close_notices, take_notices
+from appliance.state.alarms.operations import NotificationKey, close_notices, take_notices
 from raftberry.internal.v1 import command_pb2
 
 REPORTS_WITHIN_NS: Final = 15 * SECOND_NS
@@ -38,16 +38,16 @@ REPORT_AGAIN_NS: Final = SECOND_NS
 Event = command_pb2.AlarmEvent
 
 
-class NoticeDelivery:
-    def __init__(self, node: NodeParts, sender: NoticeSender) -> None:
+class NotificationDelivery:
+    def __init__(self, node: NodeParts, sender: NotificationSender) -> None:
         self._node = node
         self._sender = sender
         self._queues: dict[str, TargetQueue] = {}
-        self._closing: dict[NoticeKey, bool] = {}
+        self._closing: dict[NotificationKey, bool] = {}
         """Finished messages that the log does not record yet, and whether each was given up. They are never sent
         again."""
 
-        self._sending: dict[str, tuple[NoticeKey, ...]] = {}
+        self._sending: dict[str, tuple[NotificationKey, ...]] = {}
         """Messages in the running request, by target."""
 
         self._reporting = False
@@ -79,19 +79,19 @@ class NoticeDelivery:
         """Take, send or give up each open message."""
         node = self._node
         mine: dict[str, list[Event]] = {}
-        to_take: list[NoticeKey] = []
-        for event, notice in node.state.alarms.events.open_notices():
-            key = event.id, notice.target
-            if key in self._closing or key in self._sending.get(notice.target, ()):
+        to_take: list[NotificationKey] = []
+        for event, notification in node.state.alarms.events.open_notifications():
+            key = event.id, notification.target
+            if key in self._closing or key in self._sending.get(notification.target, ()):
                 continue
             if self._age_ns(event) > GIVE_UP_AFTER_NS:
                 self._closing[key] = True
-            elif notice.taker and event.id <= self._inherited_to and not self._is_settled(now_ns):
+            elif notification.taker and event.id <= self._inherited_to and not self._is_settled(now_ns):
                 continue
-            elif notice.taker != node.me.member_id:
+            elif notification.taker != node.me.member_id:
                 to_take.append(key)
             else:
-                mine.setdefault(notice.target, []).append(event)
+                mine.setdefault(notification.target, []).append(event)
         self._take(to_take)
         for target, waiting in mine.items():
             self._send(target, waiting, now_ns)
@@ -102,9 +102,9 @@ class NoticeDelivery:
             return []
         oldest_ns: dict[str, int] = {}
         waiting: Counter[str] = Counter()
-        for event, notice in self._node.state.alarms.events.open_notices():
-            waiting[notice.target] += 1
-            oldest_ns.setdefault(notice.target, self._age_ns(event))
+        for event, notification in self._node.state.alarms.events.open_notifications():
+            waiting[notification.target] += 1
+            oldest_ns.setdefault(notification.target, self._age_ns(event))
         return [
             f"{target}: not reached for {age_ns // (60 * SECOND_NS)} min ({self._queues[target].failure}); "
             f"{waiting[target]} messages about alarms wait"
@@ -140,7 +140,7 @@ class NoticeDelivery:
         """Return the age of an event in the elapsed time of the state, which wrong clocks do not change."""
         return max(0, self._node.state.elapsed_ns + self._node.writes.idle_ns() - event.elapsed_nano)
 
-    def _take(self, keys: list[NoticeKey]) -> None:
+    def _take(self, keys: list[NotificationKey]) -> None:
         node = self._node
         if keys and not node.writes.is_held and self._taken_at < node.state.position.index:
             self._taken_at = node.log.last_index
@@ -213,11 +213,11 @@ class NoticeDelivery:
 
     def _forget_closed(self) -> None:
         known = self._node.state.alarms.events
-        still_open = set(_keys(known.open_notices()))
+        still_open = set(_keys(known.open_notifications()))
         for key in [key for key in self._closing if key not in still_open]:
             if self._closing.pop(key):
                 self.counts["given_up"] += 1
 
 
-def _keys(notices: Iterable[tuple[Event, Event.Notice]]) -> Iterable[NoticeKey]:
-    return ((event.id, notice.target) for event, notice in notices)
+def _keys(notices: Iterable[tuple[Event, Event.Notice]]) -> Iterable[NotificationKey]:
+    return ((event.id, notification.target) for event, notification in notices)

@@ -36,10 +36,10 @@ class Figures:
     reading_alarm_counts: Mapping[str, int] = field(default_factory=dict)
     """Watched series by state: running, ringing, muted."""
 
-    notice_counts: Mapping[str, int] = field(default_factory=dict)
+    notification_counts: Mapping[str, int] = field(default_factory=dict)
     """Requests to alarm targets by outcome."""
 
-    open_notice_count: int = 0
+    open_notification_count: int = 0
     write_refusal: str = ""
     """The reason why this node refuses writes although it serves. Empty: it accepts them."""
 
@@ -55,8 +55,8 @@ def figures(core: NodeCore, turns: Turns, *, watch_count: int) -> Figures:
         loop_turn_longest_ns=turns.longest_ns(),
         loop_turn_long_counts=turns.long_counts,
         reading_alarm_counts=core.state.alarms.state_counts(core.state.elapsed_ns),
-        notice_counts=core.notices.counts,
-        open_notice_count=core.state.alarms.events.open_count,
+        notification_counts=core.notices.counts,
+        open_notification_count=core.state.alarms.events.open_count,
         write_refusal=_write_refusal(core),
     )
 

@@ -54,35 +54,35 @@ class AlarmEvents:
         self.by_id[event.id] = event
         self.open_count += sum(1 for _ in _open_of(event))
 
-    def open_notices(self) -> Iterator[tuple[command_pb2.AlarmEvent, Notice]]:
+    def open_notifications(self) -> Iterator[tuple[command_pb2.AlarmEvent, Notice]]:
         """Yield the messages that were neither sent nor given up, the oldest first."""
         if self.open_count:
             for event in self.by_id.values():
-                for notice in _open_of(event):
-                    yield event, notice
+                for notification in _open_of(event):
+                    yield event, notification
 
     def waiting_counts(self) -> Counter[str]:
         """Count the open messages of each target."""
-        return Counter(notice.target for _, notice in self.open_notices())
+        return Counter(notification.target for _, notification in self.open_notifications())
 
     def take(self, names: Iterable[command_pb2.NoticeName], taker: int) -> None:
         """Record which member sends these messages. Skips messages that are not open."""
-        for event, notice in self._find(names):
-            notice.taker = taker
+        for event, notification in self._find(names):
+            notification.taker = taker
             self.dirty[event.id] = None
 
     def close(self, names: Iterable[command_pb2.NoticeName], *, is_given_up: bool) -> None:
-        for event, notice in self._find(names):
-            self._close(event, notice, GIVEN_UP if is_given_up else SENT)
+        for event, notification in self._find(names):
+            self._close(event, notification, GIVEN_UP if is_given_up else SENT)
 
     def give_up_target(self, target: str) -> None:
         """Give up all open messages to a target that was deleted."""
-        for event, notice in list(self.open_notices()):
-            if notice.target == target:
-                self._close(event, notice, GIVEN_UP)
+        for event, notification in list(self.open_notifications()):
+            if notification.target == target:
+                self._close(event, notification, GIVEN_UP)
 
-    def _close(self, event: command_pb2.AlarmEvent, notice: Notice, outcome: int) -> None:
-        notice.outcome = outcome  # type: ignore[assignment]
+    def _close(self, event: command_pb2.AlarmEvent, notification: Notice, outcome: int) -> None:
+        notification.outcome = outcome  # type: ignore[assignment]
         self.open_count -= 1
         self.dirty[event.id] = None
 
@@ -92,10 +92,10 @@ class AlarmEvents:
         for name in names:
             event = self.by_id.get(name.event)
             if event is not None:
-                for notice in list(_open_of(event)):
-                    if notice.target == name.target:
-                        yield event, notice
+                for notification in list(_open_of(event)):
+                    if notification.target == name.target:
+                        yield event, notification
 
 
 def _open_of(event: command_pb2.AlarmEvent) -> Iterator[Notice]:
-    return (notice for notice in event.notices if notice.outcome == OPEN)
+    return (notification for notification in event.notices if notification.outcome == OPEN)

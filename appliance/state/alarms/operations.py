@@ -8,7 +8,7 @@ from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.rules import Rule, Target, rule_message, target_message
 from raftberry.internal.v1 import command_pb2
 
-NoticeKey = tuple[int, str]
+NotificationKey = tuple[int, str]
 """One message: the number of its event and the name of its target."""
 
 
@@ -45,15 +45,15 @@ def turn_alarms(due: Iterable[AlarmInstance], taker: int) -> command_pb2.Operati
     return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(turns=turns, taker=taker))
 
 
-def take_notices(notices: Iterable[NoticeKey], taker: int) -> command_pb2.Operation:
+def take_notices(notices: Iterable[NotificationKey], taker: int) -> command_pb2.Operation:
     return command_pb2.Operation(take_notices=command_pb2.TakeNotices(notices=_names(notices), taker=taker))
 
 
-def close_notices(notices: Iterable[NoticeKey], *, is_given_up: bool = False) -> command_pb2.Operation:
+def close_notices(notices: Iterable[NotificationKey], *, is_given_up: bool = False) -> command_pb2.Operation:
     return command_pb2.Operation(
         close_notices=command_pb2.CloseNotices(notices=_names(notices), given_up=is_given_up)
     )
 
 
-def _names(notices: Iterable[NoticeKey]) -> list[command_pb2.NoticeName]:
+def _names(notices: Iterable[NotificationKey]) -> list[command_pb2.NoticeName]:
     return [command_pb2.NoticeName(event=event, target=target) for event, target in notices]

@@ -109,9 +109,9 @@ def without_open_messages(key: bytes, value: bytes) -> bytes:
         return value
     event = decode_record(key, value)
     assert isinstance(event, command_pb2.AlarmEvent)
-    for notice in event.notices:
-        if notice.outcome == OPEN:
-            notice.outcome = GIVEN_UP
+    for notification in event.notices:
+        if notification.outcome == OPEN:
+            notification.outcome = GIVEN_UP
     return stored_event(event)[1]
 
 

@@ -293,7 +293,11 @@ def test_a_target_is_tested_once_in_ten_seconds(home: Cluster) -> None:
 def test_the_figures_count_series_by_state_and_messages(home: Cluster) -> None:
     def shown() -> tuple[dict[str, int], dict[str, int], int]:
         found = figures(home.leader.core, Turns(home.clock.monotonic_ns), watch_count=0)
-        return dict(found.reading_alarm_counts), dict(found.notice_counts), found.open_notice_count
+        return (
+            dict(found.reading_alarm_counts),
+            dict(found.notification_counts),
+            found.open_notification_count,
+        )
 
     home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
     submit(home, set_alarm(FREEZER))

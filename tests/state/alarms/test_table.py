@@ -50,7 +50,9 @@ def test_a_freezer_rings_after_ten_bad_minutes_and_ends_after_ten_good_ones() ->
     assert home.wait(9 * MINUTE) == []
     (began,) = home.wait(MINUTE)
     assert (began.ringing, began.sensor, began.value) == (True, "freezer", -9.5)
-    assert [(notice.target, notice.taker) for notice in began.notices] == [("phone", LEADER)]
+    assert [(notification.target, notification.taker) for notification in began.notices] == [
+        ("phone", LEADER)
+    ]
     home.read(-11)
     assert home.wait(60 * MINUTE) == [], "between the two limits it stays what it was"
     home.read(-12)
@@ -225,7 +227,9 @@ def test_messages_are_taken_and_closed_by_name() -> None:
     (event,) = home.wait(0)
     events = home.state.alarms.events
     home.apply(take_notices([(event.id, "phone"), (99, "phone"), (event.id, "nobody")], 8))
-    assert [(one.id, notice.taker) for one, notice in events.open_notices()] == [(event.id, 8)]
+    assert [(one.id, notification.taker) for one, notification in events.open_notifications()] == [
+        (event.id, 8)
+    ]
     home.apply(close_notices([(event.id, "phone")]))
     home.apply(close_notices([(event.id, "phone")], is_given_up=True))
     assert events.open_count == 0
