@@ -99,7 +99,7 @@ class Life:
             asyncio.get_running_loop().call_later(delay_ns / 1e9, self._begin_rebuild, self.serving)
 
     def remedy(self) -> str:
-        """Return the last part of a quarantine's alarm: what happens next, and whether an operator is needed."""
+        """Return the last part of a quarantine's problem: what happens next, and whether an operator is needed."""
         delay_ns = self.config.cluster.rebuild_after_ns
         serving = self.serving
         if serving is None or len(serving.directory.identity.members) < 2:

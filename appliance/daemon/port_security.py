@@ -133,12 +133,12 @@ class Trust:
         authority = self.keyring.authority
         end = self.keyring.not_after
         if not self.is_secured or authority is None or end is None:
-            return SecurityStatus(alarms=self._alarms())
+            return SecurityStatus(alarms=self._problems())
         return SecurityStatus(
             secured=True,
             certificate_expires_unix_nano=_unix_nano(end),
             authority_fingerprint=authority.fingerprint.hex(),
-            alarms=self._alarms(),
+            alarms=self._problems(),
         )
 
     def authority_pem(self) -> bytes:
@@ -193,18 +193,18 @@ class Trust:
             self.keyring.set_authority(authority)
             log.info("took over the CA's key peer=%s", peer.name)
 
-    def _alarms(self) -> tuple[str, ...]:
-        alarms = []
+    def _problems(self) -> tuple[str, ...]:
+        problems = []
         if self._config.is_reachable and not self.is_secured:
-            alarms.append(
+            problems.append(
                 "insecure: this node listens beyond this machine without encryption (security.insecure)"
             )
         if self._config.devices.address and not self.devices_address:
-            alarms.append(
+            problems.append(
                 f"devices: {self._config.devices.address} stays closed, because this cluster has no tokens yet: set "
                 "security.require_tokens, or open the cluster with `sudo raftberry invite`"
             )
-        return tuple(alarms)
+        return tuple(problems)
 
 
 def host_names(config: Config) -> list[str]:

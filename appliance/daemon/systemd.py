@@ -46,7 +46,7 @@ class Pulse(Protocol):
 
 
 def describe(status: NodeStatus) -> str:
-    """Return the line for `systemctl status`: role, term, leader, rate, then the alarms."""
+    """Return the line for `systemctl status`: role, term, leader, rate, then the problems."""
     role = status.role.value
     if status.role is Role.FOLLOWER:
         role = f"follower of {status.leader}" if status.leader else "follower of nobody"

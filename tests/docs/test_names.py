@@ -45,15 +45,15 @@ def test_keys_are_found_in_text_and_environment() -> None:
     assert keys_of(page) == {"storage.nosuch", "node.nosuch"}
 
 
-ALARMS = [
-    ("appliance/node/status/report.py", "_alarms"),
+PROBLEMS = [
+    ("appliance/node/status/report.py", "_problems"),
     ("appliance/node/space.py", "refusal"),
     ("appliance/node/space.py", "weigh"),
-    ("appliance/node/upkeep/write_budget.py", "alarm"),
-    ("appliance/node/retention/clocks.py", "alarms"),
-    ("appliance/node/retention/roll_up_refusals.py", "alarm"),
+    ("appliance/node/upkeep/write_budget.py", "problem"),
+    ("appliance/node/retention/clocks.py", "problems"),
+    ("appliance/node/retention/roll_up_refusals.py", "problem"),
     ("appliance/node/integrity/verification.py", "_describe"),
-    ("appliance/daemon/port_security.py", "_alarms"),
+    ("appliance/daemon/port_security.py", "_problems"),
     ("appliance/daemon/serve.py", "_found"),
     ("appliance/ingest/mqtt/subscriber.py", "describe"),
     ("appliance/ingest/mqtt/problems.py", "describe"),
@@ -61,8 +61,8 @@ ALARMS = [
 ]
 
 
-@pytest.mark.parametrize(("path", "function"), ALARMS)
-def test_every_alarm_is_explained(path: str, function: str) -> None:
+@pytest.mark.parametrize(("path", "function"), PROBLEMS)
+def test_every_problem_is_explained(path: str, function: str) -> None:
     page = (ROOT / "docs/operating.md").read_text("utf-8")
     texts = list(texts_of(ROOT / path, function))
     assert texts

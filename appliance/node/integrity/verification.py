@@ -2,7 +2,7 @@
 
 Invariant: a node enters quarantine only when a majority of the voters, not counting itself, agrees on another hash
 for an entry that it hashed too. That majority continues without it. If no majority agrees, no node enters quarantine,
-and an alarm reports the difference.
+and the status reports the difference.
 
 One hash is computed at a time. The newest entry that was requested meanwhile waits with its state captured. A
 replayed entry is hashed too, for members that get the answer late. A new request cancels that hash, because its
@@ -73,8 +73,8 @@ class Verification:
         self.progress: dict[MemberId, HashProgress] = {}
         """Last report of each member that computes a hash."""
 
-        self.alarm = ""
-        """Text of the alarm that nodes differ. Empty if the last round found no difference, or there was none."""
+        self.problem = ""
+        """Text of the problem that nodes differ. Empty if the last round found no difference, or there was none."""
 
         self.listeners: list[Callable[[int], None]] = []
         """Callbacks that get the index of a round with a new hash."""
@@ -171,7 +171,7 @@ class Verification:
 
     def _judge(self, index: int, found: Round) -> None:
         if index == max(self._rounds):
-            self.alarm = "" if found.is_equal else self._describe(index, found)
+            self.problem = "" if found.is_equal else self._describe(index, found)
         own = found.hashes.get(self._self_id)
         members = self._node.members
         agreed = found.agreed(member.member_id for member in members.values() if member.is_voter)

@@ -17,7 +17,7 @@ PROTOCOL = 1
 _Reason = peer_pb2.Refusal.Reason
 
 _STRANGERS = frozenset({_Reason.REASON_NOT_A_MEMBER, _Reason.REASON_REMOVED, _Reason.REASON_OTHER_CLUSTER})
-"""Refusals of nodes that are not members. They raise no alarm."""
+"""Refusals of nodes that are not members. They are no problem."""
 
 
 class Acquaintances:

@@ -2,7 +2,7 @@
 
     the node of the new cluster    tells each peer that connects as a member of the old cluster
     an old member that is told     stands by for good: the majority was given up, and must not return by accident
-    ... with a majority for long   continues, and raises an alarm: the node that was recovered was only cut off
+    ... with a majority for long   continues, and raises an problem: the node that was recovered was only cut off
 
 Invariant: an old member decides once, durably, and never deletes its data. If both clusters have taken writes, no
 node can know which is the right one. Loop thread only.
@@ -20,7 +20,7 @@ from appliance.node.parts import NodeParts
 from raftberry.internal.v1 import peer_pb2
 
 ALARM_KEPT_NS: Final = 30_000_000_000
-"""The time for which the alarm stays after the last refusal. The other cluster is dialled about once a second while
+"""The time for which the problem stays after the last refusal. The other cluster is dialled about once a second while
 it is in the configuration."""
 
 
@@ -69,8 +69,8 @@ class Superseding:
             "them: here by `raftberry members remove` for that node, or there by stopping it"
         )
 
-    def alarm(self) -> str:
-        """Return the alarm. Empty: no member has said lately that it became another cluster."""
+    def problem(self) -> str:
+        """Return the problem. Empty: no member has said lately that it became another cluster."""
         is_fresh = self._node.clock.monotonic_ns() - self._alarm_ns < ALARM_KEPT_NS
         return self._alarm if is_fresh else ""
 

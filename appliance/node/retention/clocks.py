@@ -26,7 +26,7 @@ SAMPLE_AGE_MAX_NS: Final = 3 * SAMPLE_EVERY_NS
 HOLD_AFTER_JUMP_NS: Final = 3_600 * SECOND_NS
 HOLD_AFTER_JUMP_ALONE_NS: Final = 24 * HOLD_AFTER_JUMP_NS
 """Wait after a clock jump in a cluster of one node. No other clock can contradict it, so the operator gets a day to
-see the alarm."""
+see the problem."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +120,7 @@ class Clocks:
             if now - sample.heard_ns <= SAMPLE_AGE_MAX_NS
         }
 
-    def alarms(self, own: MemberId, members: Mapping[MemberId, Member], *, is_leader: bool) -> list[str]:
+    def problems(self, own: MemberId, members: Mapping[MemberId, Member], *, is_leader: bool) -> list[str]:
         """Return a line for each clock that is more than a minute off. A follower reports only its own."""
         offsets = {own: -self._correction_ns}
         if is_leader:

@@ -1,4 +1,4 @@
-"""Refused roll-ups and their reasons. No caller waits for a roll-up, so an alarm reports them.
+"""Refused roll-ups and their reasons. No caller waits for a roll-up, so the status reports them.
 
 Invariant: a roll-up that the log refused is not proposed again before REST_NS have passed. Leader; loop thread only.
 """
@@ -68,8 +68,8 @@ class RollUpRefusals:
     def clear(self) -> None:
         self._refusals = {}
 
-    def alarm(self) -> str:
-        """Return the text of the alarm, or an empty text if nothing is refused."""
+    def problem(self) -> str:
+        """Return the text of the problem, or an empty text if nothing is refused."""
         if not self._refusals:
             return ""
         first = min(self._refusals)

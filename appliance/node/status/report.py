@@ -1,4 +1,4 @@
-"""A node's status, put together from its parts, with alarms in words for an operator at 3 a.m. Loop thread."""
+"""A node's status, put together from its parts, with problems in words for an operator at 3 a.m. Loop thread."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def report(core: NodeCore, running: Running, readings_per_second: float) -> Node
         commit_latency_us_max=max(latencies_us, default=0),
         boot_count=core.boot_count,
         uptime_seconds=(core.clock.monotonic_ns() - running.started_ns) // SECOND_NS,
-        alarms=_alarms(core, running),
+        alarms=_problems(core, running),
         has_quorum=running.is_serving(),
         key_count=core.state.key_count,
         written_bytes=house.budget.written_bytes,
@@ -101,45 +101,45 @@ def _match_index(core: NodeCore, *, is_self: bool, member_id: MemberId) -> int:
     return core.log.durable_index if is_self else core.engine.match_index(member_id)
 
 
-def _alarms(core: NodeCore, running: Running) -> tuple[str, ...]:
-    alarms: list[str] = []
+def _problems(core: NodeCore, running: Running) -> tuple[str, ...]:
+    problems: list[str] = []
     if core.is_removed:
-        alarms.append(f"{core.quarantine_reason}; {REUSE}")
+        problems.append(f"{core.quarantine_reason}; {REUSE}")
     elif core.quarantine_reason:
-        alarms.append(f"quarantined: {core.quarantine_reason}; {running.remedy()}")
+        problems.append(f"quarantined: {core.quarantine_reason}; {running.remedy()}")
     elif not running.is_serving():
-        alarms.append(
+        problems.append(
             "no majority has confirmed a leader within two election timeouts: writes wait or are refused"
         )
-    if rival := core.superseding.alarm():
-        alarms.append(rival)
-    if core.verification.alarm:
-        alarms.append(core.verification.alarm)
-    alarms.extend(core.notices.problems())
-    alarms.extend(core.alarms.problems())
+    if rival := core.superseding.problem():
+        problems.append(rival)
+    if core.verification.problem:
+        problems.append(core.verification.problem)
+    problems.extend(core.notices.problems())
+    problems.extend(core.alarms.problems())
     if len(core.members) == 1:
-        alarms.append("cluster of one: no copy elsewhere")
+        problems.append("cluster of one: no copy elsewhere")
     for member_id, reason in sorted(core.acquaintances.refused.items()):
-        alarms.append(f"{core.contacts.name_of(member_id)} is refused: {reason}")
+        problems.append(f"{core.contacts.name_of(member_id)} is refused: {reason}")
     if not core.quarantine_reason:
-        alarms.extend(_absences(core))
+        problems.extend(_absences(core))
     if obstacle := core.receiver.obstacle:
-        alarms.append(obstacle)
+        problems.append(obstacle)
     if refusal := core.housekeeping.space.refusal():
-        alarms.append(refusal)
-    if over := core.housekeeping.budget.alarm():
-        alarms.append(over)
-    alarms.extend(
-        core.housekeeping.clocks.alarms(core.me.member_id, core.members, is_leader=core.role is Role.LEADER)
+        problems.append(refusal)
+    if over := core.housekeeping.budget.problem():
+        problems.append(over)
+    problems.extend(
+        core.housekeeping.clocks.problems(core.me.member_id, core.members, is_leader=core.role is Role.LEADER)
     )
     if doubt := core.housekeeping.retention.doubt:
-        alarms.append(
+        problems.append(
             f"retention is held: {doubt}; nothing is dropped by age or rolled up until the clocks agree: set them "
             "(timedatectl)"
         )
-    if refused := core.housekeeping.retention.refusals.alarm():
-        alarms.append(refused)
-    return tuple(alarms)
+    if refused := core.housekeeping.retention.refusals.problem():
+        problems.append(refused)
+    return tuple(problems)
 
 
 def _absences(core: NodeCore) -> list[str]:

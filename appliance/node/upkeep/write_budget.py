@@ -79,8 +79,8 @@ class WriteBudget:
         used = min(max(1 - 2 * self._saved_bytes / most, 0.0), 2.0)
         return min(int(used * self._commit_bytes * DAY_NS / self.budget_bytes), PACE_MAX_NS)
 
-    def alarm(self) -> str:
-        """Return the text of the alarm, or an empty text if the budget is kept or there is none."""
+    def problem(self) -> str:
+        """Return the text of the problem, or an empty text if the budget is kept or there is none."""
         if not self.budget_bytes or self._saved_bytes > 0:
             return ""
         now = f"{self.per_day_bytes() // 1_000_000:,}"

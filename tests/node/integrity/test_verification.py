@@ -59,7 +59,7 @@ def test_equal_nodes_find_themselves_equal() -> None:
             found = machine.core.verification.round(index)
             assert len(found.hashes) == 3
             assert found.is_equal
-            assert machine.core.verification.alarm == ""
+            assert machine.core.verification.problem == ""
         assert aside(made) == []
 
 
@@ -96,7 +96,7 @@ def test_without_an_agreeing_majority_all_nodes_raise_an_alarm_and_none_is_quara
         verify(made)
         assert aside(made) == []
         for machine in made.machines.values():
-            assert "nodes hold different states at index" in machine.core.verification.alarm
+            assert "nodes hold different states at index" in machine.core.verification.problem
 
 
 def test_a_majority_must_be_heard_from() -> None:

@@ -57,11 +57,11 @@ def test_a_majority_that_has_long_worked_continues_and_raises_an_alarm() -> None
             told_by_first(made, machine)
             told_by_first(made, machine)
             assert machine.core.role in (Role.LEADER, Role.FOLLOWER)
-            assert "this cluster goes on, and there are two now" in machine.core.superseding.alarm()
+            assert "this cluster goes on, and there are two now" in machine.core.superseding.problem()
         assert [machine.told.outlived for machine in made.machines.values()] == [[], [NEW], [NEW]]
         # The alarm ends when no peer repeats it: the member was removed, or its node ended.
         made.run_for(31_000)
-        assert not made.leader.core.superseding.alarm()
+        assert not made.leader.core.superseding.problem()
 
 
 def test_the_decision_to_continue_survives_a_restart() -> None:

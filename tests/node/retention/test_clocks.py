@@ -129,8 +129,8 @@ def test_the_leader_names_each_clock_that_differs_from_the_majority(
     for number, offset_s in offsets.items():
         hear(clocks, time, number, offset_s)
     clocks.compare(OWN, MEMBERS)
-    alarms = clocks.alarms(OWN, MEMBERS, is_leader=True)
-    assert [alarm.partition(":")[0] for alarm in alarms] == wrong
+    problems = clocks.problems(OWN, MEMBERS, is_leader=True)
+    assert [problem.partition(":")[0] for problem in problems] == wrong
 
 
 def test_a_follower_with_a_wrong_clock_stamps_with_the_majoritys_time_until_it_is_set() -> None:
@@ -147,11 +147,11 @@ def test_a_follower_with_a_wrong_clock_stamps_with_the_majoritys_time_until_it_i
         name = late.member.name
         for machine in made.machines.values():
             core = machine.core
-            alarms = core.housekeeping.clocks.alarms(
+            problems = core.housekeeping.clocks.problems(
                 core.me.member_id, core.members, is_leader=core.engine.is_leader
             )
             knows = core.engine.is_leader or machine is late
-            assert alarms == [f"the clock of {name} is 86,400 s behind: set it (timedatectl)"] * knows
+            assert problems == [f"the clock of {name} is 86,400 s behind: set it (timedatectl)"] * knows
         wrong.behind_s = 0
         assert clocks.wall_ns() == right.wall_ns()
 

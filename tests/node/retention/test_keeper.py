@@ -16,7 +16,7 @@ from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
 from appliance.node.retention import keeper, roll_up_refusals, roll_ups
 from appliance.node.retention.clocks import SECOND_NS
 from appliance.node.retention.keeper import ROLL_UP_DELAY_NS
-from appliance.node.status.report import _alarms
+from appliance.node.status.report import _problems
 from appliance.node.upkeep import log_sizes
 from appliance.state.operations import (
     decode_columns,
@@ -318,8 +318,8 @@ def test_retention_is_held_and_says_so_while_a_clock_is_in_doubt() -> None:
         submit(made, leader, set_policy(Policy("*", "*", HOUR_NS)))
         made.run_for(5_000)
         assert times_of(leader, "t") == old
-        alarms = _alarms(leader.core, _Serving())
-        assert any("retention is held: this node's clock jumped" in alarm for alarm in alarms)
+        problems = _problems(leader.core, _Serving())
+        assert any("retention is held: this node's clock jumped" in problem for problem in problems)
         clocks._jumped_ns = None
         made.run_for(5_000)
         assert times_of(leader, "t") == old[1:]
@@ -415,10 +415,10 @@ def test_a_store_full_of_keys_does_not_say_that_readings_wait() -> None:
         with pytest.raises(Overloaded):
             put_keys(made, leader, 25_000)
         made.run_for(2_000)
-        (alarm,) = alarms_of(leader, "store is")
+        (problem,) = alarms_of(leader, "store is")
         key_bytes = leader.core.state.key_bytes
         assert key_bytes > 25_000 * leader.core.state.key_count > MIB // 2
-        assert alarm.endswith(
+        assert problem.endswith(
             f"dropping readings cannot make room enough, keys have {key_bytes} bytes: delete some"
         )
 
@@ -437,8 +437,8 @@ def test_readings_stay_if_keys_alone_would_fill_the_store() -> None:
         index, count = leader.core.state.position.index, leader.core.events.count
         made.run_for(700_000)
         assert (leader.core.state.position.index, leader.core.events.count) == (index, count)
-        (alarm,) = alarms_of(leader, "store is")
-        assert alarm.endswith(f"keys have {leader.core.state.key_bytes} bytes: delete some")
+        (problem,) = alarms_of(leader, "store is")
+        assert problem.endswith(f"keys have {leader.core.state.key_bytes} bytes: delete some")
         submit(made, leader, *(delete_key(f"k{number}") for number in range(10)))
         made.run_for(700_000)
         assert leader.core.housekeeping.space.refusal() == ""
@@ -516,7 +516,7 @@ def minutes(made: Cluster, count: int) -> list[int]:
 
 
 def alarms_of(machine: Machine, word: str) -> list[str]:
-    return [alarm for alarm in _alarms(machine.core, _Serving()) if word in alarm]  # type: ignore[arg-type]
+    return [problem for problem in _problems(machine.core, _Serving()) if word in problem]  # type: ignore[arg-type]
 
 
 def test_a_roll_up_whose_name_is_too_long_is_not_tried_and_raises_an_alarm() -> None:
@@ -527,11 +527,11 @@ def test_a_roll_up_whose_name_is_too_long_is_not_tried_and_raises_an_alarm() -> 
         index = leader.core.state.position.index
         made.run_for(100_000)
         assert leader.core.state.position.index == index, "an idle cluster writes nothing"
-        (alarm,) = alarms_of(leader, "roll-up")
-        assert alarm.startswith(
+        (problem,) = alarms_of(leader, "roll-up")
+        assert problem.startswith(
             f"roll-up of greenhouse/{metric} to 1m is refused: the name {metric}@1m.count would"
         )
-        assert "201 bytes (limit 200)" in alarm
+        assert "201 bytes (limit 200)" in problem
         submit(made, leader, delete_series("greenhouse", "*"))
         made.run_for(3_000)
         assert alarms_of(leader, "roll-up") == []
@@ -556,8 +556,8 @@ def test_a_refused_roll_up_pauses_however_many_windows_wait(
         index = leader.core.state.position.index
         made.run_for(70_000)
         assert leader.core.state.position.index == index
-        (alarm,) = alarms_of(leader, "roll-up")
-        assert "roll-up of b/t to 1m is refused: there are 6 series (limit 7)" in alarm
+        (problem,) = alarms_of(leader, "roll-up")
+        assert "roll-up of b/t to 1m is refused: there are 6 series (limit 7)" in problem
         limit_series(leader, 10)
         made.run_for(40_000)
         assert len(times_of(leader, "t@1m.mean", "b")) == 100
@@ -611,11 +611,11 @@ def test_old_roll_ups_of_another_kind_raise_an_alarm_and_are_rebuilt_once_delete
         index = leader.core.state.position.index
         made.run_for(60_000)
         assert leader.core.state.position.index == index
-        (alarm,) = alarms_of(leader, "roll-up")
+        (problem,) = alarms_of(leader, "roll-up")
         assert (
             "refused: greenhouse/t@1m.min holds integers of an earlier series, the readings are floats now: delete it "
             "(raftberry series delete greenhouse 't@*')"
-        ) in alarm
+        ) in problem
         submit(made, leader, delete_series("greenhouse", "t@*"))
         made.run_for(5_000)
         assert len(times_of(leader, "t@1m.min")) == 100

@@ -30,7 +30,7 @@ def test_without_a_budget_nothing_waits() -> None:
     clock = FakeClock()
     budget = WriteBudget(clock, lambda: 0)
     assert spend(budget, clock, seconds=60, commits_per_second=50, commit_bytes=20_000) == 3_000
-    assert (budget.pace_ns(), budget.alarm()) == (0, "")
+    assert (budget.pace_ns(), budget.problem()) == (0, "")
     assert 1_400 * MB < budget.per_day_bytes() < 1_500 * MB, "a minute is not a day: 60 MB of an hour"
 
 
@@ -49,7 +49,7 @@ def test_a_budget_that_is_too_small_costs_a_second_per_commit_and_raises_an_alar
     budget = WriteBudget(clock, lambda: 100 * MB)
     spend(budget, clock, seconds=3_600, commits_per_second=20, commit_bytes=20_000)
     assert budget.pace_ns() == PACE_MAX_NS
-    assert "more than storage.write_budget_per_day (100 MB)" in budget.alarm()
+    assert "more than storage.write_budget_per_day (100 MB)" in budget.problem()
 
 
 def test_a_past_burst_is_not_mistaken_for_the_daily_or_the_current_rate() -> None:
@@ -65,16 +65,16 @@ def test_a_past_burst_is_not_mistaken_for_the_daily_or_the_current_rate() -> Non
 
     run(seconds=60, bytes_per_second=0)
     run(seconds=60, bytes_per_second=5 * MB)
-    assert budget.alarm().startswith(
+    assert budget.problem().startswith(
         "writing 7,322 MB a day, more than storage.write_budget_per_day (2,000 MB)"
     )
     run(seconds=3_600, bytes_per_second=1_000 * MB // 86_400)
-    assert budget.alarm() == (
+    assert budget.problem() == (
         "writing 999 MB a day, but an earlier burst beyond storage.write_budget_per_day (2,000 MB) is being made up "
         "for: commits wait up to 1000 ms for each other"
     )
     run(seconds=4 * 3_600, bytes_per_second=1_000 * MB // 86_400)
-    assert budget.alarm() == ""
+    assert budget.problem() == ""
 
 
 def test_batches_are_paced_even_for_a_single_caller() -> None:
