@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 from appliance.model import Configuration, Member, Position, Role
 from appliance.node.alarms.interfaces import Delivery
-from appliance.node.reads.scan import Capturing, Share
+from appliance.node.reads.scan import Capturing, Reservation
 from appliance.node.writes.outcome import Done
 from appliance.state import EntryEffects, KeyRecord, SeriesInfo, SeriesLatest
 from appliance.state.access import AccessTable
@@ -240,10 +240,10 @@ class Node(Protocol):
 
     async def query(self, spec: QuerySpec) -> QueryResult: ...
 
-    async def room_to_list(self, sensor: str, metric: str) -> Share:
+    async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
         """Reserve memory for the results of a read by these globs, until the client has taken them.
 
-        The caller must give the share back. A read of few series needs none. Raises Overloaded.
+        The caller must give the reservation back. A read of few series needs none. Raises Overloaded.
         """
 
     async def serve_watch(self, *, after_index: int, watcher: Watcher) -> None:

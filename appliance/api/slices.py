@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 from appliance.api.interfaces import SeriesSlices
 from appliance.limits import MESSAGE_BYTES_MAX, NAME_BYTES_MAX
-from appliance.node.reads.scan import Share, capture
+from appliance.node.reads.scan import Reservation, capture
 
 ITEMS_PER_MESSAGE: Final = 128
 
@@ -19,14 +19,14 @@ Converted = TypeVar("Converted")
 
 
 async def in_slices(
-    taken: SeriesSlices[Taken], convert: Callable[[Taken], Converted], share: Share
+    taken: SeriesSlices[Taken], convert: Callable[[Taken], Converted], reservation: Reservation
 ) -> AsyncIterator[list[Converted]]:
     """Yield at least one list, which is empty if nothing was found. The caller lets the loop run after each.
 
-    share: reserved for as many series as may be found. The unused part is given back.
+    reservation: reserved for as many series as may be found. The unused part is given back.
     """
     await capture(taken)
-    share.keep(taken.taken_count)
+    reservation.keep(taken.taken_count)
     results = taken.results()
     group = list(map(convert, islice(results, ITEMS_PER_MESSAGE)))
     yield group

@@ -60,8 +60,8 @@ async def _spans(node: Node, sensor: str, metric: str, span: Span) -> list[tuple
     is_wanted = matcher(metric)
     matching: list[SeriesInfo] = []
     roll_ups: defaultdict[tuple[str, str], list[tuple[SeriesInfo, RollUpWindows]]] = defaultdict(list)
-    with await node.room_to_list(sensor, "*") as share:
-        async for group in in_slices(node.state.begin_series(sensor, "*"), _unchanged, share):
+    with await node.reserve_listing(sensor, "*") as reservation:
+        async for group in in_slices(node.state.begin_series(sensor, "*"), _unchanged, reservation):
             for info in group:
                 name, width = policies.rolled_from(info.metric)
                 if width:

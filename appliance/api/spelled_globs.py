@@ -31,8 +31,8 @@ async def stored_globs(node: Node, sensor: str, metric: str) -> list[tuple[str, 
 
 
 async def _is_stored(node: Node, sensor: str, metric: str) -> bool:
-    with await node.room_to_list(sensor, metric) as share:
+    with await node.reserve_listing(sensor, metric) as reservation:
         found = node.state.begin_series(sensor, metric)
         await capture(found)
-        share.keep(found.taken_count)
+        reservation.keep(found.taken_count)
         return found.taken_count > 0

@@ -22,7 +22,7 @@ from appliance.node.core import NodeCore
 from appliance.node.integrity.comparison import REPORT_AFTER_NS, Comparison, compare_states
 from appliance.node.membership.transfer import transfer_leadership
 from appliance.node.reads.live_watches import LiveWatches, Watcher
-from appliance.node.reads.scan import RunningScan, ScanRoom, Share, capture
+from appliance.node.reads.scan import Reservation, RunningScan, ScanCapacity, capture
 from appliance.node.reads.watches import Watches
 from appliance.node.recovery.backup_file import encode_backup
 from appliance.node.status.events import EventSubscription
@@ -83,8 +83,10 @@ class Node:
         self._wake_ns = 0
         self._was_serving = False
         self._answers = Answers(self._loop)
-        self._scan_room = ScanRoom(SCANS_MAX, f"{SCANS_MAX} queries are running")
-        self._list_room = ScanRoom(LISTED_SERIES_MAX, f"lists of {LISTED_SERIES_MAX} series are running")
+        self._scan_capacity = ScanCapacity(SCANS_MAX, f"{SCANS_MAX} queries are running")
+        self._list_capacity = ScanCapacity(
+            LISTED_SERIES_MAX, f"lists of {LISTED_SERIES_MAX} series are running"
+        )
         self._backup: RunningScan[bytes] | None = None
         self._is_backup_begun = False
         """True while a requested backup waits for its barrier and its checkpoint."""
@@ -267,14 +269,14 @@ class Node:
 
     async def query(self, spec: QuerySpec) -> RunningScan[QueryChunk]:
         with ExitStack() as held:
-            held.enter_context(await self._scan_room.take())
-            share = held.enter_context(await self.room_to_list(spec.sensor, spec.metric))
+            held.enter_context(await self._scan_capacity.take())
+            reservation = held.enter_context(await self.reserve_listing(spec.sensor, spec.metric))
             prepared = self.state.begin_query(spec, self._core.store.snapshot())
             await capture(prepared)
-            share.keep(prepared.views.taken_count)
+            reservation.keep(prepared.views.taken_count)
             give_back = held.pop_all().close
         # Reading ahead takes some megabytes, and several queries use several cores without it.
-        is_alone = self._scan_room.taken_count == 1
+        is_alone = self._scan_capacity.taken_count == 1
         return RunningScan(
             prepared.run(self._workers.begin_beside if is_alone else None),
             prepared.reader,
@@ -286,20 +288,20 @@ class Node:
             on_close=give_back,
         )
 
-    async def room_to_list(self, sensor: str, metric: str) -> Share:
+    async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
         is_one = sensor and metric and not is_pattern(sensor) and not is_pattern(metric)
         count = 1 if is_one else self.state.series_count
-        share = await self._list_room.take(count if count > ITEMS_PER_TURN else 0)
+        reservation = await self._list_capacity.take(count if count > ITEMS_PER_TURN else 0)
         if self._core.quarantine_reason:
-            share.give_back()
+            reservation.give_back()
             raise Quarantined(self._core.quarantine_reason)
-        return share
+        return reservation
 
     async def serve_watch(self, *, after_index: int, watcher: Watcher) -> None:
         await self.live_watches.serve(after_index, watcher)
 
     async def state_hash(self) -> tuple[Position, bytes]:
-        with await self._scan_room.take():
+        with await self._scan_capacity.take():
             prepared = self.state.begin_hash(self._core.store.snapshot())
             await capture(prepared)
             digest = await self._workers.in_pool(prepared.run)

@@ -82,7 +82,7 @@ class Space:
         fitting = (quota for quota in self.disk_quotas_bytes if quota >= self.used_bytes)
         return min(options.store_bytes_max, min(fitting, default=options.store_bytes_max))
 
-    def room_bytes(self) -> int:
+    def capacity_bytes(self) -> int:
         """Return how much the store may grow before writes are refused or readings dropped."""
         options = self._options()
         percent = DROP_AT_PERCENT if options.when_full == DROP_OLDEST else WRITE_LIMIT_PERCENT

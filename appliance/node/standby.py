@@ -16,7 +16,7 @@ from appliance.model import Configuration, Position, Role
 from appliance.node.alarms.interfaces import Delivery
 from appliance.node.integrity.comparison import Comparison
 from appliance.node.reads.live_watches import Watcher
-from appliance.node.reads.scan import RunningScan, Share
+from appliance.node.reads.scan import Reservation, RunningScan
 from appliance.node.status.events import EventSubscription
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus
@@ -73,7 +73,7 @@ class StandbyNode:
     async def query(self, spec: QuerySpec) -> RunningScan[QueryChunk]:
         self._refuse()
 
-    async def room_to_list(self, sensor: str, metric: str) -> Share:
+    async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
         self._refuse()
 
     async def serve_watch(self, *, after_index: int, watcher: Watcher) -> None:

@@ -13,7 +13,7 @@ from appliance.model import Configuration, Member, MemberId, Position, Role
 from appliance.names.globs import matcher
 from appliance.node.alarms.interfaces import Delivery, Verdict
 from appliance.node.integrity.verification import HashProgress
-from appliance.node.reads.scan import ScanRoom, Share
+from appliance.node.reads.scan import Reservation, ScanCapacity
 from appliance.state import EntryEffects, KeyRecord, SeriesInfo, SeriesLatest, StateOptions
 from appliance.state.access import AccessTable
 from appliance.state.alarms.table import AlarmTable
@@ -273,7 +273,7 @@ class FakeNode:
         self.watch_ends = asyncio.Event()
         self.watches_open = 0
         self.subscription = Events([])
-        self.list_room = ScanRoom(1_000, "others are running")
+        self.list_capacity = ScanCapacity(1_000, "others are running")
         self.wall = 1_800_000_000_000_000_000
         self.doubt = ""
         self.elapsed = 0
@@ -314,8 +314,8 @@ class FakeNode:
             raise self.barrier_error
         return self.state.position
 
-    async def room_to_list(self, sensor: str, metric: str) -> Share:
-        return await self.list_room.take()
+    async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
+        return await self.list_capacity.take()
 
     async def query(self, spec: QuerySpec) -> Result:
         self.specs.append(spec)

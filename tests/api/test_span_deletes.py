@@ -10,7 +10,7 @@ from appliance import features
 from appliance.api.span_deletes import TRIES_MAX, delete_span
 from appliance.errors import ConditionFailed
 from appliance.model import Position
-from appliance.node.reads.scan import ScanRoom, Share
+from appliance.node.reads.scan import Reservation, ScanCapacity
 from appliance.state import OperationResult
 from appliance.state.operations import raise_feature_level
 from appliance.state.retention.zones import set_zone
@@ -46,8 +46,8 @@ class Node:
     def state(self) -> object:
         return self.cluster.state
 
-    async def room_to_list(self, sensor: str, metric: str) -> Share:
-        return Share(ScanRoom(1_000, "series"), 0)
+    async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
+        return Reservation(ScanCapacity(1_000, "series"), 0)
 
     async def query(self, spec: QuerySpec) -> Result:
         prepared = self.cluster.state.prepare_query(spec, self.cluster.store.reader())

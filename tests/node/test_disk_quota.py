@@ -45,11 +45,11 @@ def test_a_small_disk_that_joins_a_larger_store_causes_no_drops() -> None:
 def test_room_ends_at_the_quota_or_where_the_disk_is_full() -> None:
     space = Space(lambda: replace(DEFAULT, store_bytes_max=100 * GIB))
     space.store_bytes = 80 * GIB
-    assert space.room_bytes() == 5 * GIB
+    assert space.capacity_bytes() == 5 * GIB
     space.disk_free_bytes = DEFAULT.disk_free_bytes_min + 7
-    assert space.room_bytes() == 7
+    assert space.capacity_bytes() == 7
     space.disk_free_bytes = 0
-    assert space.room_bytes() == 0
+    assert space.capacity_bytes() == 0
 
 
 def test_the_leader_learns_what_the_followers_disks_allow() -> None:

@@ -56,7 +56,7 @@ class PolicyService:
     ) -> policy_pb2.GetPolicyForecastResponse:
         await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
         wanted = await self._spelled(request.policy)
-        with await self._node.room_to_list("*", "*"):
+        with await self._node.reserve_listing("*", "*"):
             forecast = RollUpForecast(self._node.state.retention, wanted)
             while not forecast.look_at_some():
                 await asyncio.sleep(0)

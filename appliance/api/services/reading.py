@@ -96,11 +96,11 @@ class ReadingService:
     ) -> AsyncIterator[wire_pb2.ReadingsResponseColumns]:
         sensor, metric, is_visible = self._readable(request.sensor, request.metric)
         await self._barrier(request.consistency, context)
-        with await self._node.room_to_list(sensor, metric) as share:
+        with await self._node.reserve_listing(sensor, metric) as reservation:
             # There is no await in between, so that the readings are those of exactly this position.
             position = self._node.state.position
             latest = self._node.state.begin_latest(sensor, metric, is_visible)
-            async for group in in_slices(latest, convert.latest_columns, share):
+            async for group in in_slices(latest, convert.latest_columns, reservation):
                 response = wire_pb2.ReadingsResponseColumns(index=position.index, term=position.term)
                 response.MergeFromString(b"".join(group))
                 yield response
@@ -155,10 +155,10 @@ class ReadingService:
     ) -> AsyncIterator[reading_pb2.ListSeriesResponse]:
         sensor, metric, is_visible = self._readable(request.sensor, request.metric)
         await self._barrier(request.consistency, context)
-        with await self._node.room_to_list(sensor, metric) as share:
+        with await self._node.reserve_listing(sensor, metric) as reservation:
             position = self._node.state.position
             series = self._node.state.begin_series(sensor, metric, is_visible)
-            async for group in in_slices(series, convert.series_message, share):
+            async for group in in_slices(series, convert.series_message, reservation):
                 yield reading_pb2.ListSeriesResponse(series=group, index=position.index, term=position.term)
 
     def _spelled_as_stored(self, sensor: str, metric: str, unit: str) -> str:

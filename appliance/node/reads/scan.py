@@ -43,17 +43,17 @@ async def capture(capturing: Capturing) -> None:
         raise
 
 
-class Share:
-    """The part of a ScanRoom that one read has. Leave its context or give it back; a second time does nothing."""
+class Reservation:
+    """The part of a ScanCapacity that one read has. Leave its context or give it back; a second time does nothing."""
 
-    def __init__(self, room: ScanRoom, count: int) -> None:
-        self._room = room
+    def __init__(self, capacity: ScanCapacity, count: int) -> None:
+        self._capacity = capacity
         self._count = count
 
     def keep(self, count: int) -> None:
         """Keep at most this count, and give the rest back."""
         if count < self._count:
-            self._room.give_back(self._count - count)
+            self._capacity.give_back(self._count - count)
             self._count = count
 
     def give_back(self) -> None:
@@ -66,7 +66,7 @@ class Share:
         self.give_back()
 
 
-class ScanRoom:
+class ScanCapacity:
     """A limit on concurrent reads: a number of queries, or of series.
 
     Shares are given in the order of the requests.
@@ -84,7 +84,7 @@ class ScanRoom:
     def taken_count(self) -> int:
         return self._size - self._free
 
-    async def take(self, count: int = 1) -> Share:
+    async def take(self, count: int = 1) -> Reservation:
         """Wait for capacity and reserve `count` of it, at most the size. A count of 0 never waits. Raises
         Overloaded.
         """
@@ -100,10 +100,10 @@ class ScanRoom:
                     f"{self._holders} on this node or wait for their clients, and none ended within "
                     f"{SCAN_WAIT_S:g} s: retry, ask another node, and end those that nobody reads any more"
                 ) from error
-        return Share(self, count)
+        return Reservation(self, count)
 
     def give_back(self, count: int) -> None:
-        """Release reserved capacity. Only a Share calls this."""
+        """Release reserved capacity. Only a reservation calls this."""
         self._free += count
         self._has_more.set()
 

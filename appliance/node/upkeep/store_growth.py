@@ -78,9 +78,9 @@ class StoreGrowth:
         pairs = zip(sizes, sizes[DAY_SAMPLES:], strict=False)
         return int(statistics.median(after - before for before, after in pairs))
 
-    def seconds_until(self, room_bytes: int) -> int | None:
-        """Return the time in which the store grows by `room_bytes`. None if it is not known or does not grow."""
+    def seconds_until(self, capacity_bytes: int) -> int | None:
+        """Return the time in which the store grows by `capacity_bytes`. None if it is not known or does not grow."""
         per_day_bytes = self.per_day_bytes()
         if per_day_bytes is None or per_day_bytes <= 0:
             return None
-        return max(room_bytes, 0) * DAY_SECONDS // per_day_bytes
+        return max(capacity_bytes, 0) * DAY_SECONDS // per_day_bytes

@@ -24,7 +24,7 @@ class Batch:
     def __len__(self) -> int:
         return len(self._parts)
 
-    def has_room(self, size: int) -> bool:
+    def has_capacity(self, size: int) -> bool:
         if not self._parts:
             return True
         return len(self._parts) < ENTRY_OPERATIONS_MAX and self._size + size <= BATCH_BYTES_TARGET

@@ -97,7 +97,7 @@ class Proposals:
         """
         taken: list[tuple[int, bytes]] = []
         queue = self._queue
-        while queue and batch.has_room(len(queue[0].body) + ORIGIN_BYTES):
+        while queue and batch.has_capacity(len(queue[0].body) + ORIGIN_BYTES):
             proposal = queue.popleft()
             self._request += 1
             proposal.request = self._request

@@ -259,7 +259,7 @@ class WritePath:
         batch = Batch()
         term = self._engine.term
         self._proposals.fill(batch, term, is_forwarded=False)
-        while (size := self._forwarded.peek_size(term)) is not None and batch.has_room(size):
+        while (size := self._forwarded.peek_size(term)) is not None and batch.has_capacity(size):
             batch.add(self._forwarded.take())
         return batch if len(batch) else None
 
@@ -329,7 +329,7 @@ class WritePath:
         while self._proposals.peek_again(term) is not None:
             batch = Batch()
             items: list[tuple[int, bytes]] = []
-            while (size := self._proposals.peek_again(term)) is not None and batch.has_room(size):
+            while (size := self._proposals.peek_again(term)) is not None and batch.has_capacity(size):
                 items.append(self._proposals.take_again())
                 batch.add(items[-1][1])
             if not self._send_forward(leader, items):

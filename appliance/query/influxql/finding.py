@@ -49,10 +49,10 @@ async def find_sources(
     """
     budget = context.budget
     choice = await budget.in_thread(lambda: _Choice(measurement, condition, fields, budget))
-    with await context.node.room_to_list("", "") as share, budget.reservation() as memory:
+    with await context.node.reserve_listing("", "") as reservation, budget.reservation() as memory:
         found: SeriesSlices = context.node.state.begin_series("", "", choice.prefilter(context.is_visible))
         await capture(found)
-        share.keep(found.taken_count)
+        reservation.keep(found.taken_count)
         memory.add(found.taken_count * LISTED_BYTES)
         return await budget.in_thread(lambda: collect(choice.sources(budget.checked(found.results()))))
 

@@ -26,7 +26,7 @@ READING_BYTES_MAX: Final = 20
 """The largest size of a reading. If an import fits at this size, its packed size need not be computed."""
 
 
-def check_room(
+def check_capacity(
     connection: Connection, collected: Collected, known: Mapping[tuple[str, str], reading_pb2.Series]
 ) -> None:
     """Raise FileRefused if there are too many series or readings. known: those of the cluster."""
@@ -40,17 +40,17 @@ def check_room(
         raise FileRefused(f"there are {counted} series, and this would add {new_count}: {SERIES_MAX} at most")
     if not status.store_limit_bytes:
         return
-    room_bytes = status.store_limit_bytes - status.store_size_bytes
-    needed_bytes = _packed_bytes(collected, known, room_bytes)
-    if needed_bytes > room_bytes:
+    capacity_bytes = status.store_limit_bytes - status.store_size_bytes
+    needed_bytes = _packed_bytes(collected, known, capacity_bytes)
+    if needed_bytes > capacity_bytes:
         raise FileRefused(
-            f"it needs {needed_bytes // MIB} MiB, and {status.name} has room for {max(0, room_bytes) // MIB} MiB: "
+            f"it needs {needed_bytes // MIB} MiB, and {status.name} has room for {max(0, capacity_bytes) // MIB} MiB: "
             "raise storage.size_max, or leave out old readings with --start"
         )
 
 
 def _packed_bytes(
-    collected: Collected, known: Mapping[tuple[str, str], reading_pb2.Series], room_bytes: int
+    collected: Collected, known: Mapping[tuple[str, str], reading_pb2.Series], capacity_bytes: int
 ) -> int:
     """Return the packed size of the readings that are not stored yet, or 0 if they fit even at the largest size."""
     missing_shares = np.ones(len(collected.series))
@@ -60,7 +60,7 @@ def _packed_bytes(
         missing = max(0, series.count - (one.reading_count if one else 0))
         missing_count += missing
         missing_shares[number] = missing / max(1, series.count)
-    if missing_count * READING_BYTES_MAX <= room_bytes:
+    if missing_count * READING_BYTES_MAX <= capacity_bytes:
         return 0
     size = 0.0
     for piece in collected.readings():

@@ -23,7 +23,7 @@ from appliance.client.methods import GET_PRODUCER, LIST_SERIES, QUERY, SET_SERIE
 from appliance.client.writer import Batch, ResumingWriter
 from appliance.errors import PermissionDenied
 from appliance.names.spelling import composed, is_same_unit
-from appliance.tools.importer.capacity import check_room
+from appliance.tools.importer.capacity import check_capacity
 from appliance.tools.importer.collected import Collected, CollectedSeries
 from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import FileRefused
@@ -70,7 +70,7 @@ class ImportWriter:
         self._may_read = known is not None
         self._known: Known = known or {}
         if known is not None:
-            check_room(connection, collected, known)
+            check_capacity(connection, collected, known)
         self._writes_all = writes_all
         self._give_up_s = give_up_s
         self._skipped = 0

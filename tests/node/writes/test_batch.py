@@ -31,13 +31,13 @@ def test_an_entry_has_golden_bytes() -> None:
 def test_a_batch_is_closed_by_operations_and_by_bytes() -> None:
     batch = Batch()
     for _ in range(ENTRY_OPERATIONS_MAX):
-        assert batch.has_room(1)
+        assert batch.has_capacity(1)
         batch.add(b"")
-    assert not batch.has_room(1)
+    assert not batch.has_capacity(1)
     batch = Batch()
     batch.add(bytes(BATCH_BYTES_TARGET))
-    assert not batch.has_room(1)
-    assert Batch().has_room(MESSAGE_BYTES_MAX)
+    assert not batch.has_capacity(1)
+    assert Batch().has_capacity(MESSAGE_BYTES_MAX)
     assert MESSAGE_BYTES_MAX < ENTRY_BYTES_MAX
 
 

@@ -49,7 +49,7 @@ def again(proposals: Proposals, term: int) -> list[tuple[int, bytes]]:
 
 
 class BatchOfOne(Batch):
-    def has_room(self, size: int) -> bool:
+    def has_capacity(self, size: int) -> bool:
         return not len(self)
 
 

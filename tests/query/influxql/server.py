@@ -11,7 +11,7 @@ from starlette.routing import Route
 
 from appliance.ingest.http.tokens import authorization_of
 from appliance.node.access.access import Access
-from appliance.node.reads.scan import ScanRoom, Share
+from appliance.node.reads.scan import Reservation, ScanCapacity
 from appliance.query.influxql.handler import Queries
 from appliance.times.clock import system_clock
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
@@ -20,8 +20,8 @@ from tests.state.fakes import FakeReader, write
 
 
 class Node(FakeNode):
-    async def room_to_list(self, sensor: str, metric: str) -> Share:
-        return await ScanRoom(1000, "tests").take(1000)
+    async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
+        return await ScanCapacity(1000, "tests").take(1000)
 
     async def query(self, spec: QuerySpec) -> Any:
         prepared = self.state.prepare_query(spec, FakeReader(self.state.position, {}))

@@ -14,7 +14,7 @@ from appliance.api.services.reading import ReadingService
 from appliance.errors import Overloaded, Quarantined
 from appliance.node import runtime
 from appliance.node.reads import scan
-from appliance.node.reads.scan import ScanRoom
+from appliance.node.reads.scan import ScanCapacity
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.v1 import reading_pb2
@@ -46,7 +46,7 @@ class Reads:
 
     @property
     def free(self) -> int:
-        return self.alone.node._list_room._free
+        return self.alone.node._list_capacity._free
 
 
 @pytest.fixture(params=METHODS)
@@ -121,22 +121,22 @@ async def test_a_failed_read_returns_its_memory(reads: Reads, monkeypatch: pytes
 async def test_a_quarantine_ends_reads_that_wait_for_memory(reads: Reads) -> None:
     reads.alone.core.quarantine("its card is broken")
     with pytest.raises(Quarantined):
-        await reads.alone.node.room_to_list("*", "m")
+        await reads.alone.node.reserve_listing("*", "m")
 
 
 async def test_reads_of_few_series_never_wait(reads: Reads) -> None:
-    room = reads.alone.node.room_to_list
-    with await room("*", "m"), await room("", ""), await room("s0007", "m"):
+    capacity = reads.alone.node.reserve_listing
+    with await capacity("*", "m"), await capacity("", ""), await capacity("s0007", "m"):
         assert reads.free == 0
 
 
 async def test_memory_is_given_in_the_order_of_requests() -> None:
-    room = ScanRoom(10, "others are running")
-    first = await room.take(6)
+    capacity = ScanCapacity(10, "others are running")
+    first = await capacity.take(6)
     given: list[int] = []
 
     async def take(count: int) -> None:
-        with await room.take(count):
+        with await capacity.take(count):
             given.append(count)
 
     tasks = [asyncio.create_task(take(count)) for count in (8, 1)]
@@ -149,4 +149,4 @@ async def test_memory_is_given_in_the_order_of_requests() -> None:
     first.give_back()
     await asyncio.gather(*tasks)
     assert given == [8, 1]
-    assert room._free == 10
+    assert capacity._free == 10
