@@ -28,7 +28,7 @@ from appliance.web.home import get_home
 from appliance.web.interfaces import Access, Facts, Node, Observing
 from appliance.web.metrics import exposition
 from appliance.web.names import Names
-from appliance.web.read_slots import Turns
+from appliance.web.read_slots import ReadSlots
 from appliance.web.readings import get_readings
 from appliance.web.series import list_series
 from appliance.web.series_sorting import Orders
@@ -87,7 +87,7 @@ def make_app(
     app.state.sessions = sessions
     app.state.names = Names(node)
     app.state.orders = Orders(node, app.state.names)
-    app.state.charts = Turns()
+    app.state.charts = ReadSlots()
     app.state.static = load_static()
     app.state.curves = Curves(node, app.state.charts)
     app.state.alarms = Alarms(node)

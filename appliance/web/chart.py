@@ -23,7 +23,7 @@ from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.web.alarms import Alarms
 from appliance.web.interfaces import Node, QueryResult
 from appliance.web.parameters import milliseconds, series_part, time_zone, whole
-from appliance.web.read_slots import Turns
+from appliance.web.read_slots import ReadSlots
 from appliance.web.values import SAFE_INTEGER_MAX
 
 POINTS_MAX: Final = 2_000
@@ -90,7 +90,7 @@ async def get_chart(request: Request) -> Response:
     """
     asked = _chart_request(request)
     node: Node = request.app.state.node
-    charts: Turns = request.app.state.charts
+    charts: ReadSlots = request.app.state.charts
     info = next(iter(node.state.series(asked.sensor, asked.metric)), None)
     unit = info.unit if info else ""
     async with charts.taken():

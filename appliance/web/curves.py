@@ -21,7 +21,7 @@ from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import Node
 from appliance.web.names import Name
 from appliance.web.parameters import series_names
-from appliance.web.read_slots import Turns
+from appliance.web.read_slots import ReadSlots
 
 WINDOW_COUNT: Final = 48
 WINDOW_MS: Final = 1_800_000
@@ -50,9 +50,9 @@ class Curve:
 class Curves:
     """The curves of this node's series. Each is read when a page asks for it."""
 
-    def __init__(self, node: Node, turns: Turns) -> None:
+    def __init__(self, node: Node, slots: ReadSlots) -> None:
         self._node = node
-        self._turns = turns
+        self._slots = slots
         self._kept: OrderedDict[Name, Curve] = OrderedDict()
 
     async def find(self, names: Sequence[Name], begin_ms: int) -> list[Curve]:
@@ -60,7 +60,7 @@ class Curves:
         found = [self._current(name, begin_ms) for name in names]
         if all(found):
             return [curve for curve in found if curve]
-        async with self._turns.taken():
+        async with self._slots.taken():
             return [self._current(name, begin_ms) or await self._read(name, begin_ms) for name in names]
 
     def _current(self, name: Name, begin_ms: int) -> Curve | None:

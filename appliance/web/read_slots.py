@@ -16,7 +16,7 @@ CHARTS_WAITING_MAX: Final = 24
 """The most charts that wait: six for each of four pages. Further requests are refused."""
 
 
-class Turns:
+class ReadSlots:
     """A queue of charts, of which CHARTS_AT_ONCE are read at once. `taken` raises Overloaded if the queue is full."""
 
     def __init__(self) -> None:

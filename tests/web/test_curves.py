@@ -8,7 +8,7 @@ import pytest
 
 from appliance.web import curves as module
 from appliance.web.curves import WINDOW_COUNT, WINDOW_MS, Curves, usual_ms_of
-from appliance.web.read_slots import Turns
+from appliance.web.read_slots import ReadSlots
 from tests.state.fakes import Cluster, write
 from tests.web.fakes import StateNode, client
 
@@ -27,7 +27,7 @@ def node_with(*readings: tuple[int, float], sensor: str = "s") -> StateNode:
 async def test_a_curve_has_the_mean_of_each_half_hour_and_gaps() -> None:
     end_ms = WINDOW_COUNT * WINDOW_MS
     node = node_with((-1, 99.0), (0, 1.0), (1, 3.0), (2 * WINDOW_MS, 5.0), (end_ms - 1, 7.0), (end_ms, 99.0))
-    (curve,) = await Curves(node, Turns()).find([("s", "m")], BEGIN_MS)
+    (curve,) = await Curves(node, ReadSlots()).find([("s", "m")], BEGIN_MS)
     assert list(curve.means[:3])[::2] == [2.0, 5.0]
     assert math.isnan(curve.means[1])
     assert curve.means[-1] == 7.0
@@ -37,7 +37,7 @@ async def test_a_curve_has_the_mean_of_each_half_hour_and_gaps() -> None:
 
 async def test_a_curve_is_read_once_until_it_is_old(monkeypatch: pytest.MonkeyPatch) -> None:
     node = node_with((0, 1.0))
-    curves = Curves(node, Turns())
+    curves = Curves(node, ReadSlots())
     for _ in range(3):
         await curves.find([("s", "m")], BEGIN_MS)
     assert len(node.specs) == 1
@@ -51,7 +51,7 @@ async def test_a_curve_is_read_once_until_it_is_old(monkeypatch: pytest.MonkeyPa
 async def test_the_curves_read_longest_ago_are_forgotten_first(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CURVES_MAX", 2)
     node = node_with((0, 1.0))
-    curves = Curves(node, Turns())
+    curves = Curves(node, ReadSlots())
     for sensor in ("a", "b", "c", "b", "a"):
         await curves.find([(sensor, "m")], BEGIN_MS)
     assert [spec.sensor for spec in node.specs] == ["a", "b", "c", "a"]
@@ -89,7 +89,7 @@ def test_the_usual_interval_is_computed_from_the_number_of_readings(
 )
 async def test_a_door_is_known_by_its_readings(values: tuple[float, ...], is_switch: bool) -> None:
     node = node_with(*((place * WINDOW_MS // 3, value) for place, value in enumerate(values)))
-    (curve,) = await Curves(node, Turns()).find([("s", "m")], BEGIN_MS)
+    (curve,) = await Curves(node, ReadSlots()).find([("s", "m")], BEGIN_MS)
     assert curve.is_switch == is_switch
 
 

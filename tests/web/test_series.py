@@ -162,7 +162,7 @@ async def test_an_invalid_request_names_its_field(changes: dict[str, str], error
 
 
 async def test_charts_take_turns_and_too_many_are_sent_away() -> None:
-    charts, may_end = read_slots.Turns(), asyncio.Event()
+    charts, may_end = read_slots.ReadSlots(), asyncio.Event()
 
     async def draw() -> None:
         async with charts.taken():

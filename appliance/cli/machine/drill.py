@@ -42,7 +42,7 @@ from appliance.client.steady_load import SteadyLoad
 from appliance.errors import NotFound, RaftberryError
 from appliance.host.machine_id import describe_machine
 from appliance.tools.drill.cluster import DrillCluster
-from appliance.tools.drill.existing_cluster import ForeignCluster
+from appliance.tools.drill.existing_cluster import ExistingCluster
 from appliance.tools.drill.faults import FAULTS, TRANSFER, Cluster, Faults, Timing
 from appliance.tools.drill.measuring import tally
 from appliance.tools.drill.record import COLUMNS, Record, Setting, Span, is_clean, make_record, rows, verdict
@@ -112,7 +112,7 @@ _new_file: Final = click.Path(dir_okay=False, writable=True, path_type=Path)
 @connection_options
 @output_option
 @click.pass_context
-def drill(context: click.Context, /, **options: Any) -> int:
+def drill(context: click.Context, /, **given: Any) -> int:
     """Measure what failures cost: time without acknowledged writes, elections, catching up; lost and double writes.
 
     Starts a cluster of its own on this machine, in a temporary directory, and under a steady load kills, freezes, cuts
@@ -123,21 +123,21 @@ def drill(context: click.Context, /, **options: Any) -> int:
     \b
     Example: raftberry drill --nodes 3 --report drill.html
     """
-    order = Order(**options)
+    options = DrillOptions(**given)
     is_foreign = context.get_parameter_source("endpoints") is ParameterSource.COMMANDLINE
-    if is_foreign and not order.is_agreed:
+    if is_foreign and not options.is_agreed:
         raise click.UsageError(
             "This changes the leader of a cluster in use while writing to it; say --yes-disturb-this-cluster."
         )
-    if is_foreign and set(order.names) - {TRANSFER}:
+    if is_foreign and set(options.names) - {TRANSFER}:
         raise click.UsageError(f"On a cluster in use the only fault is {TRANSFER}.")
     with _orderly_end(), ExitStack() as ends:
-        record = _drill_theirs(order, ends) if is_foreign else _drill_own(order, ends)
-    return _publish(record, order)
+        record = _drill_theirs(options, ends) if is_foreign else _drill_own(options, ends)
+    return _publish(record, options)
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class DrillOptions:
     """The options of the command line."""
 
     nodes: str
@@ -156,24 +156,24 @@ class Order:
     output: str
 
 
-def _drill_own(order: Order, ends: ExitStack) -> Record:
-    cluster = DrillCluster(int(order.nodes), parent=order.directory)
+def _drill_own(options: DrillOptions, ends: ExitStack) -> Record:
+    cluster = DrillCluster(int(options.nodes), parent=options.directory)
     ends.callback(cluster.close)
     cluster.start()
-    note(f"{order.nodes} nodes of its own; what failures cost on a machine that they share")
+    note(f"{options.nodes} nodes of its own; what failures cost on a machine that they share")
     connection = ends.enter_context(Connection(cluster.endpoints, timeout_s=READ_BACK_TIMEOUT / 1e9))
-    return _drill(order, cluster, connection, order.names or tuple(FAULTS))
+    return _drill(options, cluster, connection, options.names or tuple(FAULTS))
 
 
-def _drill_theirs(order: Order, ends: ExitStack) -> Record:
-    connection = ends.enter_context(connect(order.endpoints, order.timeout))
-    cluster = ForeignCluster(connection)
+def _drill_theirs(options: DrillOptions, ends: ExitStack) -> Record:
+    connection = ends.enter_context(connect(options.endpoints, options.timeout))
+    cluster = ExistingCluster(connection)
     note(f"cluster of {', '.join(cluster.names)}: only its leadership is handed over")
-    return _drill(order, cluster, connection, (TRANSFER,), ends=ends)
+    return _drill(options, cluster, connection, (TRANSFER,), ends=ends)
 
 
 def _drill(
-    order: Order,
+    options: DrillOptions,
     cluster: Cluster,
     connection: Connection,
     names: Sequence[str],
@@ -187,9 +187,9 @@ def _drill(
     load = SteadyLoad(
         connection.endpoints,
         sensor=f"raftberry-drill-{secrets.token_hex(4)}",
-        clients=order.clients,
-        streams=order.streams,
-        writes_per_second=order.rate,
+        clients=options.clients,
+        streams=options.streams,
+        writes_per_second=options.rate,
         credentials=present_credentials(),
     )
     if ends is not None:
@@ -198,12 +198,12 @@ def _drill(
     def transfer(target: str) -> None:
         connection.call(TRANSFER_LEADERSHIP, cluster_pb2.TransferLeadershipRequest(target=target))
 
-    faults = Faults(cluster, load, Timing(order.hold / 1e9, order.settle / 1e9), transfer=transfer)
+    faults = Faults(cluster, load, Timing(options.hold / 1e9, options.settle / 1e9), transfer=transfer)
     load.start()
     try:
         faults.await_well()
         began_s = time.monotonic()
-        faults.pause(order.settle / 1e9)
+        faults.pause(options.settle / 1e9)
         steady_s = time.monotonic()
         for name in names:
             note(f"{FAULTS[name].title} ...")
@@ -215,7 +215,7 @@ def _drill(
     note("reading back what was acknowledged ...")
     found = {writer: _read_back(connection, load.sensor, writer) for writer in load.writers}
     writes = tally(load.acknowledgements, load.unanswered, found)
-    setting = _setting(order, len(cluster.names))
+    setting = _setting(options, len(cluster.names))
     span = Span(began_s, steady_s, ended_s)
     return make_record(setting, span, faults.done, load.acknowledgements, load.looks, writes)
 
@@ -241,32 +241,32 @@ def _delete_series(connection: Connection, sensor: str) -> None:
         note(f"the series are still there ({error}); delete them: raftberry series delete {sensor} '*'")
 
 
-def _setting(order: Order, nodes: int) -> Setting:
+def _setting(options: DrillOptions, nodes: int) -> Setting:
     return Setting(
         date=datetime.now(tz=UTC).strftime("%Y-%m-%d %H:%M UTC"),
         machine=describe_machine(),
         version=installed_version(),
         command=f"raftberry {shlex.join(sys.argv[1:])}",
         nodes=nodes,
-        clients=order.clients,
-        streams=order.streams,
-        writes_per_second=order.rate,
-        hold_s=order.hold / 1e9,
-        settle_s=order.settle / 1e9,
+        clients=options.clients,
+        streams=options.streams,
+        writes_per_second=options.rate,
+        hold_s=options.hold / 1e9,
+        settle_s=options.settle / 1e9,
     )
 
 
-def _publish(record: Record, order: Order) -> int:
+def _publish(record: Record, options: DrillOptions) -> int:
     """Print the result and write the files. If one of them fails, the other is still done."""
     try:
-        emit(rows(record), COLUMNS, order.output)
+        emit(rows(record), COLUMNS, options.output)
         sys.stdout.flush()
         note(verdict(record))
     finally:
-        if order.json_file:
-            order.json_file.write_text(json.dumps(record, indent=1) + "\n", "utf-8")
-        if order.report:
-            order.report.write_text(render(record), "utf-8")
+        if options.json_file:
+            options.json_file.write_text(json.dumps(record, indent=1) + "\n", "utf-8")
+        if options.report:
+            options.report.write_text(render(record), "utf-8")
     return EXIT_OK if is_clean(record) else EXIT_ERROR
 
 

@@ -12,7 +12,7 @@ from appliance.tools.drill.faults import Links
 from raftberry.v1 import cluster_pb2
 
 
-class ForeignCluster:
+class ExistingCluster:
     """The nodes behind the endpoints that the operator named."""
 
     def __init__(self, connection: Connection) -> None:
