@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import Enum
-from typing import NewType
+from typing import Final, NewType
 
 from msgspec import Struct
 
@@ -62,6 +62,23 @@ class TlsMaterial:
 def hex_id(number: int) -> str:
     """Return a MemberId, ClusterId or boot nonce as 16 hex digits."""
     return f"{number:016x}"
+
+
+class ValueType(Enum):
+    """The type of the values of a series. Its first reading decides."""
+
+    FLOAT = "float"
+    INTEGER = "integer"
+
+    @property
+    def plural(self) -> str:
+        """The values of this type, as messages call them."""
+        return f"{self.value}s"
+
+
+FLOAT_TYPE: Final = ValueType.FLOAT
+INTEGER_TYPE: Final = ValueType.INTEGER
+"""The members for code that runs for each series or chunk. Python 3.11 is slow to look one up in its class."""
 
 
 class Position(Struct, frozen=True):

@@ -7,6 +7,7 @@ from typing import Final
 
 from appliance.api import validate
 from appliance.errors import InvalidArgument
+from appliance.model import ValueType
 from appliance.state.alarms.events import GIVEN_UP, OPEN, SENT
 from appliance.state.alarms.instances import AlarmInstance, AlarmState
 from appliance.state.alarms.rules import Condition, Rule, Target
@@ -111,7 +112,7 @@ def ringing_message(instance: AlarmInstance, alarms: AlarmTable, elapsed_ns: int
     series = alarms.series_of(instance)
     if series is not None and (present := alarms.present_of(series)) is not None:
         message.unit = series.unit
-        if series.integer:
+        if series.value_type is ValueType.INTEGER:
             message.int_value = int(present.value)
         else:
             message.value = present.value

@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 from google.protobuf.message import Message
 
 from appliance import limits
+from appliance.model import INTEGER_TYPE, ValueType
 from raftberry.internal.v1 import wire_pb2
 
 MESSAGE_BYTES_TARGET: Final = 1 * limits.MIB
@@ -29,7 +30,7 @@ assert READINGS_PER_PIECE_MAX * 16 * 2 <= MESSAGE_BYTES_TARGET
 
 
 def pieces(
-    sensor: str, metric: str, times: bytes, values: bytes, *, integer: bool
+    sensor: str, metric: str, times: bytes, values: bytes, *, value_type: ValueType
 ) -> Iterator[wire_pb2.ReadingsColumns]:
     """Yield the readings of one series in Readings messages, each at most half as large as a response."""
     assert len(times) == len(values)
@@ -39,7 +40,7 @@ def pieces(
     for start in range(0, len(times), step):
         piece = wire_pb2.ReadingsColumns(sensor=sensor_bytes, metric=metric_bytes)
         piece.time_unix_nano.append(times[start : start + step])
-        (piece.int_value if integer else piece.value).append(values[start : start + step])
+        (piece.int_value if value_type is INTEGER_TYPE else piece.value).append(values[start : start + step])
         yield piece
 
 

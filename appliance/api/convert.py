@@ -13,9 +13,9 @@ from typing import Final
 from appliance.api.columns import pieces
 from appliance.api.interfaces import ConsensusEvent, NodeStatus, PeerStatus
 from appliance.api.single_readings import TIME_TAG, VALUE_TAGS, element
-from appliance.model import Member, Role, hex_id
+from appliance.model import INTEGER_TYPE, Member, Role, hex_id
 from appliance.state import KeyEvent, KeyEventKind, KeyRecord, SeriesInfo, SeriesLatest
-from appliance.tsdb.encoding.columns import CODEC_RAW, decode_columns
+from appliance.tsdb.encoding.columns import CODEC_RAW, decode_columns, value_type_of
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.query.spec import QueryChunk
 from raftberry.internal.v1 import command_pb2, wire_pb2
@@ -42,8 +42,9 @@ _STATUS_SCALARS: Final = tuple(
 
 def latest_columns(latest: SeriesLatest) -> bytes:
     """Return an encoded element of GetLatestResponse.readings."""
-    reading = (_INTEGER if latest.integer else _FLOAT).pack(
-        TIME_TAG, latest.time, VALUE_TAGS[latest.integer], latest.value
+    is_integer = latest.value_type is INTEGER_TYPE
+    reading = (_INTEGER if is_integer else _FLOAT).pack(
+        TIME_TAG, latest.time, VALUE_TAGS[is_integer], latest.value
     )
     return element(_LATEST_TAG, key_of(latest.sensor, latest.metric), reading)
 
@@ -57,7 +58,7 @@ def series_columns(columns: command_pb2.SeriesColumns) -> Iterator[wire_pb2.Read
         decoded = decode_columns(columns)
         times = decoded.times.tobytes()
         values = decoded.values.tobytes()
-    return pieces(columns.sensor, columns.metric, times, values, integer=columns.integer)
+    return pieces(columns.sensor, columns.metric, times, values, value_type=value_type_of(columns))
 
 
 def by_aggregation(
@@ -72,7 +73,7 @@ def _chunk_columns(chunks: Iterable[QueryChunk]) -> Iterator[wire_pb2.ReadingsCo
     for chunk in chunks:
         times = chunk.times.tobytes()
         values = chunk.values.tobytes()
-        yield from pieces(chunk.sensor, chunk.metric, times, values, integer=chunk.integer)
+        yield from pieces(chunk.sensor, chunk.metric, times, values, value_type=chunk.value_type)
 
 
 def series_message(info: SeriesInfo) -> reading_pb2.Series:
@@ -85,7 +86,7 @@ def series_message(info: SeriesInfo) -> reading_pb2.Series:
         first_time_unix_nano=info.first_time or 0,
         last_time_unix_nano=info.last_time or 0,
         size_bytes=info.size_bytes,
-        integer=bool(info.integer),
+        integer=info.value_type is INTEGER_TYPE,
     )
 
 

@@ -18,6 +18,7 @@ from appliance import limits
 from appliance.api import validate
 from appliance.api.message_parts import PART_BYTES, has_more_fields, parts_of
 from appliance.errors import InvalidArgument
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.names.spelling import KeepsSpelling, kept_name
 from appliance.tsdb.encoding.columns import CODEC_RAW, encode_columns
 from raftberry.internal.v1 import command_pb2, wire_pb2
@@ -103,7 +104,7 @@ def _add_columns(
     """Add readings to an operation that has reading_count of them. Return the new count."""
     columns = operation.write.columns
     for position, readings in enumerate(written, len(columns)):
-        sensor, metric, times, values, integer = _columns(readings, position, wall_ns)
+        sensor, metric, times, values, value_type = _columns(readings, position, wall_ns)
         if not (sensor.isascii() and metric.isascii()):
             sensor, metric = kept_name(keeps_spelling, sensor, metric)
         count = len(values) // 8
@@ -115,12 +116,12 @@ def _add_columns(
                 metric=metric,
                 codec=CODEC_RAW,
                 count=count,
-                integer=integer,
+                integer=value_type is INTEGER_TYPE,
                 times=times,
                 values=values,
             )
         else:
-            columns.append(encode_columns(sensor, metric, times, values, integer=integer))
+            columns.append(encode_columns(sensor, metric, times, values, value_type=value_type))
     return reading_count
 
 
@@ -173,8 +174,8 @@ def _repacked(raw: bytes) -> wire_pb2.WriteRequestColumns:
 
 def _columns(
     readings: wire_pb2.ReadingsColumns, position: int, wall_ns: Callable[[], int]
-) -> tuple[str, str, bytes, bytes, bool]:
-    """Return sensor, metric, times, values and whether they are integers, all checked.
+) -> tuple[str, str, bytes, bytes, ValueType]:
+    """Return sensor, metric, times, values and their type, all checked.
 
     The columns are little-endian, 8 bytes per reading.
     """
@@ -200,7 +201,7 @@ def _columns(
             )
     except InvalidArgument as error:
         raise InvalidArgument(f"readings[{position}].{error.field}", error.description) from None
-    return sensor, metric, times, values, bool(integers)
+    return sensor, metric, times, values, INTEGER_TYPE if integers else FLOAT_TYPE
 
 
 def _joined(field: str, pieces: Sequence[bytes]) -> bytes:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from appliance.model import ValueType
+
 INT64_RANGE: Final = range(-(2**63), 2**63)
 
 
-def parse_value(text: str, *, is_integer: bool) -> float:
-    """Return a double, or an int of 64 bits with is_integer. The ValueError says what is wrong."""
+def parse_value(text: str, *, value_type: ValueType) -> float:
+    """Return a double, or an int of 64 bits. The ValueError says what is wrong."""
     text = text.strip()
-    return _integer(text) if is_integer else _number(text)
+    return _integer(text) if value_type is ValueType.INTEGER else _number(text)
 
 
 def _integer(text: str) -> int:

@@ -37,6 +37,7 @@ from appliance.ingest.builder import (
 from appliance.ingest.interfaces import Node
 from appliance.ingest.series import Series
 from appliance.limits import SERIES_PER_REQUEST_MAX
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.names.spelling import kept_name
 from appliance.node.access.access import Caller
 from appliance.node.budget import Budget
@@ -98,15 +99,15 @@ async def store(
         items = await _without_new_series(node, items, set_aside)
     series_max = NAMED_SERIES_MAX if sequence is None else SERIES_PER_REQUEST_MAX
 
-    def is_integer(series: Series) -> bool:
+    def type_of(series: Series) -> ValueType:
         found = node.state.find_series(*series)
-        return found is not None and found.integer is True
+        return FLOAT_TYPE if found is None or found.value_type is None else found.value_type
 
     start = 0
     is_retry = False
     while start < len(items):
         built = await build_by_number(items, start, node.state) or await build(
-            items, start, is_integer, series_max
+            items, start, type_of, series_max
         )
         if sequence is not None:
             sequence.put_into(built.operation)
@@ -185,7 +186,8 @@ async def check_values(node: Node, columns: Columns, set_aside: SetAside) -> Non
     budget = Budget()
     for series, (_, values) in items_of(columns):
         found = node.state.find_series(*series)
-        if found is not None and found.integer and (count := sum(not is_whole(value) for value in values)):
+        holds_integers = found is not None and found.value_type is INTEGER_TYPE
+        if holds_integers and (count := sum(not is_whole(value) for value in values)):
             set_aside.add(count, only_whole_numbers(series))
         await budget.pause()
 

@@ -19,6 +19,7 @@ import numpy as np
 from appliance import limits
 from appliance.ingest.interfaces import State
 from appliance.ingest.series import Series
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.columns import CODEC_RAW, encode_columns
 from appliance.tsdb.encoding.series_keys import key_of
 from appliance.tsdb.series.ref_writes import encode_series, listed_write
@@ -80,7 +81,7 @@ def items_of(columns: Columns) -> list[Item]:
 async def build(
     items: Sequence[Item],
     start: int,
-    is_integer: Callable[[Series], bool],
+    type_of: Callable[[Series], ValueType],
     series_max: int = NAMED_SERIES_MAX,
 ) -> Built:
     """Make one operation of as many items from `start` on as fit. At least one item is covered."""
@@ -97,7 +98,7 @@ async def build(
         is_full = size_bytes > limits.MESSAGE_BYTES_MAX or reading_count > limits.READINGS_PER_REQUEST_MAX
         if is_full and built.item_count:
             break
-        if is_integer(series):
+        if type_of(series) is INTEGER_TYPE:
             _add_integers(built, series, times, values)
         else:
             _add_floats(built, series, times, values)
@@ -186,7 +187,7 @@ def only_whole_numbers(series: Series) -> str:
 
 def _add_floats(built: Built, series: Series, times: list[int], values: list[float]) -> None:
     if len(times) == 1:
-        _add(built, series, 1, _TIME.pack(times[0]), _FLOAT.pack(values[0]), integer=False)
+        _add(built, series, 1, _TIME.pack(times[0]), _FLOAT.pack(values[0]), value_type=FLOAT_TYPE)
     else:
         _add(
             built,
@@ -194,7 +195,7 @@ def _add_floats(built: Built, series: Series, times: list[int], values: list[flo
             len(times),
             array("q", times).tobytes(),
             array("d", values).tobytes(),
-            integer=False,
+            value_type=FLOAT_TYPE,
         )
 
 
@@ -210,10 +211,19 @@ def _add_integers(built: Built, series: Series, times: list[int], values: list[f
         built.refused_count += refused_count
         built.refusal = built.refusal or only_whole_numbers(series)
     if kept_times:
-        _add(built, series, len(kept_times), kept_times.tobytes(), kept_values.tobytes(), integer=True)
+        _add(
+            built,
+            series,
+            len(kept_times),
+            kept_times.tobytes(),
+            kept_values.tobytes(),
+            value_type=INTEGER_TYPE,
+        )
 
 
-def _add(built: Built, series: Series, count: int, times: bytes, values: bytes, *, integer: bool) -> None:
+def _add(
+    built: Built, series: Series, count: int, times: bytes, values: bytes, *, value_type: ValueType
+) -> None:
     columns = built.operation.write.columns
     if count < limits.ENCODE_READINGS_MIN:
         columns.add(
@@ -221,9 +231,9 @@ def _add(built: Built, series: Series, count: int, times: bytes, values: bytes, 
             metric=series[1],
             codec=CODEC_RAW,
             count=count,
-            integer=integer,
+            integer=value_type is INTEGER_TYPE,
             times=times,
             values=values,
         )
     else:
-        columns.append(encode_columns(*series, times, values, integer=integer))
+        columns.append(encode_columns(*series, times, values, value_type=value_type))

@@ -8,6 +8,7 @@ from typing import Protocol
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.model import ValueType
 from appliance.node.access.access import Caller
 from appliance.state import OperationResult
 from appliance.tsdb.encoding.series_keys import SeriesKey
@@ -18,8 +19,8 @@ class Series(Protocol):
     """The part of state.series.Series that this package reads."""
 
     @property
-    def integer(self) -> bool | None:
-        """True if the series holds whole numbers. None: it has no reading."""
+    def value_type(self) -> ValueType | None:
+        """The type of its values. None: it has no reading."""
 
 
 class State(Protocol):

@@ -15,7 +15,7 @@ from typing import Final
 
 import numpy as np
 
-from appliance.model import Configuration, Position
+from appliance.model import FLOAT_TYPE, Configuration, Position
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.records import stored_instance
 from appliance.state.configuration import encode_record
@@ -145,7 +145,7 @@ def _series_digest(view: SeriesView, store: StoredReadings, count: Callable[[int
     values = sha256()
     for piece in read_ascending(view, store, first=TIME_MIN, last=TIME_MAX):
         column = piece.values
-        if not view.integer:
+        if view.value_type is FLOAT_TYPE:
             column = np.where(np.isnan(column), np.nan, column)
         times.update(np.ascontiguousarray(piece.times).data)
         values.update(np.ascontiguousarray(column).data)

@@ -26,7 +26,7 @@ from appliance.tsdb.series.ref_cache import has_repeats
 from appliance.tsdb.series.ref_writes import Listed
 from appliance.tsdb.series.refs import listed_of, with_numbers
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import DELETED, INTEGER, KIND, NO_KIND
+from appliance.tsdb.series.stats import DELETED, INTEGER_KIND, KIND, NO_KIND
 from raftberry.internal.v1 import command_pb2
 
 WAITING_READING_BYTES: Final = 5
@@ -207,7 +207,7 @@ class StateReads:
         row = table.rows.get(key)
         if row is None or (kind := table.stats.kind[row]) == NO_KIND:
             return None
-        return table.stats.ref[row] * 2 + (kind == INTEGER)
+        return table.stats.ref[row] * 2 + (kind == INTEGER_KIND)
 
     def with_numbers(self, operation: command_pb2.Operation) -> command_pb2.Operation:
         """Return an operation as the log shall have it, with series by ref where that is possible."""
@@ -227,17 +227,17 @@ class StateReads:
 
 
 def latest_of(series: Series) -> SeriesLatest | None:
-    if series.integer is None:
+    if series.value_type is None:
         return None
-    return SeriesLatest(*series.names, series.integer, series.last_time, series.last_value)
+    return SeriesLatest(*series.names, series.value_type, series.last_time, series.last_value)
 
 
 def info_of(series: Series) -> SeriesInfo:
-    has_readings = series.integer is not None
+    has_readings = series.value_type is not None
     return SeriesInfo(
         sensor=series.sensor,
         metric=series.metric,
-        integer=series.integer,
+        value_type=series.value_type,
         unit=series.unit,
         labels=series.labels or {},
         reading_count=series.reading_count,

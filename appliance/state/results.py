@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from appliance import features, limits
 from appliance.errors import NotApplied
-from appliance.model import Verdict
+from appliance.model import ValueType, Verdict
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.series.ref_writes import NamedList
 from raftberry.internal.v1 import command_pb2
@@ -101,7 +101,7 @@ class SeriesLatest:
 
     sensor: str
     metric: str
-    integer: bool
+    value_type: ValueType
     time: int
     value: float | int
 
@@ -111,12 +111,12 @@ class SeriesInfo:
     """The stats of one series.
 
     `reading_count` counts all written readings, including overwrites. `size_bytes` is the size of its blocks on this
-    node, and may differ between nodes. The times and `integer` are None until the first reading.
+    node, and may differ between nodes. The times and `value_type` are None until the first reading.
     """
 
     sensor: str
     metric: str
-    integer: bool | None
+    value_type: ValueType | None
     unit: str
     labels: Mapping[str, str]
     reading_count: int

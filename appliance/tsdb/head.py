@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.model import ValueType
 from appliance.tsdb.encoding.chunks import Span, chunks_without, outside, raw_chunk
 from appliance.tsdb.encoding.columns import Chunk, Times, Values
 from appliance.tsdb.head_parts import PART_READINGS, OpenPart, Part, with_rows
@@ -191,7 +192,7 @@ class HeadView:
         self._chunks_by_row: dict[int, list[tuple[int, PlacedChunk]]] | None = None
         self._was_asked = False
 
-    def chunks(self, row: int, cuts: Sequence[Cut], *, integer: bool) -> list[Chunk]:
+    def chunks(self, row: int, cuts: Sequence[Cut], *, value_type: ValueType) -> list[Chunk]:
         """Return the readings of a series in the order of writing."""
         is_many = self._was_asked
         self._was_asked = True
@@ -209,7 +210,7 @@ class HeadView:
             found += raw_chunk(times[done:end], bits[done:end])
             done = end
             spans = [cut.span for cut in cuts if number < cut.chunk_place]
-            found += chunks_without([one.chunk], spans, integer=integer, where="readings in memory")
+            found += chunks_without([one.chunk], spans, value_type=value_type, where="readings in memory")
         return found + raw_chunk(times[done:], bits[done:])
 
     def sorted(self) -> Sorted:

@@ -80,7 +80,7 @@ def _rows(node: Node, alarms: Alarms, names: Sequence[Name]) -> list[dict[str, A
 def _row(node: Node, alarms: Alarms, name: Name) -> dict[str, Any] | None:
     """Return a series with its newest reading outside the future. None if it was deleted or has no reading."""
     series = node.state.find_series(*name)
-    if series is None or series.integer is None:
+    if series is None or series.value_type is None:
         return None
     return {
         "sensor": name[0],

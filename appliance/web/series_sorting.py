@@ -48,14 +48,14 @@ class Sorted:
 
 def _value(state: State, name: Name) -> float | None:
     series = state.find_series(*name)
-    value = None if series is None or series.integer is None else series.last_value
+    value = None if series is None or series.value_type is None else series.last_value
     # NaN cannot be compared, so it would leave the other values unsorted.
     return None if value is None or math.isnan(value) else value
 
 
 def _time(state: State, name: Name) -> int | None:
     series = state.find_series(*name)
-    return None if series is None or series.integer is None else series.last_time
+    return None if series is None or series.value_type is None else series.last_time
 
 
 def _reading_count(state: State, name: Name) -> int | None:

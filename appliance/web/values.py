@@ -14,7 +14,7 @@ SAFE_INTEGER_MAX: Final = 1 << 53
 
 def newest_reading(series: Series | None) -> dict[str, Any]:
     """Return the value and the time of the newest reading of a series. Empty if it has none."""
-    if series is None or series.integer is None:
+    if series is None or series.value_type is None:
         return {}
     return {"value": as_json_number(series.last_value), "time_ms": series.last_time / NS_PER_MS}
 

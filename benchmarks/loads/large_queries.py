@@ -18,6 +18,7 @@ from urllib.request import urlopen
 import grpc
 
 from appliance.limits import GIB, MIB, SCANS_MAX
+from appliance.model import ValueType
 from appliance.tsdb.encoding.chunks import pack_chunk
 from appliance.tsdb.encoding.columns import unpack_chunks
 from benchmarks.harness import machine
@@ -139,7 +140,7 @@ def decompress_s(data: TwoYears) -> float:
     chunks = [pack_chunk(columns) for _, columns in islice(data.columns(), SAMPLED_COLUMNS)]
     began = time.perf_counter()
     for begin in range(0, len(chunks), 10):
-        unpack_chunks(chunks[begin : begin + 10], integer=False)
+        unpack_chunks(chunks[begin : begin + 10], value_type=ValueType.FLOAT)
     return (time.perf_counter() - began) * data.count / sum(chunk.count for chunk in chunks)
 
 

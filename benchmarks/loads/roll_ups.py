@@ -22,6 +22,7 @@ import numpy as np
 
 from appliance import features, limits
 from appliance.host import memory
+from appliance.model import ValueType
 from appliance.node.retention.keeper import ROLL_UPS_AT_ONCE
 from appliance.node.retention.roll_up_refusals import RollUpRefusals
 from appliance.node.retention.roll_ups import RollUpJob, compute, prepare
@@ -56,7 +57,7 @@ class Trial:
         for names in self._names(500):
             values = random.normal(20, 1, (len(names), len(times))).round(1)
             columns = [
-                encode_columns(*name, times, row, integer=False)
+                encode_columns(*name, times, row, value_type=ValueType.FLOAT)
                 for name, row in zip(names, values, strict=True)
             ]
             self._apply([write_readings(columns)])

@@ -19,7 +19,7 @@ from appliance.api.access import WITH_ANY_TOKEN, WITHOUT_TOKEN
 from appliance.api.server import ClientServer
 from appliance.api.services import key_value
 from appliance.api.watch_messages import WatchMessages
-from appliance.model import Position
+from appliance.model import Position, ValueType
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
 from appliance.state import EntryEffects, KeyEvent, KeyEventKind, KeyRecord, SeriesInfo, SeriesLatest
@@ -195,8 +195,8 @@ async def test_a_stream_checks_each_request_and_notices_a_revoked_token(client: 
 async def test_a_pattern_shows_only_what_the_token_may_read(client: Client) -> None:
     state = client.node.state
     for sensor in ("greenhouse", "kitchen"):
-        state.latest_list.append(SeriesLatest(sensor, "m", False, 1, 1.0))
-        state.series_list.append(SeriesInfo(sensor, "m", False, "", {}, 1, 1, 1, 0))
+        state.latest_list.append(SeriesLatest(sensor, "m", ValueType.FLOAT, 1, 1.0))
+        state.series_list.append(SeriesInfo(sensor, "m", ValueType.FLOAT, "", {}, 1, 1, 1, 0))
     latest = await client.collect(
         "reader", f"{READING}/GetLatest", reading_pb2.GetLatestRequest(), reading_pb2.GetLatestResponse
     )

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.model import ValueType
 from appliance.node.reads.series_search import series_filter
 from appliance.state import SeriesInfo
 from raftberry.v1 import alarm_pb2, policy_pb2, reading_pb2
@@ -19,7 +20,7 @@ def info(sensor: str) -> SeriesInfo:
     return SeriesInfo(
         sensor=sensor,
         metric="t",
-        integer=False,
+        value_type=ValueType.FLOAT,
         unit="",
         labels={},
         reading_count=1,

@@ -9,6 +9,7 @@ import pytest
 from appliance import features
 from appliance.api.columns import MESSAGE_BYTES_TARGET
 from appliance.api.watch_messages import WatchMessages
+from appliance.model import ValueType
 from appliance.node.reads.watches import AppliedEffects
 from appliance.state import effects
 from appliance.state.operations import raise_feature_level, write_readings
@@ -20,7 +21,12 @@ def both_forms(count, metric="m"):
     cluster = Cluster()
     cluster.apply(raise_feature_level(features.SERIES_REFS))
     write = write_readings(
-        [columns([one], [-one], f"s{one}", metric, integer=one % 3 == 0) for one in range(count)]
+        [
+            columns(
+                [one], [-one], f"s{one}", metric, value_type=ValueType.FLOAT if one % 3 else ValueType.INTEGER
+            )
+            for one in range(count)
+        ]
     )
     by_name = cluster.apply(write)
     by_number = cluster.apply(cluster.state.with_numbers(write))

@@ -37,7 +37,17 @@ from appliance.errors import (
     NotApplied,
 )
 from appliance.ingest.mqtt.messages import VALUES_MAX, MessageRefused, read_message
-from appliance.model import DEFLATED, Configuration, Entry, HardState, Member, MemberId, PeerMemory, Position
+from appliance.model import (
+    DEFLATED,
+    Configuration,
+    Entry,
+    HardState,
+    Member,
+    MemberId,
+    PeerMemory,
+    Position,
+    ValueType,
+)
 from appliance.names.globs import matcher
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.peers.founding import Founder, FoundingDesk, decide_founding, decode_answer
@@ -132,10 +142,10 @@ FRAMES: Final = [
 # state ---------------------------------------------------------------------------------------------------
 
 
-def column_bytes(count: int, *, integer: bool) -> command_pb2.SeriesColumns:
+def column_bytes(count: int, *, value_type: ValueType) -> command_pb2.SeriesColumns:
     times = np.arange(count, dtype="<i8") * 1_000_000_000 + 1_700_000_000_000_000_000
-    values = np.arange(count, dtype="<i8") if integer else np.sin(np.arange(count))
-    return encode_columns("cellar", "temperature", times, values, integer=integer)
+    values = np.arange(count, dtype="<i8") if value_type is ValueType.INTEGER else np.sin(np.arange(count))
+    return encode_columns("cellar", "temperature", times, values, value_type=value_type)
 
 
 def _column(data: bytes) -> None:
@@ -172,7 +182,7 @@ def _configuration(data: bytes) -> None:
 def _block(data: bytes) -> None:
     block = decode_block(data[:24], data[24:])
     for chunk in block.chunks:
-        load_chunk(chunk, integer=block.integer, where="block")
+        load_chunk(chunk, value_type=block.value_type, where="block")
 
 
 def _present_readings(data: bytes) -> None:
@@ -200,7 +210,7 @@ def _image(records: Sequence[Record]) -> None:
         assert len(chunk.times) == len(chunk.values)
     machine.hash(FakeReader(position, tables))
     operations = [
-        write_readings([column_bytes(3, integer=False)], producer_id="p", sequence=9),
+        write_readings([column_bytes(3, value_type=ValueType.FLOAT)], producer_id="p", sequence=9),
         put_key("a", b"z"),
     ]
     machine.apply(41, 3, encode_command(operations, time_unix_nano=1, elapsed_nano=1))
@@ -214,9 +224,12 @@ def image_records() -> list[Record]:
         command_pb2.Operation(found=command_pb2.FoundCluster(members=[_wire_member(m) for m in MEMBERS]))
     )
     made.apply(put_key("a", b"1", ttl_seconds=4), put_key("b", b"2", producer_id="p", sequence=1))
-    made.apply(write_readings([column_bytes(4_000, integer=False)], producer_id="p", sequence=2))
+    made.apply(write_readings([column_bytes(4_000, value_type=ValueType.FLOAT)], producer_id="p", sequence=2))
     made.checkpoint()
-    made.apply(write_readings([column_bytes(100, integer=False)]), delete_key("nobody", if_mod_revision=9))
+    made.apply(
+        write_readings([column_bytes(100, value_type=ValueType.FLOAT)]),
+        delete_key("nobody", if_mod_revision=9),
+    )
     made.apply(set_series("cellar", "temperature", unit="C", labels={"room": "1"}))
     made.checkpoint()
     return list(made.store.reader().records())
@@ -419,7 +432,10 @@ def _request_bytes() -> list[bytes]:
 def _commands() -> list[bytes]:
     operations = [
         [put_key("a", b"b", if_mod_revision=0, ttl_seconds=4, producer_id="p", sequence=1), delete_key("a")],
-        [write_readings([column_bytes(1, integer=False)]), write_readings([column_bytes(100, integer=True)])],
+        [
+            write_readings([column_bytes(1, value_type=ValueType.FLOAT)]),
+            write_readings([column_bytes(100, value_type=ValueType.INTEGER)]),
+        ],
         [set_series("s", "m", unit="C", labels={"a": "b"})],
     ]
     return [encode_command(each, time_unix_nano=1, elapsed_nano=1) for each in operations]
@@ -473,7 +489,7 @@ TARGETS: Final[dict[str, Target]] = {
     ),
     "columns": Target(
         _column,
-        [column_bytes(n, integer=i).SerializeToString() for n in (1, 64, 3_000) for i in (False, True)],
+        [column_bytes(n, value_type=one).SerializeToString() for n in (1, 64, 3_000) for one in ValueType],
         (DecodeError, InvalidArgument),
         400,
     ),

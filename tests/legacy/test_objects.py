@@ -12,6 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance import features
+from appliance.model import ValueType
 from appliance.names.roll_ups import roll_up_metric
 from appliance.state import EntryEffects, EntryOutcome, StateMachine, StateOptions, effects
 from appliance.state.operations import (
@@ -107,7 +108,7 @@ class Node:
         yield self.state.series_count, self.state.reading_count, list(self.state.series_names())
         yield [str(one) for one in self.state.latest("", "")]
         for info in self.state.series("*", "*"):
-            yield info.sensor, info.metric, info.unit, dict(info.labels), info.integer, info.reading_count
+            yield info.sensor, info.metric, info.unit, dict(info.labels), info.value_type, info.reading_count
             yield info.first_time, info.last_time
         for sensor, metric in (("*", "*"), ("a", "x"), ("[ab]", "y")):
             for descending in (False, True):
@@ -130,7 +131,7 @@ names = st.tuples(st.sampled_from(SENSORS), st.sampled_from(METRICS))
 
 @st.composite
 def some_columns(draw: st.DrawFn) -> command_pb2.SeriesColumns:
-    integer = draw(st.sampled_from([False, False, False, True]))
+    value_type = draw(st.sampled_from([ValueType.FLOAT] * 3 + [ValueType.INTEGER]))
     count = draw(st.sampled_from([1, 1, 2, 5, 70, 130, 600]))
     if count > 5:
         start, step = draw(st.integers(-200, 200)), draw(st.sampled_from([1, 3, -1, 0, SECOND]))
@@ -138,7 +139,9 @@ def some_columns(draw: st.DrawFn) -> command_pb2.SeriesColumns:
     else:
         stamps = draw(st.lists(times, min_size=count, max_size=count))
     first = draw(st.integers(-9, 9))
-    return columns(stamps, [float(first + place) for place in range(count)], *draw(names), integer=integer)
+    return columns(
+        stamps, [float(first + place) for place in range(count)], *draw(names), value_type=value_type
+    )
 
 
 @st.composite
@@ -160,7 +163,11 @@ def roll_ups(draw: st.DrawFn) -> command_pb2.Operation:
     """Draw windows as the leader writes them. Their mark may be outdated."""
     sensor, metric = draw(names)
     count = encode_columns(
-        sensor, roll_up_metric(metric, SECOND, "count"), np.array([0]), np.array([3]), integer=True
+        sensor,
+        roll_up_metric(metric, SECOND, "count"),
+        np.array([0]),
+        np.array([3]),
+        value_type=ValueType.INTEGER,
     )
     rolled = command_pb2.RollUpReadings(
         sensor=sensor,

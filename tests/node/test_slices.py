@@ -17,6 +17,7 @@ from appliance.api.services import key_value
 from appliance.api.services.key_value import KeyValueService
 from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.limits import APPLY_BYTES_MAX, KIB
+from appliance.model import ValueType
 from appliance.node.access.access import Everyone
 from appliance.node.options import DROP_OLDEST, NodeOptions
 from appliance.node.reads import watches
@@ -49,7 +50,7 @@ OPTIONS = NodeOptions(retention_interval_ns=SECOND_NS)
 
 def write_all(count: int = SERIES, time: int = 1) -> command_pb2.Operation:
     return write_readings(
-        encode_columns(f"s{number:04}", "m", np.array([time]), np.array([1.5]), integer=False)
+        encode_columns(f"s{number:04}", "m", np.array([time]), np.array([1.5]), value_type=ValueType.FLOAT)
         for number in range(count)
     )
 

@@ -15,6 +15,7 @@ import numpy as np
 
 from appliance import features
 from appliance.errors import NotApplied
+from appliance.model import ValueType
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
@@ -243,4 +244,6 @@ class Household:
 
 def _reading(sensor: str, time: int, value: int) -> command_pb2.Operation:
     times, values = np.array([time], "<i8"), np.array([value], "<i8")
-    return write_readings([encode_columns(sensor, "temperature", times, values, integer=True)])
+    return write_readings(
+        [encode_columns(sensor, "temperature", times, values, value_type=ValueType.INTEGER)]
+    )

@@ -9,7 +9,7 @@ import pytest
 
 from appliance.consensus import snapshot_chunks
 from appliance.errors import StorageFailed
-from appliance.model import Position
+from appliance.model import Position, ValueType
 from appliance.node.options import NodeOptions
 from appliance.node.snapshots import receiver
 from appliance.node.upkeep.checkpoint_run import Phase
@@ -90,7 +90,7 @@ def many_series(count: int = 1_500) -> command_pb2.Operation:
     time = np.array([1_000], np.int64)
     value = np.array([1.0])
     return write_readings(
-        encode_columns(f"s{number}", "m", time, value, integer=False) for number in range(count)
+        encode_columns(f"s{number}", "m", time, value, value_type=ValueType.FLOAT) for number in range(count)
     )
 
 

@@ -14,6 +14,7 @@ from functools import partial
 import numpy as np
 
 from appliance.errors import ConditionFailed, NotApplied, Overloaded
+from appliance.model import ValueType
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
 from appliance.state.operations import delete_key, delete_series, encode_columns, put_key, write_readings
@@ -205,7 +206,7 @@ class Client:
             first = self._schedule.now_ns if self._rng.random() < 0.8 else self._rng.randint(0, 50)
             times = np.arange(first, first + count, dtype="<i8")
             values = np.full(count, identity, dtype="<i8")
-            columns.append(encode_columns(*series, times, values, integer=True))
+            columns.append(encode_columns(*series, times, values, value_type=ValueType.INTEGER))
         return write_readings(columns)
 
     def _attempt(

@@ -8,10 +8,11 @@ from typing import Self
 
 import numpy as np
 
-from appliance.model import Position
+from appliance.model import Position, ValueType
 from appliance.state import Applied, StateMachine, StateOptions
 from appliance.state.operations import encode_columns, encode_command, write_readings
 from appliance.storage.store import TABLES, Record, StoreBatch
+from appliance.tsdb.encoding.columns import value_dtype
 from appliance.tsdb.series.row import Series
 from raftberry.internal.v1 import command_pb2
 
@@ -128,14 +129,14 @@ def columns(
     sensor: str = "s",
     metric: str = "m",
     *,
-    integer: bool = False,
+    value_type: ValueType = ValueType.FLOAT,
 ) -> command_pb2.SeriesColumns:
     return encode_columns(
         sensor,
         metric,
         np.array(times, np.int64),
-        np.array(values, np.int64 if integer else np.float64),
-        integer=integer,
+        np.array(values, value_dtype(value_type)),
+        value_type=value_type,
     )
 
 
@@ -145,10 +146,12 @@ def write(
     sensor: str = "s",
     metric: str = "m",
     *,
-    integer: bool = False,
+    value_type: ValueType = ValueType.FLOAT,
     producer_id: str = "",
     sequence: int = 0,
 ) -> command_pb2.Operation:
     return write_readings(
-        [columns(times, values, sensor, metric, integer=integer)], producer_id=producer_id, sequence=sequence
+        [columns(times, values, sensor, metric, value_type=value_type)],
+        producer_id=producer_id,
+        sequence=sequence,
     )

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from appliance.errors import Fatal
 from appliance.limits import ENTRY_BYTES_MAX
-from appliance.model import CONFIGURATION, DEFLATED, NO_OP, REGULAR
+from appliance.model import CONFIGURATION, DEFLATED, NO_OP, REGULAR, ValueType
 from appliance.state.entry import (
     DEFLATE_BYTES_MAX,
     DEFLATE_BYTES_MIN,
@@ -25,7 +25,9 @@ def single_readings(count: int) -> bytes:
     operations = []
     for number in range(count):
         time = (1_700_000_000_000_000_000 + number * 1_000_003).to_bytes(8, "little")
-        columns = encode_columns(f"room-{number % 7}", "temperature", time, bytes(8), integer=False)
+        columns = encode_columns(
+            f"room-{number % 7}", "temperature", time, bytes(8), value_type=ValueType.FLOAT
+        )
         operation = write_readings([columns])
         operation.origin_member, operation.origin_boot, operation.origin_request = 1 << 60, 1 << 61, number
         operations.append(operation)

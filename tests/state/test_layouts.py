@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from appliance.errors import CorruptData, DataDirectoryRefused, RaftberryError
-from appliance.model import Member, MemberId
+from appliance.model import Member, MemberId, ValueType
 from appliance.state import EntryOutcome, KeyChange, KeyRecord, layouts
 from appliance.state.producers import Producer
 from appliance.tsdb.encoding.columns import Chunk
@@ -23,11 +23,13 @@ from appliance.tsdb.series.stats import RollUpProgress
 
 NUMBER = encode_id(7)
 BLOCK_KEY = block_key(7, -1, 2)
-BLOCK = Block(7, 2, True, (Chunk(1, 3, b"TT", b"V", -1, 8), Chunk(0, 1, b"T" * 8, b"V" * 8, 9, 9)))
+BLOCK = Block(
+    7, 2, ValueType.INTEGER, (Chunk(1, 3, b"TT", b"V", -1, 8), Chunk(0, 1, b"T" * 8, b"V" * 8, 9, 9))
+)
 
 
 def series() -> NamedSeries:
-    return NamedSeries(7, "s", "m", integer=False, unit="C", labels={"a": "b"})
+    return NamedSeries(7, "s", "m", value_type=ValueType.FLOAT, unit="C", labels={"a": "b"})
 
 
 def tail() -> bytes:

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance import limits
-from appliance.model import Verdict
+from appliance.model import ValueType, Verdict
 from appliance.state import CheckpointWork, OperationResult, PreparedHash, StateMachine, StateOptions
 from appliance.state.operations import (
     decode_columns,
@@ -19,6 +19,7 @@ from appliance.state.operations import (
     write_readings,
 )
 from appliance.state.retention.policies import drop_readings
+from appliance.tsdb.encoding.columns import value_type_of
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns
@@ -64,8 +65,8 @@ class Model:
         for column in write.columns:
             name = column.sensor, column.metric
             if kinds.get(name) is None:
-                kinds[name] = column.integer
-            if kinds[name] != column.integer:
+                kinds[name] = value_type_of(column)
+            if kinds[name] != value_type_of(column):
                 return False
         if len(kinds) > OPTIONS.series_max:
             return False
@@ -157,7 +158,7 @@ times = st.one_of(
 
 @st.composite
 def some_columns(draw: st.DrawFn) -> command_pb2.SeriesColumns:
-    integer = draw(st.sampled_from([False, False, False, True]))
+    value_type = draw(st.sampled_from([ValueType.FLOAT] * 3 + [ValueType.INTEGER]))
     if draw(st.booleans()):
         count = draw(st.sampled_from([64, 100, 130]))
         start = draw(st.integers(-200, 200))
@@ -167,7 +168,7 @@ def some_columns(draw: st.DrawFn) -> command_pb2.SeriesColumns:
     else:
         stamps = draw(st.lists(times, min_size=1, max_size=5))
         values = draw(st.lists(st.integers(-9, 9).map(float), min_size=len(stamps), max_size=len(stamps)))
-    return columns(stamps, values, draw(sensors), draw(metrics), integer=integer)
+    return columns(stamps, values, draw(sensors), draw(metrics), value_type=value_type)
 
 
 producer_fields = st.one_of(
@@ -299,7 +300,7 @@ def test_state_follows_the_model_through_checkpoints_and_crashes(
 
 def check(state: StateMachine, node: Cluster, model: Model) -> None:
     infos = {(info.sensor, info.metric): info for info in state.series("", "")}
-    assert {name: info.integer for name, info in infos.items()} == model.kinds
+    assert {name: info.value_type for name, info in infos.items()} == model.kinds
     for name, expected in model.readings.items():
         found: dict[int, float] = {}
         for chunk in state.prepare_query(QuerySpec(*name), node.store.reader()).run():

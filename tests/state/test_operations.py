@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from appliance import errors, limits
-from appliance.model import Member, MemberId, Position, Verdict
+from appliance.model import Member, MemberId, Position, ValueType, Verdict
 from appliance.state import (
     EntryOutcome,
     KeyChange,
@@ -90,10 +90,12 @@ def test_an_operation_without_content_is_refused() -> None:
 
 def test_a_write_is_all_or_nothing() -> None:
     node = Cluster()
-    node.apply(write([1], [1], "s", "count", integer=True))
+    node.apply(write([1], [1], "s", "count", value_type=ValueType.INTEGER))
     both = write_readings([columns([1], [1.0], "s", "new"), columns([2], [2.0], "s", "count")])
     refused(node, both, errors.ConditionFailed, "series s/count holds integers, this write has floats")
-    twice = write_readings([columns([1], [1.0], "s", "new"), columns([2], [2], "s", "new", integer=True)])
+    twice = write_readings(
+        [columns([1], [1.0], "s", "new"), columns([2], [2], "s", "new", value_type=ValueType.INTEGER)]
+    )
     refused(node, twice, errors.ConditionFailed, "series s/new holds floats")
     assert node.state.series_count == 1
 
@@ -142,7 +144,12 @@ def test_unit_and_labels_are_set_once() -> None:
     other = set_series("s", "m", unit="F", labels={"a": "1", "b": "2"})
     refused(node, other, errors.ConditionFailed, "s/m are set already (unit 'C')")
     info = next(node.state.series("s", "m"))
-    assert (info.unit, info.labels, info.integer, info.first_time) == ("C", {"a": "1", "b": "2"}, None, None)
+    assert (info.unit, info.labels, info.value_type, info.first_time) == (
+        "C",
+        {"a": "1", "b": "2"},
+        None,
+        None,
+    )
     assert list(node.state.latest("s", "m")) == []
     too_long = set_series("s", "n", unit="x" * (limits.UNIT_BYTES_MAX + 1), labels={})
     refused(node, too_long, errors.InvalidArgument, "unit")
@@ -154,7 +161,7 @@ def test_deleted_series_leave_nothing_and_come_back_empty() -> None:
     node.checkpoint()
     assert node.store.count("blocks") > 0
     assert only(node, delete_series("s", "[mn]")).series_count == 1
-    node.apply(write([7], [7], integer=True))
+    node.apply(write([7], [7], value_type=ValueType.INTEGER))
     node.checkpoint()
     assert node.store.count("blocks") == 0
     assert node.state.reading_count == 2
@@ -168,8 +175,12 @@ def test_an_entry_counts_the_readings_that_it_wrote() -> None:
     """Refused and duplicate writes do not count. A reading that overwrites another does."""
     node = Cluster()
     once = write([1, 2], [1.0, 2.0], producer_id="p", sequence=5)
-    assert node.apply(once, write([1], [9.0]), write([1], [9], integer=True)).reading_count == 3
-    assert node.apply(once, write([3], [1], integer=True), put_key("k", b"v")).reading_count == 0
+    assert (
+        node.apply(once, write([1], [9.0]), write([1], [9], value_type=ValueType.INTEGER)).reading_count == 3
+    )
+    assert (
+        node.apply(once, write([3], [1], value_type=ValueType.INTEGER), put_key("k", b"v")).reading_count == 0
+    )
     lone_of_two = write_readings([columns([4], [1.0]), columns([4], [1.0], "other")])
     assert node.apply(lone_of_two, write([5, 6, 7], [1.0] * 3)).reading_count == 5
 
@@ -407,7 +418,7 @@ def test_effects_are_the_same_live_and_from_the_journal() -> None:
     node.apply(put_key("old", b"", ttl_seconds=1), put_key("gone", b""))
     applied = node.apply(
         write([1], [1.0]),
-        write([1], [1], integer=True),
+        write([1], [1], value_type=ValueType.INTEGER),
         put_key("k", b"v", ttl_seconds=7),
         put_key("k", b"w", if_mod_revision=0),
         delete_key("gone"),

@@ -8,6 +8,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
+from appliance.model import ValueType
 from appliance.state import StateMachine, StateOptions
 from appliance.state.operations import delete_series, put_key
 from appliance.storage.lmdb_store import LmdbStore
@@ -46,10 +47,10 @@ def test_a_query_abandoned_among_blocks_closes_its_reader_and_no_other(
     decoded: list[list[Chunk]] = []
     real = iterator.load_chunks
 
-    def load(chunks: list[Chunk], *, integer: bool, where: str) -> Columns:
+    def load(chunks: list[Chunk], *, value_type: ValueType, where: str) -> Columns:
         decoded.append(chunks)
         left.abandon()
-        return real(chunks, integer=integer, where=where)
+        return real(chunks, value_type=value_type, where=where)
 
     monkeypatch.setattr(iterator, "load_chunks", load)
     assert list(left.run()) == []

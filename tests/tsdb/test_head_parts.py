@@ -7,6 +7,7 @@ import tracemalloc
 import numpy as np
 import pytest
 
+from appliance.model import ValueType
 from appliance.tsdb.head import Head
 from appliance.tsdb.head_parts import PART_READINGS
 
@@ -27,7 +28,7 @@ def check(head: Head, rows: np.ndarray, times: np.ndarray, bits: np.ndarray) -> 
     found = head.view().sorted()
     assert np.array_equal(found[:3], [rows[order], times[order], bits[order]])
     for row in {*rows[::997].tolist(), *rows[PART_READINGS - 2 : PART_READINGS + 2].tolist()}:
-        (chunk,) = head.view().chunks(row, (), integer=True)
+        (chunk,) = head.view().chunks(row, (), value_type=ValueType.INTEGER)
         assert (chunk.times, chunk.values) == (times[rows == row].tobytes(), bits[rows == row].tobytes())
 
 

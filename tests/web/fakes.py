@@ -14,7 +14,7 @@ import numpy as np
 from appliance.consensus import EventLog
 from appliance.errors import PermissionDenied, RateLimited, Unauthenticated
 from appliance.host.resources import Resources
-from appliance.model import Position, Role
+from appliance.model import Position, Role, ValueType
 from appliance.node.access.access import EVERYONE, Caller, Everyone
 from appliance.node.status.figures import Figures
 from appliance.node.status.histogram import COMMIT_BOUNDS_NS, Histogram
@@ -97,12 +97,14 @@ class FakeState:
     def find_series(self, sensor: str, metric: str) -> SimpleNamespace | None:
         if (sensor, metric) not in self.names:
             return None
-        is_integer = isinstance(self.value, int)
-        return SimpleNamespace(integer=is_integer, unit="°C", last_time=2_000 * MS, last_value=self.value)
+        value_type = ValueType.INTEGER if isinstance(self.value, int) else ValueType.FLOAT
+        return SimpleNamespace(value_type=value_type, unit="°C", last_time=2_000 * MS, last_value=self.value)
 
     def series(self, sensor: str, metric: str) -> Iterable[SeriesInfo]:
         for name in self._match(sensor, metric):
-            yield SeriesInfo(*name, False, "°C", {"room": "<b>attic</b>"}, 9, 1_000 * MS, 2_000 * MS, 72)
+            yield SeriesInfo(
+                *name, ValueType.FLOAT, "°C", {"room": "<b>attic</b>"}, 9, 1_000 * MS, 2_000 * MS, 72
+            )
 
 
 @dataclass
@@ -160,7 +162,7 @@ class FakeNode:
 
     def _chunk(self, spec: QuerySpec, values: np.ndarray, aggregation: Aggregation) -> QueryChunk:
         times = np.arange(len(values), dtype=np.int64) * MS
-        return QueryChunk(spec.sensor, spec.metric, False, times, values, aggregation)
+        return QueryChunk(spec.sensor, spec.metric, ValueType.FLOAT, times, values, aggregation)
 
 
 @dataclass

@@ -13,6 +13,7 @@ from typing import cast
 import pytest
 
 from appliance.errors import ClientStalled, Overloaded
+from appliance.model import ValueType
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
 from appliance.state.access import AccessTable, TokenRecord
@@ -35,7 +36,7 @@ def stored() -> StateNode:
     cluster = Cluster()
     cluster.apply(
         write([NOON, NOON + MINUTE + 5], [21.5, math.nan], "kitchen", "temperature"),
-        write([NOON], [2**60 + 1], "attic", "steps", integer=True),
+        write([NOON], [2**60 + 1], "attic", "steps", value_type=ValueType.INTEGER),
         write([NOON], [math.inf], "=1+1", 'a,"b'),
     )
     return StateNode(cluster)

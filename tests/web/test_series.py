@@ -8,6 +8,7 @@ import math
 import pytest
 
 from appliance.errors import Overloaded
+from appliance.model import ValueType
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series
 from appliance.tsdb.query.spec import Aggregation
@@ -201,7 +202,10 @@ async def test_a_chart_repeats_as_text_the_integers_that_javascript_would_round(
     cluster = Cluster()
     cluster.apply(
         write(
-            [n * 10**6 for n in range(12)], [1, *range(large + 1, large + 12)], integer=True, metric="m_total"
+            [n * 10**6 for n in range(12)],
+            [1, *range(large + 1, large + 12)],
+            value_type=ValueType.INTEGER,
+            metric="m_total",
         )
     )
     asked = {"sensor": "s", "metric": "m_total", "start": "0", "end": "1000"}

@@ -32,6 +32,7 @@ from appliance.client.failures import NotServed
 from appliance.client.methods import GET_LATEST, LIST_SERIES, QUERY, WRITE
 from appliance.client.watcher import watch_readings
 from appliance.errors import NotFound
+from appliance.model import ValueType
 from appliance.times.calendar_windows import Step
 from appliance.times.iso import TIME_UNIX_NANO_MIN
 from appliance.times.text import format_time
@@ -62,7 +63,7 @@ AGGREGATIONS: Final = {
     type=TimeType(),
     help="ISO 8601, epoch seconds or nanoseconds, or -1h.  [default: when it arrives]",
 )
-@click.option("--integer", is_flag=True, help="Keep the value as a 64-bit integer.")
+@click.option("--integer", "is_integer", is_flag=True, help="Keep the value as a 64-bit integer.")
 @producer_options
 @connection_options
 @output_option
@@ -71,7 +72,7 @@ def write(
     metric: str,
     value: str,
     time_unix_nano: int | None,
-    integer: bool,
+    is_integer: bool,
     producer: str | None,
     sequence: int | None,
     endpoints: tuple[str, ...],
@@ -86,10 +87,10 @@ def write(
     require_producer_pair(producer, sequence)
     readings = reading_pb2.Readings(sensor=sensor, metric=metric)
     try:
-        number = parse_value(value, is_integer=integer)
+        number = parse_value(value, value_type=ValueType.INTEGER if is_integer else ValueType.FLOAT)
     except ValueError as error:
         raise click.BadParameter(f"{error}.", param_hint="VALUE") from error
-    if integer:
+    if is_integer:
         readings.int_value.append(int(number))
     else:
         readings.value.append(number)

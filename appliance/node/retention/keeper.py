@@ -202,7 +202,7 @@ class RetentionKeeper:
         state = self._node.state
         series = state.find_series(*name)
         policy = state.retention.policies.find(*name)
-        if series is None or policy is None or series.integer is None:
+        if series is None or policy is None or series.value_type is None:
             return
         width = state.retention.policies.rolled_from(name[1])[1]
         if width is None and self._can_roll_up(series, policy, now - ROLL_UP_DELAY_NS):

@@ -17,6 +17,7 @@ from enum import Enum, auto
 from typing import Final
 
 from appliance.limits import KIB
+from appliance.model import INTEGER_TYPE
 from appliance.names.roll_ups import ROLL_UP_FIGURES, Width, format_width, roll_up_metric, width_key
 from appliance.node.retention.roll_up_refusals import RollUpName, RollUpRefusals
 from appliance.state import StateMachine
@@ -27,7 +28,7 @@ from appliance.state.retention.policies import RollUp
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
 from appliance.storage.store import Store, StoreReader
 from appliance.tsdb.encoding.chunks import TIME_MIN
-from appliance.tsdb.encoding.columns import Columns, concatenate
+from appliance.tsdb.encoding.columns import Columns, concatenate, value_type_in
 from appliance.tsdb.query.aggregate import Aggregator
 from appliance.tsdb.query.engine import QUERY_CHUNK_READINGS
 from appliance.tsdb.query.iterator import read_ascending, rechunk
@@ -175,7 +176,7 @@ def _prepare(state: StateMachine, series: Series, roll_up: RollUp, limit_ns: int
     )
     one = Prepared(rolled, width, windows, start, end, view_series(series))
     one.written = {kind: view_series(found) for kind, found in written.items() if found.last_time >= start}
-    if not series.integer and Aggregation.COUNT in one.written:
+    if series.value_type is not INTEGER_TYPE and Aggregation.COUNT in one.written:
         one.emptiable = view_series(series), view_series(written[Aggregation.COUNT])
     return one
 
@@ -273,5 +274,5 @@ def _encoded(one: Prepared, figure: str, columns: Columns) -> command_pb2.Series
         roll_up_metric(metric, one.width, figure),
         columns.times,
         columns.values,
-        integer=columns.values.dtype.kind == "i",
+        value_type=value_type_in(columns.values),
     )

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from appliance.limits import NAME_BYTES_MAX
+from appliance.model import ValueType
 from appliance.names.from_tags import metric_name, sensor_name
 from appliance.node.budget import Budget
 from appliance.node.reads.scan import capture
@@ -32,7 +33,7 @@ class Source:
     tags: dict[str, str]
     sensor: str
     metric: str
-    is_integer: bool
+    value_type: ValueType
 
 
 async def find_sources(
@@ -106,7 +107,7 @@ class _Choice:
         of_sensor: list[Source] = []
         for series in listed:
             sensor, metric = series.sensor, series.metric
-            if series.integer is None:
+            if series.value_type is None:
                 continue
             if metric not in names:
                 names[metric] = self._names_of(metric)
@@ -120,11 +121,11 @@ class _Choice:
                 continue
             if named is not None:
                 is_any_found = True
-                yield Source(*named, tags, sensor, metric, series.integer)
+                yield Source(*named, tags, sensor, metric, series.value_type)
             elif self._name is not None:
                 field = metric if self._fields is None else self._own_field_by_metric.get(metric)
                 if field is not None:
-                    of_sensor.append(Source(self._name, field, tags, sensor, metric, series.integer))
+                    of_sensor.append(Source(self._name, field, tags, sensor, metric, series.value_type))
         if not is_any_found:
             yield from of_sensor
 

@@ -11,6 +11,7 @@ from typing import Final
 
 import numpy as np
 
+from appliance.model import INTEGER_TYPE
 from appliance.query.influxql.costs import Context
 from appliance.query.influxql.finding import Source, find_sources
 from appliance.query.influxql.lexer import StatementError
@@ -66,7 +67,7 @@ class Members:
         self.merged_fields = frozenset(member.field for member, count in counts.items() if count > 1)
         """The fields that have several series within one group."""
         self.whole_fields = frozenset(source.field for source in sources) - {
-            source.field for source in sources if not source.is_integer
+            source.field for source in sources if source.value_type is not INTEGER_TYPE
         }
         """Fields that hold integers alone."""
         self._kept_count = 0

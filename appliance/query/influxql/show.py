@@ -10,6 +10,7 @@ from itertools import chain, groupby, islice
 from operator import itemgetter
 from typing import Final
 
+from appliance.model import INTEGER_TYPE
 from appliance.query.influxql.costs import Context
 from appliance.query.influxql.finding import Source, find_sources
 from appliance.query.influxql.matching import key_test
@@ -90,4 +91,4 @@ def _shown(context: Context, statement: ShowStored) -> tuple[Row, Callable[[Sour
 
 
 def _field(source: Source) -> Iterable[Row]:
-    return [(source.measurement, source.field, "integer" if source.is_integer else "float")]
+    return [(source.measurement, source.field, "integer" if source.value_type is INTEGER_TYPE else "float")]

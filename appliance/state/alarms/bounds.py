@@ -18,7 +18,7 @@ from appliance.state.alarms.instances import AlarmInstance, Now
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.present_readings import PresentReadings
 from appliance.tsdb.series.ref_cache import Watched
-from appliance.tsdb.series.stats import INTEGER, KIND, LAST_BITS, SeriesStats
+from appliance.tsdb.series.stats import INTEGER_KIND, KIND, LAST_BITS, SeriesStats
 
 _PLACES_MIN: Final = 64
 _EXACT_MAX: Final = 1 << 53
@@ -126,6 +126,6 @@ def watched_rows(found: Iterable[tuple[int, Iterable[AlarmInstance]]]) -> Watche
 
 def _newest_values(stats: SeriesStats, rows: Rows) -> NDArray[np.float64]:
     bits = stats.array[LAST_BITS][rows]
-    is_integer = stats.array[KIND][rows] == INTEGER
+    is_integer = stats.array[KIND][rows] == INTEGER_KIND
     values: NDArray[np.float64] = np.where(is_integer, bits.astype(np.float64), bits.view(np.float64))
     return values

@@ -8,6 +8,7 @@ from appliance.errors import (
     InvalidArgument,
     NotFound,
 )
+from appliance.model import INTEGER_TYPE
 from appliance.state.alarms.events import AlarmEvents
 from appliance.state.alarms.instances import UNTIL_OVER, AlarmInstance, Now
 from appliance.state.alarms.rule_table import RuleTable
@@ -131,7 +132,7 @@ class AlarmRinging:
         series = self._series.find(sensor, metric)
         if series is not None and series.reading_count and (present := self._present.of(series)) is not None:
             event.unit = series.unit
-            if series.integer:
+            if series.value_type is INTEGER_TYPE:
                 event.integer_value = int(present.value)
             else:
                 event.value = present.value

@@ -30,6 +30,7 @@ from appliance.errors import (
     Overloaded,
     WrittenByNewer,
 )
+from appliance.model import FLOAT_TYPE, ValueType
 from appliance.names.globs import check_pattern, literal_prefix, matcher
 from appliance.names.roll_ups import (
     ROLL_UP_FIGURES,
@@ -43,7 +44,7 @@ from appliance.names.roll_ups import (
 from appliance.state.retention.roll_up_windows import first_whole
 from appliance.state.retention.zones import ZoneTable, zone_message, zone_of
 from appliance.times.calendar_windows import ZoneOffsets, parse_step
-from appliance.tsdb.query.aggregate import has_integer_results
+from appliance.tsdb.query.aggregate import result_type
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
@@ -272,7 +273,7 @@ class Retention:
     def _drop(self, drop: command_pb2.DropBefore, index: int) -> None:
         """Drop readings of a series. With index 0, do not record the drop, as some members would not remember it."""
         series = self._series.find(drop.sensor, drop.metric)
-        if series is None or series.integer is None:
+        if series is None or series.value_type is None:
             return
         before = min(drop.before_unix_nano, self.droppable_before(series))
         if series.last_time < before:
@@ -364,18 +365,17 @@ class Retention:
                         f"the name {metric} would have {size} bytes (limit {limits.NAME_BYTES_MAX}): write to a metric "
                         "with a shorter name"
                     )
-            elif found.integer is not None and found.integer is not _is_integer(figure, series):
-                holds, now = ("integers", "floats") if found.integer else ("floats", "integers")
+            elif (held := found.value_type) is not None and held is not (now := _type_of(figure, series)):
                 return 0, (
-                    f"{found.name} holds {holds} of an earlier series, the readings are {now} now: delete it "
-                    f"(raftberry series delete {sensor} '{source}@*')"
+                    f"{found.name} holds {held.plural} of an earlier series, the readings are {now.plural} now: "
+                    f"delete it (raftberry series delete {sensor} '{source}@*')"
                 )
         return missing, ""
 
     def _mark(self, name: command_pb2.SeriesName, index: int) -> None:
         series = self._series.find(name.sensor, name.metric)
         policy = self.policies.find(name.sensor, name.metric)
-        if series is None or series.integer is None or policy is None:
+        if series is None or series.value_type is None or policy is None:
             return
         self._series.begin_change(series)
         if series.roll_up is None:
@@ -401,8 +401,8 @@ class Retention:
         series.roll_up = RollUpProgress(rolled.mark_index, tuple(sorted(progress.items())))
 
 
-def _is_integer(figure: str, series: Series) -> bool:
-    return has_integer_results(Aggregation[figure.upper()], integer=bool(series.integer))
+def _type_of(figure: str, series: Series) -> ValueType:
+    return result_type(Aggregation[figure.upper()], series.value_type or FLOAT_TYPE)
 
 
 def set_policy(policy: Policy) -> command_pb2.Operation:

@@ -44,7 +44,7 @@ class RollUpForecast:
     def _look_at(self, series: Series) -> None:
         sensor, metric = series.names
         policy = None if is_roll_up(metric) else self._policies.find(sensor, metric)
-        if policy is None or series.integer is None:
+        if policy is None or series.value_type is None:
             return
         is_wanted = policy in self._wanted
         self.series_count += is_wanted

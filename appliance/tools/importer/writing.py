@@ -22,6 +22,7 @@ from appliance.client.connection import Connection
 from appliance.client.methods import GET_PRODUCER, LIST_SERIES, QUERY, SET_SERIES
 from appliance.client.writer import Batch, ResumingWriter
 from appliance.errors import PermissionDenied
+from appliance.model import ValueType
 from appliance.names.spelling import composed, is_same_unit
 from appliance.tools.importer.capacity import check_capacity
 from appliance.tools.importer.collected import Collected, CollectedSeries
@@ -59,7 +60,7 @@ class ImportWriter:
         give_up_s: float,
         on_trouble: Callable[[str], None],
     ) -> None:
-        """Compare the units and kinds of the series. writes_all: also writes readings that are stored already.
+        """Compare the units and types of the series. writes_all: also writes readings that are stored already.
 
         Raises FileRefused if a series cannot take the readings.
         """
@@ -75,8 +76,8 @@ class ImportWriter:
         self._give_up_s = give_up_s
         self._skipped = 0
         self._on_trouble = on_trouble
-        self._are_integers = [
-            _holds_integers(series, self._known.get((series.sensor, series.metric)), is_integer=is_integer)
+        self._value_types = [
+            _value_type(series, self._known.get((series.sensor, series.metric)), is_integer=is_integer)
             for series in collected.series
         ]
 
@@ -107,7 +108,8 @@ class ImportWriter:
     def _producer_of_readings(self) -> str:
         """Return an id that is the same for the same readings of the same series, in the same batches."""
         digest = hashlib.sha256(f"{BATCH_READINGS} {BATCH_SERIES}".encode())
-        for series, is_integer in zip(self._collected.series, self._are_integers, strict=True):
+        for series, value_type in zip(self._collected.series, self._value_types, strict=True):
+            is_integer = value_type is ValueType.INTEGER
             digest.update(f"{series.sensor}\0{series.metric}\0{is_integer}\0".encode())
         for readings in self._collected.readings():
             for column in readings:
@@ -161,7 +163,7 @@ class ImportWriter:
                 series = self._collected.series[number]
                 known = self._known.get((series.sensor, series.metric))
                 if known is not None and known.reading_count and not self._writes_all:
-                    is_there = self._find(series, readings, is_integer=self._are_integers[number])
+                    is_there = self._find(series, readings, value_type=self._value_types[number])
                     count = int(is_there.sum())
                     self.counts.present_before += count
                     on_progress(count)
@@ -169,9 +171,11 @@ class ImportWriter:
                 if readings.size:
                     yield number, readings
 
-    def _find(self, series: CollectedSeries, readings: Readings, *, is_integer: bool) -> NDArray[np.bool_]:
+    def _find(
+        self, series: CollectedSeries, readings: Readings, *, value_type: ValueType
+    ) -> NDArray[np.bool_]:
         """Return which of the readings are stored with the same value."""
-        wanted = _integers(readings) if is_integer else readings.numbers().view(np.int64)
+        wanted = _integers(readings) if value_type is ValueType.INTEGER else readings.numbers().view(np.int64)
         is_there = np.zeros(readings.size, np.bool_)
         last = int(readings.times[-1])
         request = reading_pb2.QueryRequest(
@@ -196,7 +200,7 @@ class ImportWriter:
         series = self._collected.series[number]
         message = reading_pb2.Readings(sensor=series.sensor, metric=series.metric)
         message.time_unix_nano.extend(readings.times.tolist())
-        if self._are_integers[number]:
+        if self._value_types[number] is ValueType.INTEGER:
             message.int_value.extend(_integers(readings).tolist())
         else:
             message.value.extend(readings.numbers().tolist())
@@ -243,10 +247,11 @@ def _known_series(connection: Connection, collected: Collected) -> Known | None:
     return {names: found[other] for names, other in stored.items() if other in found}
 
 
-def _holds_integers(series: CollectedSeries, known: reading_pb2.Series | None, *, is_integer: bool) -> bool:
-    """Return whether the readings are written as integers. Raises FileRefused if the series cannot take them."""
+def _value_type(series: CollectedSeries, known: reading_pb2.Series | None, *, is_integer: bool) -> ValueType:
+    """Return the type in which the readings are written. Raises FileRefused if the series cannot take them."""
     if known is None:
-        return is_integer or (series.needs_integers and series.is_whole)
+        needs_integers = series.needs_integers and series.is_whole
+        return ValueType.INTEGER if is_integer or needs_integers else ValueType.FLOAT
     if series.unit and known.unit and not is_same_unit(series.unit, known.unit):
         raise FileRefused(
             f"{series.name} is kept in {known.unit}, and the file has {series.unit}: convert it first"
@@ -255,7 +260,7 @@ def _holds_integers(series: CollectedSeries, known: reading_pb2.Series | None, *
         raise FileRefused(
             f"{series.name} holds whole numbers, and the file has others: choose another --metric"
         )
-    return is_integer or known.integer
+    return ValueType.INTEGER if is_integer or known.integer else ValueType.FLOAT
 
 
 def _integers(readings: Readings) -> NDArray[np.int64]:

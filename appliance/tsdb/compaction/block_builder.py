@@ -24,6 +24,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance import limits
+from appliance.model import ValueType
 from appliance.tsdb.encoding.chunks import load_chunk, pack_chunk
 from appliance.tsdb.encoding.columns import CODEC_PCODEC, Chunk, Columns, Times, concatenate, sort_keep_last
 from appliance.tsdb.format.blocks import Block, block_bytes
@@ -69,10 +70,10 @@ class Built:
 class BlockBuilder:
     """Builds the blocks of one series at one checkpoint."""
 
-    def __init__(self, series_ref: int, stats: TailStats, *, integer: bool, page_bytes: int) -> None:
+    def __init__(self, series_ref: int, stats: TailStats, *, value_type: ValueType, page_bytes: int) -> None:
         self._series_id = series_ref
         self._stats = stats
-        self._integer = integer
+        self._value_type = value_type
         self._sequence = stats.next_sequence
         self._page_bytes = page_bytes
         self._target = block_target(page_bytes)
@@ -85,7 +86,7 @@ class BlockBuilder:
         rests = [rest for run in _runs(as_is) if (rest := self._store_as_is(run))]
         if others:
             where = f"readings of series {self._series_id}"
-            columns = [load_chunk(chunk, integer=self._integer, where=where) for chunk in others]
+            columns = [load_chunk(chunk, value_type=self._value_type, where=where) for chunk in others]
             self._encode(sort_keep_last(concatenate(columns)))
         self._keep_or_share(rests)
         self._built.kept.sort(key=lambda chunk: chunk.min_time)
@@ -224,7 +225,7 @@ class BlockBuilder:
         return 1 - stored / (pages * self._page_bytes)
 
     def _add(self, blocks: list[Block], chunks: Sequence[Chunk]) -> None:
-        blocks.append(Block(self._series_id, self._sequence, self._integer, tuple(chunks)))
+        blocks.append(Block(self._series_id, self._sequence, self._value_type, tuple(chunks)))
         self._sequence += 1
 
 

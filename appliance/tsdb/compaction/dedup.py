@@ -110,7 +110,7 @@ def _replace(changed: Purged, old: _Stored, is_left: NDArray[np.bool_]) -> None:
         columns = _columns(old.block)
         chunk = pack_chunk(Columns(columns.times[is_left], columns.values[is_left]))
         key, record = encode_block(
-            Block(old.block.series_ref, old.block.sequence, old.block.integer, (chunk,))
+            Block(old.block.series_ref, old.block.sequence, old.block.value_type, (chunk,))
         )
         changed.puts.append(("blocks", key, record))
         changed.removed_bytes -= len(record)
@@ -133,4 +133,6 @@ def _across(reader: StoreReader, block: Block) -> Iterator[_Stored]:
 
 def _columns(block: Block) -> Columns:
     where = f"blocks of series {block.series_ref}"
-    return concatenate([load_chunk(chunk, integer=block.integer, where=where) for chunk in block.chunks])
+    return concatenate(
+        [load_chunk(chunk, value_type=block.value_type, where=where) for chunk in block.chunks]
+    )

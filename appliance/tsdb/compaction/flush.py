@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from appliance.model import FLOAT_TYPE
 from appliance.storage.store import Record, StoreReader
 from appliance.tsdb.compaction.block_builder import block_target
 from appliance.tsdb.compaction.tail_writer import StoredSeries, TailWriter, left_of, stored_series
@@ -225,7 +226,7 @@ class SeriesCapture:
         ):
             if row in chunked or extras[row].cuts:
                 series = Series(self._stats, row)
-                yield row, self._head.chunks(row, series.cuts, integer=bool(series.integer))
+                yield row, self._head.chunks(row, series.cuts, value_type=series.value_type or FLOAT_TYPE)
             elif count:
                 times = found.times[begin : begin + count].tobytes()
                 bits = found.bits[begin : begin + count].tobytes()

@@ -82,7 +82,7 @@ class Survey:
 
 def bytes_of(series: Series, droppable_before: int) -> SeriesBytes | None:
     """Return the size of a series, or None if it has no readings."""
-    if series.integer is None:
+    if series.value_type is None:
         return None
     return SeriesBytes(
         series.series_ref,

@@ -47,7 +47,7 @@ def _purge(
     purged.deletes.append((table, key))
     purged.removed_bytes += len(record)
     where = f"blocks of series {block.series_ref}"
-    if left := chunks_without(block.chunks, spans, integer=block.integer, where=where):
-        put = encode_block(Block(block.series_ref, block.sequence, block.integer, tuple(left)))
+    if left := chunks_without(block.chunks, spans, value_type=block.value_type, where=where):
+        put = encode_block(Block(block.series_ref, block.sequence, block.value_type, tuple(left)))
         purged.puts.append((table, *put))
         purged.removed_bytes -= len(put[1])

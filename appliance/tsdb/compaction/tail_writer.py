@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from appliance import limits
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.storage.store import Record, StoreReader
 from appliance.tsdb.compaction.block_builder import KEPT_CHUNKS_MAX, BlockBuilder, block_target
 from appliance.tsdb.compaction.dedup import supersede
@@ -32,7 +33,7 @@ from appliance.tsdb.series.row import SPAN_LIMIT
 from appliance.tsdb.series.stats import (
     DROPPED_BEFORE,
     FIRST_TIME,
-    INTEGER,
+    INTEGER_KIND,
     KIND,
     LAST_BITS,
     LAST_TIME,
@@ -55,7 +56,7 @@ class StoredSeries(NamedTuple):
     """
 
     ref: int
-    integer: bool
+    value_type: ValueType
     stats: TailStats
     waiting: Waiting
     dropped: tuple[Span, ...] = ()
@@ -78,7 +79,8 @@ def stored_series(
         roll_up=roll_up,
     )
     waiting = Waiting(column[WAITING_BYTES], column[WAITING_COUNT])
-    return StoredSeries(column[REF], column[KIND] == INTEGER, stats, waiting, dropped)
+    value_type = INTEGER_TYPE if column[KIND] == INTEGER_KIND else FLOAT_TYPE
+    return StoredSeries(column[REF], value_type, stats, waiting, dropped)
 
 
 class Placed(NamedTuple):
@@ -117,11 +119,11 @@ class TailWriter:
         stats = series.stats
         old = self._reader.get("heads", key) if series.waiting.reading_count else None
         if old is None:
-            record = encode_tail(stats, [packed(chunk, integer=series.integer) for chunk in fresh])
+            record = encode_tail(stats, [packed(chunk, value_type=series.value_type) for chunk in fresh])
         elif fresh:
             record = old
             for chunk in fresh:
-                record = add_to_tail(record, stats, chunk, integer=series.integer)
+                record = add_to_tail(record, stats, chunk, value_type=series.value_type)
         else:
             record = encode_tail(stats, decode_tail(key, old).chunks)
         self.puts.append(("heads", key, record))
@@ -150,7 +152,7 @@ class TailWriter:
         if self._is_full(waiting_of(chunks)) or len(chunks) > KEPT_CHUNKS_MAX:
             stats, chunks = self._build(series, stats, chunks)
         else:
-            chunks = [packed(chunk, integer=series.integer) for chunk in chunks]
+            chunks = [packed(chunk, value_type=series.value_type) for chunk in chunks]
         self.puts.append(("heads", key, encode_tail(stats, chunks)))
         return Placed(stats.size_bytes, stats.next_sequence, stats.span_max, *waiting_of(chunks))
 
@@ -158,7 +160,7 @@ class TailWriter:
         self, series: StoredSeries, stats: TailStats, chunks: list[Chunk]
     ) -> tuple[TailStats, list[Chunk]]:
         """Write blocks. Return the new stats and the chunks that fill no block."""
-        builder = BlockBuilder(series.ref, stats, integer=series.integer, page_bytes=self._page_bytes)
+        builder = BlockBuilder(series.ref, stats, value_type=series.value_type, page_bytes=self._page_bytes)
         built = builder.build(chunks)
         records = [
             (table, *encode_block(block))
@@ -183,4 +185,4 @@ class TailWriter:
 def left_of(chunks: Sequence[Chunk], series: StoredSeries) -> list[Chunk]:
     """Return the readings in a series' chunks that were not dropped."""
     where = f"readings of series {series.ref}"
-    return chunks_without(chunks, series.dropped, integer=series.integer, where=where)
+    return chunks_without(chunks, series.dropped, value_type=series.value_type, where=where)

@@ -9,6 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.errors import CorruptData
+from appliance.model import ValueType
 from appliance.tsdb.encoding.columns import (
     CODEC_RAW,
     Chunk,
@@ -24,14 +25,14 @@ TIME_MIN: Final = -(1 << 63)
 TIME_MAX: Final = (1 << 63) - 1
 
 
-def load_chunk(chunk: Chunk, *, integer: bool, where: str) -> Columns:
+def load_chunk(chunk: Chunk, *, value_type: ValueType, where: str) -> Columns:
     """Return the chunk's readings in order of time, each time once. Raises CorruptData."""
     try:
         return sort_keep_last(
             unpack(
                 codec=chunk.codec,
                 count=chunk.count,
-                integer=integer,
+                value_type=value_type,
                 times=chunk.times,
                 values=chunk.values,
             )
@@ -40,12 +41,12 @@ def load_chunk(chunk: Chunk, *, integer: bool, where: str) -> Columns:
         raise _damaged(where, error) from error
 
 
-def load_chunks(chunks: Sequence[Chunk], *, integer: bool, where: str) -> Columns:
+def load_chunks(chunks: Sequence[Chunk], *, value_type: ValueType, where: str) -> Columns:
     """Return the readings of several chunks as `load_chunk` does. Of equal times, the later chunk's counts."""
     if len(chunks) == 1:
-        return load_chunk(chunks[0], integer=integer, where=where)
+        return load_chunk(chunks[0], value_type=value_type, where=where)
     try:
-        return sort_keep_last(unpack_chunks(chunks, integer=integer))
+        return sort_keep_last(unpack_chunks(chunks, value_type=value_type))
     except ValueError as error:
         raise _damaged(where, error) from error
 
@@ -103,7 +104,7 @@ def without(columns: Columns, spans: Sequence[Span]) -> Columns:
 
 
 def chunks_without(
-    chunks: Iterable[Chunk], spans: Sequence[Span], *, integer: bool, where: str
+    chunks: Iterable[Chunk], spans: Sequence[Span], *, value_type: ValueType, where: str
 ) -> list[Chunk]:
     """Return the readings of the chunks that lie outside of the spans. A chunk that meets no span stays as it is."""
     found: list[Chunk] = []
@@ -112,7 +113,7 @@ def chunks_without(
         if not met:
             found.append(chunk)
         elif not any(span.covers(Span(chunk.min_time, chunk.max_time)) for span in met):
-            left = without(load_chunk(chunk, integer=integer, where=where), met)
+            left = without(load_chunk(chunk, value_type=value_type, where=where), met)
             if len(left.times):
                 found.append(pack_chunk(left))
     return found

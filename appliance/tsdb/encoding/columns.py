@@ -19,6 +19,7 @@ from pcodec import ChunkConfig, DeltaSpec, ModeSpec, standalone
 
 from appliance import limits
 from appliance.errors import InvalidArgument
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.pcodec_join import join_columns
 from raftberry.internal.v1 import command_pb2
 
@@ -74,8 +75,18 @@ def find(times: Times, among: Times) -> tuple[NDArray[np.intp], NDArray[np.bool_
     return places, among[places] == times
 
 
-def value_dtype(*, integer: bool) -> np.dtype[Any]:
-    return _INTEGERS if integer else _FLOATS
+def value_dtype(value_type: ValueType) -> np.dtype[Any]:
+    return _INTEGERS if value_type is INTEGER_TYPE else _FLOATS
+
+
+def value_type_in(values: Values) -> ValueType:
+    """Return the type of the values in an array."""
+    return FLOAT_TYPE if values.dtype == _FLOATS else INTEGER_TYPE
+
+
+def value_type_of(message: command_pb2.SeriesColumns) -> ValueType:
+    """Return the type of the values in a message."""
+    return INTEGER_TYPE if message.integer else FLOAT_TYPE
 
 
 def pack(times: Times, values: Values, *, is_quick: bool = False) -> tuple[int, bytes, bytes]:
@@ -106,11 +117,11 @@ def pack_column(column: NDArray[Any], config: ChunkConfig = _QUICK) -> tuple[int
     return CODEC_RAW, column.tobytes()
 
 
-def unpack(*, codec: int, count: int, integer: bool, times: bytes, values: bytes) -> Columns:
+def unpack(*, codec: int, count: int, value_type: ValueType, times: bytes, values: bytes) -> Columns:
     """Decode the result of `pack`. Raises ValueError if the bytes are not `count` readings in this codec."""
     return Columns(
         unpack_column(codec, count, _INTEGERS, times),
-        unpack_column(codec, count, value_dtype(integer=integer), values),
+        unpack_column(codec, count, value_dtype(value_type), values),
     )
 
 
@@ -120,14 +131,14 @@ def encode_columns(
     times: Times | bytes,
     values: Values | bytes,
     *,
-    integer: bool,
+    value_type: ValueType,
 ) -> command_pb2.SeriesColumns:
     """Return the message for readings of one series.
 
     times and values have equal length. They are arrays, or the bytes of little-endian int64 and float64 or int64.
     """
     time_column = np.frombuffer(times, _INTEGERS) if isinstance(times, bytes) else times
-    dtype = value_dtype(integer=integer)
+    dtype = value_dtype(value_type)
     value_column = np.frombuffer(values, dtype) if isinstance(values, bytes) else values
     assert len(time_column) == len(value_column), f"{len(time_column)} times, {len(value_column)} values"
     assert value_column.dtype == dtype, f"values are {value_column.dtype}, not {dtype}"
@@ -137,7 +148,7 @@ def encode_columns(
         metric=metric,
         codec=codec,
         count=len(time_column),
-        integer=integer,
+        integer=value_type is INTEGER_TYPE,
         times=packed_times,
         values=packed_values,
     )
@@ -152,7 +163,7 @@ def decode_columns(columns: command_pb2.SeriesColumns) -> Columns:
         return unpack(
             codec=columns.codec,
             count=count,
-            integer=columns.integer,
+            value_type=value_type_of(columns),
             times=columns.times,
             values=columns.values,
         )
@@ -174,7 +185,7 @@ def sort_keep_last(columns: Columns) -> Columns:
 
 
 def concatenate(parts: list[Columns]) -> Columns:
-    """Join parts, which come in the order they were written. There is at least one, and all have one value kind."""
+    """Join parts, which come in the order they were written. There is at least one, and all have one value type."""
     if len(parts) == 1:
         return parts[0]
     return Columns(
@@ -206,11 +217,11 @@ def unpack_column(
     return column
 
 
-def unpack_chunks(chunks: Sequence[Chunk], *, integer: bool) -> Columns:
+def unpack_chunks(chunks: Sequence[Chunk], *, value_type: ValueType) -> Columns:
     """Decode chunks, one after the other, into one pair of columns. Raises ValueError like `unpack`."""
     return Columns(
         _unpack_joined(chunks, [chunk.times for chunk in chunks], _INTEGERS),
-        _unpack_joined(chunks, [chunk.values for chunk in chunks], value_dtype(integer=integer)),
+        _unpack_joined(chunks, [chunk.values for chunk in chunks], value_dtype(value_type)),
     )
 
 

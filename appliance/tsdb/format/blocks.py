@@ -12,6 +12,7 @@ from typing import Final
 from msgspec import Struct
 
 from appliance import limits
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.columns import Chunk
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
 from appliance.tsdb.format.tails import CHUNK, chunk_header
@@ -32,7 +33,7 @@ class Block(Struct, frozen=True, eq=False, gc=False):
 
     series_ref: int
     sequence: int
-    integer: bool
+    value_type: ValueType
     chunks: tuple[Chunk, ...]
 
     @property
@@ -66,14 +67,14 @@ def encode_block(block: Block) -> tuple[bytes, bytes]:
     """Return the key and the value of a block."""
     key = block_key(block.series_ref, block.min_time, block.sequence)
     columns = [column for chunk in block.chunks for column in (chunk.times, chunk.values)]
-    header = _BLOCK.pack(block.integer, len(block.chunks))
+    header = _BLOCK.pack(block.value_type is INTEGER_TYPE, len(block.chunks))
     return key, b"".join((bytes([BLOCK_FORMAT]), header, *map(chunk_header, block.chunks), *columns))
 
 
 def decode_block(key: bytes, record: bytes) -> Block:
     def read(cursor: Cursor) -> Block:
         series_ref, _, sequence = _BLOCK_KEY.unpack(key)
-        integer, chunk_count = cursor.unpack(_BLOCK)
+        is_integer, chunk_count = cursor.unpack(_BLOCK)
         if not chunk_count:
             raise ValueError("no readings")
         chunks: list[Chunk] = []
@@ -83,7 +84,7 @@ def decode_block(key: bytes, record: bytes) -> Block:
                 raise ValueError(f"{count} readings")
             times = cursor.take(times_size)
             chunks.append(Chunk(codec, count, times, cursor.take(values_size), min_time, max_time))
-        return Block(series_ref, sequence, bool(integer), tuple(chunks))
+        return Block(series_ref, sequence, INTEGER_TYPE if is_integer else FLOAT_TYPE, tuple(chunks))
 
     if record[:1] == _FORMAT:
         return _decode_block_1(key, record)
@@ -93,10 +94,10 @@ def decode_block(key: bytes, record: bytes) -> Block:
 def _decode_block_1(key: bytes, record: bytes) -> Block:
     def read(cursor: Cursor) -> Block:
         series_ref, min_time, sequence = _BLOCK_KEY.unpack(key)
-        codec, integer, count, max_time, times_size = cursor.unpack(_BLOCK_1)
+        codec, is_integer, count, max_time, times_size = cursor.unpack(_BLOCK_1)
         if not 0 < count <= limits.BLOCK_READINGS_MAX:
             raise ValueError(f"{count} readings")
         chunk = Chunk(codec, count, cursor.take(times_size), cursor.rest(), min_time - _SIGN, max_time)
-        return Block(series_ref, sequence, bool(integer), (chunk,))
+        return Block(series_ref, sequence, INTEGER_TYPE if is_integer else FLOAT_TYPE, (chunk,))
 
     return decode("blocks", key, record, read)

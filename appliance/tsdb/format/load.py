@@ -15,12 +15,10 @@ from appliance.tsdb.format.stats import RollUps, StoredStats
 from appliance.tsdb.format.tails import decode_tail_stats
 from appliance.tsdb.series.stats import (
     COLUMNS,
-    FLOAT,
-    INTEGER,
-    NO_KIND,
     NOTHING_ELSE,
     REF,
     Extra,
+    kind_of,
     span_bits,
 )
 
@@ -85,7 +83,7 @@ def _from_tails(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], R
                 f"series {series.sensor}/{series.metric} has no head; rebuild this node from its peers",
             )
         stats, waiting = decode_tail_stats(key, tail)
-        kind = NO_KIND if series.integer is None else INTEGER if series.integer else FLOAT
+        kind = kind_of(series.value_type)
         if stats.roll_up is not None:
             roll_ups[series.series_ref] = stats.roll_up
         columns.append(

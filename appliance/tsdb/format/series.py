@@ -9,14 +9,16 @@ import struct
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from appliance.model import ValueType
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode, encode_text
 from appliance.tsdb.format.ids import decode_id
 from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.stats import FLOAT_KIND, INTEGER_KIND, NO_KIND, kind_of
 
 _FORMAT: Final = bytes([FORMAT])
 _SERIES: Final = struct.Struct(">BB")
 _COUNT: Final = struct.Struct(">H")
-_KINDS: Final = {0: None, 1: False, 2: True}
+_VALUE_TYPES: Final = {NO_KIND: None, FLOAT_KIND: ValueType.FLOAT, INTEGER_KIND: ValueType.INTEGER}
 
 
 class NamedSeries(NamedTuple):
@@ -25,13 +27,13 @@ class NamedSeries(NamedTuple):
     series_ref: int
     sensor: str
     metric: str
-    integer: bool | None
+    value_type: ValueType | None
     unit: str
     labels: Mapping[str, str] | None
 
 
 def encode_series(series: Series | NamedSeries) -> bytes:
-    kind = 0 if series.integer is None else 1 + series.integer
+    kind = kind_of(series.value_type)
     labels = series.labels or {}
     texts = [series.sensor, series.metric, series.unit]
     return b"".join(
@@ -52,9 +54,9 @@ def decode_series(key: bytes, record: bytes) -> NamedSeries:
         metric = cursor.text()
         unit = cursor.text()
         labels = {cursor.text(): cursor.text() for _ in range(cursor.unpack(_COUNT)[0])}
-        if kind not in _KINDS:
+        if kind not in _VALUE_TYPES:
             raise ValueError(f"kind {kind}")
         ref = decode_id("series", key)
-        return NamedSeries(ref, sensor, metric, _KINDS[kind], unit, labels if has_attributes else None)
+        return NamedSeries(ref, sensor, metric, _VALUE_TYPES[kind], unit, labels if has_attributes else None)
 
     return decode("series", key, record, read)

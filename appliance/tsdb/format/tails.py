@@ -18,6 +18,7 @@ from typing import Final, NamedTuple, TypeVar
 import numpy as np
 
 from appliance import limits
+from appliance.model import ValueType
 from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, pack, value_dtype
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
 from appliance.tsdb.series.stats import NOTHING_DROPPED, NOTHING_WRITTEN, RollUpProgress
@@ -78,7 +79,7 @@ def waiting_of(chunks: Sequence[Chunk]) -> Waiting:
     return Waiting(sum(sizes), sum([chunk.count for chunk in chunks]))
 
 
-def add_to_tail(record: bytes, stats: TailStats, chunk: Chunk, *, integer: bool) -> bytes:
+def add_to_tail(record: bytes, stats: TailStats, chunk: Chunk, *, value_type: ValueType) -> bytes:
     """Return the record with new stats and one more chunk."""
     if record[0] != TAIL_FORMAT:
         record = encode_tail(stats, decode_tail(b"", record).chunks)
@@ -104,7 +105,7 @@ def add_to_tail(record: bytes, stats: TailStats, chunk: Chunk, *, integer: bool)
         count = count - 1
         end = last
     if chunk.count >= RAW_READINGS_MAX:
-        chunk = packed(chunk, integer=integer)
+        chunk = packed(chunk, value_type=value_type)
     parts = (
         _begin(stats, count + 1),
         record[begin:end],
@@ -145,12 +146,12 @@ def decode_tail_stats(key: bytes, record: bytes) -> tuple[TailStats, Waiting]:
     return _decode(key, record, read)
 
 
-def packed(chunk: Chunk, *, integer: bool) -> Chunk:
+def packed(chunk: Chunk, *, value_type: ValueType) -> Chunk:
     """Return the same readings, packed if that is worth it."""
     if chunk.codec != CODEC_RAW or chunk.count < limits.ENCODE_READINGS_MIN:
         return chunk
     times = np.frombuffer(chunk.times, np.int64)
-    values = np.frombuffer(chunk.values, value_dtype(integer=integer))
+    values = np.frombuffer(chunk.values, value_dtype(value_type))
     codec, packed_times, packed_values = pack(times, values, is_quick=True)
     return Chunk(codec, chunk.count, packed_times, packed_values, chunk.min_time, chunk.max_time)
 

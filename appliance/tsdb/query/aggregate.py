@@ -6,7 +6,7 @@ floating-point sums.
 Memory: one figure of each kind for the open window. Only PERCENTILE keeps the window's values. Only the figures that
 the aggregations need are computed.
 
-NaN is skipped: a window that has only NaN is absent from every result. MIN, MAX, FIRST and LAST keep the value kind
+NaN is skipped: a window that has only NaN is absent from every result. MIN, MAX, FIRST and LAST keep the value type
 of the series, COUNT is an integer, the others are floats. A SUM of integers is exact up to 64 bits. It comes as
 int64, and `exact_floats` converts it to floats where no precision is lost.
 
@@ -23,6 +23,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.errors import Overloaded
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.columns import Columns, Times, Values
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.query.windows import Places, WindowGrid
@@ -32,7 +33,7 @@ PERCENTILE_READINGS_MAX: Final = 4_000_000
 
 NANO: Final = 1e9
 INTEGER_RESULTS: Final = frozenset({Aggregation.COUNT})
-KEPT_KINDS: Final = frozenset({Aggregation.MIN, Aggregation.MAX, Aggregation.FIRST, Aggregation.LAST})
+KEPT_TYPES: Final = frozenset({Aggregation.MIN, Aggregation.MAX, Aggregation.FIRST, Aggregation.LAST})
 
 FLOAT_WHOLE_MAX: Final = 1 << 53
 """The number up to which floats hold every whole number exactly."""
@@ -57,9 +58,11 @@ _NEEDED: Final[dict[Aggregation, frozenset[str]]] = {
 }
 
 
-def has_integer_results(aggregation: Aggregation, *, integer: bool) -> bool:
-    """Return whether an aggregation gives integers, for a series that holds integers or floats."""
-    return aggregation in INTEGER_RESULTS or (integer and aggregation in KEPT_KINDS)
+def result_type(aggregation: Aggregation, value_type: ValueType) -> ValueType:
+    """Return the type of the results of an aggregation, for a series of this type."""
+    if aggregation in INTEGER_RESULTS:
+        return INTEGER_TYPE
+    return value_type if aggregation in KEPT_TYPES else FLOAT_TYPE
 
 
 def exact_floats(values: Values) -> Values:

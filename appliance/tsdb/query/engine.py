@@ -12,12 +12,10 @@ from dataclasses import dataclass, field
 from itertools import chain, zip_longest
 from typing import Final
 
-import numpy as np
-
 from appliance.model import Position
 from appliance.storage.store import StoreReader
 from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, clip
-from appliance.tsdb.encoding.columns import Columns, concatenate
+from appliance.tsdb.encoding.columns import Columns, concatenate, value_type_in
 from appliance.tsdb.query import meter
 from appliance.tsdb.query.aggregate import Aggregator, Result, exact_floats, without_nan
 from appliance.tsdb.query.iterator import Helper, one_ahead, read_ascending, rechunk
@@ -110,7 +108,7 @@ class PreparedQuery:
         spec = self.spec
         first = view.first_time if spec.start is None else max(view.first_time, spec.start)
         last = view.last_time if spec.end is None else min(view.last_time, spec.end - 1)
-        if view.integer is None or first > last:
+        if view.value_type is None or first > last:
             return iter(())
         read = _Read(view, spec, self.grid, store, self.check_wanted, helper)
         if spec.descending and (spec.has_steps or not spec.aggregations):
@@ -124,7 +122,7 @@ class PreparedQuery:
             yield QueryChunk(
                 sensor=view.sensor,
                 metric=view.metric,
-                integer=values.dtype != np.float64,
+                value_type=value_type_in(values),
                 times=columns.times,
                 values=values,
                 aggregation=aggregation,

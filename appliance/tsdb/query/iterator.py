@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 
 import numpy as np
 
+from appliance.model import FLOAT_TYPE
 from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, clip, load_chunks, without
 from appliance.tsdb.encoding.columns import Columns, concatenate, sort_keep_last
 from appliance.tsdb.query.reader import Order, Run, StoredReadings, begin_of, memory_order
@@ -50,7 +51,7 @@ def read_ascending(
 
     def begin(batch: list[Run]) -> tuple[Run, Decoding]:
         chunks = [run.chunk for run in batch]
-        decode = partial(load_chunks, chunks, integer=bool(view.integer), where=where)
+        decode = partial(load_chunks, chunks, value_type=view.value_type or FLOAT_TYPE, where=where)
         if helper is None or sum([chunk.count for chunk in chunks]) < AHEAD_READINGS_MIN:
             return batch[0], decode
         return batch[0], helper(decode)
@@ -147,7 +148,7 @@ def rechunk(pieces: Iterator[Columns], size: int) -> Iterator[Columns]:
 
 def _memory_runs(view: SeriesView) -> list[Run]:
     """Return the runs from memory. They are newer than the store's readings, or equal to them."""
-    chunks = view.head.chunks(view.row, view.cuts, integer=bool(view.integer))
+    chunks = view.head.chunks(view.row, view.cuts, value_type=view.value_type or FLOAT_TYPE)
     return sorted((Run(memory_order(place), chunk) for place, chunk in enumerate(chunks)), key=begin_of)
 
 

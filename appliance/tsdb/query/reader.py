@@ -235,7 +235,7 @@ def check_record(table: str, key: bytes, record: bytes) -> None:
     elif table in ("blocks", "late"):
         block = decode_block(key, record)
         for chunk in block.chunks:
-            load_chunk(chunk, integer=block.integer, where=f"store blocks {key.hex()}")
+            load_chunk(chunk, value_type=block.value_type, where=f"store blocks {key.hex()}")
 
 
 def _block_runs(records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...]) -> Iterator[Run]:

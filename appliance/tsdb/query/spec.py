@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import IntEnum
 
+from appliance.model import ValueType
 from appliance.times.calendar_windows import CalendarWindows
 from appliance.tsdb.encoding.columns import Times, Values
 
@@ -58,11 +59,11 @@ class QuerySpec:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class QueryChunk:
-    """A part of a result: at most QUERY_CHUNK_READINGS readings of one series. integer: the kind of the values."""
+    """A part of a result: at most QUERY_CHUNK_READINGS readings of one series."""
 
     sensor: str
     metric: str
-    integer: bool
+    value_type: ValueType
     times: Times
     values: Values
     aggregation: Aggregation = Aggregation.RAW

@@ -20,12 +20,21 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
+from appliance.model import INTEGER_TYPE
 from appliance.tsdb.encoding.chunks import TIME_MAX, Span
 from appliance.tsdb.encoding.columns import Times, find
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
 from appliance.tsdb.head import Bits, Rows
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.stats import DELETED, INTEGER, KIND, LAST_TIME, READING_COUNT, REF, SeriesStats
+from appliance.tsdb.series.stats import (
+    DELETED,
+    INTEGER_KIND,
+    KIND,
+    LAST_TIME,
+    READING_COUNT,
+    REF,
+    SeriesStats,
+)
 
 FUTURE_AFTER_NS: Final = 300 * 1_000_000_000
 
@@ -89,12 +98,14 @@ class PresentReadings:
     def of(self, series: Series) -> Reading | None:
         """Return the present reading of a series, or None if it has none."""
         if not self._kept or series.series_ref not in self._kept:
-            return None if series.integer is None else Reading(series.last_time, series.last_value)
+            return None if series.value_type is None else Reading(series.last_time, series.last_value)
         kept = self._kept[series.series_ref]
         if kept is None or kept[0] < series.first_time:
             return None
         time, bits = kept
-        return Reading(time, bits if series.integer else _FLOAT.unpack(_BITS.pack(bits))[0])
+        return Reading(
+            time, bits if series.value_type is INTEGER_TYPE else _FLOAT.unpack(_BITS.pack(bits))[0]
+        )
 
     def is_kept(self, rows: Rows) -> NDArray[np.bool_] | None:
         """Return for each row whether its last reading is of the future. None: this is true of no series."""
@@ -141,7 +152,7 @@ class PresentReadings:
         if time > horizon:
             self._take(row, None, None, has_future=True)
         else:
-            is_nan = bits & _MAGNITUDE > _INFINITY and stats.kind[row] != INTEGER
+            is_nan = bits & _MAGNITUDE > _INFINITY and stats.kind[row] != INTEGER_KIND
             self._take(row, (time, bits), None if is_nan else time, has_future=False)
 
     def before_series(self, row: int, times: Times, bits: Bits, span: Span) -> None:
@@ -162,7 +173,7 @@ class PresentReadings:
         place = len(times) - 1 - int(times[::-1].argmax())
         newest = int(times[place]), int(bits[place])
         value_time: int | None = newest[0]
-        if newest[1] & _MAGNITUDE > _INFINITY and stats.kind[row] != INTEGER:
+        if newest[1] & _MAGNITUDE > _INFINITY and stats.kind[row] != INTEGER_KIND:
             value_times = times[bits & _MAGNITUDE <= _INFINITY]
             value_time = int(value_times.max()) if len(value_times) else None
         self._take(row, newest, value_time, has_future=has_future)
@@ -179,7 +190,7 @@ class PresentReadings:
             is_unusual |= is_kept
         if self.notes_life:
             is_newer = (times > last_times) | (array[READING_COUNT][where] == 0)
-            is_value = (bits & _MAGNITUDE <= _INFINITY) | (array[KIND][where] == INTEGER)
+            is_value = (bits & _MAGNITUDE <= _INFINITY) | (array[KIND][where] == INTEGER_KIND)
             self._all_notes()[rows[is_newer & is_value & ~is_unusual]] = self._operation
         if is_kept is not None:
             # A gateway whose clock is ahead sends such readings all the time, and they change nothing here.

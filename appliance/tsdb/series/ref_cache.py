@@ -16,7 +16,7 @@ from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.fingerprints import list_checksum
 from appliance.tsdb.series.ref_writes import Listed, decode_series
-from appliance.tsdb.series.stats import DELETED, FLOAT, KIND, NO_KIND, SeriesStats
+from appliance.tsdb.series.stats import DELETED, FLOAT_KIND, KIND, NO_KIND, SeriesStats
 from appliance.util.bounded_cache import BoundedCache
 
 LISTS_BYTES_MAX: Final = 16 * MIB
@@ -88,7 +88,7 @@ class SeriesLists:
         row = self._stats.row_of(listed >> 1)
         if row is None or (kind := self._stats.kind[row]) == DELETED:
             raise _gone(listed >> 1)
-        if kind == NO_KIND or kind - FLOAT != listed & 1:
+        if kind == NO_KIND or kind - FLOAT_KIND != listed & 1:
             raise _mismatch()
         return row
 
@@ -126,7 +126,7 @@ def rows_of(stats: SeriesStats, listed: Listed) -> Rows:
     kinds = stats.array[KIND][rows]
     if (kinds == DELETED).any():
         raise _gone(int(refs[0]))
-    if (kinds != FLOAT + (listed & 1)).any():
+    if (kinds != FLOAT_KIND + (listed & 1)).any():
         raise _mismatch()
     if has_repeats(rows):
         raise InvalidArgument("series", "one of them is listed twice; nothing was written")

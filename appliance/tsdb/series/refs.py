@@ -22,7 +22,7 @@ from appliance.tsdb.series.ref_writes import (
     listed_write,
     single_column,
 )
-from appliance.tsdb.series.stats import INTEGER, KIND, NO_KIND, REF, SeriesStats
+from appliance.tsdb.series.stats import INTEGER_KIND, KIND, NO_KIND, REF, SeriesStats
 from appliance.tsdb.series.table import SeriesTable, is_single
 from raftberry.internal.v1 import command_pb2
 
@@ -41,7 +41,7 @@ def listed_of(stats: SeriesStats, rows: Rows) -> Listed | None:
     kinds = stats.array[KIND][rows]
     if (kinds == NO_KIND).any():
         return None
-    listed: Listed = stats.array[REF][rows] * 2 + (kinds == INTEGER)
+    listed: Listed = stats.array[REF][rows] * 2 + (kinds == INTEGER_KIND)
     return listed
 
 

@@ -10,10 +10,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, names_of
 from appliance.tsdb.head import Cut
-from appliance.tsdb.series.stats import INTEGER, NO_KIND, Extra, RollUpProgress, StatColumns
+from appliance.tsdb.series.stats import INTEGER_KIND, NO_KIND, Extra, RollUpProgress, StatColumns
 
 SPAN_LIMIT: Final = (1 << 64) - 1
 """The longest distance of two times."""
@@ -22,7 +23,7 @@ SPAN_LIMIT: Final = (1 << 64) - 1
 class Series:
     """The stats of one series.
 
-    - `integer` is None until the first reading, and `labels` until SetSeries.
+    - `value_type` is None until the first reading, and `labels` until SetSeries.
     - `last_value` is the value at `last_time`.
     - `size_bytes` is the size of the durable blocks.
     - `span_max` is the longest time span of a block that is not late. A search by min_time starts that much earlier.
@@ -63,9 +64,9 @@ class Series:
         return int(self.stats.ref[self.row])
 
     @property
-    def integer(self) -> bool | None:
+    def value_type(self) -> ValueType | None:
         kind = self.stats.kind[self.row]
-        return None if kind == NO_KIND else kind == INTEGER
+        return None if kind == NO_KIND else INTEGER_TYPE if kind == INTEGER_KIND else FLOAT_TYPE
 
     @property
     def reading_count(self) -> int:
@@ -83,7 +84,7 @@ class Series:
     def last_value(self) -> float | int:
         stats = self.stats
         row = self.row
-        value: float | int = (stats.last_bits if stats.kind[row] == INTEGER else stats.last_float)[row]
+        value: float | int = (stats.last_bits if stats.kind[row] == INTEGER_KIND else stats.last_float)[row]
         return value
 
     @property

@@ -28,7 +28,7 @@ def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings) -> N
     if span.first > span.last:
         raise InvalidArgument("end", "the span ends before it begins: nothing was deleted")
     series = table.find(delete.sensor, delete.metric)
-    if series is None or series.integer is None or not span.meets(series.first_time, series.last_time):
+    if series is None or series.value_type is None or not span.meets(series.first_time, series.last_time):
         return
     ends = Ends(series.first_time, series.last_time, series.stats.last_bits[series.row])
     if any(span.first <= end <= span.last for end in ends[:2]):

@@ -14,9 +14,10 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.errors import ConditionFailed, InvalidArgument
+from appliance.model import ValueType
 from appliance.names.globs import check_name, check_pattern, is_pattern, matcher
 from appliance.tsdb.encoding.chunks import TIME_MIN, Span
-from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Columns, Times, decode_columns
+from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Columns, Times, decode_columns, value_type_of
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
 from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, Rows, bits_of
 from appliance.tsdb.options import TsdbOptions
@@ -27,9 +28,9 @@ from appliance.tsdb.series.ref_cache import SeriesList, SeriesLists
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import (
     FIRST_TIME,
-    FLOAT,
+    FLOAT_KIND,
     GROUP_BITS,
-    INTEGER,
+    INTEGER_KIND,
     KIND,
     LAST_BITS,
     LAST_TIME,
@@ -223,7 +224,7 @@ class SeriesTable:
         """
         keys = [key_of(message.sensor, message.metric) for message in messages]
         rows = np.array([self.rows.get(key, -1) for key in keys], np.intp)
-        kinds = np.array([INTEGER if message.integer else FLOAT for message in messages])
+        kinds = np.array([INTEGER_KIND if message.integer else FLOAT_KIND for message in messages])
         is_old = rows >= 0
         if len(set(keys)) < len(keys) or (self.stats.array[KIND][rows[is_old]] != kinds[is_old]).any():
             return None
@@ -273,7 +274,7 @@ class SeriesTable:
     def row_of(self, message: command_pb2.SeriesColumns) -> int | None:
         """Return the row of the series. None: there is none that takes such readings."""
         row = self.rows.get(key_of(message.sensor, message.metric))
-        kind = INTEGER if message.integer else FLOAT
+        kind = INTEGER_KIND if message.integer else FLOAT_KIND
         return row if row is not None and self.stats.kind[row] == kind else None
 
     def write_one(self, row: int, time: int, bits: int) -> None:
@@ -427,21 +428,21 @@ class SeriesTable:
         return TAIL_RECORD_BYTES * len(changed) + stored + READING_BYTES * self.stats.head.count
 
     def _check_write(self, columns: list[tuple[command_pb2.SeriesColumns, Columns]]) -> None:
-        new: dict[SeriesKey, bool] = {}
+        new: dict[SeriesKey, ValueType] = {}
         for message, _ in columns:
             key = key_of(message.sensor, message.metric)
             series = self.by_key(key)
-            kind = series.integer if series else new.get(key)
-            if kind is None:
-                kind = new.setdefault(key, message.integer)
+            got = value_type_of(message)
+            held = series.value_type if series else new.get(key)
+            if held is None:
+                held = new.setdefault(key, got)
                 if series is None:
                     check_name("sensor", message.sensor)
                     check_name("metric", message.metric)
-            if kind is not message.integer:
-                holds, got = ("integers", "floats") if kind else ("floats", "integers")
+            if held is not got:
                 raise ConditionFailed(
-                    f"series {message.sensor}/{message.metric} holds {holds}, this write has {got}: "
-                    f"nothing was written; write {holds}, or use another metric"
+                    f"series {message.sensor}/{message.metric} holds {held.plural}, this write has {got.plural}: "
+                    f"nothing was written; write {held.plural}, or use another metric"
                 )
         self.limit.check([key for key in new if key not in self.rows])
 
@@ -454,7 +455,7 @@ class SeriesTable:
         self.stats.before_change(row)
         self.stats.changed[row] = True
         if self.stats.kind[row] == NO_KIND:
-            self.stats.kind[row] = INTEGER if message.integer else FLOAT
+            self.stats.kind[row] = INTEGER_KIND if message.integer else FLOAT_KIND
             self.renamed.add(row)
         return row
 

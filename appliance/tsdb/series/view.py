@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from appliance.model import ValueType
 from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.head import Cut, HeadView
 from appliance.tsdb.series.row import Series
@@ -12,7 +13,7 @@ from appliance.tsdb.series.stats import RollUpProgress
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SeriesView:
-    """One series at one moment. `integer` is None if it was never written.
+    """One series at one moment. `value_type` is None if it was never written.
 
     `head` and `row` locate its readings in memory. `cuts` says which of them were dropped.
     """
@@ -20,7 +21,7 @@ class SeriesView:
     series_ref: int
     sensor: str
     metric: str
-    integer: bool | None
+    value_type: ValueType | None
     head: HeadView
     row: int
     cuts: tuple[Cut, ...]
@@ -39,7 +40,7 @@ def view_series(series: Series) -> SeriesView:
         series_ref=series.series_ref,
         sensor=series.sensor,
         metric=series.metric,
-        integer=series.integer,
+        value_type=series.value_type,
         head=series.stats.head_view(),
         row=series.row,
         cuts=series.cuts,

@@ -11,6 +11,7 @@ from grpc import StatusCode, aio
 
 from appliance import errors, limits
 from appliance.api import calls
+from appliance.model import ValueType
 from appliance.state import EntryEffects, SeriesInfo, SeriesLatest
 from appliance.tsdb.encoding.columns import encode_columns
 from appliance.tsdb.query.spec import Aggregation, QueryChunk
@@ -108,9 +109,9 @@ async def test_a_stream_is_answered_in_order_and_outlives_a_refusal(api: Api) ->
 
 async def test_the_latest_readings_come_as_ordinary_messages(api: Api) -> None:
     api.node.state.latest_list = [
-        SeriesLatest("attic", "temperature", False, 5, 1.5),
-        SeriesLatest("greenhouse", "count", True, -6, 7),
-        SeriesLatest("greenhouse", "temperature", False, 7, 2.5),
+        SeriesLatest("attic", "temperature", ValueType.FLOAT, 5, 1.5),
+        SeriesLatest("greenhouse", "count", ValueType.INTEGER, -6, 7),
+        SeriesLatest("greenhouse", "temperature", ValueType.FLOAT, 7, 2.5),
     ]
     (response,) = await api.collect(
         f"{SERVICE}/GetLatest",
@@ -140,10 +141,10 @@ async def test_a_query_streams_its_chunks_by_aggregation_and_closes_its_reader(a
     ends = np.array([5]), np.array([9])
     api.node.result = Result(
         [
-            [QueryChunk("s", "m", False, times, values)],
+            [QueryChunk("s", "m", ValueType.FLOAT, times, values)],
             [
-                QueryChunk("s", "m", False, ends[0], ends[1] / 2, Aggregation.MIN),
-                QueryChunk("s", "m", True, ends[0], ends[1], Aggregation.COUNT),
+                QueryChunk("s", "m", ValueType.FLOAT, ends[0], ends[1] / 2, Aggregation.MIN),
+                QueryChunk("s", "m", ValueType.INTEGER, ends[0], ends[1], Aggregation.COUNT),
             ],
         ]
     )
@@ -169,7 +170,7 @@ async def test_a_stalled_query_is_ended_with_advice_how_to_go_on(
     """A running query keeps old pages of the store in use, so that deletes and rewrites can't reuse their space."""
     monkeypatch.setattr(calls, "STREAM_STALL_S_MAX", 0.2)
     times, values = np.arange(60_000), np.arange(60_000) / 8
-    api.node.result = Result([[QueryChunk("s", "m", False, times, values)]] * 50)
+    api.node.result = Result([[QueryChunk("s", "m", ValueType.FLOAT, times, values)]] * 50)
     call = api.stream(f"{SERVICE}/Query", reading_pb2.QueryRequest(), reading_pb2.QueryResponse)
     responses = aiter(call)
     assert (await anext(responses)).readings
@@ -194,7 +195,7 @@ async def test_messages_that_a_stalled_client_never_takes_are_freed(
     """
     monkeypatch.setattr(calls, "STREAM_STALL_S_MAX", 0.2)
     times, values = np.arange(60_000), np.arange(60_000) / 8
-    api.node.result = Result([[QueryChunk("s", "m", False, times, values)]] * 50)
+    api.node.result = Result([[QueryChunk("s", "m", ValueType.FLOAT, times, values)]] * 50)
     call = api.stream(f"{SERVICE}/Query", reading_pb2.QueryRequest(), reading_pb2.QueryResponse)
     await call.read()
     assert api.server._server is not None
@@ -216,7 +217,7 @@ async def test_an_unknown_consistency_is_named(api: Api) -> None:
 
 def entry(index: int, *series: tuple[str, int]) -> Effects:
     columns = tuple(
-        encode_columns(sensor, "m", np.arange(count), np.arange(count), integer=True)
+        encode_columns(sensor, "m", np.arange(count), np.arange(count), value_type=ValueType.INTEGER)
         for sensor, count in series
     )
     return Effects(index, EntryEffects(readings=columns))
@@ -285,7 +286,7 @@ async def test_a_watch_after_a_future_index_says_where_the_log_ends(api: Api) ->
 
 async def test_series_are_listed_set_deleted_and_producers_asked(api: Api) -> None:
     api.node.state.series_list = [
-        SeriesInfo("s", "m", True, "°C", {"room": "1"}, 5, 1, 9, 80),
+        SeriesInfo("s", "m", ValueType.INTEGER, "°C", {"room": "1"}, 5, 1, 9, 80),
         SeriesInfo("t", "m", None, "", {}, 0, None, None, 0),
     ]
     (response,) = await api.collect(

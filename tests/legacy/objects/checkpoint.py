@@ -21,9 +21,10 @@ from appliance.state.configuration import CONFIGURATION_KEY, decode_record, enco
 from appliance.state.producers import Producer
 from appliance.state.results import EntryOutcome, KeyRecord
 from appliance.storage.store import Record, StoreBatch, StoreReader
-from appliance.tsdb.encoding.columns import CODEC_RAW, pack, value_dtype
+from appliance.tsdb.encoding.columns import CODEC_RAW, pack
 from appliance.util.capture import ITEMS_PER_TURN
 from appliance.util.capture import Capture as Moment
+from tests.legacy.adapters import value_dtype
 from tests.legacy.objects.blocks import KEPT_CHUNKS_MAX, BlockBuilder, Built, block_target
 from tests.legacy.objects.layouts import (
     FEATURES_KEY,

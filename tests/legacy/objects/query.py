@@ -13,8 +13,9 @@ from typing import Final
 from appliance.model import Position
 from appliance.storage.store import StoreReader
 from appliance.tsdb.encoding.columns import Columns, concatenate
-from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
+from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.util.capture import Capture as Moment
+from tests.legacy.adapters import QueryChunk
 from tests.legacy.objects.aggregate import Aggregator, Result, has_integer_results
 from tests.legacy.objects.series import Series
 from tests.legacy.objects.series_table import SeriesTable

@@ -7,8 +7,9 @@ from collections.abc import Callable, Iterator
 from appliance.model import Configuration, Member, Position
 from appliance.state.access import AccessTable
 from appliance.state.keys import KeySlices
-from appliance.state.results import KeyRecord, SeriesInfo, SeriesLatest
+from appliance.state.results import KeyRecord
 from appliance.util.capture import Capture as Moment
+from tests.legacy.adapters import SeriesInfo, SeriesLatest
 from tests.legacy.objects.oldest_readings import SeriesBytes, bytes_of
 from tests.legacy.objects.retention import Retention
 from tests.legacy.objects.series import Series

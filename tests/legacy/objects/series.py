@@ -17,7 +17,8 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from appliance import limits
-from appliance.tsdb.encoding.columns import CODEC_RAW, Columns, pack, value_dtype
+from appliance.tsdb.encoding.columns import CODEC_RAW, Columns, pack
+from tests.legacy.adapters import value_dtype
 
 TAIL_READINGS_MAX: Final = 128
 """16 bytes each until they are packed: 2 to 6."""

@@ -15,7 +15,8 @@ import numpy as np
 
 from appliance.errors import CorruptData
 from appliance.storage.store import StoreReader
-from appliance.tsdb.encoding.columns import Columns, concatenate, pack, sort_keep_last, unpack
+from appliance.tsdb.encoding.columns import Columns, concatenate, pack, sort_keep_last
+from tests.legacy.adapters import unpack
 from tests.legacy.objects.layouts import block_key, decode_block
 from tests.legacy.objects.series import Chunk, HeadView, RollUpProgress, Series
 

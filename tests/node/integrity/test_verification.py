@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
+from appliance.model import ValueType
 from appliance.node.integrity.hash_run import HashRun
 from appliance.node.integrity.verification import HashProgress
 from appliance.state.operations import encode_columns, verify_state, write_readings
@@ -13,7 +14,7 @@ from tests.node.harness import Cluster, Machine, cluster, put
 
 def readings(count: int) -> command_pb2.Operation:
     times, values = np.arange(1, count + 1), np.full(count, 1.5)
-    return write_readings([encode_columns("s", "m", times, values, integer=False)])
+    return write_readings([encode_columns("s", "m", times, values, value_type=ValueType.FLOAT)])
 
 
 def spoil(machine: Machine) -> None:

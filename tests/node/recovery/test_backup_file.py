@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from appliance.errors import CorruptData, DataDirectoryRefused
-from appliance.model import ClusterId, Member, MemberId, Position
+from appliance.model import ClusterId, Member, MemberId, Position, ValueType
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
 from appliance.node.recovery.restoring import NewNode, restore
 from appliance.state import StateMachine, operations
@@ -31,7 +31,11 @@ def a_state() -> tuple[StateMachine, MemoryStore]:
     """Build the state of three commands, checkpointed at index 4 in term 2."""
     state, store = StateMachine(), MemoryStore(MemoryDisk())
     columns = operations.encode_columns(
-        "kitchen", "temperature", np.arange(100).tobytes(), (np.arange(100) / 4).tobytes(), integer=False
+        "kitchen",
+        "temperature",
+        np.arange(100).tobytes(),
+        (np.arange(100) / 4).tobytes(),
+        value_type=ValueType.FLOAT,
     )
     for index, operation in enumerate(
         [

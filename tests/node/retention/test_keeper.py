@@ -12,6 +12,7 @@ import pytest
 from appliance.cli.series_globs import split_globs
 from appliance.errors import Overloaded
 from appliance.limits import MIB
+from appliance.model import ValueType
 from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
 from appliance.node.retention import keeper, roll_up_refusals, roll_ups
 from appliance.node.retention.clocks import SECOND_NS
@@ -48,7 +49,9 @@ QUOTA = NodeOptions(
 def write(
     times: list[int], values: list[float], sensor: str = "greenhouse", metric: str = "t"
 ) -> command_pb2.Operation:
-    columns = encode_columns(sensor, metric, np.array(times, np.int64), np.array(values), integer=False)
+    columns = encode_columns(
+        sensor, metric, np.array(times, np.int64), np.array(values), value_type=ValueType.FLOAT
+    )
     return write_readings([columns])
 
 
@@ -604,7 +607,9 @@ def test_old_roll_ups_of_another_kind_raise_an_alarm_and_are_rebuilt_once_delete
     with cluster(size=1, options=OPTIONS) as made:
         leader = made.elect()
         times = minutes(made, 100)
-        integers = encode_columns("greenhouse", "t", np.array(times), np.arange(100), integer=True)
+        integers = encode_columns(
+            "greenhouse", "t", np.array(times), np.arange(100), value_type=ValueType.INTEGER
+        )
         submit(made, leader, TO_MINUTES, write_readings([integers]))
         made.run_for(5_000)
         submit(made, leader, delete_series("greenhouse", "t"), write(times, [1.5] * 100))

@@ -10,6 +10,7 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 
 from appliance.ingest.http.tokens import authorization_of
+from appliance.model import ValueType
 from appliance.node.access.access import Access
 from appliance.node.reads.scan import Reservation, ScanCapacity
 from appliance.query.influxql.handler import Queries
@@ -39,7 +40,9 @@ class Server:
     def __init__(self, *, is_token_required: bool = False) -> None:
         self.node = Node()
         self.node.apply(write([1], [20.5], "greenhouse/room=north", "climate.temperature"))
-        self.node.apply(write([1], [3], "greenhouse/room=north", "climate.fans", integer=True))
+        self.node.apply(
+            write([1], [3], "greenhouse/room=north", "climate.fans", value_type=ValueType.INTEGER)
+        )
         self.node.apply(write([1], [7.5], "cellar/room=south", "level"))
         access = Access(lambda: self.node.state.access, system_clock, is_token_required=is_token_required)
         self.queries = queries = Queries(

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from appliance.model import ValueType
 from appliance.query.influxql import grouping
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from tests.ingest.fake_node import NOW_NS
@@ -30,7 +31,9 @@ class Rooms(Server):
         super().__init__()
         self.node.apply(write(minutes(0, 5, 31), [20.0, 22.0, 30.0], "home/room=attic", "air.warmth"))
         self.node.apply(write(minutes(1, 12), [10.0, 14.5], "home/room=bath", "air.warmth"))
-        self.node.apply(write(minutes(2, 3), [4, 6], "home/room=bath", "air.fans", integer=True))
+        self.node.apply(
+            write(minutes(2, 3), [4, 6], "home/room=bath", "air.fans", value_type=ValueType.INTEGER)
+        )
 
     async def tables(self, query: str) -> list[dict[str, Any]]:
         answer = await self.http.get("/query", params={"q": query, "epoch": "m"})

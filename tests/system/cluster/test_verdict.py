@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.model import NO_OP, REGULAR
+from appliance.model import NO_OP, REGULAR, ValueType
 from appliance.state.operations import encode_columns, encode_command, expire_keys, put_key, write_readings
 from appliance.storage.batch import Append
 from appliance.storage.lmdb_journal import LmdbJournal
@@ -36,7 +36,7 @@ def entry(*operations: command_pb2.Operation) -> Command:
 
 def readings(identity: int, sequence: int) -> command_pb2.Operation:
     column = identity.to_bytes(8, "little")
-    columns = encode_columns("cellar", "temperature", column, column, integer=True)
+    columns = encode_columns("cellar", "temperature", column, column, value_type=ValueType.INTEGER)
     return write_readings([columns], producer_id="p", sequence=sequence)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from appliance.model import ValueType
 from appliance.state import StateOptions
 from appliance.tsdb.compaction.block_builder import (
     AS_IS_CHUNKS_MAX,
@@ -140,4 +141,4 @@ def stats_of(tail: list[Chunk]) -> TailStats:
 
 
 def builder_of(tail: list[Chunk]) -> BlockBuilder:
-    return BlockBuilder(1, stats_of(tail), integer=False, page_bytes=4096)
+    return BlockBuilder(1, stats_of(tail), value_type=ValueType.FLOAT, page_bytes=4096)

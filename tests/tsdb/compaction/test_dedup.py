@@ -10,7 +10,7 @@ from typing import Final
 import numpy as np
 import pytest
 
-from appliance.model import Position
+from appliance.model import Position, ValueType
 from appliance.state import StateMachine, StateOptions
 from appliance.state.checkpoint import CheckpointWork
 from appliance.state.operations import delete_series, encode_columns, encode_command, write_readings
@@ -180,7 +180,7 @@ def draw_block(rng: np.random.Generator, sequence: int) -> Block:
         times = np.array([7], np.int64)
     parts = [part for part in np.array_split(times, int(rng.integers(1, 4))) if len(part)]
     chunks = tuple(pack_chunk(Columns(part, rng.normal(size=len(part)))) for part in parts)
-    return Block(1, sequence, False, chunks)
+    return Block(1, sequence, ValueType.FLOAT, chunks)
 
 
 def merged(blocks: Iterable[Block]) -> dict[int, tuple[int, float]]:
@@ -283,7 +283,9 @@ class Run:
         else:
             values = np.round(20 + np.cumsum(rng.normal(0, 0.1, len(times))), 1)
             values[rng.random(len(times)) < 0.05] = np.nan
-        written = encode_columns(sensor, "m", times, values, integer=sensor == "i")
+        written = encode_columns(
+            sensor, "m", times, values, value_type=ValueType.INTEGER if sensor == "i" else ValueType.FLOAT
+        )
         self.apply(write_readings([written]))
         bits = values.view(np.int64).tolist()
         self.model.setdefault(sensor, {}).update(zip(times.tolist(), bits, strict=True))

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from appliance import limits
 from appliance.errors import InvalidArgument
+from appliance.model import ValueType
 from appliance.tsdb.encoding.chunks import pack_chunk
 from appliance.tsdb.encoding.columns import (
     CODEC_PCODEC,
@@ -24,32 +25,34 @@ from raftberry.internal.v1 import command_pb2
 
 
 @pytest.mark.parametrize("count", [1, limits.ENCODE_READINGS_MIN - 1, limits.ENCODE_READINGS_MIN, 1000])
-@pytest.mark.parametrize("integer", [False, True])
-def test_columns_come_back_bit_for_bit(count: int, *, integer: bool) -> None:
+@pytest.mark.parametrize("value_type", ValueType)
+def test_columns_come_back_bit_for_bit(count: int, *, value_type: ValueType) -> None:
     times = np.arange(count, dtype=np.int64) * 10**9
-    values = times if integer else np.resize([np.nan, np.inf, -np.inf, -0.0, 0.1], count)
-    message = encode_columns("s", "m", times, values, integer=integer)
+    values = (
+        times if value_type is ValueType.INTEGER else np.resize([np.nan, np.inf, -np.inf, -0.0, 0.1], count)
+    )
+    message = encode_columns("s", "m", times, values, value_type=value_type)
     assert message.codec == (CODEC_PCODEC if count >= limits.ENCODE_READINGS_MIN else CODEC_RAW)
     decoded = decode_columns(message)
     assert decoded.times.tobytes() == times.tobytes()
     assert decoded.values.tobytes() == values.tobytes()
-    assert encode_columns("s", "m", times.tobytes(), values.tobytes(), integer=integer) == message
+    assert encode_columns("s", "m", times.tobytes(), values.tobytes(), value_type=value_type) == message
 
 
 def test_raw_columns_are_little_endian() -> None:
-    message = encode_columns("s", "m", np.array([1], np.int64), np.array([1.0]), integer=False)
+    message = encode_columns("s", "m", np.array([1], np.int64), np.array([1.0]), value_type=ValueType.FLOAT)
     assert message.times == bytes.fromhex("0100000000000000")
     assert message.values == bytes.fromhex("000000000000f03f")
 
 
 def test_evenly_spaced_times_take_a_few_bytes() -> None:
     times = 1_766_000_000 * 10**9 + np.arange(1_000) * 10**9
-    assert len(encode_columns("s", "m", times, times, integer=True).times) < 50
+    assert len(encode_columns("s", "m", times, times, value_type=ValueType.INTEGER).times) < 50
 
 
 def test_uneven_whole_milliseconds_are_not_stored_as_nanoseconds() -> None:
     times = np.random.default_rng(0).integers(1, 1_000, 1_000).cumsum() * 10**6
-    assert len(encode_columns("s", "m", times, times, integer=True).times) < 1_800
+    assert len(encode_columns("s", "m", times, times, value_type=ValueType.INTEGER).times) < 1_800
 
 
 @pytest.mark.parametrize("counts", [(100, 1_023, 1_024), (300_000, 100), (100, 2, 100)])
@@ -59,7 +62,7 @@ def test_chunks_that_are_decoded_together_come_back_bit_for_bit(counts: tuple[in
     chunks = list(map(pack_chunk, parts))
     is_joined = join_columns([chunk.values for chunk in chunks]) is not None
     assert is_joined == (min(counts) >= limits.ENCODE_READINGS_MIN)
-    found = unpack_chunks(chunks, integer=False)
+    found = unpack_chunks(chunks, value_type=ValueType.FLOAT)
     assert found.times.tobytes() == b"".join(part.times.tobytes() for part in parts)
     assert found.values.tobytes() == b"".join(part.values.tobytes() for part in parts)
 
@@ -72,7 +75,7 @@ def test_a_column_of_another_format_is_not_joined(place: int) -> None:
 
 
 def packed(count: int = 100) -> command_pb2.SeriesColumns:
-    return encode_columns("s", "m", np.arange(count), np.arange(count) * 0.5, integer=False)
+    return encode_columns("s", "m", np.arange(count), np.arange(count) * 0.5, value_type=ValueType.FLOAT)
 
 
 @pytest.mark.parametrize("count", [0, 99, 101, limits.READINGS_PER_REQUEST_MAX + 1, (1 << 32) - 1])

@@ -14,6 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from appliance.errors import Overloaded
+from appliance.model import ValueType
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series
 from appliance.tsdb.encoding.columns import Chunk, Columns
@@ -194,11 +195,11 @@ def test_an_abandoned_query_ends_within_a_series(
     decoded: list[list[Chunk]] = []
     real = sweep.load_chunks
 
-    def load(chunks: list[Chunk], *, integer: bool, where: str) -> Columns:
+    def load(chunks: list[Chunk], *, value_type: ValueType, where: str) -> Columns:
         decoded.append(chunks)
         if len(decoded) == 3:
             prepared.abandon()
-        return real(chunks, integer=integer, where=where)
+        return real(chunks, value_type=value_type, where=where)
 
     monkeypatch.setattr(sweep, "load_chunks", load)
     assert sum(len(chunk.times) for chunk in prepared.run()) < 100_000
@@ -239,14 +240,16 @@ def test_a_descending_query_over_dense_and_sparse_ranges_is_complete() -> None:
 def test_series_come_in_order_of_name_and_with_their_kind() -> None:
     node = Cluster()
     node.apply(
-        write([1], [1], "b", "y", integer=True), write([1], [1.5], "b", "x"), write([1], [1.5], "a", "z")
+        write([1], [1], "b", "y", value_type=ValueType.INTEGER),
+        write([1], [1.5], "b", "x"),
+        write([1], [1.5], "a", "z"),
     )
     chunks = run(node, QuerySpec("*", ""))
-    assert [(chunk.sensor, chunk.metric, chunk.integer) for chunk in chunks] == [
-        ("a", "z", False), ("b", "x", False), ("b", "y", True),
+    assert [(chunk.sensor, chunk.metric, chunk.value_type) for chunk in chunks] == [
+        ("a", "z", ValueType.FLOAT), ("b", "x", ValueType.FLOAT), ("b", "y", ValueType.INTEGER),
     ]  # fmt: skip
     aggregated = run(node, QuerySpec("b", "y", aggregations=(Aggregation.MAX, Aggregation.MEAN)))
-    assert [chunk.integer for chunk in aggregated] == [True, False]
+    assert [chunk.value_type for chunk in aggregated] == [ValueType.INTEGER, ValueType.FLOAT]
 
 
 def test_extreme_times_are_labelled_without_overflow() -> None:
@@ -265,7 +268,7 @@ def integers(
     times: list[int], values: list[int], aggregation: Aggregation, step_ns: int = 0
 ) -> list[Reading]:
     node = Cluster()
-    node.apply(write(times, values, integer=True))
+    node.apply(write(times, values, value_type=ValueType.INTEGER))
     return readings(run(node, QuerySpec("", "", aggregations=(aggregation,), step_ns=step_ns)), aggregation)
 
 

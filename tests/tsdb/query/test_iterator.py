@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from appliance.errors import CorruptData
+from appliance.model import ValueType
 from appliance.tsdb.encoding.chunks import Span, pack_chunk
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.query.iterator import read_ascending
@@ -26,7 +27,7 @@ def run_of(order: int, begin: int, count: int, has_dropped: bool = False) -> Run
 
 
 def read(runs: list[Run], at_once: int, first: int = 0, last: int = 10_000) -> list[Columns]:
-    view: Any = Mock(integer=True, head=Mock(chunks=lambda *_, **__: []))
+    view: Any = Mock(value_type=ValueType.INTEGER, head=Mock(chunks=lambda *_, **__: []))
     store: Any = Mock(runs=lambda *_: sorted(runs, key=begin_of))
     return list(read_ascending(view, store, first=first, last=last, at_once=at_once))
 

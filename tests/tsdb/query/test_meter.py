@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from appliance.model import ValueType
 from appliance.state import StateOptions
 from appliance.tsdb.encoding.columns import Columns, Values
 from appliance.tsdb.query import engine, meter
@@ -23,7 +24,13 @@ SPIKE = 4294967.3
 
 def holding(values: list[float]) -> Cluster:
     node = Cluster()
-    node.apply(write(list(range(len(values))), values, integer=isinstance(values[0], int)))
+    node.apply(
+        write(
+            list(range(len(values))),
+            values,
+            value_type=ValueType.INTEGER if isinstance(values[0], int) else ValueType.FLOAT,
+        )
+    )
     return node
 
 
@@ -77,7 +84,7 @@ def test_rate_takes_each_reading_as_it_is_because_a_temperature_may_fall() -> No
     assert readings(run(holding([20.0, 0, 21]), spec), Aggregation.RATE) == [(1, -20e9), (2, 21e9)]
 
 
-def troubled_meter(rng: random.Random, count: int, *, integer: bool) -> list[float]:
+def troubled_meter(rng: random.Random, count: int, *, value_type: ValueType) -> list[float]:
     """Return a meter with glitches, restarts and older totals. Some take turns with a second meter."""
     total = rng.choice([0, 50, 8_000])
     trouble = rng.choice([0.05, 0.3, 0.7])
@@ -92,9 +99,16 @@ def troubled_meter(rng: random.Random, count: int, *, integer: bool) -> list[flo
         elif rng.random() < 0.2:
             total = rng.choice([0, 3, total * 19 // 20, total + 5_000])
         else:
-            false = [0, -7, 10**7, total - 1, total + 9, *([] if integer else [math.nan, math.inf])]
+            false = [
+                0,
+                -7,
+                10**7,
+                total - 1,
+                total + 9,
+                *([] if value_type is ValueType.INTEGER else [math.nan, math.inf]),
+            ]
             values += rng.choices(false, k=rng.randint(1, 5))
-    return values[:count] if integer else [value / 4 for value in values[:count]]
+    return values[:count] if value_type is ValueType.INTEGER else [value / 4 for value in values[:count]]
 
 
 @pytest.mark.parametrize("seed", range(60))
@@ -103,13 +117,13 @@ def test_every_span_and_window_agrees_with_the_plain_rule(seed: int, monkeypatch
     monkeypatch.setattr(engine, "AGGREGATED_READINGS", rng.choice([1, 2, 5, 1_000]))
     monkeypatch.setattr(engine, "QUERY_CHUNK_READINGS", rng.choice([8, 17]))
     monkeypatch.setattr(engine, "METER_HISTORY_READINGS", rng.choice([2, 8, 20]))
-    integer = bool(seed % 2)
-    series = list(enumerate(troubled_meter(rng, 90, integer=integer)))
+    value_type = ValueType.INTEGER if seed % 2 else ValueType.FLOAT
+    series = list(enumerate(troubled_meter(rng, 90, value_type=value_type)))
     node = Cluster(StateOptions(page_bytes=64))
     shuffled = rng.sample(series, len(series)) if seed % 3 == 0 else series
     for begin in range(0, len(series), 15):
         times, values = zip(*shuffled[begin : begin + 15], strict=True)
-        node.apply(write(list(times), list(values), integer=integer))
+        node.apply(write(list(times), list(values), value_type=value_type))
         if rng.random() < 0.6:
             node.checkpoint()
     counted = plain_increments(series)

@@ -8,6 +8,7 @@ from functools import cache
 import numpy as np
 import pytest
 
+from appliance.model import ValueType
 from appliance.tsdb.encoding.columns import encode_columns
 from appliance.tsdb.query.engine import COARSE_STEP_NS_MIN
 from appliance.tsdb.query.iterator import AHEAD_READINGS_MIN
@@ -24,7 +25,7 @@ def filled() -> Cluster:
     node = Cluster()
     for sensor, count in COUNTS.items():
         for values in np.array_split(np.arange(count), count // 5_000 + 1):
-            columns = encode_columns(sensor, "m", values * SECOND_NS, values, integer=True)
+            columns = encode_columns(sensor, "m", values * SECOND_NS, values, value_type=ValueType.INTEGER)
             node.apply(command_pb2.Operation(write=command_pb2.WriteReadings(columns=[columns])))
     node.checkpoint()
     return node

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from appliance import errors, features, limits
-from appliance.model import Verdict
+from appliance.model import ValueType, Verdict
 from appliance.state.operations import delete_series, raise_feature_level, write_readings
 from appliance.tsdb.encoding.series_keys import key_of, names_of
 from appliance.tsdb.format.deleted_series import decode_gone, gone_record
@@ -77,7 +77,11 @@ def node() -> Cluster:
     node.apply(raise_feature_level(features.SERIES_REFS))
     node.apply(
         write_readings(
-            [columns([1], [1.0], "a"), columns([1], [1.0], "b"), columns([1], [1], "c", integer=True)]
+            [
+                columns([1], [1.0], "a"),
+                columns([1], [1.0], "b"),
+                columns([1], [1], "c", value_type=ValueType.INTEGER),
+            ]
         )
     )
     return node
