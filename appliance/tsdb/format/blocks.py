@@ -15,11 +15,11 @@ from appliance import limits
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.columns import Chunk
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, decode
+from appliance.tsdb.format.legacy import read_block_1
 from appliance.tsdb.format.tails import CHUNK, chunk_header
 
 _FORMAT: Final = bytes([FORMAT])
 BLOCK_FORMAT: Final = 2
-_BLOCK_1: Final = struct.Struct(">BBIqI")
 _BLOCK: Final = struct.Struct(">BH")
 _BLOCK_KEY: Final = struct.Struct(">QQQ")
 _SIGN: Final = 1 << 63
@@ -94,10 +94,7 @@ def decode_block(key: bytes, record: bytes) -> Block:
 def _decode_block_1(key: bytes, record: bytes) -> Block:
     def read(cursor: Cursor) -> Block:
         series_ref, min_time, sequence = _BLOCK_KEY.unpack(key)
-        codec, is_integer, count, max_time, times_size = cursor.unpack(_BLOCK_1)
-        if not 0 < count <= limits.BLOCK_READINGS_MAX:
-            raise ValueError(f"{count} readings")
-        chunk = Chunk(codec, count, cursor.take(times_size), cursor.rest(), min_time - _SIGN, max_time)
-        return Block(series_ref, sequence, INTEGER_TYPE if is_integer else FLOAT_TYPE, (chunk,))
+        value_type, chunk = read_block_1(cursor, min_time - _SIGN)
+        return Block(series_ref, sequence, value_type, (chunk,))
 
     return decode("blocks", key, record, read)

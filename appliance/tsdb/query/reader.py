@@ -18,6 +18,7 @@ from appliance.tsdb.encoding.chunks import TIME_MIN, Span, load_chunk, raw_chunk
 from appliance.tsdb.encoding.columns import Chunk, Times
 from appliance.tsdb.format.blocks import block_key, decode_block, key_behind
 from appliance.tsdb.format.ids import encode_id
+from appliance.tsdb.format.legacy import stats_from_tail
 from appliance.tsdb.format.row_groups import (
     Readings,
     check_row_group,
@@ -152,7 +153,8 @@ class StoredReadings:
             self._stats = group, read_stats(self._reader, group)
         stats = self._stats[1]
         if stats is None:
-            return self._former_placement(ref)
+            old = stats_from_tail(self._reader, ref)
+            return None if old is None else _Placement(old.next_sequence, old.span_max, True, 0, 0)
         place = stats.place_of(ref)
         if place is None:
             return None
@@ -161,15 +163,6 @@ class StoredReadings:
             for column in (NEXT_SEQUENCE, SPAN_MAX, WAITING_COUNT, SEGMENT_COUNT, COMPACTED_INDEX)
         )
         return _Placement(sequence, span & SPAN_LIMIT, bool(waiting), segments, compacted)
-
-    def _former_placement(self, ref: int) -> _Placement | None:
-        """Return the placement from a store below feature level 6."""
-        key = encode_id(ref)
-        record = self._reader.get("heads", key)
-        if record is None:
-            return None
-        stats = decode_tail(key, record).stats
-        return _Placement(stats.next_sequence, stats.span_max, True, 0, 0)
 
     def _tail_runs(self, ref: int, dropped: tuple[Span, ...]) -> list[Run]:
         key = encode_id(ref)
