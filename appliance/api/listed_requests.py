@@ -34,7 +34,7 @@ from appliance.api.single_readings import (
 )
 from appliance.node.access.access import Caller
 from appliance.tsdb.encoding.series_keys import names_of
-from appliance.tsdb.series.ref_writes import Listed, encode_series, listed_write
+from appliance.tsdb.series.ref_writes import TypedRefs, encode_series, list_write
 from appliance.util.bounded_cache import BoundedCache
 from raftberry.internal.v1 import command_pb2, wire_pb2
 
@@ -71,7 +71,7 @@ class _Known:
     __slots__ = ("_begins", "_is_hashed", "_names", "_value_tags", "caller", "length", "series", "size_bytes")
 
     def __init__(
-        self, raw: bytes, begins: Begins, listed: Listed, caller: Caller, *, is_hashed: bool
+        self, raw: bytes, begins: Begins, listed: TypedRefs, caller: Caller, *, is_hashed: bool
     ) -> None:
         self.length = int(begins[-1]) + READING_BYTES
         self.series = encode_series(listed)
@@ -107,24 +107,24 @@ class ListedRequests:
         self._known: BoundedCache[bytes, _Known] = BoundedCache(KNOWN_BYTES_MAX)
         """Requests by the name of their first series."""
 
-        self._numbering: object = None
-        """The state's numbering when the requests in _known were looked up."""
+        self._ref_generation: object = None
+        """The state's ref_generation when the requests in _known were looked up."""
 
     def operation(self, raw: bytes, caller: Caller) -> command_pb2.Operation | None:
         """Return the operation for the log. None: the request must be written by name. Raises NotApplied."""
         state = self._node.state
         first_size = _first_size(raw)
         if (
-            not state.takes_numbers
+            not state.takes_refs
             or raw[:1] != _READINGS_TAG
             or not READING_BYTES < first_size <= FIRST_BYTES_MAX
         ):
             return None
         if raw[first_size : first_size + 1] != _READINGS_TAG and len(raw) >= first_size:
             return self._single(raw, first_size, caller)
-        if state.numbering is not self._numbering:
+        if state.ref_generation is not self._ref_generation:
             self._known.clear()
-            self._numbering = state.numbering
+            self._ref_generation = state.ref_generation
         name = raw[: first_size - READING_BYTES]
         try:
             return self._recognise(raw, name, caller) or self._look_up(raw, name, caller)
@@ -146,7 +146,7 @@ class ListedRequests:
             return None
         parts = request.readings[:]
         keys = [part[_KEY] for part in parts]
-        listed = self._node.state.listed(keys)
+        listed = self._node.state.typed_refs_of(keys)
         if listed is None or (begins := _begins_in(raw, parts)) is None:
             return None
         is_hashed = self._known.size_bytes + len(raw) > COPIES_BYTES_MAX
@@ -163,7 +163,7 @@ class ListedRequests:
     def _single(self, raw: bytes, end: int, caller: Caller) -> command_pb2.Operation | None:
         """Return the operation of a request with one Readings, up to `end`. Uses no numpy, which is slow for one."""
         key = raw[2 if raw[1] < 128 else 3 : end - READING_BYTES]
-        listed = self._node.state.listed_one(key)
+        listed = self._node.state.typed_ref_of(key)
         if listed is None:
             return None
         time_tag, time, value_tag, value = ONE_READING.unpack_from(raw, end - READING_BYTES)
@@ -218,7 +218,7 @@ def _operation(known: _Known, readings: Readings, rest: wire_pb2.WriteRequestPar
     return command_pb2.Operation(
         producer_id=validate.producer(rest.producer_id, rest.sequence),
         sequence=rest.sequence,
-        write_listed=listed_write(known.series, readings["time"], readings["value"]),
+        write_listed=list_write(known.series, readings["time"], readings["value"]),
     )
 
 

@@ -81,7 +81,7 @@ def _joined(written: NamedList, places: NDArray[np.intp]) -> Response:
     readings = np.empty(len(places), READING)
     readings["time_tag"] = TIME_TAG
     readings["time"] = written.times[places]
-    readings["value_tag"] = value_tags_of(written.listed[places])
+    readings["value_tag"] = value_tags_of(written.typed_refs[places])
     readings["value"] = written.bits[places]
     keys = [written.keys[place] for place in places.tolist()]
     return Response.FromString(join(_READINGS_TAG, keys, readings))

@@ -22,7 +22,7 @@ from appliance.ingest.series import Series
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.columns import CODEC_RAW, encode_columns
 from appliance.tsdb.encoding.series_keys import key_of
-from appliance.tsdb.series.ref_writes import encode_series, listed_write
+from appliance.tsdb.series.ref_writes import encode_series, list_write
 from raftberry.internal.v1 import command_pb2
 
 Column = tuple[list[int], list[float]]
@@ -116,7 +116,7 @@ async def build_by_number(items: Sequence[Item], start: int, state: State) -> Bu
     The node would replace their names too, but all in one turn of the loop.
     """
     taken = items[start : start + limits.SERIES_PER_REQUEST_MAX]
-    if len(taken) <= COST_PER_TURN or not state.takes_numbers:
+    if len(taken) <= COST_PER_TURN or not state.takes_refs:
         return None
     listed: list[int] = []
     times: list[int] = []
@@ -129,7 +129,7 @@ async def build_by_number(items: Sequence[Item], start: int, state: State) -> Bu
             keys.append(key_of(*series))
             times += column[0]
             values += column[1]
-        found = state.listed(keys)
+        found = state.typed_refs_of(keys)
         if found is None:
             return None
         listed += found.tolist()
@@ -149,7 +149,7 @@ def by_number(listed: list[int], times: list[int], values: list[float]) -> comma
         if not is_whole(values[place]):
             return None
         bits[place] = int(values[place])
-    write = listed_write(series, np.array(times, np.int64), np.frombuffer(bits, np.int64))
+    write = list_write(series, np.array(times, np.int64), np.frombuffer(bits, np.int64))
     return command_pb2.Operation(write_listed=write)
 
 

@@ -209,7 +209,7 @@ class NodeCore:
             raise refusal
         self.levels.check(operation)
         self.housekeeping.check_space(operation)
-        self.writes.submit(self.state.with_numbers(operation), deadline_ns, done)
+        self.writes.submit(self.state.with_refs(operation), deadline_ns, done)
         if self.writes.needs_cycle():
             self._hooks.wake()
 

@@ -104,7 +104,7 @@ class CheckpointWork:
         yield batch
 
     def _last_batch(self, read: Callable[[], StoreReader]) -> StoreBatch:
-        """Return the last transaction. To merge, encode and pack takes some 0.4 ms for each block."""
+        """Return the last transaction. To join, encode and pack takes some 0.4 ms for each block."""
         assert self._producers.is_over, "captured in part"
         assert self._alarms.is_over, "captured in part"
         puts = [*self._puts, ("meta", STATE_KEY, encode_meta(self._meta)), *self._producers.results()]
@@ -171,11 +171,11 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
     deletes.extend(("alarms", key) for key in alarm_deletes)
     is_segmented = tables.feature_level >= features.SEGMENTS
     work = CheckpointWork(
-        meta=Meta(keys.revision, tables.elapsed_ns, series.next_id, producers.uses, is_segmented),
+        meta=Meta(keys.revision, tables.elapsed_ns, series.next_ref, producers.uses, is_segmented),
         position=tables.position,
         series=SeriesCapture(series, options, index=tables.position.index, is_segmented=is_segmented),
-        producers=producers.moments.begin(changed, _producer_record, lambda one: one.producer_id),
-        alarms=tables.alarms.moments.begin(instances, _instance_record, lambda instance: instance.key),
+        producers=producers.captures.begin(changed, _producer_record, lambda one: one.producer_id),
+        alarms=tables.alarms.captures.begin(instances, _instance_record, lambda instance: instance.key),
         keys=keys.take_changes(),
         configuration=tables.configuration if tables.configuration_changed else None,
         outcomes=list(outcomes.fresh.values()),
@@ -213,7 +213,7 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     meta = decode_meta(record)
     tables.elapsed_ns = meta.elapsed_ns
     tables.keys.revision = meta.revision
-    tables.series.next_id = meta.next_series_ref
+    tables.series.next_ref = meta.next_series_ref
     tables.producers.uses = meta.producer_uses
     if (record := reader.get("meta", FEATURES_KEY)) is not None:
         tables.feature_level = decode_features(record)

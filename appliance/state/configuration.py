@@ -98,8 +98,8 @@ def decode_record(record: bytes | None, members: tuple[Member, ...]) -> Configur
         raise CorruptData(where, f"{len(record)} bytes are none; rebuild this node from its peers")
     version, index, last_number = _RECORD.unpack_from(record, 1)
     removed = tuple(
-        MemberId(int.from_bytes(record[place : place + _ID_BYTES], "big"))
-        for place in range(start, len(record), _ID_BYTES)
+        MemberId(int.from_bytes(record[offset : offset + _ID_BYTES], "big"))
+        for offset in range(start, len(record), _ID_BYTES)
     )
     return Configuration(version, members, removed, last_number, index)
 

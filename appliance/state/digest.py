@@ -105,7 +105,7 @@ def begin_hash(tables: Tables, reader: StoreReader) -> PreparedHash:
         counters=(
             tables.keys.revision,
             tables.elapsed_ns,
-            tables.series.next_id,
+            tables.series.next_ref,
             tables.producers.uses,
             len(tables.configuration.members),
             len(tables.keys.records),
@@ -118,13 +118,13 @@ def begin_hash(tables: Tables, reader: StoreReader) -> PreparedHash:
         ),
         configuration=tables.configuration,
         keys=tables.keys.list_prefix("", limit=0),
-        producers=tables.producers.moments.begin(
+        producers=tables.producers.captures.begin(
             tables.producers.records.values(), _id_and_record, lambda producer: producer.producer_id
         ),
         access=tables.access.records(),
         policies=tables.retention.policies.records(),
         alarms=tables.alarms.records(),
-        instances=tables.alarms.moments.begin(
+        instances=tables.alarms.captures.begin(
             tables.alarms.instances.values(), stored_instance, lambda instance: instance.key
         ),
         series=tables.series.begin_matching("", "", _view_and_attributes),

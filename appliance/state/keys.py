@@ -92,7 +92,7 @@ class KeyTable:
         del self.records[key]
         self.size_bytes -= _size(old)
         self._ttl_count -= old.deadline_ns is not None
-        del self._in_order[self._place(key)]
+        del self._in_order[self._index_of(key)]
         self._note_change(key, None)
         return self.revision
 
@@ -108,7 +108,7 @@ class KeyTable:
 
         It does not examine each record: a hundred thousand take about 1 ms.
         """
-        begin = self._place(prefix)
+        begin = self._index_of(prefix)
         end = bisect_right(self._in_order, prefix, begin, key=lambda record: record.key[: len(prefix)])
         return self._in_order[begin : min(end, begin + limit) if limit else end]
 
@@ -150,11 +150,11 @@ class KeyTable:
 
     def _store(self, record: KeyRecord) -> None:
         old = self.records.get(record.key)
-        place = self._place(record.key)
+        index = self._index_of(record.key)
         if old is None:
-            self._in_order.insert(place, record)
+            self._in_order.insert(index, record)
         else:
-            self._in_order[place] = record
+            self._in_order[index] = record
             self.size_bytes -= _size(old)
             self._ttl_count -= old.deadline_ns is not None
         self.records[record.key] = record
@@ -170,7 +170,7 @@ class KeyTable:
         self.changed_bytes += _stored_size(record) - _stored_size(self._changes.get(key))
         self._changes[key] = record
 
-    def _place(self, key: str) -> int:
+    def _index_of(self, key: str) -> int:
         return bisect_left(self._in_order, key, key=_KEY)
 
     def _is_current(self, entry: tuple[int, str, int]) -> bool:

@@ -3,7 +3,7 @@
 Big-endian, without padding; the first byte of each value is its format, 1 but where another is named.
 
     table      key                            value after the format
-    meta       'state'                        >QQQQ revision, elapsed ns, next series id, producer uses; format 2:
+    meta       'state'                        >QQQQ revision, elapsed ns, next series ref, producer uses; format 2:
                                               series stats stand in `facts`, see tsdb/format/stats.py
                'features'                     >H feature level; no record: 1
     members    >Q member id                   >QB number, 1 voter or 2 promotable or 0; text name, address

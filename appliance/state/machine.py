@@ -276,7 +276,7 @@ class StateMachine(StateReads):
         return compact_some(read, self._options, bytes_max=bytes_max)
 
     def moved(self, batch: CompactionBatch) -> None:
-        """Update the places of readings that a durable compaction moved."""
+        """Update the placement of readings that a durable compaction moved."""
         assert self._checkpoint is None, "a checkpoint is under way"
         self._tables.series.moved(batch.refs, batch.placement)
 

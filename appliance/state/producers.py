@@ -190,7 +190,7 @@ class ProducerTable:
 
         self.uses = 0
         self.dirty: set[str] = set()
-        self.moments: Captures[Producer] = Captures()
+        self.captures: Captures[Producer] = Captures()
 
     @property
     def is_full(self) -> bool:
@@ -275,7 +275,7 @@ class ProducerTable:
             if self.is_full:
                 self._forget(next(iter(self.records)))
             self._add(producer)
-        self.moments.before_change(producer)
+        self.captures.before_change(producer)
         self.records[key] = producer
         self.uses += 1
         producer.used = self.uses

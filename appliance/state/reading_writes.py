@@ -122,7 +122,7 @@ class ReadingWrites:
         if duplicate is not None:
             return duplicate
         if self._tables.alarms.rules:
-            self._tables.alarms.written_listed(found, now)
+            self._tables.alarms.written_list(found, now)
         return plain
 
     def _store_one(self, row: int, time: int, value: bytes) -> None:

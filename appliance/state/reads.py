@@ -23,8 +23,8 @@ from appliance.tsdb.encoding.series_keys import SeriesKey, names_of
 from appliance.tsdb.format.deleted_series import read_gone
 from appliance.tsdb.series.capture import Found
 from appliance.tsdb.series.ref_cache import has_repeats
-from appliance.tsdb.series.ref_writes import Listed
-from appliance.tsdb.series.refs import listed_of, with_numbers
+from appliance.tsdb.series.ref_writes import TypedRefs
+from appliance.tsdb.series.refs import typed_refs_at, with_refs
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import DELETED, INTEGER_KIND, KIND, NO_KIND
 from raftberry.internal.v1 import command_pb2
@@ -63,8 +63,8 @@ class StateReads:
 
     @property
     def series_version(self) -> tuple[int, int]:
-        """A value that changes whenever a series is created or deleted: the number of series and the next id."""
-        return self.series_count, self._tables.series.next_id
+        """A value that changes whenever a series is created or deleted: the number of series and the next ref."""
+        return self.series_count, self._tables.series.next_ref
 
     @property
     def reading_count(self) -> int:
@@ -163,57 +163,57 @@ class StateReads:
         """Return whether a series must keep these names, which are not composed."""
         return keeps_spelling(self._tables, sensor, metric)
 
-    def find_keys(self, numbers: Sequence[int], reader: StoreReader) -> list[SeriesKey | None]:
+    def find_keys(self, refs: Sequence[int], reader: StoreReader) -> list[SeriesKey | None]:
         """Return the keys of series by ref, deleted ones included. `reader` reads the current store.
 
         A key is None if there was no such series, or if the log holds no write to it any more.
         """
         stats = self._tables.series.stats
-        if len(numbers) > 1:
-            rows, is_known = stats.rows_of(np.array(numbers, np.int64))
+        if len(refs) > 1:
+            rows, is_known = stats.rows_of(np.array(refs, np.int64))
             if is_known.all():
                 return list(map(stats.keys.__getitem__, rows.tolist()))
-        return [self._find_key(number, reader) for number in numbers]
+        return [self._find_key(ref, reader) for ref in refs]
 
-    def _find_key(self, number: int, reader: StoreReader) -> SeriesKey | None:
+    def _find_key(self, ref: int, reader: StoreReader) -> SeriesKey | None:
         stats = self._tables.series.stats
-        if (row := stats.row_of(number)) is not None:
+        if (row := stats.row_of(ref)) is not None:
             return stats.keys[row]
         gone = self._tables.gone.fresh
-        return gone[number][0] if number in gone else read_gone(reader, number)
+        return gone[ref][0] if ref in gone else read_gone(reader, ref)
 
     @property
-    def takes_numbers(self) -> bool:
+    def takes_refs(self) -> bool:
         """Whether writes may name series by ref."""
         return self._tables.feature_level >= features.SERIES_REFS
 
     @property
-    def numbering(self) -> object:
+    def ref_generation(self) -> object:
         """An object that is replaced whenever the ref of a series may have become void."""
         return self._tables.series.lists.generation
 
-    def listed(self, keys: list[SeriesKey]) -> Listed | None:
-        """Return series as a write by ref lists them. None if one cannot be listed or occurs twice."""
+    def typed_refs_of(self, keys: list[SeriesKey]) -> TypedRefs | None:
+        """Return the typed refs of series. None if one is unknown, was never written or occurs twice."""
         table = self._tables.series
         try:
             rows = np.fromiter(map(table.rows.__getitem__, keys), np.intp, len(keys))
         except KeyError:
             return None
-        return None if has_repeats(rows) else listed_of(table.stats, rows)
+        return None if has_repeats(rows) else typed_refs_at(table.stats, rows)
 
-    def listed_one(self, key: SeriesKey) -> int | None:
-        """Return one series as a write by ref lists it. None if it cannot be listed."""
+    def typed_ref_of(self, key: SeriesKey) -> int | None:
+        """Return the typed ref of a series. None if it is unknown or was never written."""
         table = self._tables.series
         row = table.rows.get(key)
         if row is None or (kind := table.stats.kind[row]) == NO_KIND:
             return None
         return table.stats.ref[row] * 2 + (kind == INTEGER_KIND)
 
-    def with_numbers(self, operation: command_pb2.Operation) -> command_pb2.Operation:
+    def with_refs(self, operation: command_pb2.Operation) -> command_pb2.Operation:
         """Return an operation as the log shall have it, with series by ref where that is possible."""
-        if not operation.HasField("write") or not self.takes_numbers:
+        if not operation.HasField("write") or not self.takes_refs:
             return operation
-        return with_numbers(self._tables.series, operation)
+        return with_refs(self._tables.series, operation)
 
     def series_names(self) -> Iterator[tuple[str, str]]:
         """Return the names of the current series, in the order in which they were created.

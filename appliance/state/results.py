@@ -31,7 +31,7 @@ class StateOptions(TsdbOptions):
 
 
 class OperationResult(Struct, frozen=True):
-    """The result of one operation. Its place in Applied.results is the operation's ordinal.
+    """The result of one operation. Its index in Applied.results is the operation's ordinal.
 
     `index` and `term` are those of the applied entry. `error` is raised to the caller of a REFUSED operation. A Put
     sets `mod_revision`, a Delete that found its key sets `deleted`, and DeleteMatchingSeries sets `series_count`.
@@ -56,7 +56,7 @@ class OperationResult(Struct, frozen=True):
 class KeyChange(Struct, frozen=True, gc=False):
     """One change of one key, as far as the command itself does not tell it.
 
-    `item` is its place in ExpireKeys.keys, or else 0. `create_revision` and `version` are 0 for a delete.
+    `item` is its index in ExpireKeys.keys, or else 0. `create_revision` and `version` are 0 for a delete.
     """
 
     ordinal: int

@@ -2,7 +2,7 @@
 
 Invariant: written readings never change and parts only grow, so that a reader keeps references and a length and needs
 no copy. Parts hold single readings: row, time and the value's 64 bits. Columns of CHUNK_READINGS_MIN readings and
-more stay as they came, with their place among the others.
+more stay as they came, with their offset among the others.
 
 Written on the loop thread. Any thread may read a view.
 """
@@ -36,18 +36,18 @@ Bits = NDArray[np.int64]
 class Cut(NamedTuple):
     """A drop of one series' readings in a span of time. It applies to all readings written before the drop.
 
-    place, chunk_place: the places of the first single reading and the first chunk that were written later.
+    offset, chunk_offset: the offsets of the first single reading and the first chunk that were written later.
     """
 
     span: Span
-    place: int
-    chunk_place: int
+    offset: int
+    chunk_offset: int
 
 
 class PlacedChunk(NamedTuple):
-    """A chunk, with the place of the first single reading that was written after it."""
+    """A chunk, with the offset of the first single reading that was written after it."""
 
-    place: int
+    offset: int
     row: int
     chunk: Chunk
 
@@ -62,13 +62,13 @@ class Head:
         self._part = OpenPart(0)
         self._parts: list[Part] = [self._part]
         self._chunks: list[PlacedChunk] = []
-        self._chunk_place = 0
+        self._chunk_offset = 0
         """The number of the first chunk in _chunks, among all that this process has seen."""
 
         self._frozen_parts = 0
         self._frozen_chunks = 0
-        self.stored_place = -1
-        """Cuts up to this place are void, because the last stored checkpoint includes them."""
+        self.stored_offset = -1
+        """Cuts up to this offset are void, because the last stored checkpoint includes them."""
 
         self._earlier_count = 0
         """The number of single readings in all of _parts except the last."""
@@ -117,15 +117,15 @@ class Head:
             done += size
 
     def add_chunk(self, row: int, chunk: Chunk) -> None:
-        self._chunks.append(PlacedChunk(self._part.place + self._part.count, row, chunk))
+        self._chunks.append(PlacedChunk(self._part.offset + self._part.count, row, chunk))
         self._chunked_count += chunk.count
 
     def cut(self, span: Span) -> Cut:
         """Return a cut that drops the readings of a series in a span of time that are here now."""
-        return Cut(span, self._part.place + self._part.count, self._chunk_place + len(self._chunks))
+        return Cut(span, self._part.offset + self._part.count, self._chunk_offset + len(self._chunks))
 
     def view(self) -> HeadView:
-        return HeadView([(part, part.count) for part in self._parts], self._chunks, self._chunk_place)
+        return HeadView([(part, part.count) for part in self._parts], self._chunks, self._chunk_offset)
 
     def freeze(self) -> HeadView:
         """Freeze and return all readings, for a checkpoint."""
@@ -138,8 +138,8 @@ class Head:
         """Release the frozen readings, which are stored now."""
         self._parts = self._parts[self._frozen_parts :]
         self._frozen_parts = 0
-        self.stored_place = self._parts[0].place - 1
-        self._chunk_place += self._frozen_chunks
+        self.stored_offset = self._parts[0].offset - 1
+        self._chunk_offset += self._frozen_chunks
         self._chunks = self._chunks[self._frozen_chunks :]
         self._frozen_chunks = 0
         self._earlier_count = sum(part.count for part in self._parts[:-1])
@@ -157,11 +157,11 @@ class Head:
         ]
 
     def _add_part(self, gap: int = 0) -> OpenPart:
-        """Add a part. gap: the number of places to skip, so that cuts before and after it differ."""
+        """Add a part. gap: the number of offsets to skip, so that cuts before and after it differ."""
         self._earlier_count += self._part.count
         if self._part.count == PART_READINGS:
             self._parts[-1] = self._part.closed()
-        self._part = OpenPart(self._part.place + self._part.count + gap)
+        self._part = OpenPart(self._part.offset + self._part.count + gap)
         self._parts.append(self._part)
         return self._part
 
@@ -172,7 +172,7 @@ class Sorted(NamedTuple):
     rows: Rows
     times: Times
     bits: Bits
-    places: NDArray[np.int64]
+    offsets: NDArray[np.int64]
 
 
 class HeadView:
@@ -182,12 +182,12 @@ class HeadView:
     """
 
     def __init__(
-        self, parts: Sequence[tuple[Part, int]], chunks: list[PlacedChunk], chunk_place: int
+        self, parts: Sequence[tuple[Part, int]], chunks: list[PlacedChunk], chunk_offset: int
     ) -> None:
         self._parts = parts
         self._chunks = chunks
         self._chunk_count = len(chunks)
-        self._chunk_place = chunk_place
+        self._chunk_offset = chunk_offset
         self._sorted: Sorted | None = None
         self._chunks_by_row: dict[int, list[tuple[int, PlacedChunk]]] | None = None
         self._was_asked = False
@@ -196,20 +196,20 @@ class HeadView:
         """Return the readings of a series in the order of writing."""
         is_many = self._was_asked
         self._was_asked = True
-        times, bits, places = self._singles(row) if is_many else self._look_for(row)
+        times, bits, offsets = self._singles(row) if is_many else self._look_for(row)
         placed = self._placed_by_row().get(row, ()) if is_many else self._placed_of(row)
         for cut in cuts:
-            is_kept = outside(times, cut.span) | (places >= cut.place)
+            is_kept = outside(times, cut.span) | (offsets >= cut.offset)
             times = times[is_kept]
             bits = bits[is_kept]
-            places = places[is_kept]
+            offsets = offsets[is_kept]
         found: list[Chunk] = []
         done = 0
         for number, one in placed:
-            end = int(np.searchsorted(places, one.place))
+            end = int(np.searchsorted(offsets, one.offset))
             found += raw_chunk(times[done:end], bits[done:end])
             done = end
-            spans = [cut.span for cut in cuts if number < cut.chunk_place]
+            spans = [cut.span for cut in cuts if number < cut.chunk_offset]
             found += chunks_without([one.chunk], spans, value_type=value_type, where="readings in memory")
         return found + raw_chunk(times[done:], bits[done:])
 
@@ -225,7 +225,7 @@ class HeadView:
     def _singles(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
         found = self.sorted()
         begin, end = found.rows.searchsorted((row, row + 1)).tolist()
-        return found.times[begin:end], found.bits[begin:end], found.places[begin:end]
+        return found.times[begin:end], found.bits[begin:end], found.offsets[begin:end]
 
     def _look_for(self, row: int) -> tuple[Times, Bits, NDArray[np.int64]]:
         found = [(part, *part.find(row, count)) for part, count in self._parts]
@@ -233,13 +233,13 @@ class HeadView:
         return (
             _joined([times for _, _, times in found]),
             _joined([part.bits[at] for part, at, _ in found]),
-            _joined([part.place + at for part, at, _ in found]),
+            _joined([part.offset + at for part, at, _ in found]),
         )
 
     def _placed(self) -> Iterator[tuple[int, PlacedChunk]]:
         """Yield each chunk with its number among all chunks."""
-        for place in range(self._chunk_count):
-            yield self._chunk_place + place, self._chunks[place]
+        for offset in range(self._chunk_count):
+            yield self._chunk_offset + offset, self._chunks[offset]
 
     def _placed_of(self, row: int) -> Sequence[tuple[int, PlacedChunk]]:
         return [one for one in self._placed() if one[1].row == row]
@@ -256,27 +256,27 @@ class HeadView:
 def _sort(parts: Sequence[tuple[Part, int]]) -> Sorted:
     """Sort the readings of parts, without void ones.
 
-    Row and place are sorted as one number, which is several times as fast as a stable sort of the rows.
+    Row and offset are sorted as one number, which is several times as fast as a stable sort of the rows.
     """
-    first_place = parts[0][0].place
-    spans = [slice(part.place - first_place, part.place - first_place + count) for part, count in parts]
+    first_offset = parts[0][0].offset
+    spans = [slice(part.offset - first_offset, part.offset - first_offset + count) for part, count in parts]
     keys = np.full(spans[-1].stop, _VOID_ROW << 32, np.int64)
     for (part, count), span in zip(parts, spans, strict=True):
         keys[span] = part.first_rows(count) << 32 | np.arange(span.start, span.stop)
     keys.sort()
     keys = keys[: keys.searchsorted(_VOID_ROW << 32)]
     order = keys & 0xFFFF_FFFF
-    by_place = np.empty(spans[-1].stop, np.int64)
+    by_offset = np.empty(spans[-1].stop, np.int64)
 
     def in_order(pieces: Iterator[NDArray[np.int64]]) -> NDArray[np.int64]:
         for piece, span in zip(pieces, spans, strict=True):
-            by_place[span] = piece
-        return np.asarray(by_place[order])
+            by_offset[span] = piece
+        return np.asarray(by_offset[order])
 
     times = in_order(part.first_times(count) for part, count in parts)
     bits = in_order(part.bits[:count] for part, count in parts)
     keys >>= 32
-    order += first_place
+    order += first_offset
     return Sorted(keys, times, bits, order)
 
 

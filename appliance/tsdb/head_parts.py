@@ -18,19 +18,19 @@ PART_READINGS: Final = 1 << 16
 RUN_READINGS_MIN: Final = 8
 """The least mean length of runs for which a full part keeps runs instead of rows and times."""
 
-Places = NDArray[np.intp]
+Indexes = NDArray[np.intp]
 
 
 class OpenPart:
-    """Readings of 20 bytes each. `place` is the number of the first one, counted since the process started.
+    """Readings of 20 bytes each. `offset` is the number of the first one, counted since the process started.
 
     The memory is reserved at once, and used only as far as it is written.
     """
 
-    __slots__ = ("bits", "bits_view", "count", "place", "row_view", "rows", "time_view", "times")
+    __slots__ = ("bits", "bits_view", "count", "offset", "row_view", "rows", "time_view", "times")
 
-    def __init__(self, place: int) -> None:
-        self.place = place
+    def __init__(self, offset: int) -> None:
+        self.offset = offset
         self.count = 0
         self.rows = np.empty(PART_READINGS, np.uint32)
         self.times = np.empty(PART_READINGS, np.int64)
@@ -45,7 +45,7 @@ class OpenPart:
     def first_times(self, count: int) -> Times:
         return self.times[:count]
 
-    def find(self, row: int, count: int) -> tuple[Places, Times]:
+    def find(self, row: int, count: int) -> tuple[Indexes, Times]:
         """Return where the readings of a row stand among the first `count`, and their times."""
         at = (self.rows[:count] == row).nonzero()[0]
         return at, self.times[at]
@@ -64,10 +64,10 @@ class OpenPart:
 class RunPart:
     """Readings of little more than 8 bytes each, in runs: consecutive rows at one time, as gateways send them."""
 
-    __slots__ = ("_begins", "_lengths", "_rows", "_times", "bits", "count", "place")
+    __slots__ = ("_begins", "_lengths", "_rows", "_times", "bits", "count", "offset")
 
-    def __init__(self, part: OpenPart, begins: Places) -> None:
-        self.place = part.place
+    def __init__(self, part: OpenPart, begins: Indexes) -> None:
+        self.offset = part.offset
         self.count = part.count
         self.bits = part.bits
         self._begins = begins
@@ -81,7 +81,7 @@ class RunPart:
     def first_times(self, count: int) -> Times:
         return self._times.repeat(self._lengths)[:count]
 
-    def find(self, row: int, count: int) -> tuple[Places, Times]:
+    def find(self, row: int, count: int) -> tuple[Indexes, Times]:
         """Return where the readings of a row stand, and their times."""
         assert count == self.count, "a reader gets this form only when the part is complete"
         offsets = row - self._rows
@@ -94,7 +94,7 @@ Part = OpenPart | RunPart
 
 def with_rows(part: Part, rows: NDArray[np.int64]) -> OpenPart:
     """Return a copy of a part with another row for each reading."""
-    copy = OpenPart(part.place)
+    copy = OpenPart(part.offset)
     copy.count = part.count
     copy.rows[: part.count] = rows
     copy.times[: part.count] = part.first_times(part.count)

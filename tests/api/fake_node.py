@@ -186,8 +186,8 @@ class FakeSlices(Generic[Taken]):
 class FakeState:
     """Readable parts of a state, set by the test."""
 
-    takes_numbers = False
-    numbering: object = None
+    takes_refs = False
+    ref_generation: object = None
 
     def __init__(self) -> None:
         self.position = Position(7, 2)

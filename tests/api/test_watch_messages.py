@@ -29,7 +29,7 @@ def both_forms(count, metric="m"):
         ]
     )
     by_name = cluster.apply(write)
-    by_number = cluster.apply(cluster.state.with_numbers(write))
+    by_number = cluster.apply(cluster.state.with_refs(write))
     assert by_number.command.operations[0].HasField("write_listed")
     find_keys = partial(cluster.state.find_keys, reader=cluster.store.reader())
     return [AppliedEffects(9, effects(one.command, one.outcome, find_keys)) for one in (by_name, by_number)]

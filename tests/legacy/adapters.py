@@ -1,4 +1,4 @@
-"""The product's functions and results as the frozen state machine calls them: with `integer` for the value type."""
+"""Parts of the product with the names that the frozen state machine uses, such as `integer` for the value type."""
 
 from __future__ import annotations
 
@@ -7,9 +7,16 @@ from typing import Any
 import numpy as np
 
 from appliance.model import ValueType
-from appliance.state import results
+from appliance.state import producers, results
 from appliance.tsdb.encoding import columns
 from appliance.tsdb.query import spec
+from appliance.util.capture import Captures
+
+
+class ProducerTable(producers.ProducerTable):
+    @property
+    def moments(self) -> Captures[producers.Producer]:
+        return self.captures
 
 
 def _value_type(*, integer: bool) -> ValueType:

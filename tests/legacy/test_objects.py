@@ -260,7 +260,7 @@ def test_writes_by_number_have_the_effect_of_those_by_name(
             for one in (by_number, by_name):
                 one.apply([raise_feature_level(features.SERIES_REFS)])
         for operation in step if isinstance(step, list) else ():
-            numbered = by_number.state.with_numbers(operation)
+            numbered = by_number.state.with_refs(operation)
             found, expected = by_number.apply([numbered]), by_name.apply([operation])
             assert verdict(found.results[0]) == verdict(expected.results[0])
             assert found.reading_count == expected.reading_count

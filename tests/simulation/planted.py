@@ -96,12 +96,12 @@ def read_round(patch: Patch) -> None:
 
 def uncommitted_number(patch: Patch) -> None:
     """Write to a new series by the number that an entry on its way would give it."""
-    with_numbers = StateMachine.with_numbers
+    with_refs = StateMachine.with_refs
 
     def guessing(state: StateMachine, operation: command_pb2.Operation) -> command_pb2.Operation:
-        numbered = with_numbers(state, operation)
+        numbered = with_refs(state, operation)
         columns = numbered.write.columns
-        if not state.takes_numbers or len(columns) != 1 or columns[0].count != 1:
+        if not state.takes_refs or len(columns) != 1 or columns[0].count != 1:
             return numbered
         _, next_number = state.series_version
         one = command_pb2.WriteOne(
@@ -113,7 +113,7 @@ def uncommitted_number(patch: Patch) -> None:
             producer_id=operation.producer_id, sequence=operation.sequence, write_one=one
         )
 
-    patch.setattr(StateMachine, "with_numbers", guessing)
+    patch.setattr(StateMachine, "with_refs", guessing)
 
 
 def segment_record_first(patch: Patch) -> None:

@@ -44,7 +44,7 @@ class EarlierStateMachine(ObjectMachine):
         work.is_encoded = True  # Its first transaction is its last.
         return work
 
-    def with_numbers(self, operation: command_pb2.Operation) -> command_pb2.Operation:
+    def with_refs(self, operation: command_pb2.Operation) -> command_pb2.Operation:
         return operation
 
     def find_keys(self, numbers: Sequence[int], reader: StoreReader) -> None:

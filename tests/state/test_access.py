@@ -149,7 +149,7 @@ def test_an_invite_that_makes_no_sense_is_refused(operation: command_pb2.Operati
     assert isinstance(refusal(Cluster(), operation), errors.InvalidArgument)
 
 
-def test_ended_invites_make_room_for_new_ones() -> None:
+def test_ended_invites_free_capacity_for_new_ones() -> None:
     node = Cluster()
     for number in range(limits.INVITES_MAX):
         only(node, invite(key=number.to_bytes(32, "big")))

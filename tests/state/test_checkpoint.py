@@ -138,10 +138,10 @@ def test_a_backfill_beside_live_readings_rewrites_no_block_and_leaves_them_narro
     written: dict[bytes, int] = {}
     for _ in range(12):
         for _ in range(4):
-            times = [filled + place * HOUR for place in range(150)]
+            times = [filled + index * HOUR for index in range(150)]
             filled = times[-1] + HOUR
             node.apply(write(times, noisy(times)))
-            now = [live + place * 10**9 for place in range(60)]
+            now = [live + index * 10**9 for index in range(60)]
             live = now[-1] + 10**9
             node.apply(write(now, noisy(now)))
         node.checkpoint()
@@ -161,7 +161,7 @@ def test_scattered_late_readings_do_not_widen_the_blocks_of_the_others() -> None
     node = Cluster(StateOptions(page_bytes=512))
     rng = np.random.default_rng(3)
     for turn in range(60):
-        now = [(10**6 + turn * 60 + place) * 10**9 for place in range(60)]
+        now = [(10**6 + turn * 60 + index) * 10**9 for index in range(60)]
         late = [int(time) * 10**9 for time in rng.integers(0, 10**6, 12)]
         node.apply(write(now, noisy(now)), write(late, noisy(late)))
         if turn % 6 == 5:

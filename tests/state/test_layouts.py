@@ -154,9 +154,9 @@ def test_bytes_too_many_or_too_few_are_corrupt(table: str) -> None:
 
 
 @given(st.sampled_from(sorted(GOLDEN)), st.binary(max_size=80), st.integers(0, 60))
-def test_any_bytes_are_decoded_or_refused(table: str, noise: bytes, place: int) -> None:
+def test_any_bytes_are_decoded_or_refused(table: str, noise: bytes, index: int) -> None:
     record, _, decode = GOLDEN[table]
     try:
-        decode(record[:place] + noise + record[place + len(noise) :])
+        decode(record[:index] + noise + record[index + len(noise) :])
     except RaftberryError:
         return

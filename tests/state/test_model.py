@@ -163,8 +163,8 @@ def some_columns(draw: st.DrawFn) -> command_pb2.SeriesColumns:
         count = draw(st.sampled_from([64, 100, 130]))
         start = draw(st.integers(-200, 200))
         step = draw(st.sampled_from([1, 1, 3, -1, 0]))
-        stamps = [start + step * place for place in range(count)]
-        values: list[float] = [float(start + place) for place in range(count)]
+        stamps = [start + step * index for index in range(count)]
+        values: list[float] = [float(start + index) for index in range(count)]
     else:
         stamps = draw(st.lists(times, min_size=1, max_size=5))
         values = draw(st.lists(st.integers(-9, 9).map(float), min_size=len(stamps), max_size=len(stamps)))

@@ -181,8 +181,8 @@ def test_an_entry_counts_the_readings_that_it_wrote() -> None:
     assert (
         node.apply(once, write([3], [1], value_type=ValueType.INTEGER), put_key("k", b"v")).reading_count == 0
     )
-    lone_of_two = write_readings([columns([4], [1.0]), columns([4], [1.0], "other")])
-    assert node.apply(lone_of_two, write([5, 6, 7], [1.0] * 3)).reading_count == 5
+    singles_of_two = write_readings([columns([4], [1.0]), columns([4], [1.0], "other")])
+    assert node.apply(singles_of_two, write([5, 6, 7], [1.0] * 3)).reading_count == 5
 
 
 # Producers
@@ -198,7 +198,7 @@ def test_a_sequence_takes_effect_once() -> None:
     assert node.state.producer_highest("q") == 0
 
 
-def test_a_lone_reading_is_the_same_content_whatever_time_its_node_gave_it() -> None:
+def test_a_single_reading_is_the_same_content_whatever_time_its_node_gave_it() -> None:
     node = Cluster()
     node.apply(write([1], [1.0], producer_id="p", sequence=1))
     assert only(node, write([9], [1.0], producer_id="p", sequence=1)).verdict is Verdict.DUPLICATE

@@ -33,7 +33,7 @@ class Boards(Cluster):
 
     def send(self, token: str, sequence: int, operation: command_pb2.Operation) -> OperationResult:
         operation.producer_id, operation.sequence, operation.token = "board", sequence, token
-        (result,) = self.apply(self.state.with_numbers(operation)).results
+        (result,) = self.apply(self.state.with_refs(operation)).results
         return result
 
     def write(

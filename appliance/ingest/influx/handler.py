@@ -176,7 +176,7 @@ class Writing:
     ) -> bool:
         """Write a body by the numbers of its series. Return False if it must be read line by line."""
         state = self._node.state
-        if not state.takes_numbers:
+        if not state.takes_refs:
             return False
         try:
             async with self._queue.turn(len(body)):

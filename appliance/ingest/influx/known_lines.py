@@ -39,7 +39,7 @@ class KnownLines:
 
     def __init__(self) -> None:
         self._numbers: dict[Caller, Numbers] = {}
-        self._numbering: object = None
+        self._ref_generation: object = None
         self._size_bytes = 0
 
     async def operations(
@@ -80,9 +80,9 @@ class KnownLines:
         return [*operations, _operation(listed, times, values)]
 
     def _numbers_of(self, caller: Caller, state: State) -> Numbers:
-        if self._numbering is not state.numbering or self._size_bytes > KNOWN_BYTES_MAX:
+        if self._ref_generation is not state.ref_generation or self._size_bytes > KNOWN_BYTES_MAX:
             self._numbers = {}
-            self._numbering = state.numbering
+            self._ref_generation = state.ref_generation
             self._size_bytes = 0
         numbers = self._numbers.get(caller)
         if numbers is None:
@@ -97,7 +97,7 @@ class KnownLines:
         try:
             for start in range(0, len(new), LEARNED_PER_TURN):
                 some = new[start : start + LEARNED_PER_TURN]
-                listed = state.listed([_key(name, cache, caller) for name in some])
+                listed = state.typed_refs_of([_key(name, cache, caller) for name in some])
                 if listed is None or self._size_bytes > KNOWN_BYTES_MAX:
                     raise Unusual
                 numbers.update(zip(some, listed.tolist(), strict=True))

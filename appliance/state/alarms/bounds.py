@@ -20,38 +20,38 @@ from appliance.tsdb.series.present_readings import PresentReadings
 from appliance.tsdb.series.ref_cache import Watched
 from appliance.tsdb.series.stats import INTEGER_KIND, KIND, LAST_BITS, SeriesStats
 
-_PLACES_MIN: Final = 64
+_SLOTS_MIN: Final = 64
 _EXACT_MAX: Final = 1 << 53
 """Larger integers may be rounded when they become floats, and then equal a bound that they passed."""
 
 
 class AlarmBounds:
-    """The bounds of all instances. Each instance has a place, which is free again when the instance is removed."""
+    """The bounds of all instances. Each instance has a slot, which is free again when the instance is removed."""
 
     def __init__(self) -> None:
-        self._low: NDArray[np.float64] = np.empty(_PLACES_MIN)
-        self._high: NDArray[np.float64] = np.empty(_PLACES_MIN)
-        self._since: NDArray[np.object_] = np.zeros((_PLACES_MIN, 2), object)
-        self.is_renewable: NDArray[np.bool_] = np.zeros(_PLACES_MIN, bool)
-        """Whether each instance, by place, is a silence for which a reading only renews the time. Such an instance does
+        self._low: NDArray[np.float64] = np.empty(_SLOTS_MIN)
+        self._high: NDArray[np.float64] = np.empty(_SLOTS_MIN)
+        self._since: NDArray[np.object_] = np.zeros((_SLOTS_MIN, 2), object)
+        self.is_renewable: NDArray[np.bool_] = np.zeros(_SLOTS_MIN, bool)
+        """Whether each instance, by slot, is a silence for which a reading only renews the time. Such an instance does
         not ring, and the next checkpoint will write it anyway."""
 
-        self._is_silence: NDArray[np.bool_] = np.zeros(_PLACES_MIN, bool)
+        self._is_silence: NDArray[np.bool_] = np.zeros(_SLOTS_MIN, bool)
         self._instances: list[AlarmInstance] = []
         self._free: list[int] = []
 
     def add(self, instance: AlarmInstance) -> None:
         if self._free:
-            instance.place = self._free.pop()
-            self._instances[instance.place] = instance
+            instance.slot = self._free.pop()
+            self._instances[instance.slot] = instance
         else:
-            instance.place = len(self._instances)
+            instance.slot = len(self._instances)
             self._instances.append(instance)
-            if instance.place == len(self._low):
+            if instance.slot == len(self._low):
                 self._grow()
         self._share_time(instance)
-        self.is_renewable[instance.place] = False
-        self._is_silence[instance.place] = instance.rule.is_silence
+        self.is_renewable[instance.slot] = False
+        self._is_silence[instance.slot] = instance.rule.is_silence
         self.changed(instance)
 
     def _grow(self) -> None:
@@ -64,40 +64,40 @@ class AlarmBounds:
             self._share_time(instance)
 
     def _share_time(self, instance: AlarmInstance) -> None:
-        self._since[instance.place] = instance.since
-        instance.since = self._since[instance.place]
+        self._since[instance.slot] = instance.since
+        instance.since = self._since[instance.slot]
 
     def changed(self, instance: AlarmInstance) -> None:
         """Update the bounds of an instance whose is_bad changed."""
         low, high = instance.rule.steady_range(was_bad=instance.is_bad)
-        self._low[instance.place] = math.nextafter(low, math.inf) if abs(low) >= _EXACT_MAX else low
-        self._high[instance.place] = math.nextafter(high, -math.inf) if abs(high) >= _EXACT_MAX else high
+        self._low[instance.slot] = math.nextafter(low, math.inf) if abs(low) >= _EXACT_MAX else low
+        self._high[instance.slot] = math.nextafter(high, -math.inf) if abs(high) >= _EXACT_MAX else high
 
     def remove(self, instance: AlarmInstance) -> None:
-        """Remove an instance. Callers that remember its place must forget it."""
-        self._free.append(instance.place)
+        """Remove an instance. Callers that remember its slot must forget it."""
+        self._free.append(instance.slot)
         instance.since = instance.since.copy()
 
     def concerned(self, watched: Watched, is_heard: NDArray[np.bool_]) -> Watched:
         """Return these instances without the silences whose row was not heard."""
         if is_heard.all():
             return watched
-        rows, places = watched
-        is_concerned = is_heard | ~self._is_silence[places]
-        return Watched(rows[is_concerned], places[is_concerned])
+        rows, slots = watched
+        is_concerned = is_heard | ~self._is_silence[slots]
+        return Watched(rows[is_concerned], slots[is_concerned])
 
     def renew_silences(self, watched: Watched, now: Now) -> Watched:
         """Set the time of the renewable instances among these, and return the others."""
-        rows, places = watched
-        is_renewable = self.is_renewable[places]
+        rows, slots = watched
+        is_renewable = self.is_renewable[slots]
         if not is_renewable.any():
             return watched
         elapsed_ns, unix_ns = self._since.T
-        renewed = places[is_renewable]
+        renewed = slots[is_renewable]
         renewed = renewed[elapsed_ns[renewed] != now.elapsed_ns]
         elapsed_ns[renewed] = now.elapsed_ns
         unix_ns[renewed] = now.unix_ns
-        return Watched(rows[~is_renewable], places[~is_renewable])
+        return Watched(rows[~is_renewable], slots[~is_renewable])
 
     def passed(
         self, watched: Watched, stats: SeriesStats, present: PresentReadings
@@ -107,21 +107,21 @@ class AlarmBounds:
         Instances for silence are always among them. The bounds do not apply to a last reading of the future: such a
         series is judged whenever it gets another reading.
         """
-        rows, places = watched
+        rows, slots = watched
         if len(rows):
             values = _newest_values(stats, rows)
-            is_steady = (self._low[places] <= values) & (values <= self._high[places])
+            is_steady = (self._low[slots] <= values) & (values <= self._high[slots])
             if (is_kept := present.is_kept(rows)) is not None:
                 is_steady = np.where(is_kept, present.are_ahead(rows), is_steady)
-            for place in places[~is_steady].tolist():
-                yield self._instances[place]
+            for slot in slots[~is_steady].tolist():
+                yield self._instances[slot]
 
 
 def watched_rows(found: Iterable[tuple[int, Iterable[AlarmInstance]]]) -> Watched:
     """Return the pairs of row and instance as columns. found: rows of series, each with its instances."""
-    pairs = [(row, instance.place) for row, instances in found for instance in instances]
-    rows, places = np.array(pairs, np.intp).reshape(-1, 2).T.copy()
-    return Watched(rows, places)
+    pairs = [(row, instance.slot) for row, instances in found for instance in instances]
+    rows, slots = np.array(pairs, np.intp).reshape(-1, 2).T.copy()
+    return Watched(rows, slots)
 
 
 def _newest_values(stats: SeriesStats, rows: Rows) -> NDArray[np.float64]:

@@ -46,14 +46,22 @@ class AlarmInstance:
 
     `is_bad` says whether the newest value is bad, and `since_ns` when that last changed. For a silence, `is_bad`
     means that the alarm rang and no reading has come since, and `since_ns` is the time of the last reading.
-    `is_told` says whether a message announced the alarm. `place` is its place in AlarmBounds, once it has one.
+    `is_told` says whether a message announced the alarm. `slot` is its row in AlarmBounds, once it has one.
 
     `silent_before_ns` is how long a sensor had been silent when its alarm was set: NEVER if it had no reading, and 0
     once a reading has come.
     """
 
     __slots__ = (
-        "is_bad", "is_ringing", "is_told", "key", "muted_until_ns", "place", "rule", "silent_before_ns", "since",
+        "is_bad",
+        "is_ringing",
+        "is_told",
+        "key",
+        "muted_until_ns",
+        "rule",
+        "silent_before_ns",
+        "since",
+        "slot",
     )  # fmt: skip
 
     def __init__(self, rule: Rule, sensor: str, metric: str, now: Now) -> None:
@@ -61,13 +69,13 @@ class AlarmInstance:
         self.key: InstanceKey = (rule.name, sensor, "" if rule.is_silence else metric)
         self.is_bad = False
         self.since: NDArray[np.object_] = np.array(now, object)
-        """The two times of a Now. While the instance has a place, this is a view of its row in AlarmBounds."""
+        """The two times of a Now. While the instance has a slot, this is a view of its row in AlarmBounds."""
 
         self.is_ringing = False
         self.is_told = False
         self.muted_until_ns = 0
         self.silent_before_ns = 0
-        self.place = -1
+        self.slot = -1
 
     def set_bad(self, is_bad: bool, now: Now) -> None:
         self.is_bad = is_bad

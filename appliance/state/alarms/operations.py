@@ -45,15 +45,19 @@ def turn_alarms(due: Iterable[AlarmInstance], taker: int) -> command_pb2.Operati
     return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(turns=turns, taker=taker))
 
 
-def take_notices(notices: Iterable[NotificationKey], taker: int) -> command_pb2.Operation:
-    return command_pb2.Operation(take_notices=command_pb2.TakeNotices(notices=_names(notices), taker=taker))
-
-
-def close_notices(notices: Iterable[NotificationKey], *, is_given_up: bool = False) -> command_pb2.Operation:
+def take_notices(notifications: Iterable[NotificationKey], taker: int) -> command_pb2.Operation:
     return command_pb2.Operation(
-        close_notices=command_pb2.CloseNotices(notices=_names(notices), given_up=is_given_up)
+        take_notices=command_pb2.TakeNotices(notices=_names(notifications), taker=taker)
     )
 
 
-def _names(notices: Iterable[NotificationKey]) -> list[command_pb2.NoticeName]:
-    return [command_pb2.NoticeName(event=event, target=target) for event, target in notices]
+def close_notices(
+    notifications: Iterable[NotificationKey], *, is_given_up: bool = False
+) -> command_pb2.Operation:
+    return command_pb2.Operation(
+        close_notices=command_pb2.CloseNotices(notices=_names(notifications), given_up=is_given_up)
+    )
+
+
+def _names(notifications: Iterable[NotificationKey]) -> list[command_pb2.NoticeName]:
+    return [command_pb2.NoticeName(event=event, target=target) for event, target in notifications]

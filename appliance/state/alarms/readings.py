@@ -10,9 +10,9 @@ from collections.abc import Iterable
 
 from appliance import limits
 from appliance.state.alarms.bounds import watched_rows
+from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now
 from appliance.state.alarms.rule_table import RuleTable
-from appliance.state.alarms.watch_table import WatchTable
 from appliance.tsdb.encoding.series_keys import Names, key_of, names_of
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.ref_cache import SeriesList
@@ -22,7 +22,7 @@ from appliance.tsdb.series.table import SeriesTable
 class AlarmReadings:
     """The way from a written series to its instances."""
 
-    def __init__(self, series: SeriesTable, rules: RuleTable, instances: WatchTable) -> None:
+    def __init__(self, series: SeriesTable, rules: RuleTable, instances: InstanceTable) -> None:
         self._series = series
         self._present = series.present
         self._rules = rules
@@ -51,7 +51,7 @@ class AlarmReadings:
                     self._note_ahead(name, row, instances)
         self._present.end_operation()
 
-    def written_listed(self, found: SeriesList, now: Now) -> None:
+    def written_list(self, found: SeriesList, now: Now) -> None:
         """Update the instances of a list of series. The list remembers its instances."""
         if found.watched_version != self.version:
             instances = (self._instances_for_series(names, now) for names in map(names_of, found.keys()))
@@ -60,7 +60,7 @@ class AlarmReadings:
         rows = found.watched.rows
         watched = self._instances.bounds.concerned(found.watched, self._present.are_alive(rows))
         # An open capture must be told of each instance before it changes.
-        if not self._instances.moments.is_any_open:
+        if not self._instances.captures.is_any_open:
             watched = self._instances.bounds.renew_silences(watched, now)
         for instance in self._instances.bounds.passed(watched, self._series.stats, self._present):
             self._instances.tell(instance, now)

@@ -10,10 +10,10 @@ from appliance.errors import (
 )
 from appliance.model import INTEGER_TYPE
 from appliance.state.alarms.events import AlarmEvents
+from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import UNTIL_OVER, AlarmInstance, Now
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import rule_message
-from appliance.state.alarms.watch_table import WatchTable
 from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1 import command_pb2
 
@@ -22,7 +22,7 @@ class AlarmRinging:
     """The operations on ringing alarms."""
 
     def __init__(
-        self, series: SeriesTable, rules: RuleTable, instances: WatchTable, events: AlarmEvents
+        self, series: SeriesTable, rules: RuleTable, instances: InstanceTable, events: AlarmEvents
     ) -> None:
         self._series = series
         self._present = series.present
@@ -91,7 +91,7 @@ class AlarmRinging:
     def _ring(self, instance: AlarmInstance, now: Now, taker: int) -> None:
         muted_until_ns = self._rules.states[instance.rule.name].muted_until_ns
         self._instances.change(instance)
-        self._instances.bounds.is_renewable[instance.place] = False
+        self._instances.bounds.is_renewable[instance.slot] = False
         instance.is_ringing = True
         instance.is_bad = True
         instance.is_told = muted_until_ns <= now.elapsed_ns

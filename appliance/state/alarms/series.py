@@ -14,11 +14,11 @@ from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 
 
-def first_watches(table: SeriesTable, rule: Rule, now: Now) -> dict[InstanceKey, AlarmInstance]:
+def first_instances(table: SeriesTable, rule: Rule, now: Now) -> dict[InstanceKey, AlarmInstance]:
     """Return the instances with which a new rule begins."""
     instances: dict[InstanceKey, AlarmInstance] = {}
     heard: dict[InstanceKey, int] = {}
-    for names, watched in sorted(_series_by_watch(table, rule).items()):
+    for names, watched in sorted(_series_by_instance(table, rule).items()):
         instance = AlarmInstance(rule, *names, now)
         instances[instance.key] = instance
         if rule.is_silence and (times := [one.time for one in map(table.present.of, watched) if one]):
@@ -33,7 +33,7 @@ def first_watches(table: SeriesTable, rule: Rule, now: Now) -> dict[InstanceKey,
     return instances
 
 
-def _series_by_watch(table: SeriesTable, rule: Rule) -> dict[Names, list[Series]]:
+def _series_by_instance(table: SeriesTable, rule: Rule) -> dict[Names, list[Series]]:
     """Return the series of each instance of a new rule. Raises Overloaded as soon as the instances are too many."""
     found: dict[Names, list[Series]] = {}
     for series in table.unsorted(rule.sensor, rule.metric):

@@ -20,6 +20,7 @@ from appliance.errors import (
 )
 from appliance.names.globs import matcher
 from appliance.state.alarms.events import AlarmEvents
+from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now, load_instance
 from appliance.state.alarms.node_problems import NODES_ALARM, ProblemKey, problem_event
 from appliance.state.alarms.patterns import PatternCheck
@@ -39,8 +40,7 @@ from appliance.state.alarms.records import (
 from appliance.state.alarms.ringing import AlarmRinging
 from appliance.state.alarms.rule_table import RuleTable
 from appliance.state.alarms.rules import Target, rule_of
-from appliance.state.alarms.series import first_watches, sensors_heard
-from appliance.state.alarms.watch_table import WatchTable
+from appliance.state.alarms.series import first_instances, sensors_heard
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.present_readings import Reading
 from appliance.tsdb.series.ref_cache import SeriesList
@@ -69,13 +69,13 @@ class AlarmTable:
         self._present = series.present
         self.events = AlarmEvents()
         self._rules = RuleTable(self.events)
-        self._instances = WatchTable(series)
+        self._instances = InstanceTable(series)
         self._readings = AlarmReadings(series, self._rules, self._instances)
         self._ringing = AlarmRinging(series, self._rules, self._instances, self.events)
         self.rules = self._rules.states
         self.targets = self._rules.targets
         self.instances = self._instances.by_key
-        self.moments = self._instances.moments
+        self.captures = self._instances.captures
         self.schedule = self._instances.schedule
         self.ahead = self._readings.ahead
         self._patterns = PatternCheck(series, self.rules)
@@ -129,9 +129,9 @@ class AlarmTable:
         """Update the instances of these series, which have just been written."""
         self._readings.written(names, now)
 
-    def written_listed(self, found: SeriesList, now: Now) -> None:
+    def written_list(self, found: SeriesList, now: Now) -> None:
         """Update the instances of a list of series."""
-        self._readings.written_listed(found, now)
+        self._readings.written_list(found, now)
 
     def series_deleted(self, sensors: Collection[str], now: Now) -> None:
         """End the alarms of deleted series. sensors: their names, or one glob."""
@@ -160,7 +160,7 @@ class AlarmTable:
             raise NotFound(f"there is no alarm target {unknown[0]}: nothing was changed")
         if rule.name not in self.rules and len(self.rules) >= limits.ALARM_RULES_MAX:
             raise Overloaded(f"there are {limits.ALARM_RULES_MAX} alarms, the limit: delete one first")
-        instances = first_watches(self._series, rule, now)
+        instances = first_instances(self._series, rule, now)
         kept_count = sum(1 for key in self.instances if key[0] != rule.name)
         if kept_count + len(instances) > limits.ALARM_INSTANCES_MAX:
             raise Overloaded(

@@ -67,8 +67,8 @@ def _is_written(
         end = int(np.searchsorted(times, piece.times[-1], side="right"))
         if begin == end:
             continue
-        places, is_known = find(times[begin:end], piece.times)
-        before = piece.values[places]
+        indexes, is_known = find(times[begin:end], piece.times)
+        before = piece.values[indexes]
         now = values[begin:end]
         is_equal = before.view(np.int64) == now.view(np.int64)
         if aggregation is Aggregation.MEAN:

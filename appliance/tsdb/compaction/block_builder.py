@@ -71,7 +71,7 @@ class BlockBuilder:
     """Builds the blocks of one series at one checkpoint."""
 
     def __init__(self, series_ref: int, stats: TailStats, *, value_type: ValueType, page_bytes: int) -> None:
-        self._series_id = series_ref
+        self._series_ref = series_ref
         self._stats = stats
         self._value_type = value_type
         self._sequence = stats.next_sequence
@@ -85,7 +85,7 @@ class BlockBuilder:
         as_is, others = _sift(chunks)
         rests = [rest for run in _runs(as_is) if (rest := self._store_as_is(run))]
         if others:
-            where = f"readings of series {self._series_id}"
+            where = f"readings of series {self._series_ref}"
             columns = [load_chunk(chunk, value_type=self._value_type, where=where) for chunk in others]
             self._encode(sort_keep_last(concatenate(columns)))
         self._keep_or_share(rests)
@@ -112,13 +112,13 @@ class BlockBuilder:
                 block_bytes(chunks[:count]) for count in range(1, min(len(chunks), AS_IS_CHUNKS_MAX) + 1)
             ]
             wastes = [self._waste(size) for size in sizes]
-            place = next((place for place, waste in enumerate(wastes) if waste <= WASTE_MAX), None)
-            if place is None:
+            index = next((index for index, waste in enumerate(wastes) if waste <= WASTE_MAX), None)
+            if index is None:
                 if len(chunks) < AS_IS_CHUNKS_MAX and sizes[-1] < self._target:
                     break
-                place = wastes.index(min(wastes))
-            groups.append(chunks[: place + 1])
-            chunks = chunks[place + 1 :]
+                index = wastes.index(min(wastes))
+            groups.append(chunks[: index + 1])
+            chunks = chunks[index + 1 :]
         return groups, chunks
 
     def _keep_or_share(self, runs: list[list[Chunk]]) -> None:
@@ -177,7 +177,7 @@ class BlockBuilder:
         return [Columns(times[begin:end], columns.values[begin:end]) for begin, end in pairwise(bounds)]
 
     def _cut(self, columns: Columns, blocks: list[Block]) -> int:
-        """Add full blocks from the front. Return the place where the rest begins."""
+        """Add full blocks from the front. Return the index where the rest begins."""
         begin = 0
         while (chunk := self._full(columns, begin)) is not None:
             self._add(blocks, [chunk])
@@ -225,7 +225,7 @@ class BlockBuilder:
         return 1 - stored / (pages * self._page_bytes)
 
     def _add(self, blocks: list[Block], chunks: Sequence[Chunk]) -> None:
-        blocks.append(Block(self._series_id, self._sequence, self._value_type, tuple(chunks)))
+        blocks.append(Block(self._series_ref, self._sequence, self._value_type, tuple(chunks)))
         self._sequence += 1
 
 
@@ -240,21 +240,21 @@ def block_target(page_bytes: int) -> int:
 
 def _sift(chunks: Sequence[Chunk]) -> tuple[list[Chunk], list[Chunk]]:
     """Return the chunks that can be stored as they came, in order of time, and the others in the order of writing."""
-    order = sorted(range(len(chunks)), key=lambda place: chunks[place].min_time)
+    order = sorted(range(len(chunks)), key=lambda index: chunks[index].min_time)
     as_is: set[int] = set()
     reach: int | None = None
-    for rank, place in enumerate(order):
-        chunk = chunks[place]
+    for rank, index in enumerate(order):
+        chunk = chunks[index]
         following = chunks[order[rank + 1]].min_time if rank + 1 < len(order) else None
         is_apart = (reach is None or reach < chunk.min_time) and (
             following is None or chunk.max_time < following
         )
         is_large = AS_IS_READINGS_MIN <= chunk.count <= limits.BLOCK_READINGS_MAX
         if is_apart and is_large and chunk.codec == CODEC_PCODEC:
-            as_is.add(place)
+            as_is.add(index)
         reach = chunk.max_time if reach is None else max(reach, chunk.max_time)
-    return [chunks[place] for place in order if place in as_is], [
-        chunk for place, chunk in enumerate(chunks) if place not in as_is
+    return [chunks[index] for index in order if index in as_is], [
+        chunk for index, chunk in enumerate(chunks) if index not in as_is
     ]
 
 

@@ -98,31 +98,31 @@ class _Compaction:
         for key, record in self._reader.scan("facts", encode_id(first >> GROUP_BITS)):
             stats = StoredStats(key, record)
             counts = stats.column(SEGMENT_COUNT)
-            places = np.flatnonzero((stats.refs >= first) & (counts > 0))
-            if len(places):
-                return self._compact(stats, places[: self._fitting_count(stats, places)])
+            chosen = np.flatnonzero((stats.refs >= first) & (counts > 0))
+            if len(chosen):
+                return self._compact(stats, chosen[: self._fitting_count(stats, chosen)])
         return self._end()
 
-    def _fitting_count(self, stats: StoredStats, places: NDArray[np.intp]) -> int:
+    def _fitting_count(self, stats: StoredStats, chosen: NDArray[np.intp]) -> int:
         """Return how many of these series make a batch."""
-        count = self._safe_count(stats, places)
-        if self._target.level == LEVEL_TAILS or count == len(places):
+        count = self._safe_count(stats, chosen)
+        if self._target.level == LEVEL_TAILS or count == len(chosen):
             return count
         # Up to 15 of 16 readings are in segments that this compaction leaves alone. Only the row groups tell.
-        refs = stats.refs[places]
-        room = self._sizes.batch_readings_max
+        refs = stats.refs[chosen]
+        capacity = self._sizes.batch_readings_max
         reached = 0
         extents = [self._extents(source, int(refs[0]), int(refs[-1])) for source in self._sources]
         for last, reading_count in heapq.merge(*extents):
-            room -= reading_count
-            if room < 0:
+            capacity -= reading_count
+            if capacity < 0:
                 return max(count, int(refs.searchsorted(reached, side="right")))
             reached = last
-        return len(places)
+        return len(chosen)
 
-    def _safe_count(self, stats: StoredStats, places: NDArray[np.intp]) -> int:
+    def _safe_count(self, stats: StoredStats, chosen: NDArray[np.intp]) -> int:
         """Return how many of these series fit into a batch with their readings of all segments."""
-        totals = stats.column(SEGMENT_COUNT)[places].cumsum()
+        totals = stats.column(SEGMENT_COUNT)[chosen].cumsum()
         return max(int(totals.searchsorted(self._sizes.batch_readings_max, side="right")), 1)
 
     def _extents(self, source: Segment, first: int, last: int) -> Iterator[tuple[int, int]]:
@@ -131,28 +131,28 @@ class _Compaction:
         stop = row_group_key(source.level, source.newest, last + 1, 0)
         return starmap(extent_of, self._reader.scan("sheets", start, stop))
 
-    def _compact(self, stats: StoredStats, places: NDArray[np.intp]) -> CompactionBatch:
+    def _compact(self, stats: StoredStats, chosen: NDArray[np.intp]) -> CompactionBatch:
         columns = stats.columns()
-        refs = stats.refs[places]
-        found = self._readings_between(refs, columns[COMPACTED_INDEX, places])
+        refs = stats.refs[chosen]
+        found = self._readings_between(refs, columns[COMPACTED_INDEX, chosen])
         readings = sort_readings(found)
         counts = _counts(readings, refs)
         goes_to_tail = counts >= (
             1 if self._target.level == LEVEL_TAILS else self._sizes.own_tail_readings_min
         )
-        older_count = (columns[SEGMENT_COUNT, places] - counts)[goes_to_tail].sum()
-        if older_count > self._sizes.batch_readings_max and len(places) > 1:
+        older_count = (columns[SEGMENT_COUNT, chosen] - counts)[goes_to_tail].sum()
+        if older_count > self._sizes.batch_readings_max and len(chosen) > 1:
             # Series that get blocks take their readings of older segments along.
-            return self._compact(stats, places[: self._safe_count(stats, places)])
-        columns[SEGMENT_COUNT, places] += np.where(goes_to_tail, 0, counts - _counts(found, refs))
-        for place in places[goes_to_tail].tolist():
-            self._move_to_tail(columns[:, place])
+            return self._compact(stats, chosen[: self._safe_count(stats, chosen)])
+        columns[SEGMENT_COUNT, chosen] += np.where(goes_to_tail, 0, counts - _counts(found, refs))
+        for column_index in chosen[goes_to_tail].tolist():
+            self._move_to_tail(columns[:, column_index])
         target, row_groups = self._add_row_groups(readings, refs[~goes_to_tail])
         target = target._replace(reached=int(refs[-1]))
         puts = [*self._tails.puts, *row_groups, target.record]
         puts.append(stats_record(int(refs[0]) >> GROUP_BITS, columns, stats.roll_ups))
         changes = StoreBatch(position=self._reader.position, puts=puts, deletes=self._tails.deletes)
-        return CompactionBatch(changes, refs, columns[PLACEMENT, places])
+        return CompactionBatch(changes, refs, columns[PLACEMENT, chosen])
 
     def _readings_between(self, refs: NDArray[np.int64], compacted: NDArray[np.int64]) -> Readings:
         """Return the readings of some series in the sources, in the order of writing."""
@@ -183,8 +183,8 @@ class _Compaction:
         if not len(readings.refs):
             return target, []
         row_groups = [
-            ("sheets", row_group_key(target.level, target.newest, last, place), record)
-            for place, (last, record) in enumerate(cut_row_groups(readings, self._row_group_bytes))
+            ("sheets", row_group_key(target.level, target.newest, last, ordinal), record)
+            for ordinal, (last, record) in enumerate(cut_row_groups(readings, self._row_group_bytes))
         ]
         target = target._replace(
             reading_count=target.reading_count + len(readings.refs),

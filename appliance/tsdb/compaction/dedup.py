@@ -48,9 +48,9 @@ class _Stored(NamedTuple):
 
 @dataclass(slots=True)
 class _Decoded:
-    """A cache of the decoded times of blocks, by sequence. `room` is how many more may be decoded."""
+    """A cache of the decoded times of blocks, by sequence. `capacity` is how many more may be decoded."""
 
-    room: int
+    capacity: int
     kept: OrderedDict[int, Times] = field(default_factory=OrderedDict)
 
     def times(self, block: Block) -> Times:
@@ -58,7 +58,7 @@ class _Decoded:
         if block.sequence in self.kept:
             self.kept.move_to_end(block.sequence)
             return self.kept[block.sequence]
-        self.room -= 1
+        self.capacity -= 1
         times = self.kept[block.sequence] = _columns(block).times
         if len(self.kept) > KEPT_MAX:
             self.kept.popitem(last=False)
@@ -77,7 +77,7 @@ def supersede(reader: StoreReader, built: Sequence[Block], *, purged: Sequence[S
     for new in built:
         for old in _across(reader, new):
             is_anothers = any(span.meets(old.block.min_time, old.block.max_time) for span in purged)
-            if old.key in seen or is_anothers or decoded.room <= 0:
+            if old.key in seen or is_anothers or decoded.capacity <= 0:
                 continue
             times = decoded.times(old.block)
             if not find(times, decoded.times(new))[1].any():
@@ -97,7 +97,7 @@ def _left(
     later += [one.block for one in _across(reader, old) if one.block.sequence > old.sequence]
     is_left = np.ones(len(times), np.bool_)
     for block in sorted(later, key=lambda block: -block.sequence):
-        if decoded.room <= 0 or not is_left.any():
+        if decoded.capacity <= 0 or not is_left.any():
             break
         is_left &= ~find(times, decoded.times(block))[1]
     return is_left

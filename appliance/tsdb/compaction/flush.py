@@ -79,7 +79,7 @@ class SeriesCapture:
         self._cut_rows = table.cut_rows
         table.cut_rows = set()
         self._stored = table.stored
-        self._next_id = table.next_id
+        self._next_ref = table.next_ref
         self._segment: Segment | None = None
         self._is_released = False
         self.purged_bytes = 0
@@ -104,7 +104,7 @@ class SeriesCapture:
     ) -> list[tuple[str, bytes]]:
         """Add the remaining records. Return the key prefixes to delete. `reader` shows the current store."""
         for row in sorted(self._renamed):
-            if not self._is_segmented or self._stats.ref[row] < self._stored.next_id:
+            if not self._is_segmented or self._stats.ref[row] < self._stored.next_ref:
                 puts.append(self._name_record(row))
         writer = TailWriter(reader, page_bytes=self._page_bytes)
         self._write_tails(writer, StoredReadings(reader))
@@ -130,7 +130,7 @@ class SeriesCapture:
                 rows = slice(self._changed[0], self._changed[-1] + 1)
                 stats.array[PLACEMENT, rows] = self._stats.array[PLACEMENT, rows]
             stats.head.release()
-            table.stored = Stored(self._next_id, has_stats=self._is_segmented, is_clean=self._is_segmented)
+            table.stored = Stored(self._next_ref, has_stats=self._is_segmented, is_clean=self._is_segmented)
         for row in list(islice(self._cut_rows, CUTS_PER_TURN)):
             self._cut_rows.remove(row)
             stats.before_change(row)
@@ -140,7 +140,7 @@ class SeriesCapture:
     # names and segment, which are not visible yet
 
     def _new_names(self) -> Iterator[Slice]:
-        new = iter(sorted(row for row in self._renamed if self._stats.ref[row] >= self._stored.next_id))
+        new = iter(sorted(row for row in self._renamed if self._stats.ref[row] >= self._stored.next_ref))
         while rows := list(islice(new, self._sizes.names_per_slice)):
             yield Slice([self._name_record(row) for row in rows], [])
 
@@ -165,8 +165,8 @@ class SeriesCapture:
         size_bytes = 0
         waiting_bytes = 0
         puts: list[Record] = []
-        for place, (last, record) in enumerate(cut_row_groups(readings, block_target(self._page_bytes))):
-            puts.append(("sheets", row_group_key(0, self._index, last, place), record))
+        for ordinal, (last, record) in enumerate(cut_row_groups(readings, block_target(self._page_bytes))):
+            puts.append(("sheets", row_group_key(0, self._index, last, ordinal), record))
             waiting_bytes += len(record)
             if waiting_bytes >= self._sizes.slice_bytes:
                 yield Slice(puts, [])

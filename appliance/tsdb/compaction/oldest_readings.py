@@ -62,18 +62,18 @@ class Survey:
         self._keys = keys
         self._find = find
         self._droppable_before = droppable_before
-        self._place = 0
+        self._index = 0
         self._found: list[SeriesBytes] = []
 
     def capture_some(self, count: int = ITEMS_PER_TURN) -> bool:
         """Examine the next series. Return True when all are done."""
-        for key in self._keys[self._place : self._place + count]:
+        for key in self._keys[self._index : self._index + count]:
             series = self._find(key)
             found = None if series is None else bytes_of(series, self._droppable_before(series))
             if found is not None:
                 self._found.append(found)
-        self._place += count
-        return self._place >= len(self._keys)
+        self._index += count
+        return self._index >= len(self._keys)
 
     def results(self) -> Iterator[SeriesBytes]:
         """Return the sizes in the order in which the series were created."""

@@ -70,9 +70,9 @@ class Chunk(Struct, frozen=True, eq=False, gc=False):
 
 
 def find(times: Times, among: Times) -> tuple[NDArray[np.intp], NDArray[np.bool_]]:
-    """Return for each time its place in `among` and whether it is there. among ascends and is not empty."""
-    places = np.minimum(np.searchsorted(among, times), len(among) - 1)
-    return places, among[places] == times
+    """Return for each time its index in `among` and whether it is there. among ascends and is not empty."""
+    indexes = np.minimum(np.searchsorted(among, times), len(among) - 1)
+    return indexes, among[indexes] == times
 
 
 def value_dtype(value_type: ValueType) -> np.dtype[Any]:

@@ -26,33 +26,33 @@ class Cursor:
 
     def __init__(self, record: bytes) -> None:
         self._record = record
-        self._place = 1
+        self._offset = 1
 
     def unpack(self, layout: struct.Struct) -> tuple[int, ...]:
-        place = self._place
-        self._place = place + layout.size
-        if self._place > len(self._record):
+        offset = self._offset
+        self._offset = offset + layout.size
+        if self._offset > len(self._record):
             raise self._too_short()
-        return layout.unpack_from(self._record, place)
+        return layout.unpack_from(self._record, offset)
 
     def take(self, size: int) -> bytes:
-        taken = self._record[self._place : self._place + size]
+        taken = self._record[self._offset : self._offset + size]
         if len(taken) != size:
             raise self._too_short()
-        self._place += size
+        self._offset += size
         return taken
 
     def text(self) -> str:
         return self.take(self.unpack(_COUNT)[0]).decode()
 
     def rest(self) -> bytes:
-        rest = self._record[self._place :]
-        self._place = len(self._record)
+        rest = self._record[self._offset :]
+        self._offset = len(self._record)
         return rest
 
     def end(self) -> None:
-        if self._place != len(self._record):
-            raise ValueError(f"{len(self._record) - self._place} bytes too many")
+        if self._offset != len(self._record):
+            raise ValueError(f"{len(self._record) - self._offset} bytes too many")
 
     def _too_short(self) -> ValueError:
         return ValueError(f"ends after {len(self._record)} bytes")

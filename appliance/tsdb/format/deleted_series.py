@@ -3,7 +3,7 @@
 They are needed to replay a watch from the journal, and to apply such a write again after a restart. They are
 forgotten with the log's entries, as outcomes are. Golden bytes are in the tests.
 
-table gone: key >Q number; value: format 1, >Q index of the deletion, text sensor, text metric
+table gone: key >Q series ref; value: format 1, >Q index of the deletion, text sensor, text metric
 
 Loop thread only, except for `read_gone`.
 """

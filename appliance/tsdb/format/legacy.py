@@ -27,15 +27,15 @@ from appliance.tsdb.series.stats import COLUMNS, kind_of, span_bits
 _BLOCK_1: Final = struct.Struct(">BBIqI")
 
 
-def stats_from_tails(reader: StoreReader, next_id: int) -> tuple[NDArray[np.int64], RollUps]:
-    """Return the stats of all series from a store that has no table `facts`. next_id: the ref of the next series."""
+def stats_from_tails(reader: StoreReader, next_ref: int) -> tuple[NDArray[np.int64], RollUps]:
+    """Return the stats of all series from a store that has no table `facts`. next_ref: the ref of the next series."""
     columns: list[tuple[int, ...]] = []
     roll_ups: RollUps = {}
     tails = reader.scan("heads")
     tail_key, tail = next(tails, (b"", b""))
     for key, value in reader.scan("series"):
         series = decode_series(key, value)
-        if series.series_ref >= next_id:
+        if series.series_ref >= next_ref:
             break
         while tail_key < key and tail:
             tail_key, tail = next(tails, (b"", b""))

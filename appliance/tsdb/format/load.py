@@ -32,10 +32,10 @@ class LoadedSeries(NamedTuple):
     has_stats: bool
 
 
-def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
-    """Load the series of a checkpoint. next_id: the id of the next series.
+def load_series(reader: StoreReader, next_ref: int) -> LoadedSeries:
+    """Load the series of a checkpoint. next_ref: the ref of the next series.
 
-    An interrupted checkpoint may have left names from that id on.
+    An interrupted checkpoint may have left names from that ref on.
     """
     groups = [StoredStats(key, value) for key, value in reader.scan("facts")]
     has_stats = bool(groups)
@@ -43,7 +43,7 @@ def load_series(reader: StoreReader, next_id: int) -> LoadedSeries:
         columns = np.concatenate([group.columns() for group in groups], axis=1)
         roll_ups = {ref: progress for group in groups for ref, progress in group.roll_ups.items()}
     else:
-        columns, roll_ups = stats_from_tails(reader, next_id)
+        columns, roll_ups = stats_from_tails(reader, next_ref)
     keys: list[SeriesKey] = []
     extras: list[Extra] = []
     refs = iter(columns[REF].tolist())

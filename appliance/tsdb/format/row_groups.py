@@ -3,7 +3,7 @@
 If many series have one reading each, a reading takes a few bytes, and no series needs a record of its own. Golden
 bytes are in the tests. Format 1, big-endian, without padding:
 
-    key        >BQQI level, index and last series of the row group, its place; see segments.py for the first two
+    key        >BQQI level, index and last series of the row group, its ordinal; see segments.py for the first two
     value      >BII format, series, readings; four columns, each >BI codec, size, then the bytes:
                refs of the series, readings of each, times, values
 
@@ -102,8 +102,8 @@ def join_readings(parts: list[Readings]) -> Readings:
     return parts[0] if len(parts) == 1 else Readings(*map(np.concatenate, zip(*parts, strict=True)))
 
 
-def row_group_key(level: int, index: int, last: int, place: int) -> bytes:
-    return _KEY.pack(level, index, last, place)
+def row_group_key(level: int, index: int, last: int, ordinal: int) -> bytes:
+    return _KEY.pack(level, index, last, ordinal)
 
 
 def encode_row_group(readings: Readings, values_config: ChunkConfig = _VALUES) -> bytes:
@@ -149,12 +149,12 @@ def decode_series_of(key: bytes, record: bytes, ref: int) -> tuple[Times, Bits]:
 
     def read(cursor: Cursor) -> tuple[Times, Bits]:
         starting, counts, count = _read_series(cursor)
-        place = int(starting.searchsorted(ref))
-        if place == len(starting) or starting[place] != ref:
+        found = int(starting.searchsorted(ref))
+        if found == len(starting) or starting[found] != ref:
             cursor.rest()
             return NO_READINGS.times, NO_READINGS.bits
-        ends = counts[: place + 1].cumsum()
-        starts = ends - counts[: place + 1]
+        ends = counts[: found + 1].cumsum()
+        starts = ends - counts[: found + 1]
         begin = int(starts[-1])
         end = int(ends[-1])
         steps = _unpack(cursor, count, needed=end)

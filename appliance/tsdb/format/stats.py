@@ -80,13 +80,13 @@ class StoredStats:
     def roll_ups(self) -> RollUps:
         return decode("facts", self._key, bytes([FORMAT]) + self._rest, _read_roll_ups)
 
-    def column(self, place: int) -> NDArray[np.int64]:
-        if place not in self._decoded:
-            self._decoded[place] = self._decode(place)
-        return self._decoded[place]
+    def column(self, index: int) -> NDArray[np.int64]:
+        if index not in self._decoded:
+            self._decoded[index] = self._decode(index)
+        return self._decoded[index]
 
-    def _decode(self, place: int) -> NDArray[np.int64]:
-        codec, packed = self._columns[place]
+    def _decode(self, index: int) -> NDArray[np.int64]:
+        codec, packed = self._columns[index]
 
         def read(cursor: Cursor) -> NDArray[np.int64]:
             cursor.rest()
@@ -95,16 +95,16 @@ class StoredStats:
         return decode("facts", self._key, self._record, read)
 
     def columns(self) -> NDArray[np.int64]:
-        return np.array([self._decode(place) for place in range(len(COLUMNS))])
+        return np.array([self._decode(index) for index in range(len(COLUMNS))])
 
     @property
     def refs(self) -> NDArray[np.int64]:
         return self.column(REF)
 
-    def place_of(self, ref: int) -> int | None:
-        """Return the place of a series in the columns, or None if the group does not have it."""
-        place = int(self.refs.searchsorted(ref))
-        return place if place < self.count and self.refs[place] == ref else None
+    def index_of(self, ref: int) -> int | None:
+        """Return the index of a series in the columns, or None if the group does not have it."""
+        index = int(self.refs.searchsorted(ref))
+        return index if index < self.count and self.refs[index] == ref else None
 
 
 def read_stats(reader: StoreReader, group: int) -> StoredStats | None:

@@ -11,7 +11,8 @@ of the series, COUNT is an integer, the others are floats. A SUM of integers is 
 int64, and `exact_floats` converts it to floats where no precision is lost.
 
 RATE counts from the last reading before the window. Where there is none, a window with one reading has no result.
-INCREASE is not computed here: it is the SUM of a meter's increments (meter.py). Vectorized: no Python loop per reading.
+INCREASE is not computed here: it is the SUM of a meter's increments (increase.py). Vectorized: no Python loop per
+reading.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from appliance.errors import Overloaded
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
 from appliance.tsdb.encoding.columns import Columns, Times, Values
 from appliance.tsdb.query.spec import Aggregation
-from appliance.tsdb.query.windows import Places, WindowGrid
+from appliance.tsdb.query.windows import Indexes, WindowGrid
 
 PERCENTILE_READINGS_MAX: Final = 4_000_000
 """The most readings of one window whose values PERCENTILE holds: 32 MB."""
@@ -131,7 +132,7 @@ class Aggregator:
         elif self._open["begin"][0] == windows["begin"][0]:
             _absorb(windows, self._open)
             groups = [
-                [*self._open_values, value] if not place else [value] for place, value in enumerate(values)
+                [*self._open_values, value] if not index else [value] for index, value in enumerate(values)
             ]
         else:
             groups = [self._open_values, *([value] for value in values)]
@@ -155,8 +156,8 @@ class Aggregator:
     def _needs_values(self) -> bool:
         return Aggregation.PERCENTILE in self._aggregations
 
-    def _reduce(self, piece: Columns) -> tuple[Figures, Places]:
-        """Return the figures of each window in the piece, and the place where each window begins."""
+    def _reduce(self, piece: Columns) -> tuple[Figures, Indexes]:
+        """Return the figures of each window in the piece, and the index where each window begins."""
         times = piece.times
         values = piece.values
         labels, begins = self._grid.split(times)
@@ -184,7 +185,7 @@ class Aggregator:
             figures |= self._changes(piece, begins)
         return figures, begins
 
-    def _changes(self, piece: Columns, begins: Places) -> Figures:
+    def _changes(self, piece: Columns, begins: Indexes) -> Figures:
         """Return the reading from which each window counts."""
         times = piece.times
         values = piece.values
@@ -206,12 +207,12 @@ class Aggregator:
         owner = np.repeat(np.arange(len(counts)), counts)
         column = column[np.lexsort((column, owner))]
         begins = np.cumsum(counts) - counts
-        place = self._quantile * (counts - 1)
-        below = np.floor(place).astype(np.int64)
+        rank = self._quantile * (counts - 1)
+        below = np.floor(rank).astype(np.int64)
         above = np.minimum(below + 1, counts - 1)
         low = column[begins + below]
         high = column[begins + above]
-        share = place - below
+        share = rank - below
         # The difference of two infinities is not a number.
         return np.where((share == 0) | (low == high), low, low + (high - low) * share)
 
@@ -261,7 +262,7 @@ def _absorb(later: Figures, earlier: Figures) -> None:
         later["greatest"][0] = max(later["greatest"][0], earlier["greatest"][0])
 
 
-def _deviations(values: Values, begins: Places, counts: Values) -> Figures:
+def _deviations(values: Values, begins: Indexes, counts: Values) -> Figures:
     """Return each window's mean and sum of squared deviations, both of value - base.
 
     The base of integers is the window's first value, because 2^60 and 2^60 + 10 are the same float. The base of

@@ -16,7 +16,7 @@ from appliance.model import Position
 from appliance.storage.store import StoreReader
 from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, clip
 from appliance.tsdb.encoding.columns import Columns, concatenate, value_type_in
-from appliance.tsdb.query import meter
+from appliance.tsdb.query import increase
 from appliance.tsdb.query.aggregate import Aggregator, Result, exact_floats, without_nan
 from appliance.tsdb.query.iterator import Helper, one_ahead, read_ascending, rechunk
 from appliance.tsdb.query.reader import StoredReadings
@@ -186,9 +186,9 @@ class _Read:
         at_once = self._aggregated_at_once(first)
         pieces = chain(
             rechunk(self._pieces(self._accepted_before(first), last, at_once, self.helper), at_once),
-            self._first_after(last, meter.GLITCH_READINGS_MAX),
+            self._first_after(last, increase.GLITCH_READINGS_MAX),
         )
-        increments = meter.increments(map(meter.only_finite, self._checked(pieces)))
+        increments = increase.increments(map(increase.only_finite, self._checked(pieces)))
         label = self.spec.start
         if label is None and not self.spec.has_steps:
             label = next((int(piece.times[0]) for piece in self._first_after(first - 1, 1)), None)
@@ -202,17 +202,17 @@ class _Read:
         The last readings nearly always tell. They do not if two sequences take turns in one series. Then the series is
         read from its beginning, once for all segments of a descending query.
         """
-        history = self._last_before(time, METER_HISTORY_READINGS, meter.only_finite)
+        history = self._last_before(time, METER_HISTORY_READINGS, increase.only_finite)
         if history is None:
             return time
         if len(history.times) < METER_HISTORY_READINGS:
             return int(history.times[0])
-        if (index := meter.surely_accepted(history.values)) is not None:
+        if (index := increase.surely_accepted(history.values)) is not None:
             return int(history.times[index])
         known = self.accepted_times
         if not known:
             pieces = rechunk(self._pieces(self.view.first_time, time - 1), QUERY_CHUNK_READINGS)
-            increments = meter.increments(map(meter.only_finite, self._checked(pieces)))
+            increments = increase.increments(map(increase.only_finite, self._checked(pieces)))
             # The last piece is left out: it was judged without the readings after it.
             known += [self.view.first_time, *[int(piece.times[-1]) for piece in increments][:-1]]
         return known[bisect_left(known, time) - 1]
@@ -240,7 +240,7 @@ class _Read:
 
     def _first_after(self, time: int, count: int) -> Iterator[Columns]:
         """Yield the first `count` finite readings after a time, or all there are."""
-        for piece in map(meter.only_finite, self._pieces(time + 1, self.view.last_time)):
+        for piece in map(increase.only_finite, self._pieces(time + 1, self.view.last_time)):
             if len(piece.times):
                 yield Columns(piece.times[:count], piece.values[:count])
             count -= len(piece.times)
@@ -319,18 +319,20 @@ def _reversed(result: Result) -> Result:
 def _limited(results: Segment, spec: QuerySpec) -> Iterator[tuple[Aggregation, Columns]]:
     """Yield the results in chunks. Each aggregation ends at the limit, and the query ends when all have."""
     wanted = spec.aggregations or (Aggregation.RAW,)
-    room = dict.fromkeys(wanted, spec.limit)
+    capacity = dict.fromkeys(wanted, spec.limit)
     waiting: dict[Aggregation, list[Columns]] = {aggregation: [] for aggregation in wanted}
     for result in results:
         for aggregation, columns in result.items():
             if spec.limit:
-                columns = Columns(columns.times[: room[aggregation]], columns.values[: room[aggregation]])
-                room[aggregation] -= len(columns.times)
+                columns = Columns(
+                    columns.times[: capacity[aggregation]], columns.values[: capacity[aggregation]]
+                )
+                capacity[aggregation] -= len(columns.times)
             waiting[aggregation].append(columns)
             if sum(len(part.times) for part in waiting[aggregation]) >= QUERY_CHUNK_READINGS:
                 yield from _chunks(aggregation, waiting[aggregation])
                 waiting[aggregation] = []
-        if spec.limit and not any(room.values()):
+        if spec.limit and not any(capacity.values()):
             break
     for aggregation, parts in waiting.items():
         yield from _chunks(aggregation, parts)

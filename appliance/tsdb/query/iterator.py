@@ -102,7 +102,7 @@ def _within(runs: Iterator[Run], first: int, last: int, check: Callable[[], None
 def _batches(runs: Iterator[Run], readings_max: int) -> Iterator[list[Run]]:
     """Yield runs that can be decoded as one. A run that overlaps another comes alone, because its order counts."""
     batch: list[Run] = []
-    room = 0
+    capacity = 0
     reached = TIME_MIN - 1
     for run, following in pairwise(chain(runs, [None])):
         assert run is not None
@@ -111,13 +111,13 @@ def _batches(runs: Iterator[Run], readings_max: int) -> Iterator[list[Run]]:
             following is None or chunk.max_time < following.chunk.min_time
         )
         reached = max(reached, chunk.max_time)
-        if not (batch and is_apart and chunk.count <= room and run.dropped == batch[0].dropped):
+        if not (batch and is_apart and chunk.count <= capacity and run.dropped == batch[0].dropped):
             if batch:
                 yield batch
             batch = []
-            room = readings_max if is_apart else 0
+            capacity = readings_max if is_apart else 0
         batch.append(run)
-        room -= chunk.count
+        capacity -= chunk.count
     if batch:
         yield batch
 
@@ -149,7 +149,7 @@ def rechunk(pieces: Iterator[Columns], size: int) -> Iterator[Columns]:
 def _memory_runs(view: SeriesView) -> list[Run]:
     """Return the runs from memory. They are newer than the store's readings, or equal to them."""
     chunks = view.head.chunks(view.row, view.cuts, value_type=view.value_type or FLOAT_TYPE)
-    return sorted((Run(memory_order(place), chunk) for place, chunk in enumerate(chunks)), key=begin_of)
+    return sorted((Run(memory_order(index), chunk) for index, chunk in enumerate(chunks)), key=begin_of)
 
 
 Opened = list[tuple[Order, Columns]]

@@ -59,7 +59,7 @@ class Run(Struct, frozen=True, eq=False, gc=False):
 
 
 class _Placement(NamedTuple):
-    """The places of a series' readings in the store: see tsdb/series/stats.py."""
+    """The placement of a series' readings in the store: see tsdb/series/stats.py."""
 
     next_sequence: int
     span_max: int
@@ -155,11 +155,11 @@ class StoredReadings:
         if stats is None:
             old = stats_from_tail(self._reader, ref)
             return None if old is None else _Placement(old.next_sequence, old.span_max, True, 0, 0)
-        place = stats.place_of(ref)
-        if place is None:
+        index = stats.index_of(ref)
+        if index is None:
             return None
         sequence, span, waiting, segments, compacted = (
-            int(stats.column(column)[place])
+            int(stats.column(column)[index])
             for column in (NEXT_SEQUENCE, SPAN_MAX, WAITING_COUNT, SEGMENT_COUNT, COMPACTED_INDEX)
         )
         return _Placement(sequence, span & SPAN_LIMIT, bool(waiting), segments, compacted)
@@ -169,7 +169,7 @@ class StoredReadings:
         record = self._reader.get("heads", key)
         chunks = () if record is None else decode_tail(key, record).chunks
         return sorted(
-            (Run((_TAIL, place, 0), chunk, dropped) for place, chunk in enumerate(chunks)), key=begin_of
+            (Run((_TAIL, index, 0), chunk, dropped) for index, chunk in enumerate(chunks)), key=begin_of
         )
 
     def _segment_chunks(self, ref: int, compacted_index: int, first: int, last: int) -> list[Chunk]:
@@ -216,9 +216,9 @@ def begin_of(run: Run) -> int:
     return run.chunk.min_time
 
 
-def memory_order(place: int) -> Order:
+def memory_order(index: int) -> Order:
     """Return the write order of the readings in memory."""
-    return _MEMORY, place, 0
+    return _MEMORY, index, 0
 
 
 def check_record(table: str, key: bytes, record: bytes) -> None:
@@ -238,8 +238,8 @@ def _block_runs(records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...
         block = decode_block(key, record)
         while waiting and waiting[0][0] <= block.min_time:
             yield heapq.heappop(waiting)[2]
-        for place, chunk in enumerate(block.chunks):
-            order = _BLOCK, block.sequence, place
+        for index, chunk in enumerate(block.chunks):
+            order = _BLOCK, block.sequence, index
             heapq.heappush(waiting, (chunk.min_time, order, Run(order, chunk, dropped)))
     while waiting:
         yield heapq.heappop(waiting)[2]

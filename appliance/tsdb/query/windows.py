@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from appliance.times.calendar_windows import TIME_MAX, TIME_MIN, CalendarWindows, Run
 from appliance.tsdb.encoding.columns import Times
 
-Places = NDArray[np.intp]
+Indexes = NDArray[np.intp]
 
 WINDOW_READINGS_MIN: Final = 4
 """The readings per window from which searching for the windows' starts is faster than dividing each time."""
@@ -40,8 +40,8 @@ class WindowGrid:
     _first: int = 0
     _last: int = -1
 
-    def split(self, times: Times) -> tuple[Times, Places]:
-        """Return (begins of the windows that hold some of the times, place of the first time in each)."""
+    def split(self, times: Times) -> tuple[Times, Indexes]:
+        """Return (begins of the windows that hold some of the times, index of the first time in each)."""
         if not self.step_ns and self.calendar is None:
             return np.zeros(1, np.int64), np.zeros(1, np.intp)
         first = int(times[0])
@@ -97,7 +97,7 @@ def _begin(run: Run) -> int:
     return run.begin
 
 
-def _split_run(times: Times, run: Run) -> tuple[Times, Places]:
+def _split_run(times: Times, run: Run) -> tuple[Times, Indexes]:
     """Return what split does, where all the times lie in windows of one length."""
     width = run.width_ns
     first = int(times[0])
@@ -108,27 +108,27 @@ def _split_run(times: Times, run: Run) -> tuple[Times, Places]:
         return np.array([max(begin, TIME_MIN)], np.int64), np.zeros(1, np.intp)
     if begin < TIME_MIN:
         cut = int(np.searchsorted(times, begin + width))
-        labels, places = _split_run(times[cut:], Run(begin + width, width))
-        return np.insert(labels, 0, TIME_MIN), np.insert(places + cut, 0, 0)
+        labels, indexes = _split_run(times[cut:], Run(begin + width, width))
+        return np.insert(labels, 0, TIME_MIN), np.insert(indexes + cut, 0, 0)
     if count <= len(times) // WINDOW_READINGS_MIN:
         return _held(times, _add(begin, np.arange(count, dtype=np.uint64) * np.uint64(width)))
     # The difference of two times fits 64 bits without a sign.
     numbers = (times - np.int64(begin)).view(np.uint64) // np.uint64(width)
-    places = np.concatenate(([0], np.flatnonzero(numbers[1:] != numbers[:-1]) + 1))
-    return _add(begin, numbers[places] * np.uint64(width)), places
+    indexes = np.concatenate(([0], np.flatnonzero(numbers[1:] != numbers[:-1]) + 1))
+    return _add(begin, numbers[indexes] * np.uint64(width)), indexes
 
 
-def _held(times: Times, labels: Times) -> tuple[Times, Places]:
-    """Return the windows that hold some of the times, and the place of the first time in each.
+def _held(times: Times, labels: Times) -> tuple[Times, Indexes]:
+    """Return the windows that hold some of the times, and the index of the first time in each.
 
     labels: the starts of all windows from that of the first time to that of the last.
     """
-    places = np.searchsorted(times, labels)
-    is_empty = places[1:] == places[:-1]
+    indexes = np.searchsorted(times, labels)
+    is_empty = indexes[1:] == indexes[:-1]
     if not np.count_nonzero(is_empty):
-        return labels, places
+        return labels, indexes
     is_held = np.append(~is_empty, True)
-    return labels[is_held], places[is_held]
+    return labels[is_held], indexes[is_held]
 
 
 def _begins_of(runs: list[Run], first: int, last: int) -> Times:

@@ -63,7 +63,7 @@ class SeriesCapture(Generic[Taken]):
             pass
 
     def close(self) -> None:
-        """End the moment, complete or not. A second call does nothing."""
+        """End the capture, complete or not. A second call does nothing."""
         self.is_over = True
         self._stats.close()
 

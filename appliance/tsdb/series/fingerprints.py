@@ -49,10 +49,10 @@ def fingerprint_single(write: command_pb2.WriteReadings) -> int:
 def fingerprint_singles(keys: Iterable[SeriesKey], kinds: bytes, values: bytes) -> int:
     """Return the fingerprint_single of readings by key. kinds: one byte for each series, 1 for integers."""
     checksum = 0
-    for place, key in enumerate(keys):
+    for index, key in enumerate(keys):
         checksum = zlib.crc32(b"%b\0%b\0" % encoded_names_of(key), checksum)
-        checksum = zlib.crc32(_HEADER.pack(1, kinds[place]), checksum)
-        checksum = zlib.crc32(values[8 * place : 8 * place + 8], checksum)
+        checksum = zlib.crc32(_HEADER.pack(1, kinds[index]), checksum)
+        checksum = zlib.crc32(values[8 * index : 8 * index + 8], checksum)
     return checksum
 
 

@@ -69,7 +69,7 @@ class PresentReadings:
         self.is_enabled = False
         self.notes_life = False
         self._kept: dict[int, Kept] = {}
-        """The series whose last reading is of the future, by number."""
+        """The series whose last reading is of the future, by ref."""
 
         self._refs: NDArray[np.int64] | None = None
         """A cache of the keys of `_kept`, sorted."""
@@ -170,8 +170,8 @@ class PresentReadings:
             if not len(times):
                 self._take(row, None, None, has_future=True)
                 return
-        place = len(times) - 1 - int(times[::-1].argmax())
-        newest = int(times[place]), int(bits[place])
+        index = len(times) - 1 - int(times[::-1].argmax())
+        newest = int(times[index]), int(bits[index])
         value_time: int | None = newest[0]
         if newest[1] & _MAGNITUDE > _INFINITY and stats.kind[row] != INTEGER_KIND:
             value_times = times[bits & _MAGNITUDE <= _INFINITY]

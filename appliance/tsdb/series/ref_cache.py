@@ -15,7 +15,7 @@ from appliance.limits import MIB
 from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.fingerprints import list_checksum
-from appliance.tsdb.series.ref_writes import Listed, decode_series
+from appliance.tsdb.series.ref_writes import TypedRefs, decode_series
 from appliance.tsdb.series.stats import DELETED, FLOAT_KIND, KIND, NO_KIND, SeriesStats
 from appliance.util.bounded_cache import BoundedCache
 
@@ -25,10 +25,10 @@ _LIST_OVERHEAD: Final = 500
 
 
 class Watched(NamedTuple):
-    """The rows of watched series, each with the place of its instance (state/alarms/bounds.py)."""
+    """The rows of watched series, each with the slot of its instance (state/alarms/bounds.py)."""
 
     rows: Rows
-    places: Rows
+    slots: Rows
 
 
 _NOTHING_WATCHED: Final = Watched(np.empty(0, np.intp), np.empty(0, np.intp))
@@ -50,7 +50,7 @@ class SeriesList:
         self.size_bytes = size_bytes
         self._checksum: int | None = None
         self.watched = _NOTHING_WATCHED
-        """The watches of the series, as of watched_version."""
+        """The alarm instances of the series, as of watched_version."""
 
         self.watched_version = -1
 
@@ -83,12 +83,12 @@ class SeriesLists:
             self._lists.put((packed, count), found, found.size_bytes)
         return found
 
-    def row_of(self, listed: int) -> int:
-        """Return the row of a series. listed: its ref * 2 + integer. Raises SeriesGone, InvalidArgument."""
-        row = self._stats.row_of(listed >> 1)
+    def row_of(self, typed_ref: int) -> int:
+        """Return the row of a series. Raises SeriesGone, InvalidArgument."""
+        row = self._stats.row_of(typed_ref >> 1)
         if row is None or (kind := self._stats.kind[row]) == DELETED:
-            raise _gone(listed >> 1)
-        if kind == NO_KIND or kind - FLOAT_KIND != listed & 1:
+            raise _gone(typed_ref >> 1)
+        if kind == NO_KIND or kind - FLOAT_KIND != typed_ref & 1:
             raise _mismatch()
         return row
 
@@ -98,12 +98,12 @@ class SeriesLists:
         self.generation = object()
 
     def _read(self, packed: bytes, count: int) -> SeriesList:
-        listed = decode_series(packed, count)
-        rows = rows_of(self._stats, listed)
+        typed_refs = decode_series(packed, count)
+        rows = rows_of(self._stats, typed_refs)
         return SeriesList(
             self._stats,
             rows,
-            (listed & 1).astype(np.uint8).tobytes(),
+            (typed_refs & 1).astype(np.uint8).tobytes(),
             _LIST_OVERHEAD + len(packed) + 9 * count,
         )
 
@@ -117,16 +117,16 @@ def has_repeats(rows: Rows) -> bool:
     return bool((ordered[1:] == ordered[:-1]).any())
 
 
-def rows_of(stats: SeriesStats, listed: Listed) -> Rows:
-    """Return the rows of listed series. Raises SeriesGone, InvalidArgument."""
-    refs = listed >> 1
+def rows_of(stats: SeriesStats, typed_refs: TypedRefs) -> Rows:
+    """Return the rows of series. Raises SeriesGone, InvalidArgument."""
+    refs = typed_refs >> 1
     rows, is_known = stats.rows_of(refs)
     if not is_known.all():
         raise _gone(int(refs[0]))
     kinds = stats.array[KIND][rows]
     if (kinds == DELETED).any():
         raise _gone(int(refs[0]))
-    if (kinds != FLOAT_KIND + (listed & 1)).any():
+    if (kinds != FLOAT_KIND + (typed_refs & 1)).any():
         raise _mismatch()
     if has_repeats(rows):
         raise InvalidArgument("series", "one of them is listed twice; nothing was written")

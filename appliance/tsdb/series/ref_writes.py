@@ -24,8 +24,8 @@ from appliance.tsdb.encoding.series_keys import SeriesKey, names_of
 from appliance.tsdb.head import Bits
 from raftberry.internal.v1 import command_pb2
 
-Listed = NDArray[np.int64]
-"""Series as the field has them: ref * 2 + integer."""
+TypedRefs = NDArray[np.int64]
+"""Series as the field has them. A typed ref is the ref * 2, plus 1 if the series holds integers."""
 
 _RAW: Final = b"\0"
 _EVEN: Final = b"\1"
@@ -33,14 +33,14 @@ _PACKED: Final = b"\2"
 _FIRST_AND_STEP: Final = struct.Struct("<qq")
 _ONE: Final = struct.Struct("<q")
 
-_NUMBERS: Final = ChunkConfig(
+_REFS: Final = ChunkConfig(
     compression_level=2, mode_spec=ModeSpec.classic(), delta_spec=DeltaSpec.try_consecutive(1)
 )
 _TIMES: Final = ChunkConfig(compression_level=2, delta_spec=DeltaSpec.no_op())
 """The configuration for times of a message, which are close together and in no order."""
 
 
-class ListedReadings(NamedTuple):
+class ListReadings(NamedTuple):
     times: Times
     bits: Bits
 
@@ -50,7 +50,7 @@ class NamedList:
     """The readings of a write, with the names of its series. packed: WriteListed.series."""
 
     packed: bytes
-    listed: Listed
+    typed_refs: TypedRefs
     keys: list[SeriesKey]
     times: Times
     bits: Bits
@@ -61,14 +61,14 @@ class NamedList:
             map(
                 single_column,
                 self.keys,
-                self.listed.tolist(),
+                self.typed_refs.tolist(),
                 self.times.tolist(),
                 self.bits.view(np.uint64).tolist(),
             )
         )
 
 
-def single_column(key: SeriesKey, listed: int, time: int, value: int) -> command_pb2.SeriesColumns:
+def single_column(key: SeriesKey, typed_ref: int, time: int, value: int) -> command_pb2.SeriesColumns:
     """Return one reading as a write by name has it. value: its bits, without a sign."""
     sensor, metric = names_of(key)
     return command_pb2.SeriesColumns(
@@ -76,28 +76,28 @@ def single_column(key: SeriesKey, listed: int, time: int, value: int) -> command
         metric=metric,
         codec=CODEC_RAW,
         count=1,
-        integer=bool(listed & 1),
+        integer=bool(typed_ref & 1),
         times=_ONE.pack(time),
         values=value.to_bytes(8, "little"),
     )
 
 
-def encode_series(series: Listed) -> bytes:
+def encode_series(series: TypedRefs) -> bytes:
     if len(series) > 1:
         first, second = series[:2].tolist()
         step = second - first
         if series[-1] == first + step * (len(series) - 1) and (np.diff(series) == step).all():
             return _EVEN + _FIRST_AND_STEP.pack(first, step)
-    return _packed(series, _NUMBERS)
+    return _packed(series, _REFS)
 
 
-def decode_series(packed: bytes, count: int) -> Listed:
+def decode_series(packed: bytes, count: int) -> TypedRefs:
     """Decode a list of series. Raises InvalidArgument if the bytes are not a list of `count` series."""
     _check_count(count)
     if packed[:1] == _EVEN and len(packed) == 1 + _FIRST_AND_STEP.size:
         first, step = _FIRST_AND_STEP.unpack_from(packed, 1)
         if 0 < first < 1 << 62 and 0 < first + step * (count - 1) < 1 << 62:
-            even: Listed = first + step * np.arange(count)
+            even: TypedRefs = first + step * np.arange(count)
             return even
     return _unpacked("series", packed, count)
 
@@ -108,14 +108,14 @@ def encode_times(times: Times) -> bytes:
     return _packed(times, _TIMES)
 
 
-def listed_write(series: bytes, times: Times, bits: Bits) -> command_pb2.WriteListed:
+def list_write(series: bytes, times: Times, bits: Bits) -> command_pb2.WriteListed:
     """Return the message of a write. series: the result of encode_series."""
     return command_pb2.WriteListed(
         count=len(times), series=series, times=encode_times(times), values=bits.tobytes()
     )
 
 
-def decode_readings(write: command_pb2.WriteListed) -> ListedReadings:
+def decode_readings(write: command_pb2.WriteListed) -> ListReadings:
     """Decode the readings of a write. Raises InvalidArgument if the bytes are not what the message says."""
     count = write.count
     packed = write.times
@@ -127,7 +127,7 @@ def decode_readings(write: command_pb2.WriteListed) -> ListedReadings:
         times = _unpacked("times", packed, count)
     if len(values) != 8 * count:
         raise InvalidArgument("values", f"{len(values)} bytes for {count} readings of 8 bytes")
-    return ListedReadings(times, np.frombuffer(values, np.int64))
+    return ListReadings(times, np.frombuffer(values, np.int64))
 
 
 def _packed(column: NDArray[np.int64], config: ChunkConfig) -> bytes:

@@ -1,6 +1,6 @@
 """Converts writes between two forms: series by name, as clients send them, and by ref, as in the log.
 
-Invariant: a number is taken from the applied state only. So the entry that created the series comes before the write
+Invariant: a ref is taken from the applied state only. So the entry that created the series comes before the write
 in every log that can win an election. Called on the loop thread.
 """
 
@@ -14,12 +14,12 @@ import numpy as np
 from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.ref_writes import (
-    Listed,
     NamedList,
+    TypedRefs,
     decode_readings,
     decode_series,
     encode_series,
-    listed_write,
+    list_write,
     single_column,
 )
 from appliance.tsdb.series.stats import INTEGER_KIND, KIND, NO_KIND, REF, SeriesStats
@@ -33,7 +33,7 @@ FindKeys = Callable[[Sequence[int]], list[SeriesKey | None]]
 """Returns the keys of series by their refs, deleted ones included. None: there was no such series."""
 
 
-def listed_of(stats: SeriesStats, rows: Rows) -> Listed | None:
+def typed_refs_at(stats: SeriesStats, rows: Rows) -> TypedRefs | None:
     """Return series as a write by ref lists them, or None if one was never written.
 
     Such a series may take either kind of value.
@@ -41,11 +41,11 @@ def listed_of(stats: SeriesStats, rows: Rows) -> Listed | None:
     kinds = stats.array[KIND][rows]
     if (kinds == NO_KIND).any():
         return None
-    listed: Listed = stats.array[REF][rows] * 2 + (kinds == INTEGER_KIND)
-    return listed
+    typed_refs: TypedRefs = stats.array[REF][rows] * 2 + (kinds == INTEGER_KIND)
+    return typed_refs
 
 
-def with_numbers(table: SeriesTable, operation: command_pb2.Operation) -> command_pb2.Operation:
+def with_refs(table: SeriesTable, operation: command_pb2.Operation) -> command_pb2.Operation:
     """Return a write of single readings with refs instead of names, and any other operation as it is."""
     write = operation.write
     if not is_single(write):
@@ -67,10 +67,10 @@ def with_numbers(table: SeriesTable, operation: command_pb2.Operation) -> comman
         return by_ref
     times = np.frombuffer(b"".join([message.times for message in messages]), np.int64)
     bits = np.frombuffer(b"".join([message.values for message in messages]), np.int64)
-    listed = listed_of(table.stats, np.array(rows, np.intp))
-    assert listed is not None, "row_of finds series that have a kind"
-    series = encode_series(listed)
-    by_ref.write_listed.CopyFrom(listed_write(series, times, bits))
+    typed_refs = typed_refs_at(table.stats, np.array(rows, np.intp))
+    assert typed_refs is not None, "row_of finds series that have a kind"
+    series = encode_series(typed_refs)
+    by_ref.write_listed.CopyFrom(list_write(series, times, bits))
     return by_ref
 
 
@@ -97,8 +97,10 @@ def named_readings(
         (key,) = find_keys([one.series >> 1])
         return None if key is None else single_column(key, one.series, one.time_unix_nano, one.value)
     write = operation.write_listed
-    listed = decode_series(write.series, write.count)
-    keys = [key for key in find_keys((listed >> 1).tolist()) if key is not None]
+    typed_refs = decode_series(write.series, write.count)
+    keys = [key for key in find_keys((typed_refs >> 1).tolist()) if key is not None]
     return (
-        NamedList(write.series, listed, keys, *decode_readings(write)) if len(keys) == len(listed) else None
+        NamedList(write.series, typed_refs, keys, *decode_readings(write))
+        if len(keys) == len(typed_refs)
+        else None
     )

@@ -151,7 +151,7 @@ class Series:
     def cuts(self) -> tuple[Cut, ...]:
         """Drops that the store does not know yet."""
         cuts = self.extra.cuts
-        return tuple(cut for cut in cuts if cut.place > self.stats.stored_place) if cuts else cuts
+        return tuple(cut for cut in cuts if cut.offset > self.stats.stored_offset) if cuts else cuts
 
     @property
     def dropped(self) -> tuple[Span, ...]:

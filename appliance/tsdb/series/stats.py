@@ -99,7 +99,7 @@ class Extra(NamedTuple):
     labels: None until SetSeries. roll_up: None until the series is first rolled up (state/retention/policies.py).
 
     cuts: drops of readings that no checkpoint has removed from the store yet, the earliest first. Older ones are void
-    (`Head.stored_place`).
+    (`Head.stored_offset`).
     """
 
     unit: str = ""
@@ -141,14 +141,14 @@ class StatColumns:
         raise NotImplementedError
 
     @property
-    def stored_place(self) -> int:
-        """The head's stored_place at the moment that the columns show."""
+    def stored_offset(self) -> int:
+        """The head's stored_offset at the moment that the columns show."""
         raise NotImplementedError
 
     def _use(self, array: NDArray[np.int64]) -> None:
         self.array = array
-        for place, name in enumerate(COLUMNS):
-            setattr(self, name, array[place].data)
+        for index, name in enumerate(COLUMNS):
+            setattr(self, name, array[index].data)
         self.last_float = array[LAST_BITS].view(np.float64).data
 
 
@@ -170,8 +170,8 @@ class SeriesStats(StatColumns):
         return self.head.view()
 
     @property
-    def stored_place(self) -> int:
-        return self.head.stored_place
+    def stored_offset(self) -> int:
+        return self.head.stored_offset
 
     def add(self, first_ref: int, keys: list[SeriesKey]) -> range:
         """Add series without a kind, with consecutive refs. Return their rows."""
@@ -249,11 +249,11 @@ class SeriesStats(StatColumns):
         kept = np.flatnonzero(self.array[KIND, : self.count] != DELETED)
         moved = np.full(self.count, -1, np.int64)
         moved[kept] = np.arange(len(kept))
-        places = kept.tolist()
+        kept_rows = kept.tolist()
         columns = self.array[:, kept]
         changed = self.changed[kept]
-        keys = [self.keys[row] for row in places]
-        extras = [self.extras[row] for row in places]
+        keys = [self.keys[row] for row in kept_rows]
+        extras = [self.extras[row] for row in kept_rows]
         self.count = 0
         self.deleted_count = 0
         self.load(columns, keys, extras)
@@ -275,7 +275,7 @@ class FrozenStats(StatColumns):
         self.keys = stats.keys
         self.extras = [NOTHING_ELSE] * stats.count
         self._head = stats.head.view()
-        self._stored_place = stats.head.stored_place
+        self._stored_offset = stats.head.stored_offset
         self._stats: SeriesStats | None = stats
         self._leave = leave
         self._waiting = bytearray(b"\1") * -(-stats.count >> GROUP_BITS)
@@ -286,8 +286,8 @@ class FrozenStats(StatColumns):
         return self._head
 
     @property
-    def stored_place(self) -> int:
-        return self._stored_place
+    def stored_offset(self) -> int:
+        return self._stored_offset
 
     @property
     def is_over(self) -> bool:

@@ -1,6 +1,6 @@
 """The table of all series. It checks a write completely before the write changes anything.
 
-Invariant: series ids increase in the order of creation and are never reused. Loop thread only.
+Invariant: series refs increase in the order of creation and are never reused. Loop thread only.
 """
 
 from __future__ import annotations
@@ -65,12 +65,12 @@ Taken = TypeVar("Taken")
 
 
 class Stored(NamedTuple):
-    """The state of the last checkpoint. next_id: series from this id on are not in it.
+    """The state of the last checkpoint. next_ref: series from this ref on are not in it.
 
     has_stats: the stats are in `facts`. is_clean: no checkpoint was interrupted since.
     """
 
-    next_id: int = 1
+    next_ref: int = 1
     has_stats: bool = False
     is_clean: bool = False
 
@@ -86,8 +86,8 @@ class Ends(NamedTuple):
 class SeriesTable:
     """All series of the cluster.
 
-    `rows` maps keys to rows, in order of ids; other modules only read it. Since the last capture of a checkpoint,
-    the rows in `renamed` changed their name, kind, unit or labels, and the ids in `dropped` were deleted.
+    `rows` maps keys to rows, in order of refs; other modules only read it. Since the last capture of a checkpoint,
+    the rows in `renamed` changed their name, kind, unit or labels, and the refs in `dropped` were deleted.
     """
 
     def __init__(self, options: TsdbOptions) -> None:
@@ -96,7 +96,7 @@ class SeriesTable:
         self.stats = SeriesStats()
         self.lists = SeriesLists(self.stats)
         self.present = PresentReadings(self.stats)
-        self.next_id = 1
+        self.next_ref = 1
         self.reading_count = 0
         self.stored = Stored()
         self.renamed: set[int] = set()
@@ -105,7 +105,7 @@ class SeriesTable:
         """Rows that had readings dropped since the last capture of a checkpoint."""
 
         self.deleted: list[tuple[int, SeriesKey]] = []
-        """Number and key of series that were deleted by the entry that is being applied; the caller takes them."""
+        """Ref and key of series that were deleted by the entry that is being applied; the caller takes them."""
 
     def load(
         self,
@@ -115,8 +115,8 @@ class SeriesTable:
         *,
         has_stats: bool = False,
     ) -> None:
-        """Take over the series of a checkpoint, in order of ids."""
-        self.stored = Stored(self.next_id, has_stats)
+        """Take over the series of a checkpoint, in order of refs."""
+        self.stored = Stored(self.next_ref, has_stats)
         self.stats.load(columns, keys, extras)
         self.rows = {key: row for row, key in enumerate(keys)}
         self.limit.add(keys)
@@ -220,7 +220,7 @@ class SeriesTable:
     def _rows_for(self, messages: list[command_pb2.SeriesColumns], times: Times) -> Rows | None:
         """Return the rows for single readings at these times, and create the series that are new. Raises NotApplied.
 
-        Return None, with nothing changed, if a series occurs twice or does not hold this kind of number.
+        Return None, with nothing changed, if a series occurs twice or does not hold this value type.
         """
         keys = [key_of(message.sensor, message.metric) for message in messages]
         rows = np.array([self.rows.get(key, -1) for key in keys], np.intp)
@@ -229,10 +229,10 @@ class SeriesTable:
         if len(set(keys)) < len(keys) or (self.stats.array[KIND][rows[is_old]] != kinds[is_old]).any():
             return None
         if new := np.flatnonzero(~is_old).tolist():
-            for place in new:
-                check_name("sensor", messages[place].sensor)
-                check_name("metric", messages[place].metric)
-            new_keys = [keys[place] for place in new]
+            for index in new:
+                check_name("sensor", messages[index].sensor)
+                check_name("metric", messages[index].metric)
+            new_keys = [keys[index] for index in new]
             self.limit.check(new_keys)
             created = self._create(new_keys)
             self.renamed.update(created)
@@ -300,14 +300,14 @@ class SeriesTable:
         self.present.before_series(row, times, bits, span)
         count = len(times)
         min_time, max_time = span
-        place = count - 1
-        if times[place] != max_time:
-            place -= int(np.argmax(times[::-1]))
+        index = count - 1
+        if times[index] != max_time:
+            index -= int(np.argmax(times[::-1]))
         if not stats.reading_count[row] or min_time < stats.first_time[row]:
             stats.first_time[row] = min_time
         if not stats.reading_count[row] or max_time >= stats.last_time[row]:
             stats.last_time[row] = max_time
-            stats.last_bits[row] = int(bits[place])
+            stats.last_bits[row] = int(bits[index])
         stats.reading_count[row] += count
         if min_time < stats.written_from[row]:
             stats.written_from[row] = min_time
@@ -411,7 +411,7 @@ class SeriesTable:
         self.cut_rows = {int(moved[row]) for row in self.cut_rows}
 
     def moved(self, refs: NDArray[np.int64], placement: NDArray[np.int64]) -> None:
-        """Record the new places of some series' readings in the store."""
+        """Record the new placement of some series' readings in the store."""
         stats = self.stats
         rows, is_here = stats.rows_of(refs)
         rows = rows[is_here]
@@ -460,8 +460,8 @@ class SeriesTable:
         return row
 
     def _create(self, keys: list[SeriesKey]) -> range:
-        rows = self.stats.add(self.next_id, keys)
-        self.next_id += len(keys)
+        rows = self.stats.add(self.next_ref, keys)
+        self.next_ref += len(keys)
         self.rows.update(zip(keys, rows, strict=True))
         self.limit.add(keys)
         return rows

@@ -10,8 +10,8 @@ from appliance.model import Configuration, Position
 from appliance.state.access import AccessTable
 from appliance.state.effects import OutcomeTable
 from appliance.state.keys import KeyTable
-from appliance.state.producers import ProducerTable
 from appliance.state.results import StateOptions
+from tests.legacy.adapters import ProducerTable
 from tests.legacy.objects.retention import Retention
 from tests.legacy.objects.series_table import SeriesTable
 

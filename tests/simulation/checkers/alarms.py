@@ -191,11 +191,11 @@ class AlarmChecker(Checker):
         begun = [(event.rule.name, event.ringing) for event in found]
         require(begun == expected, "alarm", f"{begun} at {applied.index}, the log says {expected}")
         self.counts["future_ignored"] = self._reference.ignored_count
-        for watch in alarms.instances.values():
-            watched = self._reference.watched[watch.rule.name]
+        for instance in alarms.instances.values():
+            watched = self._reference.watched[instance.rule.name]
             # The time of a good value counts for nothing, and the reference takes it from the alarm's setting.
-            if watch.rule.is_silence or watch.is_bad or watched.is_bad:
-                state = Watched(watch.since_ns, watch.is_bad, watch.is_ringing)
+            if instance.rule.is_silence or instance.is_bad or watched.is_bad:
+                state = Watched(instance.since_ns, instance.is_bad, instance.is_ringing)
                 require(state == watched, "alarm", f"{state} at {applied.index}, the log says {watched}")
         for name, is_ringing in begun:
             self.counts[f"{name.strip('[]')}_{'began' if is_ringing else 'ended'}"] += 1

@@ -269,7 +269,7 @@ def test_roll_ups_are_watched_only_by_a_pattern_that_names_them() -> None:
     ]
 
 
-def test_series_beyond_the_limit_are_named_and_watched_when_there_is_room(
+def test_series_beyond_the_limit_are_named_and_watched_when_there_is_capacity(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(limits, "ALARM_INSTANCES_MAX", 2)
@@ -374,7 +374,7 @@ def test_nodes_agree_regardless_of_restarts_and_checkpoints(steps: list[tuple[ob
 
 NUMBERS = [-20.0, -12.0, -11.0, -10.0, -9.0, 0.0, float("nan"), float("inf"), -float("inf")]
 INTEGERS = [-12, -11, -10, 1 << 53, (1 << 53) + 1, (1 << 63) - 1, -(1 << 63)]
-LISTED_RULES = [
+LIST_RULES = [
     replace(FREEZER, sensor="*", for_ns=MINUTE),
     Rule("cold", "*", "*", Condition.BELOW, -11.0, -10.0),
     Rule("many", "*", "count", Condition.ABOVE, float(1 << 53), -11.0),
@@ -382,7 +382,7 @@ LISTED_RULES = [
     replace(SILENT, sensor="*", for_ns=MINUTE),
 ]
 
-listed_step = st.one_of(
+list_step = st.one_of(
     st.tuples(
         st.just("list"),
         st.lists(st.sampled_from(NUMBERS), min_size=3, max_size=3),
@@ -391,16 +391,16 @@ listed_step = st.one_of(
     ),
     st.tuples(st.just("read"), st.sampled_from("abc"), st.sampled_from(NUMBERS)),
     st.tuples(st.just("wait"), st.sampled_from([SECOND, MINUTE])),
-    st.tuples(st.just("set"), st.sampled_from(LISTED_RULES)),
+    st.tuples(st.just("set"), st.sampled_from(LIST_RULES)),
     st.tuples(st.just("delete"), st.sampled_from("abc")),
     st.tuples(st.just("restart")),
 )
 
 
 @settings(max_examples=150)
-@given(st.lists(listed_step, max_size=30))
+@given(st.lists(list_step, max_size=30))
 def test_alarms_judge_a_list_as_they_judge_single_series(steps: list[tuple[Any, ...]]) -> None:
-    node = Home(*LISTED_RULES)
+    node = Home(*LIST_RULES)
     node.done(node.apply(raise_feature_level(features.SERIES_REFS)))
     for kind, *arguments in [("list", [0.0] * 3, [0] * 3, 1), *steps]:
         match kind:
@@ -412,7 +412,7 @@ def test_alarms_judge_a_list_as_they_judge_single_series(steps: list[tuple[Any, 
                     for metric, values in (("temperature", numbers), ("count", integers))
                     for sensor, value in zip("abc", values, strict=True)
                 ]
-                node.done(node.apply(node.state.with_numbers(write_readings(together))))
+                node.done(node.apply(node.state.with_refs(write_readings(together))))
             case "read":
                 node.read(arguments[1], arguments[0])
             case "wait":
@@ -429,7 +429,7 @@ def test_alarms_judge_a_list_as_they_judge_single_series(steps: list[tuple[Any, 
     def one_by_one(found: SeriesList, now: Now) -> None:
         alarms.written(map(names_of, found.keys()), now)
 
-    with patch.object(alarms, "written_listed", one_by_one):
+    with patch.object(alarms, "written_list", one_by_one):
         for index, command in node.commands.items():
             other.state.apply(index, 1, command)
     assert node.state.alarms.records() == alarms.records()
@@ -456,7 +456,7 @@ def test_a_list_looks_only_at_series_whose_alarm_may_change() -> None:
                 columns([time], [float(value)], sensor, "temperature")
                 for sensor, value in zip("abc", values, strict=True)
             ]
-            home.done(home.apply(home.state.with_numbers(write_readings(together))))
+            home.done(home.apply(home.state.with_refs(write_readings(together))))
             assert looked_at == [["5", "5", "5"], ["11"], [], ["8"]][time]
 
 
@@ -468,7 +468,7 @@ def test_silences_of_a_list_are_renewed_together_and_still_stored_captured_and_e
         for _ in range(count):
             home.wait(SECOND)
             together = write_readings([columns([1], [1.0], f"s{number}", "t") for number in range(70)])
-            home.done(home.apply(home.state.with_numbers(together)))
+            home.done(home.apply(home.state.with_refs(together)))
 
     def states() -> set[tuple[int, bool]]:
         return {(instance.since_ns, instance.is_bad) for instance in home.state.alarms.instances.values()}
@@ -478,10 +478,10 @@ def test_silences_of_a_list_are_renewed_together_and_still_stored_captured_and_e
         write_all(1)
     heard_ns = home.state.elapsed_ns
     alarms = home.state.alarms
-    moment = alarms.moments.begin(alarms.instances.values(), lambda one: one.since_ns, lambda one: one.key)
+    capture = alarms.captures.begin(alarms.instances.values(), lambda one: one.since_ns, lambda one: one.key)
     write_all(1)
-    moment.capture_all()
-    assert set(moment.results()) == {heard_ns}
+    capture.capture_all()
+    assert set(capture.results()) == {heard_ns}
 
     home.checkpoint()
     write_all(1)
@@ -504,5 +504,5 @@ def test_a_list_of_series_keeps_its_alarms_when_more_names_come_than_are_remembe
     monkeypatch.setattr(limits, "SERIES_MAX", 2)
     for time, value in enumerate((5.0, 5.0, 20.0)):
         together = write_readings([columns([time], [value], sensor, "temperature") for sensor in "abcd"])
-        home.done(home.apply(home.state.with_numbers(together)))
+        home.done(home.apply(home.state.with_refs(together)))
     assert [instance.is_bad for instance in home.state.alarms.instances.values()] == [True] * 4

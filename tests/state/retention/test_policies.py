@@ -296,7 +296,7 @@ def test_a_partly_dropped_window_is_not_computed_again_from_late_readings() -> N
     assert waiting_from(node) == 6 * MINUTE
 
 
-def test_roll_ups_that_find_no_room_are_refused_whole() -> None:
+def test_roll_ups_that_find_no_capacity_are_refused_whole() -> None:
     node = Cluster(StateOptions(series_max=1))
     node.apply(set_policy(POLICY), write([1], [1.0], "greenhouse", "t"))
     mark = node.apply(mark_roll_ups([("greenhouse", "t")])).index

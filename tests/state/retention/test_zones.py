@@ -49,10 +49,10 @@ def make_node() -> Cluster:
     st.integers(0, 400),
     st.integers(-50, 50),
 )
-def test_a_table_has_the_windows_of_its_zone(name: str, step: str, place: int, half_hours: int) -> None:
+def test_a_table_has_the_windows_of_its_zone(name: str, step: str, index: int, half_hours: int) -> None:
     table = table_of(ZoneInfo(name))
     changes = table.changes[1:-2]
-    time = changes[place % len(changes)][0] + half_hours * HOUR // 2
+    time = changes[index % len(changes)][0] + half_hours * HOUR // 2
     ours, theirs = (CalendarWindows(parse_step(step), zone) for zone in (table, ZoneInfo(name)))
     assert (ours.begin_of(time), ours.end_of(time)) == (theirs.begin_of(time), theirs.end_of(time))
 

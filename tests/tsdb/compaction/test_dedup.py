@@ -99,7 +99,7 @@ def test_repeated_readings_take_less_than_twice_the_space(batch: int, *, is_corr
 @pytest.mark.slow
 def test_a_gateway_that_sends_its_last_day_each_hour_fills_no_card(batch: int) -> None:
     again, once = Cluster(OPTIONS), Cluster(OPTIONS)
-    times = [place * 20 * SECOND for place in range(3 * 24 * HOUR // 20)]
+    times = [index * 20 * SECOND for index in range(3 * 24 * HOUR // 20)]
     values = noisy(len(times))
     an_hour = HOUR // 20
     for hour in range(1, 3 * 24 + 1):

@@ -55,8 +55,8 @@ def test_segments_hold_the_same_readings_as_a_state_without_a_checkpoint(
     script: list[list[command_pb2.Operation] | str], raised_at: int
 ) -> None:
     node, twin = Node(StateMachine), Node(StateMachine)
-    for place, step in enumerate(script):
-        if place == raised_at:
+    for index, step in enumerate(script):
+        if index == raised_at:
             for one in (node, twin):
                 one.apply([raise_feature_level(features.SEGMENTS)])
         if isinstance(step, list):
@@ -111,7 +111,7 @@ def some_step(rng: random.Random, turn: int, twin: Node) -> list[command_pb2.Ope
             first = turn - rng.randrange(60)
             return [span_delete(twin, rng.choice(names), Span(first, first + rng.randrange(50)))]
         case 2:
-            times = [turn + place - rng.randrange(30) for place in range(rng.choice([5, 600]))]
+            times = [turn + index - rng.randrange(30) for index in range(rng.choice([5, 600]))]
             return [write_readings([columns(times, [rng.random() for _ in times], *rng.choice(names))])]
     time = turn - rng.choice([0, 0, 0, rng.randrange(60)])
     some = rng.sample(names, rng.randint(1, len(names)))

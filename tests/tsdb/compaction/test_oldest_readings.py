@@ -27,7 +27,7 @@ def filled(*, outlier: int | None = None, sensors: int = 3, readings: int = 4_00
         if outlier is not None:
             node.apply(write([outlier], [1.0], f"s{sensor}"))
         for begin in range(0, readings, 100):
-            times = [NOW - (readings - begin - place) * SECOND for place in range(100)]
+            times = [NOW - (readings - begin - index) * SECOND for index in range(100)]
             node.apply(write(times, [rng.random() for _ in times], f"s{sensor}"))
             if begin % 1_000 == 0:
                 node.checkpoint()
@@ -36,10 +36,10 @@ def filled(*, outlier: int | None = None, sensors: int = 3, readings: int = 4_00
 
 
 def survey(node: Cluster) -> list[SeriesBytes]:
-    moment = node.state.begin_survey()
-    while not moment.capture_some(2):
+    capture = node.state.begin_survey()
+    while not capture.capture_some(2):
         pass
-    return list(moment.results())
+    return list(capture.results())
 
 
 def time_to_free(node: Cluster, share: float = 0.05) -> int | None:
@@ -61,8 +61,8 @@ def test_one_reading_of_a_wrong_clock_does_not_move_the_time(outlier: int | None
 def test_rewritten_readings_count_at_their_own_times() -> None:
     node = filled()
     for begin in range(0, 4_000, 100):
-        times = [NOW - (4_000 - begin - place) * SECOND for place in range(100)]
-        node.apply(write(times, [place / 7 for place in times], "s0"))
+        times = [NOW - (4_000 - begin - index) * SECOND for index in range(100)]
+        node.apply(write(times, [index / 7 for index in times], "s0"))
         if begin % 1_000 == 0:
             node.checkpoint()
     node.checkpoint()
@@ -127,8 +127,8 @@ def test_only_series_with_older_droppable_readings_are_chosen() -> None:
     node.apply(write([NOW - YEAR], [1.0], "old"))
     node.apply(write([NOW - YEAR], [1.0], "kept"))
     found = survey(node)
-    place = next(place for place, one in enumerate(found) if one.sensor == "kept")
-    found[place] = found[place]._replace(droppable_before=NOW - YEAR)
+    index = next(index for index, one in enumerate(found) if one.sensor == "kept")
+    found[index] = found[index]._replace(droppable_before=NOW - YEAR)
     chosen = choose_oldest(iter(found), node.store.reader(), share=0.05, now=NOW)
     assert chosen.drops == [(sensor, "m", chosen.before) for sensor in ("s0", "s1", "old")]
     whole = sum(one.size_bytes for one in found if one.sensor == "old")

@@ -67,10 +67,10 @@ def test_chunks_that_are_decoded_together_come_back_bit_for_bit(counts: tuple[in
     assert found.values.tobytes() == b"".join(part.values.tobytes() for part in parts)
 
 
-@pytest.mark.parametrize("place", [0, 4, 5, 8, 9, -1])
-def test_a_column_of_another_format_is_not_joined(place: int) -> None:
+@pytest.mark.parametrize("index", [0, 4, 5, 8, 9, -1])
+def test_a_column_of_another_format_is_not_joined(index: int) -> None:
     other = bytearray(packed().times)
-    other[place] += 1
+    other[index] += 1
     assert join_columns([packed().times, bytes(other)]) is None
 
 
@@ -112,5 +112,5 @@ def test_any_bytes_are_decoded_or_refused(times: bytes, values: bytes, count: in
 def test_the_last_reading_of_a_time_wins(written: list[tuple[int, int]]) -> None:
     times = np.array([time for time, _ in written], np.int64)
     kept = sort_keep_last(Columns(times, np.arange(len(written))))
-    expected = {time: place for place, (time, _) in enumerate(written)}
+    expected = {time: index for index, (time, _) in enumerate(written)}
     assert list(zip(kept.times.tolist(), kept.values.tolist(), strict=True)) == sorted(expected.items())

@@ -60,7 +60,7 @@ GOLDEN: dict[str, tuple[bytes, str, Callable[[bytes], object]]] = {
         stats_record(0, figures(1), ROLL_UPS)[2],
         "01 0001"
         + "00 00000008" * len(COLUMNS)
-        + "".join(f"{5 + place:02x}" + "00" * 7 for place in range(len(COLUMNS)))
+        + "".join(f"{5 + index:02x}" + "00" * 7 for index in range(len(COLUMNS)))
         + "0001 0000000000000005 0000000000000009 0001 000000000000003c ffffffffffffffff",
         lambda record: ((stats := StoredStats(bytes(8), record)).columns(), stats.roll_ups),
     ),
@@ -90,7 +90,7 @@ def test_records_are_read_back() -> None:
     assert decode_segment(SEGMENT.key, SEGMENT.record[2]) == SEGMENT
     stats = StoredStats(bytes(8), stats_record(0, figures(40), ROLL_UPS)[2])
     assert stats.columns().tolist() == figures(40).tolist()
-    assert (stats.roll_ups, stats.place_of(6), stats.place_of(99)) == (ROLL_UPS, 1, None)
+    assert (stats.roll_ups, stats.index_of(6), stats.index_of(99)) == (ROLL_UPS, 1, None)
 
 
 anything = st.integers(-(1 << 63), (1 << 63) - 1)
@@ -150,9 +150,9 @@ def test_every_way_to_encode_values_keeps_all_bits(config: ChunkConfig) -> None:
 @pytest.mark.parametrize("time_max", [10**6, 1 << 63])
 def test_each_series_of_a_row_group_can_be_decoded_alone(count: int, time_max: int) -> None:
     rng = np.random.default_rng(count)
-    numbers = 2 * rng.integers(1, 40, size=count)
+    refs = 2 * rng.integers(1, 40, size=count)
     bits = rng.normal(20, 3, count).round(1).view(np.int64)
-    readings = sort_readings(Readings(numbers, rng.integers(-time_max, time_max, size=count), bits))
+    readings = sort_readings(Readings(refs, rng.integers(-time_max, time_max, size=count), bits))
     record = encode_row_group(readings)
     for number in range(82):
         expected = readings.select(readings.refs == number)

@@ -35,19 +35,19 @@ def test_times_are_split_as_the_calendar_has_them(
     times = np.array(sorted(SPRING + number * distance for number in numbers), np.int64)
     grid = WindowGrid(calendar=calendar)
     for part in (times, times[: len(times) // 2 + 1], times[len(times) // 2 :]):
-        labels, places = grid.split(part)
+        labels, indexes = grid.split(part)
         expected = [calendar.begin_of(int(time)) for time in part]
         assert labels.tolist() == sorted(set(expected))
-        assert places.tolist() == [expected.index(label) for label in labels]
+        assert indexes.tolist() == [expected.index(label) for label in labels]
 
 
 @pytest.mark.parametrize("step", [1, 1_000, 10**18, (1 << 63) - 1])
 def test_windows_from_the_epoch_hold_all_times(step: int) -> None:
     times = [TIME_MIN, TIME_MIN + 1, -1, 0, 1, TIME_MAX - 1, TIME_MAX]
-    labels, places = WindowGrid(step).split(np.array(times, np.int64))
+    labels, indexes = WindowGrid(step).split(np.array(times, np.int64))
     expected = [max(time // step * step, TIME_MIN) for time in times]
     assert labels.tolist() == sorted(set(expected))
-    assert places.tolist() == [expected.index(label) for label in labels]
+    assert indexes.tolist() == [expected.index(label) for label in labels]
 
 
 @pytest.mark.parametrize("descending", [False, True])

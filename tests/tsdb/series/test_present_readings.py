@@ -148,10 +148,10 @@ def test_a_silence_is_dated_from_the_last_reading_before_the_alarm_was_set() -> 
     home.restart()
     assert home.wait(QUIET.for_ns - 1) == []
     assert [sentence(event) for event in home.wait(1)] == ["freezer has sent nothing for 3 d"]
-    (watch,) = home.state.alarms.instances.values()
-    assert watch.shown_since_unix_ns == NOW - 3 * DAY
+    (instance,) = home.state.alarms.instances.values()
+    assert instance.shown_since_unix_ns == NOW - 3 * DAY
     home.read_at(home.unix_ns, 1)
-    assert watch.shown_since_unix_ns == home.unix_ns
+    assert instance.shown_since_unix_ns == home.unix_ns
     home.wait(0)
     assert [sentence(event) for event in home.wait(QUIET.for_ns)] == ["freezer has sent nothing for 15 min"]
 
@@ -213,7 +213,7 @@ def test_every_form_of_write_follows_the_rules_whenever_a_node_restarts(
             home.done(home.apply(write_readings([written(*arguments)])))
         elif kind == "list":
             together = write_readings([written(SENSORS[n], [one]) for n, one in enumerate(arguments[0])])
-            home.done(home.apply(home.state.with_numbers(together) if arguments[1] else together))
+            home.done(home.apply(home.state.with_refs(together) if arguments[1] else together))
         elif kind == "wait":
             home.wait(arguments[0])
         elif kind == "delete":
@@ -225,9 +225,9 @@ def test_every_form_of_write_follows_the_rules_whenever_a_node_restarts(
         for sensor in heard_ns:
             assert repr(present(home, sensor)) == repr(Reading(*newest[sensor]) if sensor in newest else None)
             if has_alarms:
-                watches = home.state.alarms.instances
-                assert watches["greenhouse", sensor, ""].since_ns == heard_ns[sensor]
-                assert watches["freezer", sensor, "temperature"].is_bad is is_bad.get(sensor, False)
+                instances = home.state.alarms.instances
+                assert instances["greenhouse", sensor, ""].since_ns == heard_ns[sensor]
+                assert instances["freezer", sensor, "temperature"].is_bad is is_bad.get(sensor, False)
     other = Cluster()
     for index, command in home.commands.items():
         other.state.apply(index, 1, command)

@@ -15,7 +15,7 @@ from appliance.tsdb.series.ref_writes import (
     decode_series,
     encode_series,
     encode_times,
-    listed_write,
+    list_write,
 )
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, columns
@@ -36,7 +36,7 @@ def test_lists_and_times_have_golden_bytes() -> None:
     assert encode_times(np.array([5, 5, 5])).hex() == "010500000000000000"
     assert encode_times(np.array([5, -1])).hex() == "000500000000000000ffffffffffffffff"
     packed = bytes.fromhex(PACKED)
-    assert decode_series(packed, 64).tolist() == [place * place + 1 for place in range(64)]
+    assert decode_series(packed, 64).tolist() == [index * index + 1 for index in range(64)]
 
 
 @pytest.mark.parametrize("count", [1, 2, 63, 64, 5_000])
@@ -46,7 +46,7 @@ def test_an_encoded_write_decodes_to_the_same_readings(count: int) -> None:
         times, bits = rng.integers(-(1 << 63), (1 << 63) - 1, count), rng.integers(-5, 5, count)
         packed = encode_series(series)
         assert decode_series(packed, count).tolist() == series.tolist()
-        write = listed_write(packed, times, bits)
+        write = list_write(packed, times, bits)
         readings = decode_readings(write)
         assert (readings.times.tolist(), readings.bits.tolist()) == (times.tolist(), bits.tolist())
 
@@ -72,7 +72,7 @@ def test_names_that_are_too_long_match_no_series() -> None:
 
 @pytest.fixture
 def node() -> Cluster:
-    """Return a cluster with two series of floats and one of integers, with the numbers 1 to 3."""
+    """Return a cluster with two series of floats and one of integers, with the refs 1 to 3."""
     node = Cluster()
     node.apply(raise_feature_level(features.SERIES_REFS))
     node.apply(
@@ -87,9 +87,9 @@ def node() -> Cluster:
     return node
 
 
-def listed(numbers: list[int], *, count: int | None = None) -> command_pb2.Operation:
-    size = len(numbers)
-    write = listed_write(encode_series(np.array(numbers)), np.arange(size), np.arange(size))
+def by_ref(refs: list[int], *, count: int | None = None) -> command_pb2.Operation:
+    size = len(refs)
+    write = list_write(encode_series(np.array(refs)), np.arange(size), np.arange(size))
     write.count = size if count is None else count
     return command_pb2.Operation(write_listed=write)
 
@@ -104,17 +104,17 @@ def refusal(node: Cluster, operation: command_pb2.Operation) -> errors.NotApplie
 
 
 def test_a_write_to_an_unknown_series_or_the_wrong_kind_is_refused(node: Cluster) -> None:
-    assert refusal(node, listed([2, 4, 7])) is None
-    for numbers in ([2, 5], [2, 6], [2, 2], [2, 4], [2, 4, 7]):
-        error = refusal(node, listed(numbers, count=None if numbers != [2, 4] else 3))
-        assert isinstance(error, errors.InvalidArgument) or numbers == [2, 4, 7]
+    assert refusal(node, by_ref([2, 4, 7])) is None
+    for refs in ([2, 5], [2, 6], [2, 2], [2, 4], [2, 4, 7]):
+        error = refusal(node, by_ref(refs, count=None if refs != [2, 4] else 3))
+        assert isinstance(error, errors.InvalidArgument) or refs == [2, 4, 7]
     for wrong in (8, 1 << 40):
-        assert isinstance(refusal(node, listed([2, wrong])), errors.SeriesGone)
+        assert isinstance(refusal(node, by_ref([2, wrong])), errors.SeriesGone)
         one = command_pb2.Operation(write_one=command_pb2.WriteOne(series=wrong))
         assert isinstance(refusal(node, one), errors.SeriesGone)
     kind = command_pb2.Operation(write_one=command_pb2.WriteOne(series=3))
     assert isinstance(refusal(node, kind), errors.InvalidArgument)
-    broken = listed([2, 4])
+    broken = by_ref([2, 4])
     broken.write_listed.values = b"123"
     assert isinstance(refusal(node, broken), errors.InvalidArgument)
     broken.write_listed.series = b"\x09"
@@ -122,11 +122,11 @@ def test_a_write_to_an_unknown_series_or_the_wrong_kind_is_refused(node: Cluster
 
 
 def test_a_number_is_never_given_again(node: Cluster) -> None:
-    assert refusal(node, listed([2, 4])) is None
+    assert refusal(node, by_ref([2, 4])) is None
     node.apply(delete_series("a", "*"))
     node.apply(write_readings([columns([1], [1.0], "a")]))
-    assert isinstance(refusal(node, listed([2, 4])), errors.SeriesGone)
-    assert refusal(node, listed([8, 4])) is None
+    assert isinstance(refusal(node, by_ref([2, 4])), errors.SeriesGone)
+    assert refusal(node, by_ref([8, 4])) is None
 
 
 def test_names_of_deleted_series_are_forgotten_when_the_log_is_trimmed(node: Cluster) -> None:
@@ -151,8 +151,8 @@ def test_names_of_deleted_series_are_forgotten_when_the_log_is_trimmed(node: Clu
 
 
 def test_evenly_spaced_lists_with_one_start_differ_by_their_length(node: Cluster) -> None:
-    for numbers in ([2], [2, 4], [2], [2, 4]):
-        operation = listed(numbers)
+    for refs in ([2], [2, 4], [2], [2, 4]):
+        operation = by_ref(refs)
         operation.write_listed.series = encode_series(np.array([2, 4]))
         assert refusal(node, operation) is None
     assert [info.reading_count for info in node.state.series("", "")] == [5, 3, 1]

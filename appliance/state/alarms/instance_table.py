@@ -1,6 +1,7 @@
 """The instances of all alarms, and how a reading changes one.
 
-Invariant: `change` is called before an instance changes, so that checkpoints and open moments see it. Loop thread only.
+Invariant: `change` is called before an instance changes, so that checkpoints and open captures see it. Loop thread
+only.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ from appliance.tsdb.series.table import SeriesTable
 from appliance.util.capture import Captures
 
 
-class WatchTable:
+class InstanceTable:
     """The instances, with the indexes that follow them."""
 
     def __init__(self, series: SeriesTable) -> None:
         self._series = series
         self._present = series.present
         self.by_key: dict[InstanceKey, AlarmInstance] = {}
-        self.moments: Captures[AlarmInstance] = Captures()
+        self.captures: Captures[AlarmInstance] = Captures()
         self.schedule = AlarmSchedule()
         self.bounds = AlarmBounds()
         self.dirty: dict[InstanceKey, None] = {}
@@ -36,7 +37,7 @@ class WatchTable:
         return instance
 
     def change(self, instance: AlarmInstance) -> None:
-        self.moments.before_change(instance)
+        self.captures.before_change(instance)
         self.dirty[instance.key] = None
 
     def drop(self, instance: AlarmInstance) -> None:
@@ -73,4 +74,4 @@ class WatchTable:
         if instance.is_ringing:
             self.schedule.changed(instance)
         else:
-            self.bounds.is_renewable[instance.place] = True
+            self.bounds.is_renewable[instance.slot] = True

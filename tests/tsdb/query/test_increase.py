@@ -13,7 +13,7 @@ import pytest
 from appliance.model import ValueType
 from appliance.state import StateOptions
 from appliance.tsdb.encoding.columns import Columns, Values
-from appliance.tsdb.query import engine, meter
+from appliance.tsdb.query import engine, increase
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from tests.state.fakes import Cluster, write
 from tests.tsdb.query.plain_meter import plain_increments
@@ -34,7 +34,7 @@ def holding(values: list[float]) -> Cluster:
     return node
 
 
-def increase(node: Cluster, **asked: Any) -> list[Reading]:
+def increase_of(node: Cluster, **asked: Any) -> list[Reading]:
     spec = QuerySpec("", "", aggregations=(Aggregation.INCREASE,), **asked)
     return readings(run(node, spec), Aggregation.INCREASE)
 
@@ -68,15 +68,18 @@ def test_a_meter_counts_the_same_in_one_span_in_windows_and_in_two_spans(
     values: list[float], expected: float
 ) -> None:
     node = holding(values)
-    assert increase(node) == [(0, expected)]
+    assert increase_of(node) == [(0, expected)]
     for width in range(1, len(values)):
-        assert sum(value for _, value in increase(node, step_ns=width)) == expected
-        assert sum(value for _, value in increase(node, end=width) + increase(node, start=width)) == expected
+        assert sum(value for _, value in increase_of(node, step_ns=width)) == expected
+        assert (
+            sum(value for _, value in increase_of(node, end=width) + increase_of(node, start=width))
+            == expected
+        )
 
 
 def test_the_window_of_a_glitch_counts_nothing() -> None:
     node = holding([8450.0, 8450.5, SPIKE, 8451, 8451.5])
-    assert increase(node, step_ns=1) == [(1, 0.5), (2, 0), (3, 0.5), (4, 0.5)]
+    assert increase_of(node, step_ns=1) == [(1, 0.5), (2, 0), (3, 0.5), (4, 0.5)]
 
 
 def test_rate_takes_each_reading_as_it_is_because_a_temperature_may_fall() -> None:
@@ -137,7 +140,7 @@ def test_every_span_and_window_agrees_with_the_plain_rule(seed: int, monkeypatch
             if start <= time < end:
                 label = time // step * step if step else start
                 expected[label] = expected.get(label, 0) + value
-        found = increase(node, start=start, end=end, step_ns=step, descending=descending)
+        found = increase_of(node, start=start, end=end, step_ns=step, descending=descending)
         assert found == sorted(expected.items(), reverse=descending)
 
 
@@ -157,7 +160,7 @@ def test_a_series_that_falls_at_every_other_reading_takes_no_step_of_python_per_
         before = sys.gettrace()
         sys.settrace(trace)
         try:
-            assert sum(len(part.times) for part in meter.increments(iter([piece]))) == count - 1
+            assert sum(len(part.times) for part in increase.increments(iter([piece]))) == count - 1
         finally:
             sys.settrace(before)
         return len(events)
@@ -174,14 +177,14 @@ def test_a_query_judges_such_a_series_a_few_times_at_most(
     node.checkpoint()
     monkeypatch.setattr(engine, "SEGMENT_READINGS_MAX", 100)
     judged: list[int] = []
-    real = meter._accepted
+    real = increase._accepted
 
-    def accepted(values: Values) -> meter.Mask:
+    def accepted(values: Values) -> increase.Mask:
         judged.append(len(values))
         return real(values)
 
-    monkeypatch.setattr(meter, "_accepted", accepted)
-    found = increase(node, start=2_000, step_ns=100, descending=descending)
+    monkeypatch.setattr(increase, "_accepted", accepted)
+    found = increase_of(node, start=2_000, step_ns=100, descending=descending)
     assert sum(value for _, value in found[1:-1]) == 100 * (len(found) - 2)
     # To read from the beginning for each of the 25 segments would judge the series over twelve times.
     assert sum(judged) < 5 * count
