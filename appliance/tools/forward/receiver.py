@@ -9,16 +9,16 @@ import http.client
 import json
 import ssl
 import zlib
-from base64 import b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
-from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
+from urllib.parse import parse_qsl, unquote, urlencode
 
 from appliance import __version__
 from appliance.tools.forward.lines import Dialect
+from appliance.tools.influx_address import PORT, basic_login, split_address
 
 ANSWER_TIMEOUT_S: Final = 60.0
 """A database on an old machine may merge files for long before it answers."""
@@ -26,7 +26,7 @@ ANSWER_TIMEOUT_S: Final = 60.0
 ANSWER_BYTES_MAX: Final = 64 << 10
 REASON_LETTERS_MAX: Final = 300
 
-PORTS: Final = {"http": 8086, "https": 443}
+PORTS: Final = {"http": PORT, "https": 443}
 _GZIP: Final = 16 + zlib.MAX_WBITS
 
 _NOT_OF_THE_DATABASE: Final = frozenset(("u", "p", "token", "authKey", "precision", "consistency"))
@@ -81,11 +81,7 @@ def parse_receiver(text: str, secrets: Mapping[str, str], authority: Path | None
 
     secrets: INFLUX_TOKEN, or INFLUX_PASSWORD for a user. Others could see them on a command line.
     """
-    parts = urlsplit(text)
-    if parts.scheme not in PORTS or not parts.hostname:
-        raise ValueError(f"{text!r} is not http://HOST:8086/write?db=NAME")
-    if parts.password:
-        raise ValueError("a password in an address is seen by others: set INFLUX_PASSWORD")
+    parts = split_address(text, "http://HOST:8086/write?db=NAME")
     path = parts.path if parts.path.strip("/") else "/write"
     if not (path + parts.query).isascii() or set(path + parts.query) & set(" \r\n\t"):
         raise ValueError(f"{text!r} has letters that an address must write as %20 and the like")
@@ -99,13 +95,12 @@ def parse_receiver(text: str, secrets: Mapping[str, str], authority: Path | None
     if token := secrets.get("INFLUX_TOKEN", "").strip():
         authorization = f"Token {token}"
     elif parts.username:
-        pair = f"{unquote(parts.username)}:{secrets.get('INFLUX_PASSWORD', '')}"
-        authorization = f"Basic {b64encode(pair.encode()).decode()}"
+        authorization = basic_login(unquote(parts.username), secrets.get("INFLUX_PASSWORD", ""))
     if not authorization.isascii():
         raise ValueError("INFLUX_TOKEN has letters that no token has")
     return Receiver(
         parts.scheme,
-        parts.hostname,
+        parts.hostname or "",
         parts.port or PORTS[parts.scheme],
         f"{path}?{query}" if query else path,
         authorization,

@@ -7,13 +7,12 @@ field's type is queried.
 from __future__ import annotations
 
 import http.client
-from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, Final
-from urllib.parse import unquote, urlencode, urlsplit
+from urllib.parse import unquote, urlencode
 
 import msgspec
 import numpy as np
@@ -21,9 +20,9 @@ import numpy as np
 from appliance.names.from_tags import series_name
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.influx_address import PORT, basic_login, split_address
 
 DAY_NS: Final = 86_400 * 10**9
-PORT: Final = 8086
 ROWS_AT_ONCE: Final = 10_000
 ANSWER_S_MAX: Final = 300
 """The longest wait for an answer. An old Pi may search for long before it sends the first row of a day."""
@@ -63,14 +62,13 @@ class DatabaseReport:
 
 def parse_address(text: str) -> Database:
     """Return the database of `http://USER@HOST:PORT/DATABASE`. Raise ValueError."""
-    parts = urlsplit(text)
+    form = "http://USER@HOST:8086/DATABASE"
+    parts = split_address(text, form)
     name = unquote(parts.path.strip("/"))
-    if parts.scheme not in ("http", "https") or not parts.hostname or not name:
-        raise ValueError(f"{text!r} is not http://USER@HOST:8086/DATABASE")
-    if parts.password:
-        raise ValueError("a password in an address is seen by others: set INFLUX_PASSWORD")
+    if not name:
+        raise ValueError(f"{text!r} is not {form}")
     user = unquote(parts.username or "")
-    return Database(parts.hostname, parts.port or PORT, name, user, parts.scheme == "https")
+    return Database(parts.hostname or "", parts.port or PORT, name, user, parts.scheme == "https")
 
 
 def read_database(
@@ -124,8 +122,7 @@ class _Server:
         self._connection = kind(database.host, database.port, timeout=ANSWER_S_MAX)
         self._headers: dict[str, str] = {}
         if database.user:
-            secret = b64encode(f"{database.user}:{password}".encode()).decode()
-            self._headers["Authorization"] = f"Basic {secret}"
+            self._headers["Authorization"] = basic_login(database.user, password)
 
     def close(self) -> None:
         """End the connection."""
