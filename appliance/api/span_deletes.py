@@ -20,7 +20,8 @@ from appliance.model import Position
 from appliance.names.globs import matcher
 from appliance.state import SeriesInfo
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
-from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, Span
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2
 

@@ -24,11 +24,11 @@ from appliance.consensus.options import ConsensusOptions
 from appliance.limits import APPLY_BYTES_MAX, ENTRY_BYTES_MAX
 from appliance.model import Entry, MemberId, Position, hex_id
 from appliance.state.entry import command_bytes
+from appliance.times.nanoseconds import SECOND_NS
 
 # H31: importing the library's transport replaces socket.inet_ntop by a function for Windows, on every system.
 win_inet_pton.socket.inet_ntop = inet_ntop
 
-SECOND_NS = 1_000_000_000
 _NEVER = float("inf")
 _FOLLOWER = 0
 _CANDIDATE = 1

@@ -11,11 +11,11 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.consensus.commit_announcements import News
-from appliance.consensus.core import SECOND_NS, Core
-from appliance.consensus.options import MILLISECOND_NS
+from appliance.consensus.core import Core
 from appliance.consensus.replica import Replica
 from appliance.limits import KIB
 from appliance.model import MemberId
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 
 SMALL_ENTRY_BYTES_MAX: Final = 4 * KIB
 """The largest entry that is deferred. Larger ones fill pages of their own, so a shared commit saves little."""

@@ -5,14 +5,14 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-from appliance.consensus.core import SECOND_NS, Core, node_of
+from appliance.consensus.core import Core, node_of
 from appliance.consensus.deferral import Deferral
 from appliance.consensus.election import Election
 from appliance.consensus.events import EventLog
 from appliance.consensus.flow import Flow
 from appliance.consensus.guard import Guard
 from appliance.consensus.log import LogImage
-from appliance.consensus.options import MILLISECOND_NS, ConsensusOptions
+from appliance.consensus.options import ConsensusOptions
 from appliance.consensus.plausible import implausible
 from appliance.consensus.promises import Promises
 from appliance.consensus.reads import ReadDone, Reads
@@ -22,6 +22,7 @@ from appliance.limits import ENTRY_BYTES_MAX
 from appliance.model import Configuration, MemberId, Position, Role
 from appliance.state.configuration import encode_configuration
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from raftberry.internal.v1 import peer_pb2
 
 _ROLES = {0: Role.FOLLOWER, 1: Role.CANDIDATE, 2: Role.LEADER}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-MILLISECOND_NS = 1_000_000
+from appliance.times.nanoseconds import MILLISECOND_NS
 
 
 @dataclass(frozen=True, slots=True)

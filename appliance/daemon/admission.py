@@ -29,13 +29,13 @@ from appliance.state.membership import (
     next_configuration,
 )
 from appliance.times.clock import system_clock
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.addresses import join_address, read_address, split_address
 from raftberry.internal.v1 import command_pb2, peer_pb2
 from raftberry.v1 import reading_pb2
 
 log = logging.getLogger(__name__)
 
-SECOND_NS: Final = 1_000_000_000
 REPLACE_TIMEOUT_NS: Final = 10 * SECOND_NS
 
 

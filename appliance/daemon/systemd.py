@@ -21,10 +21,10 @@ from appliance.model import Role
 from appliance.node.options import NodeOptions
 from appliance.node.status.status import NodeStatus
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
 
 log = logging.getLogger(__name__)
 
-SECOND_NS: Final = 1_000_000_000
 STATUS_PERIOD_S: Final = 2.0
 US_PER_S: Final = 1_000_000
 

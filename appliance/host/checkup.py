@@ -32,6 +32,7 @@ from appliance.host.kernel import (
 from appliance.host.power_supply import power_troubles
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, GIB, KIB, MIB, PAGE_BYTES
 from appliance.storage.directory import page_sizes
+from appliance.times.nanoseconds import DAY_NS
 
 SYNCS: Final = 50
 SLOW_SYNC_S: Final = 0.05
@@ -42,7 +43,6 @@ OPEN_FILES_LEAST: Final = 1_024
 CERTIFICATE_DAYS_LEAST: Final = 30
 """The fewest days that a certificate should have left. Renewal is due a year before its end."""
 
-DAY_NS: Final = 86_400_000_000_000
 
 VOLATILE: Final = frozenset({"tmpfs", "ramfs"})
 WEAK: Final = frozenset({"vfat", "exfat", "ntfs", "ntfs3", "fuseblk", "nfs", "nfs4", "cifs", "9p", "overlay"})

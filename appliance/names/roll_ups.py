@@ -14,7 +14,8 @@ import re
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from appliance.times.calendar_windows import DAY_NS, Step, parse_step
+from appliance.times.calendar_windows import Step, parse_step
+from appliance.times.nanoseconds import DAY_NS
 from appliance.util.units import DURATION_UNITS, format_duration
 
 ROLL_UP_FIGURES: Final = ("mean", "min", "max", "count")

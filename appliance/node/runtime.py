@@ -38,6 +38,7 @@ from appliance.state import OperationResult, StateMachine
 from appliance.state.alarms.rules import Target
 from appliance.state.membership import Change
 from appliance.state.operations import verify_state
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.util.capture import ITEMS_PER_TURN
 from raftberry.internal.v1 import backup_pb2, command_pb2
@@ -47,7 +48,6 @@ log = logging.getLogger(__name__)
 LOCAL = 2
 """Value of raftberry.v1.CONSISTENCY_LOCAL. Every other consistency is linearizable."""
 
-SECOND_NS = 1_000_000_000
 TIMER_NS_MIN = 1_000_000
 LAST_CHECKPOINT_S_MAX = 20
 QUERY_READINGS_AT_ONCE = 8_192

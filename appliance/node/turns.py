@@ -12,11 +12,12 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
+from appliance.times.nanoseconds import SECOND_NS
+
 LONG_TURN_NS: Final = 5_000_000
 """Duration above which a turn is counted as long."""
 
 PERIOD_NS: Final = 60_000_000_000
-SECOND_NS: Final = 1_000_000_000
 LAG_SAMPLE_NS: Final = 100_000_000
 
 KINDS: Final = ("cycle", "result", "lag")

@@ -41,6 +41,7 @@ from appliance.security.profile import (
 )
 from appliance.security.proof import key_of_request
 from appliance.storage.files import remove, sync_directory, write_file
+from appliance.times.nanoseconds import SECOND_NS
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +50,6 @@ AUTHORITY_FILE: Final = "authority.pem"
 NODE_FILE: Final = "node.pem"
 OPEN_FILE: Final = "OPEN"
 
-SECOND_NS: Final = 1_000_000_000
 _SERIAL_BITS: Final = 120
 
 

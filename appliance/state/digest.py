@@ -24,7 +24,7 @@ from appliance.state.producers import Producer
 from appliance.state.results import KeyRecord
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
-from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.format.series import encode_series
 from appliance.tsdb.query.iterator import read_ascending
 from appliance.tsdb.query.reader import StoredReadings

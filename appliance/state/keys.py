@@ -18,13 +18,13 @@ from appliance import limits
 from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
 from appliance.names.globs import check_name
 from appliance.state.results import KeyRecord, StateOptions
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.capture import ITEMS_PER_TURN, drain
 from raftberry.internal.v1 import command_pb2
 
 ELAPSED_MAX: Final = (1 << 63) - 1
 """The greatest elapsed time and deadline (292 years), whatever a command claims."""
 
-NANO: Final = 1_000_000_000
 
 _RECORD_OVERHEAD: Final = 60
 
@@ -67,7 +67,7 @@ class KeyTable:
         old = self.records.get(put.key)
         self._check_put(put, old)
         self.revision += 1
-        deadline = min(elapsed_ns + put.ttl_seconds * NANO, ELAPSED_MAX) if put.ttl_seconds else None
+        deadline = min(elapsed_ns + put.ttl_seconds * SECOND_NS, ELAPSED_MAX) if put.ttl_seconds else None
         record = KeyRecord(
             key=put.key,
             value=put.value,

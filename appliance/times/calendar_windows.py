@@ -26,17 +26,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from zoneinfo import TZPATH, ZoneInfo
 
-from appliance.util.units import DURATION_UNITS, format_duration, parse_duration
-
-NANO: Final = 1_000_000_000
-DAY_NS: Final = DURATION_UNITS["d"]
-WEEK_NS: Final = 7 * DAY_NS
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS, TIME_MAX, WEEK_NS
+from appliance.util.units import format_duration, parse_duration
 
 STEP_MONTHS_MAX: Final = 292 * 12
 """The longest step: the longest duration, 63 bits of nanoseconds."""
 
-TIME_MIN: Final = -(1 << 63)
-TIME_MAX: Final = (1 << 63) - 1
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MONDAY_NS: Final = 4 * DAY_NS
@@ -92,7 +87,7 @@ class ZoneOffsets:
     def with_rules(self, zone: ZoneInfo, first: int, end: int) -> ZoneOffsets:
         """Return a table that has this machine's rules from first until end, and is the same at other times."""
         local = ZoneOffsets(self.key, tuple(_offset_changes(zone, first, end)))
-        before = self.between(min(self.changes[0][0], first - NANO), first - 1)
+        before = self.between(min(self.changes[0][0], first - SECOND_NS), first - 1)
         changes = [*before, *local.between(first, end - 1), *self.between(end, TIME_MAX)]
         return ZoneOffsets(
             self.key, tuple(next(same) for _, same in groupby(changes, key=lambda one: one[1]))
@@ -229,7 +224,7 @@ class CalendarWindows:
 
 def _month_of(time: int) -> int:
     """Return the months from January 1970 to that of a time."""
-    day = _EPOCH + timedelta(seconds=time // NANO)
+    day = _EPOCH + timedelta(seconds=time // SECOND_NS)
     return (day.year - 1970) * 12 + day.month - 1
 
 
@@ -258,7 +253,7 @@ def _offset_changes(zone: ZoneInfo | ZoneOffsets, first: int, last: int) -> list
 
 
 def _year_of(time: int) -> int:
-    return (_EPOCH + timedelta(seconds=time // NANO)).year
+    return (_EPOCH + timedelta(seconds=time // SECOND_NS)).year
 
 
 @lru_cache(maxsize=2_048)
@@ -276,7 +271,7 @@ def _changes_of_year(zone: ZoneInfo, year: int) -> tuple[tuple[int, int], ...]:
             changes.append((_change_before(zone, now, found), found))
             offset = found
     return tuple(
-        (int((since - _EPOCH).total_seconds()) * NANO, int(shift.total_seconds()) * NANO)
+        (int((since - _EPOCH).total_seconds()) * SECOND_NS, int(shift.total_seconds()) * SECOND_NS)
         for since, shift in changes
         if since.year == year
     )

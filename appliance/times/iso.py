@@ -7,9 +7,9 @@ from datetime import UTC, date, datetime, tzinfo
 from enum import Enum
 from typing import Final
 
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.units import parse_duration
 
-NANO: Final = 1_000_000_000
 TIME_UNIX_NANO_MIN: Final = -(2**63)
 TIME_UNIX_NANO_MAX: Final = 2**63 - 1
 TIME_CHARACTERS_MAX: Final = 100
@@ -72,7 +72,7 @@ def read_time(text: str, *, now_unix_nano: int, zone: tzinfo | None, number: Bar
 def _from_epoch(digits: re.Match[str]) -> int:
     whole = int(digits[2])
     if whole < EPOCH_SECONDS_MAX:
-        return _scaled(digits, NANO)
+        return _scaled(digits, SECOND_NS)
     if whole < EPOCH_NANO_MIN or digits[3]:
         raise ValueError(f"{digits[0]!r} is neither epoch seconds nor epoch nanoseconds; give one of these")
     return _scaled(digits, 1)
@@ -85,7 +85,7 @@ def _from_milliseconds(digits: re.Match[str]) -> int:
 
 
 def _scaled(digits: re.Match[str], unit_ns: int) -> int:
-    size = int(digits[2]) * unit_ns + int((digits[3] or "0").ljust(9, "0")) * unit_ns // NANO
+    size = int(digits[2]) * unit_ns + int((digits[3] or "0").ljust(9, "0")) * unit_ns // SECOND_NS
     return -size if digits[1] else size
 
 
@@ -125,4 +125,4 @@ def parse_iso_time(text: str, zone: tzinfo) -> int:
         moment = moment.replace(tzinfo=zone)
     since = moment - _EPOCH
     seconds = since.days * 86_400 + since.seconds + is_leap_second
-    return seconds * NANO + int((fraction or "0").ljust(9, "0"))
+    return seconds * SECOND_NS + int((fraction or "0").ljust(9, "0"))

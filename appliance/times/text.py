@@ -5,14 +5,14 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import Final
 
-from appliance.times.iso import NANO
+from appliance.times.nanoseconds import SECOND_NS
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def format_time(time_unix_nano: int, *, separator: str = "T", suffix: str = "Z") -> str:
     """Return `2026-01-31T12:00:00Z`, with the decimals that make it exact (0, 3, 6 or 9)."""
-    seconds, nanos = divmod(time_unix_nano, NANO)
+    seconds, nanos = divmod(time_unix_nano, SECOND_NS)
     # isoformat takes a tenth of the time of strftime, which counts with a million rows.
     whole = (_EPOCH + timedelta(seconds=seconds)).isoformat()
     return f"{whole[:10]}{separator}{whole[11:19]}{_fraction(nanos)}{suffix}"
@@ -30,7 +30,7 @@ def format_local_time(time_unix_nano: int, zone: tzinfo | None) -> str:
 
     zone: None means that of this machine.
     """
-    seconds, nanos = divmod(time_unix_nano, NANO)
+    seconds, nanos = divmod(time_unix_nano, SECOND_NS)
     moment = (_EPOCH + timedelta(seconds=seconds)).astimezone(zone)
     millis = nanos // 1_000_000
     return f"{moment.isoformat(' ')[:19]}{f'.{millis:03d}' if millis else ''} {moment.tzname()}"

@@ -22,18 +22,18 @@ from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.operations import mute_alarm
 from appliance.state.alarms.rules import Rule
 from appliance.state.alarms.texts import number_text
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.series.present_readings import Reading
 from appliance.tsdb.series.row import Series
 from appliance.web.interfaces import Node
 from appliance.web.names import Name
 from appliance.web.session import BODY_BYTES_MAX, Sessions
 from appliance.web.sliced import ROWS_AT_ONCE, in_order, slices
-from appliance.web.values import NS_PER_MS, as_json_number
+from appliance.web.values import as_json_number
 
 SHOWN_MAX: Final = 100
 LOOK_AGAIN_S: Final = 1.0
 MUTE_WITHIN_NS: Final = 10_000_000_000
-SECOND_NS: Final = 1_000_000_000
 UNMUTE: Final = -1
 
 
@@ -98,7 +98,7 @@ class Alarms:
         spans = [rule.for_ns for rule in self._silences.get(sensor, ()) if _means(rule, metric)]
         return {
             "alarm": self._by_series.get(name),
-            "silent_ms": min(spans) // NS_PER_MS if spans else None,
+            "silent_ms": min(spans) // MILLISECOND_NS if spans else None,
         }
 
     def present_reading(self, series: Series | None) -> dict[str, Any]:
@@ -106,7 +106,7 @@ class Alarms:
         present = self._node.state.alarms.present_of(series)
         if present is None:
             return {}
-        return {"value": as_json_number(present.value), "time_ms": present.time / NS_PER_MS}
+        return {"value": as_json_number(present.value), "time_ms": present.time / MILLISECOND_NS}
 
     def limits_of(self, name: Name) -> list[dict[str, Any]]:
         """Return the condition and the limit of each alarm that watches values of the series."""
@@ -145,7 +145,7 @@ class Alarms:
             "condition": condition,
             "limit": None if rule.is_silence else rule.limit,
             "text": condition if rule.is_silence else f"{condition}{limit}",
-            "since_ms": instance.shown_since_unix_ns / NS_PER_MS,
+            "since_ms": instance.shown_since_unix_ns / MILLISECOND_NS,
             "phase": _phase(instance, present),
             "muted": instance.is_muted(elapsed_ns),
         }

@@ -18,7 +18,8 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from appliance.errors import InvalidArgument
-from appliance.times.calendar_windows import WEEK_NS, CalendarWindows, Step
+from appliance.times.calendar_windows import CalendarWindows, Step
+from appliance.times.nanoseconds import MILLISECOND_NS, WEEK_NS
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.web.alarms import Alarms
 from appliance.web.interfaces import Node, QueryResult
@@ -27,7 +28,6 @@ from appliance.web.read_slots import ReadSlots
 from appliance.web.values import SAFE_INTEGER_MAX
 
 POINTS_MAX: Final = 2_000
-NS_PER_MS: Final = 1_000_000
 MONTH_MS: Final = 30 * 86_400_000
 WINDOWS_MS: Final = (
     *(1, 2, 5, 10, 20, 50, 100, 200, 500),
@@ -66,15 +66,15 @@ class ChartRequest:
 
         So adjacent charts have the same windows.
         """
-        least_ms = (self.end - self.start) / self.points / NS_PER_MS
+        least_ms = (self.end - self.start) / self.points / MILLISECOND_NS
         step_ms = next((each for each in WINDOWS_MS if each >= least_ms), 0)
-        return (step_ms or math.ceil(least_ms / MONTH_MS) * MONTH_MS) * NS_PER_MS
+        return (step_ms or math.ceil(least_ms / MONTH_MS) * MONTH_MS) * MILLISECOND_NS
 
     @property
     def windows(self) -> CalendarWindows | None:
         if self.zone is None:
             return None
-        months, rest_ns = divmod(self.step_ns, MONTH_MS * NS_PER_MS)
+        months, rest_ns = divmod(self.step_ns, MONTH_MS * MILLISECOND_NS)
         if not rest_ns:
             return CalendarWindows(Step(months=months), self.zone)
         return CalendarWindows(Step(self.step_ns, is_weekly=self.step_ns % WEEK_NS == 0), self.zone)
@@ -151,7 +151,7 @@ async def _windows(node: Node, asked: ChartRequest) -> dict[str, Any]:
     columns = await _columns(await node.query(spec))
     times = columns.get(Aggregation.MIN, ([], []))[0]
     named = {each.name.lower(): columns.get(each, ([], []))[1] for each in WINDOWED}
-    return {"step_ms": step_ns / NS_PER_MS, "times_ms": times, **named}
+    return {"step_ms": step_ns / MILLISECOND_NS, "times_ms": times, **named}
 
 
 def _is_meter(metric: str, unit: str) -> bool:
@@ -174,7 +174,7 @@ async def _columns(result: QueryResult) -> dict[Aggregation, tuple[list[float], 
         async for chunks in result:
             for chunk in chunks:
                 times, values = found.setdefault(chunk.aggregation, ([], []))
-                times.extend((chunk.times / NS_PER_MS).tolist())
+                times.extend((chunk.times / MILLISECOND_NS).tolist())
                 values.extend(_values(chunk))
     finally:
         await result.aclose()
@@ -196,8 +196,8 @@ def _chart_request(request: Request) -> ChartRequest:
     return ChartRequest(
         sensor=series_part(request, "sensor"),
         metric=series_part(request, "metric"),
-        start=int(start_ms * NS_PER_MS),
-        end=int(end_ms * NS_PER_MS),
+        start=int(start_ms * MILLISECOND_NS),
+        end=int(end_ms * MILLISECOND_NS),
         points=whole(request, "points", default=600, high=POINTS_MAX, low=10),
         zone=time_zone(request, "timezone"),
     )

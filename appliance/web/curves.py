@@ -17,6 +17,7 @@ from typing import Final
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import Node
 from appliance.web.names import Name
@@ -25,7 +26,6 @@ from appliance.web.read_slots import ReadSlots
 
 WINDOW_COUNT: Final = 48
 WINDOW_MS: Final = 1_800_000
-NS_PER_MS: Final = 1_000_000
 KEPT_S: Final = 300.0
 CURVES_MAX: Final = 2_000
 SUM_ERROR: Final = 1e-6
@@ -76,16 +76,16 @@ class Curves:
         }
         spec = QuerySpec(
             *name,
-            start=begin_ms * NS_PER_MS,
-            end=(begin_ms + WINDOW_COUNT * WINDOW_MS) * NS_PER_MS,
+            start=begin_ms * MILLISECOND_NS,
+            end=(begin_ms + WINDOW_COUNT * WINDOW_MS) * MILLISECOND_NS,
             aggregations=tuple(columns),
-            step_ns=WINDOW_MS * NS_PER_MS,
+            step_ns=WINDOW_MS * MILLISECOND_NS,
         )
         result = await self._node.query(spec)
         try:
             async for chunks in result:
                 for chunk in chunks:
-                    places = (chunk.times // NS_PER_MS - begin_ms) // WINDOW_MS
+                    places = (chunk.times // MILLISECOND_NS - begin_ms) // WINDOW_MS
                     column = columns[chunk.aggregation]
                     for place, value in zip(places.tolist(), chunk.values.tolist(), strict=True):
                         column[place] = value

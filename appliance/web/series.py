@@ -10,13 +10,14 @@ from starlette.responses import JSONResponse, Response
 
 from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
+from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.alarms import Alarms
 from appliance.web.interfaces import Node
 from appliance.web.names import Name
 from appliance.web.parameters import series_names, whole
 from appliance.web.series_sorting import COLUMNS, Order, Orders
 from appliance.web.sliced import ROWS_AT_ONCE, slices
-from appliance.web.values import NS_PER_MS, newest_reading
+from appliance.web.values import newest_reading
 
 PAGE_MAX: Final = 200
 
@@ -70,6 +71,6 @@ def _row(node: Node, name: Name) -> dict[str, Any] | None:
         "labels": dict(info.labels),
         "reading_count": info.reading_count,
         "size_bytes": info.size_bytes,
-        "first_time_ms": (info.first_time or 0) / NS_PER_MS,
+        "first_time_ms": (info.first_time or 0) / MILLISECOND_NS,
         **newest_reading(node.state.find_series(*name)),
     }

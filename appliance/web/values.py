@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from typing import Any, Final
 
+from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.series.row import Series
 
-NS_PER_MS: Final = 1_000_000
 SAFE_INTEGER_MAX: Final = 1 << 53
 """The highest number up to which JavaScript holds every whole number. A higher one is sent as text."""
 
@@ -16,7 +16,7 @@ def newest_reading(series: Series | None) -> dict[str, Any]:
     """Return the value and the time of the newest reading of a series. Empty if it has none."""
     if series is None or series.value_type is None:
         return {}
-    return {"value": as_json_number(series.last_value), "time_ms": series.last_time / NS_PER_MS}
+    return {"value": as_json_number(series.last_value), "time_ms": series.last_time / MILLISECOND_NS}
 
 
 def as_json_number(value: float | int) -> float | int | str:

@@ -13,7 +13,6 @@ from appliance.config.load import Config
 from appliance.config.sections import LogOptions, NodeOptions, StorageOptions
 from appliance.daemon.systemd import (
     COMMIT_BOUND_NS,
-    SECOND_NS,
     TICK_BOUND_NS,
     Reload,
     ailment_of,
@@ -27,6 +26,7 @@ from appliance.host.start_timeout import EXTENSION_US, more_time
 from appliance.model import Role
 from appliance.node.options import NodeOptions as RunningOptions
 from appliance.node.status.status import NodeStatus, PeerStatus
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.units import Size
 
 NOW_NS = 1_000 * SECOND_NS

@@ -23,12 +23,12 @@ from appliance.node.options import DROP_OLDEST, NodeOptions
 from appliance.node.reads import watches
 from appliance.node.reads.scan import capture
 from appliance.node.retention import keeper as retention
-from appliance.node.retention.clocks import SECOND_NS
 from appliance.node.turns import LONG_TURN_NS, PERIOD_NS, Turns
 from appliance.state import KeyRecord, StateMachine
 from appliance.state.operations import delete_key, delete_series, encode_columns, write_readings
 from appliance.state.retention.policies import Policy, set_policy
 from appliance.times.clock import system_clock
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.compaction.oldest_readings import Oldest
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series import stats

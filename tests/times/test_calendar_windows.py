@@ -14,8 +14,6 @@ from zoneinfo import _zoneinfo as pure_zoneinfo  # type: ignore[attr-defined]
 import pytest
 
 from appliance.times.calendar_windows import (
-    TIME_MAX,
-    TIME_MIN,
     CalendarWindows,
     Step,
     _changes_of_year,
@@ -23,6 +21,7 @@ from appliance.times.calendar_windows import (
     parse_step,
     zone_names,
 )
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 
 NANO = 10**9
 MINUTE = 60 * NANO

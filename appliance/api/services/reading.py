@@ -41,7 +41,8 @@ from appliance.node.access.access import token_of
 from appliance.node.reads.series_search import Search, series_filter
 from appliance.node.writes.outcome import Done
 from appliance.state import OperationResult
-from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, Span
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from raftberry.internal.v1 import command_pb2, wire_pb2
 from raftberry.v1 import reading_pb2

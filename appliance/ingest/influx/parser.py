@@ -16,8 +16,8 @@ from appliance.ingest.builder import Columns
 from appliance.ingest.influx.series_cache import HEAD_BYTES_MAX, Head, LineError, SeriesCache
 from appliance.ingest.influx.taken_series import TakenSeries
 from appliance.ingest.series import Series
+from appliance.times.nanoseconds import SECOND_NS, TIME_MAX
 
-SECOND_NS: Final = 1_000_000_000
 PRECISIONS: Final = {
     "": 1,
     "ns": 1,
@@ -64,7 +64,6 @@ READING_BYTES: Final = 80
 
 _NUMBER_SIGN: Final = ord("#")
 YEAR_1970_NS: Final = 365 * 86_400 * SECOND_NS
-TIME_MAX: Final = (1 << 63) - 1
 _TIME_DIGITS_MAX: Final = 19
 _INTEGER_DIGITS_MAX: Final = 20
 _INFINITY: Final = float("inf")

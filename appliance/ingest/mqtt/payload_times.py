@@ -12,6 +12,7 @@ from datetime import UTC
 from decimal import Decimal
 from typing import Final, NamedTuple
 
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.times.iso import lacks_zone, parse_iso_time
 
 ONLY_TIME_KEYS: Final = ("last_seen", "received_at", "ts", "tst")
@@ -20,8 +21,6 @@ ONLY_TIME_KEYS: Final = ("last_seen", "received_at", "ts", "tst")
 TIME_KEYS: Final = ("last_seen", "received_at", "time", "Time", "timestamp", "Timestamp", "ts", "tst")
 """The first of these keys with a plausible time counts."""
 
-EARLIEST_NS: Final = 1_735_689_600_000_000_000
-"""2025-01-01T00:00:00Z. The clock of a device that sends an earlier time was never set."""
 
 DURATION_NS_MAX: Final = 1_000_000_000_000_000_000
 """A number that would be a time before 2001 may be a duration."""
@@ -65,11 +64,11 @@ def _why_unusable(key: str, value: object, time_ns: int | None) -> str:
     is_count = not isinstance(value, str) or _COUNT.fullmatch(value.strip())
     if is_count and time_ns < DURATION_NS_MAX and key not in ONLY_TIME_KEYS:
         return ""
-    return "it is before 2025" if time_ns < EARLIEST_NS else "it is over five minutes ahead"
+    return "it is before 2025" if time_ns < CLOCK_EARLIEST_UNIX_NANO else "it is over five minutes ahead"
 
 
 def is_plausible(time_ns: int, now_ns: int) -> bool:
-    return EARLIEST_NS <= time_ns <= now_ns + AHEAD_NS_MAX
+    return CLOCK_EARLIEST_UNIX_NANO <= time_ns <= now_ns + AHEAD_NS_MAX
 
 
 def unit_ns(digit_count: int) -> int:

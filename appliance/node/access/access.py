@@ -19,8 +19,8 @@ from appliance.names.spelling import spellings
 from appliance.node.access.tokens import hash_token
 from appliance.state.access import AccessTable, TokenRecord
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
 
-SECOND_NS: Final = 1_000_000_000
 SERIES_REMEMBERED_MAX: Final = 10_000
 """The number of series for which a caller remembers whether it may touch them: some 2 MB at worst."""
 

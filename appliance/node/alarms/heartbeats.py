@@ -18,13 +18,12 @@ from appliance.node.parts import NodeParts
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import duration_text
 from appliance.state.alarms.urls import parse_url
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 
-SECOND_NS: Final = 1_000_000_000
 RETRY_NS: Final = 30 * SECOND_NS
 MISSED_COUNT: Final = 3
 """Missed heartbeats after which the warning is delivered."""
 
-DAY_NS: Final = 86_400 * SECOND_NS
 NTFY_DELAY_MAX_NS: Final = 3 * DAY_NS
 """The longest time for which ntfy holds a message back."""
 

@@ -17,8 +17,8 @@ from appliance.node.alarms.interfaces import NotificationSender
 from appliance.node.parts import NodeParts
 from appliance.state.alarms.node_problems import DOWN, FULL, ProblemKey, report_node
 from appliance.state.alarms.texts import duration_text
+from appliance.times.nanoseconds import SECOND_NS
 
-SECOND_NS: Final = 1_000_000_000
 LOOK_EVERY_NS: Final = SECOND_NS
 
 TELL_AFTER_NS: Final = 120 * SECOND_NS

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.retry_delay import RetryDelay
 
-SECOND_NS: Final = 1_000_000_000
 NEXT_AFTER_NS: Final = 30 * SECOND_NS
 RETRY_MIN_NS: Final = 5 * SECOND_NS
 RETRY_MAX_NS: Final = 300 * SECOND_NS

@@ -15,10 +15,11 @@ from typing import Final
 
 from appliance.errors import NotApplied, NotFound, RateLimited
 from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Verdict
-from appliance.node.alarms.notification_queue import SECOND_NS, TargetQueue
+from appliance.node.alarms.notification_queue import TargetQueue
 from appliance.node.parts import NodeParts
 from appliance.node.writes.outcome import Outcome
 from appliance.state.alarms.operations import NotificationKey, close_notices, take_notices
+from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import command_pb2
 
 REPORTS_WITHIN_NS: Final = 15 * SECOND_NS

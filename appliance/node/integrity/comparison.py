@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from appliance.model import MemberId, Position
 from appliance.node.core import NodeCore
 from appliance.node.integrity.verification import HashProgress
+from appliance.times.nanoseconds import SECOND_NS
 
-SECOND_NS = 1_000_000_000
 WAIT_SHARE = 0.9
 
 REPORT_AFTER_NS = 2 * SECOND_NS

@@ -22,10 +22,10 @@ from appliance.model import MemberId
 from appliance.node.parts import NodeParts
 from appliance.storage.journal import Journal
 from appliance.storage.store import TABLES, Record, StoreReader
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.query.reader import check_record
 
 SLICE_BYTES: Final = 256 * KIB
-SECOND_NS: Final = 1_000_000_000
 SCRUB_KEY: Final = b"scrub"
 _FORMAT: Final = b"\x01"
 _RECORD: Final = struct.Struct(">QqBH")

@@ -17,9 +17,9 @@ from typing import Final
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import Member, MemberId
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import peer_pb2
 
-SECOND_NS: Final = 1_000_000_000
 AGREEMENT_NS: Final = 60 * SECOND_NS
 SAMPLE_EVERY_NS: Final = 10 * SECOND_NS
 SAMPLE_AGE_MAX_NS: Final = 3 * SAMPLE_EVERY_NS

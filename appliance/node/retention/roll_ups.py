@@ -27,7 +27,7 @@ from appliance.state.retention.emptied_windows import Windows, emptied_windows, 
 from appliance.state.retention.policies import RollUp
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
 from appliance.storage.store import Store, StoreReader
-from appliance.tsdb.encoding.chunks import TIME_MIN
+from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.encoding.columns import Columns, concatenate, value_type_in
 from appliance.tsdb.query.aggregate import Aggregator
 from appliance.tsdb.query.engine import QUERY_CHUNK_READINGS

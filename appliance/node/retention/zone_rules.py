@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from appliance.times.calendar_windows import DAY_NS, ZoneOffsets, find_zone
+from appliance.times.calendar_windows import ZoneOffsets, find_zone
+from appliance.times.nanoseconds import DAY_NS
 
 YEAR_NS: Final = 366 * DAY_NS
 

@@ -11,7 +11,8 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
-SECOND_NS: Final = 1_000_000_000
+from appliance.times.nanoseconds import SECOND_NS
+
 STEP_NS: Final = 5 * SECOND_NS
 PAST_POINTS: Final = 60
 SAMPLES_KEPT: Final = 10

@@ -10,9 +10,7 @@ from appliance.model import MemberId, Role, hex_id
 from appliance.node.core import NodeCore
 from appliance.node.reads.watches import Watches
 from appliance.node.status.status import NodeStatus, PeerStatus
-
-SECOND_NS = 1_000_000_000
-MILLISECOND_NS = 1_000_000
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 
 REUSE = (
     "to use this machine again, `sudo raftberry invite` on a member, and here the line that it prints with "

@@ -17,8 +17,8 @@ from typing import Final
 from appliance.model import MemberId
 from appliance.storage.store import Record
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import HOUR_NS
 
-HOUR_NS: Final = 3_600 * 1_000_000_000
 DAY_SAMPLES: Final = 24
 SAMPLES_MIN: Final = 2 * DAY_SAMPLES
 SAMPLES_KEPT: Final = 8 * DAY_SAMPLES

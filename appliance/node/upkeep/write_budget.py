@@ -13,9 +13,8 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 
-SECOND_NS: Final = 1_000_000_000
-DAY_NS: Final = 86_400 * SECOND_NS
 PACE_MAX_NS: Final = SECOND_NS
 BURST_NS: Final = 3_600 * SECOND_NS
 """Time whose unused budget may be spent at once."""

@@ -12,17 +12,9 @@ from zoneinfo import ZoneInfo
 
 from appliance.query.influxql.lexer import Kind, StatementError, Tokens, duration_ns, integer
 from appliance.query.influxql.names import NAME_SYNTAX, take_name
-from appliance.query.influxql.statements import (
-    EARLIEST_NS,
-    LATEST_NS,
-    AllOf,
-    AnyOf,
-    Condition,
-    Operator,
-    Pattern,
-    TagCondition,
-)
+from appliance.query.influxql.statements import AllOf, AnyOf, Condition, Operator, Pattern, TagCondition
 from appliance.times.iso import parse_iso_time
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 
 DEPTH_MAX: Final = 30
 """The deepest nesting of parentheses."""
@@ -51,15 +43,15 @@ class Where:
 
     def time_range_ns(self, zone: ZoneInfo) -> tuple[int, int]:
         """Return the half-open range that all bounds leave."""
-        start_ns = EARLIEST_NS
-        end_ns = LATEST_NS
+        start_ns = TIME_MIN
+        end_ns = TIME_MAX
         for bound in self._bounds:
             moment_ns = _moment_ns(bound.moment, zone) + bound.shift_ns
             if bound.operator in {"=", ">=", ">"}:
                 start_ns = max(start_ns, moment_ns + (bound.operator == ">"))
             if bound.operator in {"=", "<=", "<"}:
                 end_ns = min(end_ns, moment_ns + (bound.operator != "<"))
-        return min(start_ns, LATEST_NS), max(end_ns, EARLIEST_NS)
+        return min(start_ns, TIME_MAX), max(end_ns, TIME_MIN)
 
     def _any_of(self, depth_left: int) -> Condition | None:
         """Parse conditions joined by OR. Return None if they only restrict the time."""

@@ -11,7 +11,8 @@ from enum import Enum
 from math import isfinite
 from typing import Final
 
-from appliance.query.influxql.statements import LATEST_NS, Pattern
+from appliance.query.influxql.statements import Pattern
+from appliance.times.nanoseconds import TIME_MAX
 
 
 class StatementError(ValueError):
@@ -148,7 +149,7 @@ def duration_ns(text: str) -> int:
         )
     parts = _DURATION_PART.findall(text)
     total = sum(integer(amount) * UNITS_NS[unit] for amount, unit in parts)
-    if total > LATEST_NS:
+    if total > TIME_MAX:
         raise StatementError(f"{text[:40]} is longer than 292 years")
     return total
 
@@ -166,7 +167,7 @@ def number(text: str) -> int | float:
 def integer(text: str) -> int:
     """Return the value of digits, at most 63 bits."""
     digits = text.lstrip("0")
-    if len(digits) > _DIGITS_MAX or int(digits or "0") > LATEST_NS:
+    if len(digits) > _DIGITS_MAX or int(digits or "0") > TIME_MAX:
         raise StatementError(f"{text[:40]} is too large")
     return int(digits or "0")
 

@@ -20,12 +20,11 @@ from appliance.node.budget import Budget
 from appliance.query.influxql.costs import ROWS_MAX, STEPS, check_size
 from appliance.query.influxql.grouping import Group, Member, Members
 from appliance.query.influxql.results import Row, Table, batches_of
-from appliance.query.influxql.statements import EARLIEST_NS, LATEST_NS, Select
+from appliance.query.influxql.statements import Select
 from appliance.query.merge import Value
 from appliance.query.transforms import Changes, calculate
+from appliance.times.nanoseconds import SECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
-
-SECOND_NS: Final = 1_000_000_000
 
 TRIM_FROM: Final = 10_000
 """The readings beyond twice the LIMIT that a field may hold before the surplus is dropped."""
@@ -71,8 +70,8 @@ async def select_readings(
     spec = QuerySpec(
         "",
         "",
-        None if statement.start_ns == EARLIEST_NS else statement.start_ns,
-        None if statement.end_ns == LATEST_NS else statement.end_ns,
+        None if statement.start_ns == TIME_MIN else statement.start_ns,
+        None if statement.end_ns == TIME_MAX else statement.end_ns,
         limit=0 if has_changes else limit,
         descending=statement.newest_first,
     )

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Literal
 
 from appliance.query.functions import Aggregate, Calculation, Fill, Transform
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 
 Operator = Literal["=", "!=", "=~", "!~"]
-
-EARLIEST_NS: Final = -(1 << 63)
-LATEST_NS: Final = (1 << 63) - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,8 +67,8 @@ class Select:
     items: tuple[Item, ...]
     measurement: str | Pattern
     condition: Condition | None = None
-    start_ns: int = EARLIEST_NS
-    end_ns: int = LATEST_NS
+    start_ns: int = TIME_MIN
+    end_ns: int = TIME_MAX
     window_ns: int | None = None
     group_tags: tuple[str, ...] = ()
     groups_by_every_tag: bool = False

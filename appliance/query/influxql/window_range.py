@@ -8,9 +8,10 @@ from itertools import islice
 import numpy as np
 
 from appliance.query.influxql.costs import ROWS_MAX, check_size
-from appliance.query.influxql.statements import EARLIEST_NS, LATEST_NS, Select
+from appliance.query.influxql.statements import Select
 from appliance.query.merge import Times
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 
 
@@ -19,17 +20,17 @@ class WindowRange:
 
     def __init__(self, statement: Select, now_ns: int, *, is_for_changes: bool) -> None:
         self.width_ns = statement.window_ns or 0
-        self.start_ns = None if statement.start_ns == EARLIEST_NS else statement.start_ns
+        self.start_ns = None if statement.start_ns == TIME_MIN else statement.start_ns
         self.end_ns = statement.end_ns
-        if self.width_ns and statement.end_ns == LATEST_NS:
+        if self.width_ns and statement.end_ns == TIME_MAX:
             self.end_ns = now_ns + 1
         self.is_empty = statement.start_ns >= self.end_ns
         if is_for_changes:
             # Read one extra window, from which the answer's first change is computed.
             if statement.newest_first:
-                self.end_ns = min(self.end_ns + self.width_ns, LATEST_NS)
+                self.end_ns = min(self.end_ns + self.width_ns, TIME_MAX)
             elif self.start_ns is not None:
-                self.start_ns = max(self.start_ns - self.width_ns, EARLIEST_NS)
+                self.start_ns = max(self.start_ns - self.width_ns, TIME_MIN)
         zone = find_zone(statement.timezone)
         has_calendar = self.width_ns and zone.key != "UTC"
         self.calendar = CalendarWindows(Step(nano=self.width_ns), zone) if has_calendar else None
@@ -40,7 +41,7 @@ class WindowRange:
             "",
             "",
             self.start_ns,
-            None if self.end_ns == LATEST_NS else self.end_ns,
+            None if self.end_ns == TIME_MAX else self.end_ns,
             aggregations=aggregations,
             step_ns=0 if self.calendar or not aggregations else self.width_ns,
             calendar=self.calendar if aggregations else None,
@@ -50,8 +51,8 @@ class WindowRange:
         """Return those windows that are in this range."""
         if not self.width_ns:
             return labels
-        start_ns = EARLIEST_NS if self.start_ns is None else self.start_ns
-        return labels[(labels >= max(start_ns - self.width_ns + 1, EARLIEST_NS)) & (labels < self.end_ns)]
+        start_ns = TIME_MIN if self.start_ns is None else self.start_ns
+        return labels[(labels >= max(start_ns - self.width_ns + 1, TIME_MIN)) & (labels < self.end_ns)]
 
     def labels(self, first_known_ns: int) -> Times:
         """Return the start of each window. A range without a start begins at the first window with readings."""
@@ -60,4 +61,4 @@ class WindowRange:
         begins: Iterable[int] = range(start_ns // self.width_ns * self.width_ns, self.end_ns, self.width_ns)
         if self.calendar is not None:
             begins = islice(self.calendar.begins(start_ns, self.end_ns - 1), 2 * ROWS_MAX)
-        return np.fromiter((max(begin, EARLIEST_NS) for begin in begins), np.int64)
+        return np.fromiter((max(begin, TIME_MIN) for begin in begins), np.int64)

@@ -44,6 +44,7 @@ from appliance.names.roll_ups import (
 from appliance.state.retention.roll_up_windows import first_whole
 from appliance.state.retention.zones import ZoneTable, zone_message, zone_of
 from appliance.times.calendar_windows import ZoneOffsets, parse_step
+from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.query.aggregate import result_type
 from appliance.tsdb.query.spec import Aggregation
 from appliance.tsdb.series.row import Series
@@ -63,8 +64,6 @@ RETENTION_KINDS: Final = (
 _FORMAT: Final = b"\x01"
 _ZONE: Final = ""
 """The sensor in the key of a zone. No policy has it."""
-
-_TIME_MIN: Final = -(1 << 63)
 
 
 @dataclass(frozen=True, slots=True)
@@ -326,7 +325,7 @@ class Retention:
             windows = self.policies.zones.windows_of(one.width)
             # A window whose readings were dropped in part must not be computed from what came late.
             complete = max(windows.begin_of(earliest), first_whole(windows, series.dropped_before))
-            yield one.width, max(complete, _TIME_MIN)
+            yield one.width, max(complete, TIME_MIN)
 
     def each_series(self) -> Iterator[Series | None]:
         """Return the series that exist now. Each is looked up when it is taken, and is None if it was deleted."""

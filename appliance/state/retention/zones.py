@@ -14,7 +14,8 @@ from itertools import pairwise
 from appliance.errors import InvalidArgument
 from appliance.names.roll_ups import CalendarWidth, Width
 from appliance.state.retention.roll_up_windows import FixedWindows, RollUpWindows, ZonedWindows
-from appliance.times.calendar_windows import DAY_NS, NANO, CalendarWindows, ZoneOffsets
+from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from raftberry.internal.v1 import command_pb2
 
 
@@ -49,15 +50,15 @@ def set_zone(zone: ZoneOffsets, *, replaces: bool = False) -> command_pb2.Operat
 def zone_message(zone: ZoneOffsets) -> command_pb2.Zone:
     return command_pb2.Zone(
         name=zone.key,
-        since_unix_second=[since // NANO for since, _ in zone.changes],
-        offset_seconds=[offset // NANO for _, offset in zone.changes],
+        since_unix_second=[since // SECOND_NS for since, _ in zone.changes],
+        offset_seconds=[offset // SECOND_NS for _, offset in zone.changes],
     )
 
 
 def zone_of(message: command_pb2.Zone) -> ZoneOffsets:
     """Return the zone of a message. Raises InvalidArgument."""
-    times = [since * NANO for since in message.since_unix_second]
-    offsets = [offset * NANO for offset in message.offset_seconds]
+    times = [since * SECOND_NS for since in message.since_unix_second]
+    offsets = [offset * SECOND_NS for offset in message.offset_seconds]
     if not message.name or not times or len(times) != len(offsets):
         raise InvalidArgument("time_zone", "a zone has a name, and an offset for each time")
     if any(earlier >= later for earlier, later in pairwise(times)) or max(map(abs, offsets)) >= DAY_NS:

@@ -13,7 +13,8 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.times.iso import NANO, TIME_UNIX_NANO_MIN
+from appliance.times.iso import TIME_UNIX_NANO_MIN
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.text import format_time
 from appliance.tools.export.spreadsheet_locales import Marks
 from appliance.util.spreadsheet_text import to_spreadsheet
@@ -21,7 +22,7 @@ from appliance.util.spreadsheet_text import to_spreadsheet
 BYTE_ORDER_MARK: Final = "\ufeff"
 """The mark by which Excel recognises UTF-8."""
 
-QUARTER_NS: Final = 15 * 60 * NANO
+QUARTER_NS: Final = 15 * 60 * SECOND_NS
 """A quarter of an hour. Time zones change their offset by multiples of it."""
 
 HOUR_MS: Final = 3_600_000
@@ -80,7 +81,9 @@ def _local_times(times_unix_nano: Sequence[int], *, zone: tzinfo, decimal: str) 
     """
     times, rows = np.unique(np.array(times_unix_nano, np.int64), return_inverse=True)
     quarters, places = np.unique(times // QUARTER_NS, return_inverse=True)
-    moments = [datetime.fromtimestamp(quarter * (QUARTER_NS // NANO), zone) for quarter in quarters.tolist()]
+    moments = [
+        datetime.fromtimestamp(quarter * (QUARTER_NS // SECOND_NS), zone) for quarter in quarters.tolist()
+    ]
     offsets = [(moment.utcoffset() or timedelta()) // timedelta(milliseconds=1) for moment in moments]
     local = times // 1_000_000 + np.array(offsets, np.int64)[places]
     written: list[str] = local.astype("datetime64[ms]").astype(str).tolist()

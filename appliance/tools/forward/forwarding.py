@@ -20,12 +20,13 @@ from appliance import errors
 from appliance.client.connection import Connection
 from appliance.client.methods import GET_STATUS, LIST_SERIES, QUERY
 from appliance.names.roll_ups import is_roll_up
+from appliance.times.nanoseconds import HOUR_NS
 from appliance.tools.forward.delivery import Delivery
 from appliance.tools.forward.leader_check import OffDuty
 from appliance.tools.forward.lines import LineFormat
 from appliance.tools.forward.log_tail import LogTail
 from appliance.tools.forward.node_outages import is_outage, wait_for_cluster
-from appliance.tools.forward.position import HOUR_NS, Position, PositionStore, SentTimes
+from appliance.tools.forward.position import Position, PositionStore, SentTimes
 from appliance.tools.forward.progress import Progress, SeriesName
 from raftberry.v1 import cluster_pb2, reading_pb2
 

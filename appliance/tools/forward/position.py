@@ -15,9 +15,9 @@ import msgspec
 from appliance import errors, limits
 from appliance.client.connection import Connection
 from appliance.client.methods import DELETE, GET, LIST, PUT
+from appliance.times.nanoseconds import HOUR_NS
 from raftberry.v1 import key_value_pb2
 
-HOUR_NS: Final = 3_600 * 10**9
 PREFIX: Final = "forward/"
 
 _ENTRY: Final = struct.Struct("<Qi")

@@ -18,11 +18,11 @@ import msgspec
 import numpy as np
 
 from appliance.names.from_tags import series_name
+from appliance.times.nanoseconds import DAY_NS
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.influx_address import PORT, basic_login, split_address
 
-DAY_NS: Final = 86_400 * 10**9
 ROWS_AT_ONCE: Final = 10_000
 ANSWER_S_MAX: Final = 300
 """The longest wait for an answer. An old Pi may search for long before it sends the first row of a day."""

@@ -21,8 +21,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.storage.store import StoreReader
+from appliance.times.nanoseconds import TIME_MIN
 from appliance.tsdb.compaction.purge import Purged
-from appliance.tsdb.encoding.chunks import TIME_MIN, Span, load_chunk, pack_chunk
+from appliance.tsdb.encoding.chunks import Span, load_chunk, pack_chunk
 from appliance.tsdb.encoding.columns import Columns, Times, concatenate, find
 from appliance.tsdb.format.blocks import Block, block_key, decode_block, encode_block, key_behind
 

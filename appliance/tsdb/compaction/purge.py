@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from appliance.storage.store import Record, StoreReader
-from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, Span, chunks_without
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import Span, chunks_without
 from appliance.tsdb.format.blocks import Block, block_key, decode_block, encode_block, key_behind
 
 

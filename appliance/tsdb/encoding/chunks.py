@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,9 +20,6 @@ from appliance.tsdb.encoding.columns import (
     unpack,
     unpack_chunks,
 )
-
-TIME_MIN: Final = -(1 << 63)
-TIME_MAX: Final = (1 << 63) - 1
 
 
 def load_chunk(chunk: Chunk, *, value_type: ValueType, where: str) -> Columns:

@@ -14,7 +14,8 @@ from typing import Final
 
 from appliance.model import Position
 from appliance.storage.store import StoreReader
-from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, clip
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import clip
 from appliance.tsdb.encoding.columns import Columns, concatenate, value_type_in
 from appliance.tsdb.query import increase
 from appliance.tsdb.query.aggregate import Aggregator, Result, exact_floats, without_nan

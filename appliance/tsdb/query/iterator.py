@@ -16,7 +16,8 @@ from typing import Final, TypeVar
 import numpy as np
 
 from appliance.model import FLOAT_TYPE
-from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, clip, load_chunks, without
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
+from appliance.tsdb.encoding.chunks import clip, load_chunks, without
 from appliance.tsdb.encoding.columns import Columns, concatenate, sort_keep_last
 from appliance.tsdb.query.reader import Order, Run, StoredReadings, begin_of, memory_order
 from appliance.tsdb.series.view import SeriesView

@@ -14,7 +14,8 @@ import numpy as np
 from msgspec import Struct
 
 from appliance.storage.store import StoreReader, prefix_stop
-from appliance.tsdb.encoding.chunks import TIME_MIN, Span, load_chunk, raw_chunk
+from appliance.times.nanoseconds import TIME_MIN
+from appliance.tsdb.encoding.chunks import Span, load_chunk, raw_chunk
 from appliance.tsdb.encoding.columns import Chunk, Times
 from appliance.tsdb.format.blocks import block_key, decode_block, key_behind
 from appliance.tsdb.format.ids import encode_id

@@ -13,7 +13,8 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.times.calendar_windows import TIME_MAX, TIME_MIN, CalendarWindows, Run
+from appliance.times.calendar_windows import CalendarWindows, Run
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Times
 
 Indexes = NDArray[np.intp]

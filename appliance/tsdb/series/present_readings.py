@@ -21,7 +21,8 @@ from numpy.typing import NDArray
 
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import INTEGER_TYPE
-from appliance.tsdb.encoding.chunks import TIME_MAX, Span
+from appliance.times.nanoseconds import TIME_MAX
+from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import Times, find
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode
 from appliance.tsdb.head import Bits, Rows

@@ -16,7 +16,8 @@ from appliance import limits
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.model import ValueType
 from appliance.names.globs import check_name, check_pattern, is_pattern, matcher
-from appliance.tsdb.encoding.chunks import TIME_MIN, Span
+from appliance.times.nanoseconds import TIME_MIN
+from appliance.tsdb.encoding.chunks import Span
 from appliance.tsdb.encoding.columns import CODEC_RAW, Chunk, Columns, Times, decode_columns, value_type_of
 from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of
 from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, Rows, bits_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.times.calendar_windows import DAY_NS
+from appliance.times.nanoseconds import DAY_NS
 from raftberry.v1 import policy_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode

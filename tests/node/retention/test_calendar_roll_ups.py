@@ -14,7 +14,8 @@ from appliance.names.roll_ups import CalendarWidth
 from appliance.node.retention import roll_ups, zone_rules
 from appliance.state.retention.policies import Policy, RollUp, set_policy
 from appliance.state.retention.zones import set_zone
-from appliance.times.calendar_windows import DAY_NS, NANO, ZoneOffsets, parse_step
+from appliance.times.calendar_windows import ZoneOffsets, parse_step
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from tests.node.harness import Cluster, Machine, cluster
 from tests.node.retention.test_keeper import (
@@ -37,8 +38,8 @@ FIRST_DAYS: dict[str, Callable[[date], date]] = {
 
 
 def begin_of(time: int, step: str) -> int:
-    day = FIRST_DAYS[step](datetime.fromtimestamp(time // NANO, ROME).date())
-    return int(datetime(day.year, day.month, day.day, tzinfo=ROME).timestamp()) * NANO
+    day = FIRST_DAYS[step](datetime.fromtimestamp(time // SECOND_NS, ROME).date())
+    return int(datetime(day.year, day.month, day.day, tzinfo=ROME).timestamp()) * SECOND_NS
 
 
 def roll_up_in_rome(made: Cluster, leader: Machine, *steps: str, keep_ns: int = 0) -> None:

@@ -11,10 +11,10 @@ from appliance.node.retention.clocks import (
     HOLD_AFTER_JUMP_ALONE_NS,
     HOLD_AFTER_JUMP_NS,
     SAMPLE_AGE_MAX_NS,
-    SECOND_NS,
     Clocks,
 )
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import peer_pb2
 from tests.node.harness import cluster
 

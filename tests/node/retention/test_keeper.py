@@ -15,7 +15,6 @@ from appliance.limits import MIB
 from appliance.model import ValueType
 from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
 from appliance.node.retention import keeper, roll_up_refusals, roll_ups
-from appliance.node.retention.clocks import SECOND_NS
 from appliance.node.retention.keeper import ROLL_UP_DELAY_NS
 from appliance.node.status.report import _problems
 from appliance.node.upkeep import log_sizes
@@ -29,6 +28,7 @@ from appliance.state.operations import (
 )
 from appliance.state.retention.emptied_windows import Windows
 from appliance.state.retention.policies import Policy, Retention, RollUp, delete_policy, set_policy
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.compaction import oldest_readings
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.limit import SeriesLimit

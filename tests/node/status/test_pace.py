@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from appliance.node.status.pace import PAST_POINTS, SECOND_NS, Pace
+from appliance.node.status.pace import PAST_POINTS, Pace
+from appliance.times.nanoseconds import SECOND_NS
 
 
 class Work:

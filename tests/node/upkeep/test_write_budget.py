@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.node.upkeep.write_budget import BURST_NS, DAY_NS, PACE_MAX_NS, SECOND_NS, WriteBudget
+from appliance.node.upkeep.write_budget import BURST_NS, PACE_MAX_NS, WriteBudget
 from appliance.node.writes.window import Window
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from tests.node.harness import FakeClock
 
 MB = 1_000_000

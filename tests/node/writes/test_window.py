@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.node.upkeep.write_budget import SECOND_NS
 from appliance.node.writes.window import (
     FORWARD_WINDOW_NS,
     ROUNDS_PER_WINDOW,
@@ -12,6 +11,7 @@ from appliance.node.writes.window import (
     WINDOW_NS_MIN,
     Window,
 )
+from appliance.times.nanoseconds import SECOND_NS
 from tests.node.harness import MILLISECOND_NS, cluster, put
 
 ROUND_NS = 3_000_000

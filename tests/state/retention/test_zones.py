@@ -12,15 +12,8 @@ from hypothesis import strategies as st
 from appliance.names.roll_ups import CalendarWidth, roll_up_metric, rolled_from, width_key
 from appliance.state.retention.policies import Policy, RollUp, drop_readings, mark_roll_ups, set_policy
 from appliance.state.retention.zones import set_zone
-from appliance.times.calendar_windows import (
-    DAY_NS,
-    TIME_MAX,
-    TIME_MIN,
-    CalendarWindows,
-    ZoneOffsets,
-    parse_step,
-    zone_names,
-)
+from appliance.times.calendar_windows import CalendarWindows, ZoneOffsets, parse_step, zone_names
+from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster, write
 from tests.state.retention.test_policies import only, times_of

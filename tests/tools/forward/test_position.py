@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from appliance import limits
-from appliance.tools.forward.position import HOUR_NS, SentTimes
+from appliance.times.nanoseconds import HOUR_NS
+from appliance.tools.forward.position import SentTimes
 
 
 def test_the_last_hour_of_each_series_is_remembered():

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from appliance.tools.forward.position import HOUR_NS, Position, SentTimes
+from appliance.times.nanoseconds import HOUR_NS
+from appliance.tools.forward.position import Position, SentTimes
 from appliance.tools.forward.progress import SETTLED_AFTER_S, Progress
 
 SERIES = ("kitchen", "temperature")

@@ -18,10 +18,11 @@ from appliance.state.retention.policies import drop_readings
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.storage.store import Store, StoreBatch
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.compaction import dedup, tail_writer
 from appliance.tsdb.compaction.dedup import supersede
 from appliance.tsdb.compaction.purge import Purged
-from appliance.tsdb.encoding.chunks import TIME_MAX, TIME_MIN, pack_chunk
+from appliance.tsdb.encoding.chunks import pack_chunk
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.format.blocks import Block, decode_block, encode_block
 from appliance.tsdb.query.engine import PreparedQuery

@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from appliance.times.calendar_windows import TIME_MAX, TIME_MIN, CalendarWindows, find_zone, parse_step
+from appliance.times.calendar_windows import CalendarWindows, find_zone, parse_step
+from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.tsdb.query.windows import WindowGrid
 from tests.state.fakes import Cluster, write

@@ -11,6 +11,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.importer.cells import Distinct, group_by_shape
 from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.importer.table.blocks import Block
@@ -24,7 +25,6 @@ from appliance.tools.importer.table.written_times import (
     read_times,
     time_shape,
 )
-from appliance.tools.importer.table.zones import NANO
 
 MUCH_CLOSER: Final = 10
 """Another order is in question if it brings the rows at changes of the date this many times closer."""
@@ -145,7 +145,7 @@ class DateEvidence:
         """Add the steps from the first cell to the second, from the third to the fourth, and so on."""
         for order, steps in self._steps.items():
             seconds = _seconds(cells, order)
-            steps.is_possible &= bool((seconds <= (self._now_unix_nano + YEAR_NS) / NANO).all())
+            steps.is_possible &= bool((seconds <= (self._now_unix_nano + YEAR_NS) / SECOND_NS).all())
             lengths = np.abs(seconds[1::2] - seconds[::2])
             lengths = lengths[~np.isnan(lengths)]
             steps.sum_s += float(lengths.sum())
@@ -158,7 +158,7 @@ def _seconds(cells: list[str], order: str) -> NDArray[np.float64]:
     for group in group_by_shape(cells):
         if shape := time_shape(group.shape):
             times = read_times(group.cells, shape, order)
-            seconds[group.places] = np.where(times.is_good, times.nano // NANO, np.nan)
+            seconds[group.places] = np.where(times.is_good, times.nano // SECOND_NS, np.nan)
     return seconds
 
 

@@ -11,12 +11,12 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.refusal import FileRefused, Unreadable, quoted
 from appliance.tools.importer.table.written_times import SECONDS_MAX, Times, civil_days
-from appliance.tools.importer.table.zones import NANO
 
-EPOCH_UNITS: Final = {"s": NANO, "ms": 1_000_000, "us": 1_000, "ns": 1}
+EPOCH_UNITS: Final = {"s": SECOND_NS, "ms": 1_000_000, "us": 1_000, "ns": 1}
 """The nanoseconds in each unit."""
 
 DIGITS: Final = "digits"
@@ -36,13 +36,13 @@ WALL_UNITS: Final = (DIGITS, EXCEL_DAYS)
 EXCEL_EPOCH_DAYS: Final = 25_569
 """1 January 1970 as a day number in Excel."""
 
-EARLIEST_NS: Final = 315_532_800 * NANO
+EARLIEST_NS: Final = 315_532_800 * SECOND_NS
 """The start of 1980. An earlier time means a wrong unit, or a clock that was never set."""
 
-EARLIEST_DIGITS_NS: Final = -3_786_825_600 * NANO
+EARLIEST_DIGITS_NS: Final = -3_786_825_600 * SECOND_NS
 """The start of 1850. The records of weather services reach back that far."""
 
-YEAR_NS: Final = 366 * 86_400 * NANO
+YEAR_NS: Final = 366 * 86_400 * SECOND_NS
 
 NUMBER_SHAPE: Final = re.compile(r"-?0{1,64}(?:\.0{0,64})?", re.ASCII)
 _NANO_MIN: Final = 10**17
@@ -170,4 +170,4 @@ def _compact_times(cells: list[str]) -> Times:
         np.array(is_form, np.bool_) & is_date & (year > 0) & (hour <= 23) & (minute <= 59) & (second <= 60)
     )
     seconds = days * 86_400 + hour * 3600 + minute * 60 + second
-    return Times(np.where(is_good, seconds, 0) * NANO, is_good)
+    return Times(np.where(is_good, seconds, 0) * SECOND_NS, is_good)

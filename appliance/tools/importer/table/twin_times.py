@@ -12,15 +12,16 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 from appliance.tools.importer.cells import group_by_shape
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import TableStats
 from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, read_number_times
 from appliance.tools.importer.table.written_times import DATE_ORDERS, DAY_FIRST, read_times, time_shape
-from appliance.tools.importer.table.zones import GRID_NS, HOUR_NS, NANO
+from appliance.tools.importer.table.zones import GRID_NS
 
 SAMPLE_ROWS: Final = 64
-OFFSET_S_MAX: Final = 14 * HOUR_NS // NANO
+OFFSET_S_MAX: Final = 14 * HOUR_NS // SECOND_NS
 ROUNDING_S: Final = 60
 """A local time may lack its seconds."""
 
@@ -66,7 +67,7 @@ def _local_seconds(cells: list[str], order: str) -> NDArray[np.float64]:
         shape = time_shape(group.shape)
         if shape and not shape.has_zone and "H" in shape.parts:
             times = read_times(group.cells, shape, order)
-            seconds[group.places] = np.where(times.is_good, times.nano // NANO, np.nan)
+            seconds[group.places] = np.where(times.is_good, times.nano // SECOND_NS, np.nan)
     return seconds
 
 
@@ -81,7 +82,7 @@ def _utc_seconds(cells: list[str], name: str) -> NDArray[np.float64]:
             times = read_times(group.cells, shape, DAY_FIRST)
         else:
             continue
-        seconds[group.places] = np.where(times.is_good, times.nano // NANO, np.nan)
+        seconds[group.places] = np.where(times.is_good, times.nano // SECOND_NS, np.nan)
     return seconds
 
 
@@ -90,7 +91,7 @@ def _differ_by_zone(local: NDArray[np.float64], utc: NDArray[np.float64]) -> boo
     offsets = (local - utc)[~np.isnan(local)]
     if not len(offsets):
         return False
-    grid_s = GRID_NS // NANO
+    grid_s = GRID_NS // SECOND_NS
     zones = np.rint(offsets / grid_s) * grid_s
     is_zone = (np.abs(offsets - zones) < ROUNDING_S) & (np.abs(zones) <= OFFSET_S_MAX)
-    return bool(is_zone.all()) and np.ptp(zones) in (0, HOUR_NS // NANO)
+    return bool(is_zone.all()) and np.ptp(zones) in (0, HOUR_NS // SECOND_NS)

@@ -13,10 +13,10 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.tools.importer.table.zones import NANO
+from appliance.times.nanoseconds import SECOND_NS
 
 DAY_S: Final = 86_400
-SECONDS_MAX: Final = (2**63 - 1) // NANO - 1
+SECONDS_MAX: Final = (2**63 - 1) // SECOND_NS - 1
 """The limit of 64-bit nanoseconds, which hold the years 1677 to 2262. Any fraction may be added to it."""
 
 DAY_FIRST: Final = "dmy"
@@ -181,10 +181,10 @@ def read_times(cells: list[str], shape: TimeShape, order: str) -> Times:
         total = np.where(digits.character("sign") == ord("-"), total + offset, total - offset)
     fraction = digits.number("f") * 10 ** (9 - digits.digit_count("f")) if digits.has("f") else 0
     if (np.abs(total) > SECONDS_MAX).any():
-        exact = total.astype(object) * NANO + fraction
+        exact = total.astype(object) * SECOND_NS + fraction
         is_good &= (exact >= -(2**63)) & (exact < 2**63)
         return Times(np.where(is_good, exact, 0).astype(np.int64), is_good)
-    return Times(np.where(is_good, total, 0) * NANO + fraction, is_good)
+    return Times(np.where(is_good, total, 0) * SECOND_NS + fraction, is_good)
 
 
 def date_parts(cells: list[str], shape: TimeShape) -> list[NDArray[np.int64]]:

@@ -15,12 +15,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.times.calendar_windows import find_zone
+from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 
-NANO: Final = 1_000_000_000
-GRID_NS: Final = 15 * 60 * NANO
+GRID_NS: Final = 15 * 60 * SECOND_NS
 """Clocks change only at multiples of a quarter of an hour."""
 
-HOUR_NS: Final = 3600 * NANO
 
 _EPOCH: Final = datetime(1970, 1, 1)
 _OFFSET: Final = re.compile(r"(?:UTC|GMT)?\s*([+-])(\d{1,2})(?::?(\d{2}))?", re.ASCII | re.IGNORECASE)
@@ -37,7 +36,7 @@ class Zone:
     def fixed_ns(self) -> int | None:
         """The offset from UTC if it never changes, else None."""
         offset = self.rule.utcoffset(None)
-        return None if offset is None else int(offset.total_seconds()) * NANO
+        return None if offset is None else int(offset.total_seconds()) * SECOND_NS
 
 
 UTC_ZONE: Final = Zone("UTC", UTC)
@@ -119,9 +118,9 @@ class WallClock:
 
     def _pair(self, quarter: int) -> tuple[int, int]:
         if quarter not in self._offsets:
-            moment = _EPOCH + timedelta(seconds=quarter * (GRID_NS // NANO))
+            moment = _EPOCH + timedelta(seconds=quarter * (GRID_NS // SECOND_NS))
             both = [self.zone.rule.utcoffset(moment.replace(fold=fold)) or timedelta(0) for fold in (0, 1)]
-            first, second = (int(offset.total_seconds()) * NANO for offset in both)
+            first, second = (int(offset.total_seconds()) * SECOND_NS for offset in both)
             self._offsets[quarter] = first, second
         return self._offsets[quarter]
 
