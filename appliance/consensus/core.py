@@ -271,11 +271,6 @@ class Core(SyncObj):  # type: ignore[misc]
         return None if node is None else member_of(node)
 
     @property
-    def is_transfer_target(self) -> bool:
-        """Return whether the leader sent TimeoutNow: the next tick then starts an election without a pre-vote."""
-        return bool(self._SyncObj__transferInProgress)
-
-    @property
     def noop_index(self) -> int:
         """Return the index of the NO_OP of this leader's term."""
         return int(self._SyncObj__noopIDx or 0)

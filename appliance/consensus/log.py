@@ -153,11 +153,6 @@ class LogImage:
     # batches for the committer ---------------------------------------------------------------------------
 
     @property
-    def has_pending(self) -> bool:
-        """Return whether anything is queued or being committed."""
-        return bool(self._pending) or self.durable_sequence < self._taken
-
-    @property
     def has_queued(self) -> bool:
         return bool(self._pending)
 

@@ -9,9 +9,8 @@ import asyncio
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
-from appliance.errors import Unauthenticated
 from appliance.model import Position
-from appliance.node.access.access import EVERYONE, Caller
+from appliance.node.access.access import Caller
 from appliance.node.status.figures import Figures
 from appliance.node.status.observing import Observer
 from appliance.node.status.status import NodeStatus
@@ -100,27 +99,6 @@ class Access(Protocol):
 
     def is_operator(self, token: str) -> bool:
         """Return whether the token has the operator's right. This does not count as a request."""
-
-
-class OpenAccess:
-    """The access of a cluster without tokens.
-
-    Such a node may listen only on loopback, unless --insecure was given.
-    """
-
-    is_required = False
-
-    def authorize(self, authorization: str | None) -> Caller:
-        return EVERYONE
-
-    def reader(self, token: str) -> str:
-        raise Unauthenticated("this cluster has no tokens: nobody needs to log in")
-
-    def is_reader(self, token: str) -> bool:
-        return False
-
-    def is_operator(self, token: str) -> bool:
-        return False
 
 
 class Resources(Protocol):

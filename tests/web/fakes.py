@@ -25,7 +25,7 @@ from appliance.state.alarms.table import AlarmTable
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.tsdb.series.table import SeriesTable
 from appliance.web.app import make_app
-from appliance.web.interfaces import OpenAccess, describe
+from appliance.web.interfaces import describe
 from raftberry.internal.v1 import command_pb2
 from tests.node.harness import FakeClock
 from tests.state.fakes import Cluster
@@ -63,6 +63,24 @@ LEADER = NodeStatus(
     has_quorum=True,
     series_count=2,
 )
+
+
+class OpenAccess:
+    """The access of a cluster without tokens."""
+
+    is_required = False
+
+    def authorize(self, authorization: str | None) -> Caller:
+        return EVERYONE
+
+    def reader(self, token: str) -> str:
+        raise Unauthenticated("this cluster has no tokens: nobody needs to log in")
+
+    def is_reader(self, token: str) -> bool:
+        return False
+
+    def is_operator(self, token: str) -> bool:
+        return False
 
 
 class Chunks:

@@ -11,8 +11,8 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
 from appliance.web.app import make_app
-from appliance.web.interfaces import Access, OpenAccess
-from tests.web.fakes import FakeFacts, FakeNode, TokenAccess, make_observing
+from appliance.web.interfaces import Access
+from tests.web.fakes import FakeFacts, FakeNode, OpenAccess, TokenAccess, make_observing
 from tests.web.test_full_connection import serving
 from tests.web.test_plain_posts import send
 

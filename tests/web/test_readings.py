@@ -19,11 +19,10 @@ from appliance.node.access.tokens import hash_token
 from appliance.state.access import AccessTable, TokenRecord
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.web.app import make_app
-from appliance.web.interfaces import OpenAccess
 from appliance.web.server import WebServer
 from tests.node.harness import FakeClock
 from tests.state.fakes import Cluster, write
-from tests.web.fakes import Chunks, FakeFacts, StateNode, client, make_observing
+from tests.web.fakes import Chunks, FakeFacts, OpenAccess, StateNode, client, make_observing
 
 PATH = "/api/v1/readings"
 NOON = 1_767_607_200_000_000_000

@@ -65,10 +65,6 @@ class Barriers:
         heapq.heappush(self._deadlines, (deadline_ns, self._order, waiter))
 
     @property
-    def has_new(self) -> bool:
-        return bool(self._new)
-
-    @property
     def is_idle(self) -> bool:
         """True if no read waits, so that `cycle` has nothing to do."""
         return not (self._deadlines or self._applied_at or self._question)
