@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from appliance import limits
 from appliance.api.access import check_write, with_token
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.api.listed_requests import ListedRequests
 from appliance.api.message_parts import PART_BYTES
 from appliance.api.write_request import Steps, write_operation, write_steps
@@ -39,7 +39,7 @@ class _Waiting(NamedTuple):
 class Conversions:
     """The conversions of one node's writes."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
         self._listed = ListedRequests(node)
         self._waiting: deque[_Waiting] = deque()

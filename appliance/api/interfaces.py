@@ -1,19 +1,23 @@
-"""The interface of the node for the client API: the port between floor 5 and floor 6.
+"""The node as the client API sees it. Its common parts are in node/interfaces.py.
 
-Every method is called on the asyncio loop thread. deadline_ns is absolute, on time.monotonic_ns(). None: no deadline.
 Errors are those of appliance/errors.py. A caller that is cancelled only stops waiting: its proposal may still be
 applied.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Protocol, TypeVar
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from typing import Protocol
 
 from appliance.model import Configuration, Member, Position, Role
 from appliance.node.alarms.interfaces import Delivery
-from appliance.node.reads.scan import Capturing, Reservation
+from appliance.node.interfaces import (
+    IsVisible,
+    ReadableNode,
+    SeriesSlices,
+    Slices,
+    WritableNode,
+)
 from appliance.node.writes.outcome import Done
 from appliance.state import EntryEffects, KeyRecord, SeriesInfo, SeriesLatest
 from appliance.state.access import AccessTable
@@ -22,12 +26,8 @@ from appliance.state.alarms.table import AlarmTable
 from appliance.state.membership import Change
 from appliance.state.retention.policies import Retention
 from appliance.tsdb.encoding.series_keys import SeriesKey
-from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.tsdb.series.ref_writes import TypedRefs
 from raftberry.internal.v1 import command_pb2
-
-IsVisible = Callable[[str, str], bool]
-Taken = TypeVar("Taken", covariant=True)
 
 
 class AppliedEffects(Protocol):
@@ -47,15 +47,6 @@ class Watcher(Protocol):
         """
 
     async def ready(self) -> None: ...
-
-
-class QueryResult(Protocol):
-    """A running query, consistent as of position. Always call aclose(): it ends the read transaction."""
-
-    @property
-    def position(self) -> Position: ...
-    def __aiter__(self) -> AsyncIterator[Sequence[QueryChunk]]: ...
-    async def aclose(self) -> None: ...
 
 
 class HashProgress(Protocol):
@@ -164,17 +155,6 @@ class NodeStatus(Protocol):
     def alarms(self) -> Sequence[str]: ...
 
 
-class Slices(Capturing, Protocol[Taken]):
-    def results(self) -> Iterator[Taken]:
-        """Return the results in order. Call it after everything has been captured."""
-
-
-class SeriesSlices(Slices[Taken], Protocol[Taken]):
-    @property
-    def taken_count(self) -> int:
-        """The number of series captured. Valid after everything has been captured, and before `results` is called."""
-
-
 class State(Protocol):
     """The parts of the state machine that calls read between two applied entries. Globs: '' means '*'."""
 
@@ -211,7 +191,7 @@ class State(Protocol):
     def alarms(self) -> AlarmTable: ...
 
 
-class Node(Protocol):
+class ApiNode(ReadableNode, WritableNode, Protocol):
     """The running node as the client API sees it."""
 
     @property
@@ -230,21 +210,7 @@ class Node(Protocol):
         NotApplied may be raised at once instead: then tell is not called.
         """
 
-    def write(self, operation: command_pb2.Operation, *, deadline_ns: int | None) -> asyncio.Future[Any]:
-        """Propose an operation, and return a future of its OperationResult (typed Any, because Future is invariant).
-
-        The caller may cancel or drop the future: the write goes on.
-        """
-
     async def read_barrier(self, consistency: int, *, deadline_ns: int | None) -> Position: ...
-
-    async def query(self, spec: QuerySpec) -> QueryResult: ...
-
-    async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
-        """Reserve memory for the results of a read by these globs, until the client has taken them.
-
-        The caller must give the reservation back. A read of few series needs none. Raises Overloaded.
-        """
 
     async def serve_watch(self, *, after_index: int, watcher: Watcher) -> None:
         """Give the watcher every applied entry that follows `after_index`. Never returns by itself."""
@@ -269,10 +235,6 @@ class Node(Protocol):
     ) -> Comparison: ...
 
     async def state_hash(self) -> tuple[Position, bytes]: ...
-
-    def is_serving(self) -> bool: ...
-
-    def wall_ns(self) -> int: ...
 
     def elapsed_ns(self) -> int:
         """Return the present time on the clock that alarms use."""

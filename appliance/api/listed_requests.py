@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.api.message_parts import PART_BYTES
 from appliance.api.single_readings import (
     ONE_READING,
@@ -102,7 +102,7 @@ class _Known:
 
 
 class ListedRequests:
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
         self._known: BoundedCache[bytes, _Known] = BoundedCache(KNOWN_BYTES_MAX)
         """Requests by the name of their first series."""

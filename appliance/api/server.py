@@ -20,7 +20,7 @@ from appliance import limits
 from appliance.api.access import GatedHandlers
 from appliance.api.call_counts import Tally, counter_of
 from appliance.api.calls import Handlers, log
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.api.services import alarms, cluster, key_value, policy, reading, sample, tokens
 from appliance.errors import ConfigurationError
 from appliance.node.access.access import Access
@@ -78,7 +78,7 @@ class ClientServer:
 
     def __init__(
         self,
-        node: Node,
+        node: ApiNode,
         address: str,
         *,
         credentials: grpc.ServerCredentials | None = None,

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Callable
 from itertools import islice
 from typing import Final, TypeVar
 
-from appliance.api.interfaces import SeriesSlices
 from appliance.limits import MESSAGE_BYTES_MAX, NAME_BYTES_MAX
+from appliance.node.interfaces import SeriesSlices
 from appliance.node.reads.scan import Reservation, capture
 
 ITEMS_PER_MESSAGE: Final = 128

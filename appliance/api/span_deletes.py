@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.api.slices import in_slices
 from appliance.errors import ConditionFailed
 from appliance.model import Position
@@ -38,7 +38,7 @@ class Deleted(NamedTuple):
 
 
 async def delete_span(
-    node: Node, sensor: str, metric: str, span: Span, *, deadline_ns: int | None
+    node: ApiNode, sensor: str, metric: str, span: Span, *, deadline_ns: int | None
 ) -> Deleted:
     """Delete the readings of matching series and of their roll-ups. The caller has passed a read barrier."""
     series_count = 0
@@ -51,7 +51,7 @@ async def delete_span(
     return Deleted(node.state.position, series_count, reading_count)
 
 
-async def _spans(node: Node, sensor: str, metric: str, span: Span) -> list[tuple[SeriesInfo, Span, bool]]:
+async def _spans(node: ApiNode, sensor: str, metric: str, span: Span) -> list[tuple[SeriesInfo, Span, bool]]:
     """Return the matching series that have readings in the span (True), and their roll-ups (False).
 
     Roll-up windows that lie wholly in the span are deleted; the others are computed again. All series are listed
@@ -86,7 +86,7 @@ def _unchanged(info: SeriesInfo) -> SeriesInfo:
     return info
 
 
-async def _delete(node: Node, info: SeriesInfo, span: Span, *, deadline_ns: int | None) -> int:
+async def _delete(node: ApiNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None) -> int:
     """Delete the readings and return their number."""
     for tries_left in reversed(range(TRIES_MAX)):
         found = next(iter(node.state.series(info.sensor, info.metric)), None)
@@ -120,7 +120,7 @@ async def _delete(node: Node, info: SeriesInfo, span: Span, *, deadline_ns: int 
     raise AssertionError("the last try returns or raises")
 
 
-async def _count(node: Node, info: SeriesInfo, span: Span) -> int:
+async def _count(node: ApiNode, info: SeriesInfo, span: Span) -> int:
     end = None if span.last == TIME_MAX else span.last + 1
     spec = QuerySpec(info.sensor, info.metric, span.first, end, aggregations=(Aggregation.COUNT,))
     chunk = await _first(node, spec)
@@ -128,13 +128,13 @@ async def _count(node: Node, info: SeriesInfo, span: Span) -> int:
 
 
 async def _end(
-    node: Node, info: SeriesInfo, start: int | None, end: int | None, *, descending: bool
+    node: ApiNode, info: SeriesInfo, start: int | None, end: int | None, *, descending: bool
 ) -> QueryChunk | None:
     """Return the first or the last reading between two times, or None if there is none."""
     return await _first(node, QuerySpec(info.sensor, info.metric, start, end, limit=1, descending=descending))
 
 
-async def _first(node: Node, spec: QuerySpec) -> QueryChunk | None:
+async def _first(node: ApiNode, spec: QuerySpec) -> QueryChunk | None:
     result = await node.query(spec)
     try:
         async for chunks in result:

@@ -20,7 +20,7 @@ from appliance.api import failures
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, log
 from appliance.api.conversions import Conversions
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.api.write_request import sequence_of
 from appliance.errors import Fatal, NotApplied, OutcomeUnknown
 from appliance.rpc import EOF
@@ -45,7 +45,7 @@ class StreamWriter:
     """The state of one StreamWrite call. `fail` ends the call with an error that concerns the whole stream."""
 
     def __init__(
-        self, node: Node, conversions: Conversions, call: Context, fail: Callable[[Exception], None]
+        self, node: ApiNode, conversions: Conversions, call: Context, fail: Callable[[Exception], None]
     ) -> None:
         self._node = node
         self._conversions = conversions

@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 
 from appliance.api.access import present_caller
 from appliance.api.calls import Context
-from appliance.api.interfaces import AppliedEffects, Node
+from appliance.api.interfaces import ApiNode, AppliedEffects
 from appliance.errors import Unauthenticated
 from appliance.limits import KIB, MIB, STREAM_STALL_S_MAX
 from appliance.rpc import CallOver
@@ -162,7 +162,7 @@ class _Outbox:
 
 
 async def run_watch(
-    node: Node, context: Context, *, after_index: int | None, responses: Responses, progress: Progress
+    node: ApiNode, context: Context, *, after_index: int | None, responses: Responses, progress: Progress
 ) -> None:
     """Serve one watch until the client leaves.
 

@@ -30,7 +30,7 @@ STALL_S_MAX: Final = 120.0
 Result = TypeVar("Result")
 
 
-class Node(Protocol):
+class BackupSource(Protocol):
     async def backup(self, consistency: int, *, deadline_ns: int | None) -> RunningScan[bytes]: ...
 
     async def tell_targets(self, text: str, is_wanted: Callable[[str], bool]) -> dict[str, Delivery]:
@@ -43,7 +43,9 @@ class Backups:
     `problem` says why there is no recent one. Empty if there is, or if none is wanted.
     """
 
-    def __init__(self, options: BackupOptions, folder: BackupFolder, node: Node, clock: Clock) -> None:
+    def __init__(
+        self, options: BackupOptions, folder: BackupFolder, node: BackupSource, clock: Clock
+    ) -> None:
         self._options = options
         self._folder = folder
         self._node = node
@@ -157,7 +159,9 @@ def _sent(found: Mapping[str, Delivery]) -> set[str]:
 
 
 @asynccontextmanager
-async def taking_backups(options: BackupOptions, folder: BackupFolder, node: Node) -> AsyncIterator[Backups]:
+async def taking_backups(
+    options: BackupOptions, folder: BackupFolder, node: BackupSource
+) -> AsyncIterator[Backups]:
     """Take backups while the body runs, if a folder is configured."""
     backups = Backups(options, folder, node, system_clock)
     task = asyncio.create_task(backups.run(), name="backups") if options.folder else None

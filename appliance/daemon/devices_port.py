@@ -14,7 +14,8 @@ from appliance.ingest.http.gathering import Gathering
 from appliance.ingest.http.write_only import WriteOnlyAccess
 from appliance.ingest.influx.handler import Common, Writing
 from appliance.ingest.influx.routes import make_app, plain_endpoints, refusal
-from appliance.ingest.interfaces import Access, Node
+from appliance.ingest.interfaces import IngestNode
+from appliance.node.interfaces import Authorizer
 from appliance.web.gate import Gate
 from appliance.web.plain_posts import PlainPosts
 from appliance.web.server import WebServer
@@ -25,7 +26,7 @@ CONNECTIONS_MAX: Final = 1_200
 
 @asynccontextmanager
 async def open_devices(
-    address: str, node: Node, access: Access, common: Common, *, is_any_host_allowed: bool
+    address: str, node: IngestNode, access: Authorizer, common: Common, *, is_any_host_allowed: bool
 ) -> AsyncIterator[None]:
     """Serve the port while the body runs, unless `address` is empty.
 

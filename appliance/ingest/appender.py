@@ -34,7 +34,7 @@ from appliance.ingest.builder import (
     items_of,
     only_whole_numbers,
 )
-from appliance.ingest.interfaces import Node
+from appliance.ingest.interfaces import IngestNode
 from appliance.ingest.series import Series
 from appliance.limits import SERIES_PER_REQUEST_MAX
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, ValueType
@@ -80,7 +80,7 @@ class Sequence:
 
 
 async def store(
-    node: Node,
+    node: IngestNode,
     columns: Columns,
     set_aside: SetAside,
     *,
@@ -130,7 +130,7 @@ async def store(
 
 
 async def try_once(
-    node: Node, operations: list[command_pb2.Operation], timeout_ns: int, sequence: Sequence | None
+    node: IngestNode, operations: list[command_pb2.Operation], timeout_ns: int, sequence: Sequence | None
 ) -> bool:
     """Write operations one after the other. Return False if `store` must take over.
 
@@ -151,7 +151,7 @@ async def try_once(
     return True
 
 
-async def compose_names(node: Node, columns: Columns) -> None:
+async def compose_names(node: IngestNode, columns: Columns) -> None:
     """Move the readings of new series to composed names, after readings that have these names already."""
     renamed: list[tuple[Series, Series]] = []
     budget = Budget()
@@ -181,7 +181,7 @@ async def check_scope(caller: Caller, columns: Columns, set_aside: SetAside) -> 
         await budget.pause()
 
 
-async def check_values(node: Node, columns: Columns, set_aside: SetAside) -> None:
+async def check_values(node: IngestNode, columns: Columns, set_aside: SetAside) -> None:
     """Count the values that `store` would refuse, because their series holds whole numbers."""
     budget = Budget()
     for series, (_, values) in items_of(columns):
@@ -207,7 +207,7 @@ def too_much_for_a_sequence() -> InvalidArgument:
     )
 
 
-async def _without_new_series(node: Node, items: list[Item], set_aside: SetAside) -> list[Item]:
+async def _without_new_series(node: IngestNode, items: list[Item], set_aside: SetAside) -> list[Item]:
     """Set aside the series that do not exist yet, since the limit is reached. Return the others."""
     known = []
     budget = Budget()

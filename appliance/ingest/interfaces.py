@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.model import ValueType
-from appliance.node.access.access import Caller
-from appliance.state import OperationResult
+from appliance.node.interfaces import (
+    WritableNode,
+)
 from appliance.tsdb.encoding.series_keys import SeriesKey
-from raftberry.internal.v1 import command_pb2
 
 
 class Series(Protocol):
@@ -33,21 +32,8 @@ class State(Protocol):
     def typed_refs_of(self, keys: list[SeriesKey]) -> NDArray[np.int64] | None: ...
 
 
-class Node(Protocol):
+class IngestNode(WritableNode, Protocol):
     """The running node, or one that stands by."""
 
     @property
     def state(self) -> State: ...
-    def is_serving(self) -> bool: ...
-    def wall_ns(self) -> int:
-        """Return the time for a reading without one. Raises NotApplied while the clock is not set."""
-
-    def write(
-        self, operation: command_pb2.Operation, *, deadline_ns: int | None
-    ) -> asyncio.Future[OperationResult]:
-        """Begin a write. Raises NotApplied at once if it cannot begin."""
-
-
-class Access(Protocol):
-    def authorize(self, authorization: str | None) -> Caller:
-        """Return the owner of `Bearer TOKEN`. Counts as one request. Raises Unauthenticated, RateLimited."""

@@ -25,7 +25,7 @@ from appliance.state.alarms.texts import number_text
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.series.present_readings import Reading
 from appliance.tsdb.series.row import Series
-from appliance.web.interfaces import Node
+from appliance.web.interfaces import WebNode
 from appliance.web.names import Name
 from appliance.web.session import BODY_BYTES_MAX, Sessions
 from appliance.web.sliced import ROWS_AT_ONCE, in_order, slices
@@ -40,7 +40,7 @@ UNMUTE: Final = -1
 class Alarms:
     """The alarms that ring at one moment, and how long each sensor may be silent."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: WebNode) -> None:
         self._node = node
         self._ringing: list[AlarmInstance] = []
         self._by_series: dict[Name, str] = {}
@@ -194,7 +194,7 @@ async def post_mute(request: Request) -> Response:
         raise InvalidArgument(
             "seconds", "is a whole number: up to 30 days, 0 until the alarm is over, -1 to unmute"
         )
-    node: Node = request.app.state.node
+    node: WebNode = request.app.state.node
     operation = mute_alarm(
         alarm, sensor=sensor, metric=metric, for_ns=max(seconds, 0) * SECOND_NS, unmute=seconds == UNMUTE
     )

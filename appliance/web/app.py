@@ -25,7 +25,7 @@ from appliance.web.curves import Curves, get_curves
 from appliance.web.gate import Gate, Refuse, error_response
 from appliance.web.health import healthz, readyz
 from appliance.web.home import get_home
-from appliance.web.interfaces import Access, Facts, Node, Observing
+from appliance.web.interfaces import Access, Facts, Observing, WebNode
 from appliance.web.metrics import exposition
 from appliance.web.names import Names
 from appliance.web.read_slots import ReadSlots
@@ -43,7 +43,7 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 
 
 def make_app(
-    node: Node,
+    node: WebNode,
     observing: Observing,
     facts: Facts,
     access: Access,

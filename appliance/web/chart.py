@@ -18,11 +18,12 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from appliance.errors import InvalidArgument
+from appliance.node.interfaces import QueryResult
 from appliance.times.calendar_windows import CalendarWindows, Step
 from appliance.times.nanoseconds import MILLISECOND_NS, WEEK_NS
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.web.alarms import Alarms
-from appliance.web.interfaces import Node, QueryResult
+from appliance.web.interfaces import WebNode
 from appliance.web.parameters import milliseconds, series_part, time_zone, whole
 from appliance.web.read_slots import ReadSlots
 from appliance.web.values import SAFE_INTEGER_MAX
@@ -89,7 +90,7 @@ async def get_chart(request: Request) -> Response:
     `exact` repeats as text the columns, and the increase, that hold integers too large for JavaScript.
     """
     asked = _chart_request(request)
-    node: Node = request.app.state.node
+    node: WebNode = request.app.state.node
     charts: ReadSlots = request.app.state.charts
     info = next(iter(node.state.series(asked.sensor, asked.metric)), None)
     unit = info.unit if info else ""
@@ -127,7 +128,7 @@ def _is_large(value: float | None) -> bool:
     return isinstance(value, int) and abs(value) > SAFE_INTEGER_MAX
 
 
-async def _raw(node: Node, asked: ChartRequest) -> dict[str, Any] | None:
+async def _raw(node: WebNode, asked: ChartRequest) -> dict[str, Any] | None:
     """Return the readings. None if there are more than `asked.points`; no more than one beyond that is read."""
     spec = QuerySpec(asked.sensor, asked.metric, start=asked.start, end=asked.end, limit=asked.points + 1)
     columns = await _columns(await node.query(spec))
@@ -135,7 +136,7 @@ async def _raw(node: Node, asked: ChartRequest) -> dict[str, Any] | None:
     return None if len(times) > asked.points else {"step_ms": 0, "times_ms": times, "values": values}
 
 
-async def _windows(node: Node, asked: ChartRequest) -> dict[str, Any]:
+async def _windows(node: WebNode, asked: ChartRequest) -> dict[str, Any]:
     step_ns = asked.step_ns
     windows = asked.windows
     spec = QuerySpec(
@@ -158,7 +159,7 @@ def _is_meter(metric: str, unit: str) -> bool:
     return metric.endswith(METER_ENDINGS) or (unit or metric) in METER_UNITS
 
 
-async def _increase(node: Node, asked: ChartRequest) -> float | None:
+async def _increase(node: WebNode, asked: ChartRequest) -> float | None:
     """Return how much a meter rose from start to end, or None if there are too few readings."""
     spec = QuerySpec(
         asked.sensor, asked.metric, start=asked.start, end=asked.end, aggregations=(Aggregation.INCREASE,)

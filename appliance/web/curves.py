@@ -19,7 +19,7 @@ from starlette.responses import JSONResponse, Response
 
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.interfaces import Node
+from appliance.web.interfaces import WebNode
 from appliance.web.names import Name
 from appliance.web.parameters import series_names
 from appliance.web.read_slots import ReadSlots
@@ -50,7 +50,7 @@ class Curve:
 class Curves:
     """The curves of this node's series. Each is read when a page asks for it."""
 
-    def __init__(self, node: Node, slots: ReadSlots) -> None:
+    def __init__(self, node: WebNode, slots: ReadSlots) -> None:
         self._node = node
         self._slots = slots
         self._kept: OrderedDict[Name, Curve] = OrderedDict()

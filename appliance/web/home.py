@@ -16,7 +16,7 @@ from starlette.responses import JSONResponse, Response
 
 from appliance.limits import NAME_BYTES_MAX
 from appliance.web.alarms import Alarms
-from appliance.web.interfaces import Node
+from appliance.web.interfaces import WebNode
 from appliance.web.names import GroupedNames, Name, Names, group_of
 from appliance.web.parameters import series_names, whole
 
@@ -33,7 +33,7 @@ async def get_home(request: Request) -> Response:
     The answer is {now_ms, group_count, series_count, groups: [{name, more_count, series: [...]}], pinned: [...],
     alarm_count, alarms: [...], may_mute}.
     """
-    node: Node = request.app.state.node
+    node: WebNode = request.app.state.node
     names: Names = request.app.state.names
     offset = whole(request, "offset", default=0, high=10_000_000)
     limit = whole(request, "limit", default=GROUPS_MAX, high=GROUPS_MAX)
@@ -56,7 +56,7 @@ async def get_home(request: Request) -> Response:
 
 
 async def _groups(
-    node: Node, alarms: Alarms, found: GroupedNames, offset: int, limit: int
+    node: WebNode, alarms: Alarms, found: GroupedNames, offset: int, limit: int
 ) -> list[dict[str, Any]]:
     groups = []
     for place in range(offset, min(offset + limit, found.group_count)):
@@ -73,11 +73,11 @@ async def _groups(
     return groups
 
 
-def _rows(node: Node, alarms: Alarms, names: Sequence[Name]) -> list[dict[str, Any]]:
+def _rows(node: WebNode, alarms: Alarms, names: Sequence[Name]) -> list[dict[str, Any]]:
     return [row for name in names if (row := _row(node, alarms, name))]
 
 
-def _row(node: Node, alarms: Alarms, name: Name) -> dict[str, Any] | None:
+def _row(node: WebNode, alarms: Alarms, name: Name) -> dict[str, Any] | None:
     """Return a series with its newest reading outside the future. None if it was deleted or has no reading."""
     series = node.state.find_series(*name)
     if series is None or series.value_type is None:

@@ -5,28 +5,22 @@ Every method is called on the loop thread and returns at once, unless it is asyn
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
 from appliance.model import Position
-from appliance.node.access.access import Caller
+from appliance.node.interfaces import (
+    Authorizer,
+    ReadableNode,
+    WritableNode,
+)
 from appliance.node.status.figures import Figures
 from appliance.node.status.observing import Observer
 from appliance.node.status.status import NodeStatus
 from appliance.state import SeriesInfo
 from appliance.state.alarms.instances import AlarmInstance, InstanceKey
-from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.tsdb.series.present_readings import Reading
 from appliance.tsdb.series.row import Series
-from raftberry.internal.v1 import command_pb2
-
-
-class QueryResult(Protocol):
-    """A running query. `aclose` ends its read transaction."""
-
-    def __aiter__(self) -> AsyncIterator[Sequence[QueryChunk]]: ...
-    async def aclose(self) -> None: ...
 
 
 class AlarmTable(Protocol):
@@ -47,7 +41,7 @@ class State(Protocol):
     def series(self, sensor: str, metric: str) -> Iterable[SeriesInfo]: ...
 
 
-class Node(Protocol):
+class WebNode(ReadableNode, WritableNode, Protocol):
     """The node, whether or not it serves."""
 
     @property
@@ -56,16 +50,8 @@ class Node(Protocol):
     def state(self) -> State: ...
     def status(self) -> NodeStatus: ...
     def figures(self) -> Figures: ...
-    def is_serving(self) -> bool: ...
-    async def query(self, spec: QuerySpec) -> QueryResult: ...
     def elapsed_ns(self) -> int:
         """Return the time of the replicated state, which decides when a mute ends."""
-
-    def write(self, operation: command_pb2.Operation, *, deadline_ns: int | None) -> asyncio.Future[Any]:
-        """Replicate an operation. The future raises NotApplied or OutcomeUnknown.
-
-        The write goes on if the future is dropped.
-        """
 
 
 class Observing(Protocol):
@@ -75,15 +61,12 @@ class Observing(Protocol):
     def close(self) -> None: ...
 
 
-class Access(Protocol):
+class Access(Authorizer, Protocol):
     """Decides which tokens may read from the web port. Health needs no token."""
 
     @property
     def is_required(self) -> bool:
         """Whether a token is needed. If the cluster has no tokens, every client of the port may read."""
-
-    def authorize(self, authorization: str | None) -> Caller:
-        """Return the caller that sends `Bearer TOKEN`, with its rights. Raise Unauthenticated or RateLimited."""
 
     def reader(self, token: str) -> str:
         """Return the name of the token's owner, if the token may read status and readings. Call it for each request.

@@ -23,7 +23,7 @@ from prometheus_client.registry import Collector
 from appliance.model import Role
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.web.interfaces import Facts, Mqtt, Node
+from appliance.web.interfaces import Facts, Mqtt, WebNode
 from appliance.web.process_metrics import PROCESS_METRICS
 
 NS_PER_S: Final = 1e9
@@ -49,13 +49,13 @@ _GAUGES: Final = (
 _ELECTION_EVENTS: Final = {"started": "became_candidate", "won": "became_leader"}
 
 
-def exposition(node: Node, facts: Facts, accept: str) -> tuple[bytes, str]:
+def exposition(node: WebNode, facts: Facts, accept: str) -> tuple[bytes, str]:
     """Return the body and the content type, in the format that the header `accept` asks for."""
     encode, content_type = choose_encoder(accept)
     return encode(registry_of(node, facts)), content_type
 
 
-def registry_of(node: Node, facts: Facts) -> CollectorRegistry:
+def registry_of(node: WebNode, facts: Facts) -> CollectorRegistry:
     registry = CollectorRegistry(auto_describe=False)
     registry.register(NodeCollector(node, facts))
     registry.register(PROCESS_METRICS)
@@ -65,7 +65,7 @@ def registry_of(node: Node, facts: Facts) -> CollectorRegistry:
 class NodeCollector(Collector):
     """Collects the figures of one node for one scrape."""
 
-    def __init__(self, node: Node, facts: Facts) -> None:
+    def __init__(self, node: WebNode, facts: Facts) -> None:
         self._node = node
         self._facts = facts
 

@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 
 from appliance.names.roll_ups import is_roll_up
 from appliance.node.budget import Budget
-from appliance.web.interfaces import Node
+from appliance.web.interfaces import WebNode
 from appliance.web.sliced import AT_ONCE, in_order, slices
 
 Name = tuple[str, str]
@@ -135,7 +135,7 @@ class Names:
     They are read again when a series was added or deleted, at most once per NAMES_KEPT_S.
     """
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: WebNode) -> None:
         self._node = node
         self._all = Selection(SortedNames(), np.empty(0, np.uint32))
         self._grouped: GroupedNames | None = None

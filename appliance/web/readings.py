@@ -21,10 +21,11 @@ from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from appliance.errors import RaftberryError
+from appliance.node.interfaces import QueryResult
 from appliance.node.reads.series_search import search_for
 from appliance.tsdb.query.spec import QueryChunk
 from appliance.util.spreadsheet_text import to_spreadsheet
-from appliance.web.interfaces import Node, QueryResult
+from appliance.web.interfaces import WebNode
 from appliance.web.readings_request import FORMATS, readings_spec
 from appliance.web.session import Sessions
 
@@ -45,7 +46,7 @@ async def get_readings(request: Request) -> Response:
     The parameters are ?sensor&metric&start&end&aggregate&step&timezone&limit&format.
     """
     sessions: Sessions = request.app.state.sessions
-    node: Node = request.app.state.node
+    node: WebNode = request.app.state.node
     caller = sessions.caller(request)
     if request.scope["http_version"] == "1.0":
         text = (

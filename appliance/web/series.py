@@ -12,7 +12,7 @@ from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.alarms import Alarms
-from appliance.web.interfaces import Node
+from appliance.web.interfaces import WebNode
 from appliance.web.names import Name
 from appliance.web.parameters import series_names, whole
 from appliance.web.series_sorting import COLUMNS, Order, Orders
@@ -28,7 +28,7 @@ async def list_series(request: Request) -> Response:
     `sort` is one of orders.COLUMNS. With `-` before it, the highest value comes first. With s=SENSOR%0AMETRIC the
     answer has only these series, for a page that shows them already.
     """
-    node: Node = request.app.state.node
+    node: WebNode = request.app.state.node
     orders: Orders = request.app.state.orders
     alarms: Alarms = request.app.state.alarms
     offset = whole(request, "offset", default=0, high=10_000_000)
@@ -60,7 +60,7 @@ def _order(request: Request) -> Order:
     return Order(column, is_descending=column != text, with_rollups=with_rollups)
 
 
-def _row(node: Node, name: Name) -> dict[str, Any] | None:
+def _row(node: WebNode, name: Name) -> dict[str, Any] | None:
     info = next(iter(node.state.series(*name)), None)
     if info is None:
         return None

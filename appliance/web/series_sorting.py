@@ -20,7 +20,7 @@ from typing import Any, Final
 import numpy as np
 
 from appliance.names.roll_ups import is_roll_up
-from appliance.web.interfaces import Node, State
+from appliance.web.interfaces import State, WebNode
 from appliance.web.names import Name, Names, Selection
 from appliance.web.sliced import in_order
 
@@ -75,7 +75,7 @@ COLUMNS: Final[Mapping[str, Callable[[State, Name], Any]]] = {
 class Orders:
     """The names of all series, in each order that pages ask for."""
 
-    def __init__(self, node: Node, names: Names) -> None:
+    def __init__(self, node: WebNode, names: Names) -> None:
         self._node = node
         self._names = names
         self._kept: OrderedDict[Order, Sorted] = OrderedDict()

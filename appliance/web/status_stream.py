@@ -18,7 +18,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from appliance.node.status.observing import Observer
-from appliance.web.interfaces import Facts, Node, Observing, describe
+from appliance.web.interfaces import Facts, Observing, WebNode, describe
 from appliance.web.parameters import whole
 from appliance.web.session import Sessions
 
@@ -28,7 +28,7 @@ RETRY_MS: Final = 1_000
 
 async def get_cluster(request: Request) -> Response:
     """Answer GET /api/v1/cluster with this node's own status, for scripts and for a page before its first event."""
-    node: Node = request.app.state.node
+    node: WebNode = request.app.state.node
     facts: Facts = request.app.state.facts
     return JSONResponse({"node": node.name, "status": describe(node.status(), facts)})
 

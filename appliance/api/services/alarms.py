@@ -10,7 +10,7 @@ from appliance.api import validate
 from appliance.api.access import present_caller
 from appliance.api.alarm_messages import event_message, rule_from, state_messages, target_message
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.api.spelled_globs import stored_globs
 from appliance.names.spelling import kept_name
 from appliance.node.alarms.interfaces import Verdict
@@ -23,7 +23,7 @@ SERVICE: Final = alarm_pb2.DESCRIPTOR.services_by_name["AlarmService"].full_name
 class AlarmService:
     """The calls about alarms. One instance serves all calls. Invalid alarms are refused where the change is applied."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
 
     def handlers(self) -> Handlers:

@@ -22,7 +22,7 @@ from appliance.api.calls import (
     server_stream,
     unary,
 )
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument, NoLeader
 from appliance.model import Configuration, Member
 from appliance.state.membership import (
@@ -61,7 +61,7 @@ def _peer_status(fields: Mapping[str, Any] | None) -> cluster_pb2.GetStatusRespo
 class ClusterService:
     """A service for operators. One instance serves all calls."""
 
-    def __init__(self, node: Node, ask_peers: AskPeers | None = None) -> None:
+    def __init__(self, node: ApiNode, ask_peers: AskPeers | None = None) -> None:
         """ask_peers is None for a node that has no connections to peers."""
         self._node = node
         self._ask_peers = ask_peers
@@ -203,7 +203,7 @@ class ClusterService:
 class MaintenanceService:
     """A service for operators. One instance serves all calls."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
 
     def handlers(self) -> Handlers:

@@ -13,7 +13,7 @@ from appliance.api import convert, validate
 from appliance.api.access import present_caller, with_token
 from appliance.api.calls import Context, Handlers, deadline_ns, message_stream, server_stream, unary
 from appliance.api.columns import grouped
-from appliance.api.interfaces import AppliedEffects, Node
+from appliance.api.interfaces import ApiNode, AppliedEffects
 from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.api.watching import FanOut, KeyFilter, run_watch
 from appliance.errors import NotFound
@@ -27,7 +27,7 @@ SERVICE = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"].full_name
 class KeyValueService:
     """The calls about keys. One instance serves all calls."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
         self._fan_out = FanOut()
 

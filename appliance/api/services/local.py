@@ -7,7 +7,7 @@ from typing import Final, Protocol
 
 from appliance.api import validate
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.alarms.heartbeats import check_interval
 from appliance.node.alarms.interfaces import Verdict
@@ -46,7 +46,7 @@ class LocalDesk(Protocol):
 class LocalService:
     """The calls of the machine's owner. One instance serves all calls."""
 
-    def __init__(self, desk: LocalDesk, node: Node) -> None:
+    def __init__(self, desk: LocalDesk, node: ApiNode) -> None:
         self._desk = desk
         self._node = node
 

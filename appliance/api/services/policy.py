@@ -8,7 +8,7 @@ from typing import Final
 
 from appliance.api import validate
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.api.spelled_globs import stored_globs
 from appliance.errors import InvalidArgument
 from appliance.limits import ROLL_UPS_MAX
@@ -29,7 +29,7 @@ class PolicyService:
     applied.
     """
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
 
     def handlers(self) -> Handlers:

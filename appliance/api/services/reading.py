@@ -27,7 +27,7 @@ from appliance.api.calls import (
 )
 from appliance.api.columns import grouped
 from appliance.api.conversions import Conversions
-from appliance.api.interfaces import AppliedEffects, Node
+from appliance.api.interfaces import ApiNode, AppliedEffects
 from appliance.api.slices import in_slices
 from appliance.api.span_deletes import delete_span
 from appliance.api.spelled_globs import readable, stored_globs
@@ -53,7 +53,7 @@ SERVICE = reading_pb2.DESCRIPTOR.services_by_name["ReadingService"].full_name
 class ReadingService:
     """The calls about readings. One instance serves all calls."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
         self._conversions = Conversions(node)
         self._fan_out = FanOut()

@@ -11,7 +11,7 @@ from typing import Final
 from api.v1 import key_value_pb2, raft_pb2
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, NotApplied
 from appliance.model import Member
 from appliance.state.membership import RemoveMember
@@ -28,7 +28,7 @@ _VALUE_BYTES: Final = 4
 class KeyValueService:
     """The sample's key-value pair: one uint32, 0 before the first Set."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
 
     def handlers(self) -> Handlers:
@@ -68,7 +68,7 @@ class KeyValueService:
 class RaftService:
     """The sample's membership calls. A member's number is its id here; it never comes back once it was removed."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: ApiNode) -> None:
         self._node = node
 
     def handlers(self) -> Handlers:

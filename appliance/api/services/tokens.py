@@ -14,7 +14,7 @@ from typing import Final, Protocol
 from appliance import limits
 from appliance.api import validate
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
-from appliance.api.interfaces import Node
+from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token
 from appliance.state.access import TokenRecord, token_message
@@ -43,7 +43,7 @@ class AccessService:
     `fingerprint` is that of the cluster's CA, or zeros if there is none.
     """
 
-    def __init__(self, node: Node, fingerprint: bytes, inviter: Inviter | None = None) -> None:
+    def __init__(self, node: ApiNode, fingerprint: bytes, inviter: Inviter | None = None) -> None:
         self._node = node
         self._fingerprint = fingerprint
         self._inviter = inviter

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import Literal, Protocol
 
 from appliance.errors import PermissionDenied, Unauthenticated
-from appliance.ingest.interfaces import Access
 from appliance.node.access.access import Caller, TokenCaller
+from appliance.node.interfaces import Authorizer
 
 
 class RequestHead(Protocol):
@@ -23,7 +23,7 @@ class RequestHead(Protocol):
 class HttpAccess:
     """The node's check of tokens. Its refusals advise a token with the right that the route needs."""
 
-    def __init__(self, access: Access, right: Literal["read", "write"]) -> None:
+    def __init__(self, access: Authorizer, right: Literal["read", "write"]) -> None:
         self._access = access
         self._right = right
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import logging
 
 from appliance.errors import PermissionDenied
-from appliance.ingest.interfaces import Access
 from appliance.node.access.access import Caller, TokenCaller
+from appliance.node.interfaces import Authorizer
 from appliance.state.access import TokenRecord
 
 log = logging.getLogger(__name__)
@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 class WriteOnlyAccess:
     """Refuses tokens that may do more than write readings, and says in the log that they were sent."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: Authorizer) -> None:
         self._access = access
         self._named: set[str] = set()
         """Tokens that the log has named. At most as many as the cluster has."""

@@ -45,10 +45,11 @@ from appliance.ingest.influx.parsing_queue import PART_BYTES, ParsingQueue
 from appliance.ingest.influx.responses import answer, json_answer, text_answer
 from appliance.ingest.influx.series_cache import SeriesCache
 from appliance.ingest.influx.write_options import WriteOptions, options_of
-from appliance.ingest.interfaces import Access, Node
+from appliance.ingest.interfaces import IngestNode
 from appliance.ingest.left_out import REFUSED, TEXT, UNREADABLE, LeftOut
 from appliance.node.access.access import Caller
 from appliance.node.budget import Budget
+from appliance.node.interfaces import Authorizer
 
 STORE_NS: Final = 4_000_000_000
 """The time for which each operation of a write is tried. An election takes less, and clients wait 5 s."""
@@ -88,7 +89,7 @@ class Common:
 class _Arrival:
     """The time for a body's lines without one. Every attempt uses the same time, so that the lines count once."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: IngestNode) -> None:
         self._node = node
         self._time_ns = 0
 
@@ -101,7 +102,7 @@ class Writing:
     """The write endpoints of one port."""
 
     def __init__(
-        self, node: Node, access: Access, common: Common, gathering: Gathering | None = None
+        self, node: IngestNode, access: Authorizer, common: Common, gathering: Gathering | None = None
     ) -> None:
         """Create the endpoints. With `gathering`, plain requests wait for each other."""
         self._gathering = gathering

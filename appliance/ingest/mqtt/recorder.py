@@ -50,7 +50,7 @@ class State(interfaces.State, Protocol):
     def series_names(self) -> Iterator[Series]: ...
 
 
-class Node(interfaces.Node, Protocol):
+class RecorderNode(interfaces.IngestNode, Protocol):
     @property
     def state(self) -> State: ...
 
@@ -60,7 +60,7 @@ class Recorder:
 
     def __init__(
         self,
-        node: Node,
+        node: RecorderNode,
         left_out: LeftOut,
         topics: Sequence[str],
         *,

@@ -15,7 +15,7 @@ from typing import Final
 
 from appliance.errors import RaftberryError
 from appliance.ingest.mqtt.connection import Connection
-from appliance.ingest.mqtt.recorder import Node, Recorder
+from appliance.ingest.mqtt.recorder import Recorder, RecorderNode
 from appliance.times.retry_delay import RetryDelay
 
 log = logging.getLogger(__name__)
@@ -34,7 +34,7 @@ class Subscriber:
 
     def __init__(
         self,
-        node: Node,
+        node: RecorderNode,
         recorder: Recorder,
         *,
         host: str,

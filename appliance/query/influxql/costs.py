@@ -7,8 +7,9 @@ from typing import Final
 
 from appliance.limits import MIB
 from appliance.node.budget import Budget, Limit, Reservation
+from appliance.node.interfaces import IsVisible
 from appliance.query.influxql.lexer import StatementError
-from appliance.query.interfaces import IsVisible, Node
+from appliance.query.interfaces import QueryNode
 
 TIME_S: Final = 120
 """Two years of a hundred sensors take a Pi less than a minute."""
@@ -35,7 +36,7 @@ ANSWER_BYTES: Final = Limit(
 class Context:
     """The surroundings of one statement."""
 
-    node: Node
+    node: QueryNode
     is_visible: IsVisible | None
     budget: Budget
     memory: Reservation

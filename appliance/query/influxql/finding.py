@@ -10,12 +10,12 @@ from appliance.limits import NAME_BYTES_MAX
 from appliance.model import ValueType
 from appliance.names.from_tags import metric_name, sensor_name
 from appliance.node.budget import Budget
+from appliance.node.interfaces import IsVisible
 from appliance.node.reads.scan import capture
 from appliance.query.influxql.costs import Context
 from appliance.query.influxql.matching import tags_test, text_test
 from appliance.query.influxql.series_tags import measurement_and_field, metric_of, tags_of
 from appliance.query.influxql.statements import Condition, Pattern
-from appliance.query.interfaces import IsVisible, SeriesSlices
 from appliance.state import SeriesInfo
 
 Result = TypeVar("Result")
@@ -51,7 +51,7 @@ async def find_sources(
     budget = context.budget
     choice = await budget.in_thread(lambda: _Choice(measurement, condition, fields, budget))
     with await context.node.reserve_listing("", "") as reservation, budget.reservation() as memory:
-        found: SeriesSlices = context.node.state.begin_series("", "", choice.prefilter(context.is_visible))
+        found = context.node.state.begin_series("", "", choice.prefilter(context.is_visible))
         await capture(found)
         reservation.keep(found.taken_count)
         memory.add(found.taken_count * LISTED_BYTES)

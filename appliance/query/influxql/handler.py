@@ -19,12 +19,13 @@ from starlette.types import Receive, Scope, Send
 
 from appliance.errors import NotApplied, Overloaded, PermissionDenied, Unauthenticated
 from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
+from appliance.node.interfaces import Authorizer
 from appliance.query.influxql import costs
 from appliance.query.influxql.lexer import StatementError
 from appliance.query.influxql.parser import parse_query
 from appliance.query.influxql.select import answer
 from appliance.query.influxql.statements import CreateDatabase, ShowDatabases, Statement
-from appliance.query.interfaces import Access, Node
+from appliance.query.interfaces import QueryNode
 
 QUERIES_AT_ONCE: Final = 2
 WAIT_S: Final = 10
@@ -49,8 +50,8 @@ class Queries:
 
     def __init__(
         self,
-        node: Node,
-        access: Access,
+        node: QueryNode,
+        access: Authorizer,
         authorization_of: Callable[[Request], str | None],
         headers: Mapping[str, str],
         *,

@@ -8,6 +8,7 @@ from typing import Final
 
 from appliance.limits import KIB
 from appliance.node.budget import Budget
+from appliance.node.interfaces import IsVisible
 from appliance.query.influxql.costs import ANSWER_BYTES, Context
 from appliance.query.influxql.grouping import find_members
 from appliance.query.influxql.raw_select import select_readings
@@ -22,14 +23,14 @@ from appliance.query.influxql.statements import (
     Statement,
 )
 from appliance.query.influxql.windowed import select_aggregates
-from appliance.query.interfaces import IsVisible, Node
+from appliance.query.interfaces import QueryNode
 
 PIECE_BYTES: Final = 64 * KIB
 """The size from which a piece of an answer is sent by itself."""
 
 
 async def answer(
-    node: Node,
+    node: QueryNode,
     is_visible: IsVisible | None,
     budget: Budget,
     statements: Sequence[Statement],

@@ -1,0 +1,75 @@
+"""The parts of a node that several packages above it use. Each combines them in its own `interfaces.py`.
+
+The running node and a node that stands by both have them. Every method is called on the loop thread. deadline_ns is
+absolute, on time.monotonic_ns(); None means no deadline.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from typing import Protocol, TypeVar
+
+from appliance.model import Position
+from appliance.node.access.access import Caller
+from appliance.node.reads.scan import Capturing, Reservation
+from appliance.state import OperationResult
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
+from raftberry.internal.v1 import command_pb2
+
+IsVisible = Callable[[str, str], bool]
+"""A test of a sensor and a metric."""
+
+Taken = TypeVar("Taken", covariant=True)
+
+
+class Slices(Capturing, Protocol[Taken]):
+    def results(self) -> Iterator[Taken]:
+        """Return the results in order, in any thread. Call it after everything has been captured."""
+
+
+class SeriesSlices(Slices[Taken], Protocol[Taken]):
+    @property
+    def taken_count(self) -> int:
+        """The number of series captured. Valid after everything has been captured, and before `results` is called."""
+
+
+class QueryResult(Protocol):
+    """A running query, consistent as of position. Always call aclose(): it ends the read transaction."""
+
+    @property
+    def position(self) -> Position: ...
+    def __aiter__(self) -> AsyncIterator[Sequence[QueryChunk]]: ...
+    async def aclose(self) -> None: ...
+
+
+class ReadableNode(Protocol):
+    def is_serving(self) -> bool: ...
+
+    async def query(self, spec: QuerySpec) -> QueryResult: ...
+
+    async def reserve_listing(self, sensor: str, metric: str) -> Reservation:
+        """Reserve memory for the results of a read by these globs, until the client has taken them.
+
+        The caller must give the reservation back. A read of few series needs none. Raises Overloaded.
+        """
+
+
+class WritableNode(Protocol):
+    def is_serving(self) -> bool: ...
+
+    def wall_ns(self) -> int:
+        """Return the time for a reading without one. Raises NotApplied while the clock is not set."""
+
+    def write(
+        self, operation: command_pb2.Operation, *, deadline_ns: int | None
+    ) -> asyncio.Future[OperationResult]:
+        """Propose an operation. NotApplied may be raised at once; the future raises it, or OutcomeUnknown.
+
+        The caller may cancel or drop the future: the write goes on.
+        """
+
+
+class Authorizer(Protocol):
+    def authorize(self, authorization: str | None) -> Caller:
+        """Return the owner of `Bearer TOKEN`. Counts as one request. Raises Unauthenticated, RateLimited."""
