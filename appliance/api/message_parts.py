@@ -36,24 +36,24 @@ def parts_of(raw: bytes) -> Iterator[bytes]:
 
 def has_more_fields(part: bytes, count: int) -> bool:
     """Return whether the message within a single field has more than `count` fields. Raises DecodeError."""
-    tag, place = _varint(part, 0)
+    tag, index = _varint(part, 0)
     if tag & 7 != _DELIMITED:
         return False
-    _, place = _varint(part, place)
+    _, index = _varint(part, index)
     for _ in range(count):
-        if place >= len(part):
+        if index >= len(part):
             break
-        place = _field_end(part, place)
-    return place < len(part)
+        index = _field_end(part, index)
+    return index < len(part)
 
 
 def _field_end(raw: bytes, start: int) -> int:
-    tag, place = _varint(raw, start)
+    tag, index = _varint(raw, start)
     kind = tag & 7
     if kind in _FIXED_BYTES:
-        end = place + _FIXED_BYTES[kind]
+        end = index + _FIXED_BYTES[kind]
     elif kind in (_VARINT, _DELIMITED):
-        number, end = _varint(raw, place)
+        number, end = _varint(raw, index)
         end += number if kind == _DELIMITED else 0
     else:
         raise DecodeError(f"wire type {kind}")
@@ -62,14 +62,14 @@ def _field_end(raw: bytes, start: int) -> int:
     return end
 
 
-def _varint(raw: bytes, place: int) -> tuple[int, int]:
+def _varint(raw: bytes, index: int) -> tuple[int, int]:
     """Return a number and the place after it."""
     number = shift = 0
-    while place < len(raw) and shift < _VARINT_BITS_MAX:
-        byte = raw[place]
+    while index < len(raw) and shift < _VARINT_BITS_MAX:
+        byte = raw[index]
         number |= (byte & 127) << shift
-        place += 1
+        index += 1
         if byte < 128:
-            return number, place
+            return number, index
         shift += 7
     raise DecodeError("a number is cut off")

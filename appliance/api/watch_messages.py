@@ -59,29 +59,29 @@ class WatchMessages:
     ) -> Iterator[Response]:
         for written in applied.effects.readings:
             if isinstance(written, NamedList):
-                places = self._wanted_places(written, is_wanted, filter_key)
-                for begin in range(0, len(places), _JOINED_MAX):
-                    yield _joined(written, places[begin : begin + _JOINED_MAX])
+                indexes = self._wanted_indexes(written, is_wanted, filter_key)
+                for begin in range(0, len(indexes), _JOINED_MAX):
+                    yield _joined(written, indexes[begin : begin + _JOINED_MAX])
             elif is_wanted(written.sensor, written.metric):
                 for piece in convert.series_columns(written):
                     yield Response(readings=[piece])
 
-    def _wanted_places(
+    def _wanted_indexes(
         self, written: NamedList, is_wanted: SeriesFilter, filter_key: Hashable
     ) -> NDArray[np.intp]:
         key = filter_key, written.packed, len(written.keys)
-        places = self._judged.get(key)
-        if places is None:
-            places = np.flatnonzero([is_wanted(*names_of(series)) for series in written.keys])
-            self._judged.put(key, places, _JUDGED_OVERHEAD + len(written.packed) + places.nbytes)
-        return places
+        indexes = self._judged.get(key)
+        if indexes is None:
+            indexes = np.flatnonzero([is_wanted(*names_of(series)) for series in written.keys])
+            self._judged.put(key, indexes, _JUDGED_OVERHEAD + len(written.packed) + indexes.nbytes)
+        return indexes
 
 
-def _joined(written: NamedList, places: NDArray[np.intp]) -> Response:
-    readings = np.empty(len(places), READING)
+def _joined(written: NamedList, indexes: NDArray[np.intp]) -> Response:
+    readings = np.empty(len(indexes), READING)
     readings["time_tag"] = TIME_TAG
-    readings["time"] = written.times[places]
-    readings["value_tag"] = value_tags_of(written.typed_refs[places])
-    readings["value"] = written.bits[places]
-    keys = [written.keys[place] for place in places.tolist()]
+    readings["time"] = written.times[indexes]
+    readings["value_tag"] = value_tags_of(written.typed_refs[indexes])
+    readings["value"] = written.bits[indexes]
+    keys = [written.keys[index] for index in indexes.tolist()]
     return Response.FromString(join(_READINGS_TAG, keys, readings))

@@ -143,7 +143,7 @@ def _parse(
         for readings in written:
             unknown = UnknownFieldSet(readings)
             if len(unknown) and any(
-                unknown[place].field_number in _COLUMN_FIELDS for place in range(len(unknown))
+                unknown[index].field_number in _COLUMN_FIELDS for index in range(len(unknown))
             ):
                 request = _repacked(raw)
                 return request, request.readings

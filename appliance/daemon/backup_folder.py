@@ -20,7 +20,7 @@ from appliance.host.whole_file import partial_files, whole_file
 from appliance.node.recovery.backup_file import BackupReader
 
 SUFFIX: Final = ".backup"
-_MOMENT: Final = "%Y%m%dT%H%M%SZ"
+_TIMESTAMP: Final = "%Y%m%dT%H%M%SZ"
 
 AHEAD_NS_MAX: Final = 300 * 1_000_000_000
 """The most by which a backup's date may lie ahead, as after a small correction of the clock."""
@@ -79,14 +79,14 @@ class BackupFolder:
         if not name.startswith(self._prefix) or not name.endswith(SUFFIX):
             return None
         try:
-            return timegm(time.strptime(name[len(self._prefix) : -len(SUFFIX)], _MOMENT)) * 1_000_000_000
+            return timegm(time.strptime(name[len(self._prefix) : -len(SUFFIX)], _TIMESTAMP)) * 1_000_000_000
         except ValueError:
             return None
 
     def begin(self, now_unix_nano: int) -> tuple[Path, AbstractContextManager[IO[Any]]]:
         """Return the path of a new backup and a context manager that opens it for writing."""
-        moment = time.strftime(_MOMENT, time.gmtime(now_unix_nano // 1_000_000_000))
-        file = self._folder / f"{self._prefix}{moment}{SUFFIX}"
+        timestamp = time.strftime(_TIMESTAMP, time.gmtime(now_unix_nano // 1_000_000_000))
+        file = self._folder / f"{self._prefix}{timestamp}{SUFFIX}"
         return file, whole_file(file)
 
     def check(self, file: Path) -> None:

@@ -241,5 +241,5 @@ SOCKET_PATH_BYTES_MAX: Final = 107
 """The size of sun_path in unix(7), without its zero byte."""
 
 
-def _unix_nano(moment: datetime) -> int:
-    return int(moment.timestamp()) * 1_000_000_000
+def _unix_nano(timestamp: datetime) -> int:
+    return int(timestamp.timestamp()) * 1_000_000_000

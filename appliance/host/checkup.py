@@ -70,10 +70,10 @@ class Finding:
 
 def check_machine(data: Path, *, root: Path = ROOT) -> Iterator[Finding]:
     """Run every check that needs no running node. `data` is the data directory, which need not exist yet."""
-    place = next(path for path in (data, *data.parents) if path.exists())
-    yield check_filesystem(place, (root / "proc/mounts").read_text(errors="replace"))
-    yield check_sync(place)
-    yield check_space(place)
+    index = next(path for path in (data, *data.parents) if path.exists())
+    yield check_filesystem(index, (root / "proc/mounts").read_text(errors="replace"))
+    yield check_sync(index)
+    yield check_space(index)
     yield check_owner(data)
     yield check_memory()
     yield check_memory_limit(root)
@@ -83,19 +83,19 @@ def check_machine(data: Path, *, root: Path = ROOT) -> Iterator[Finding]:
     yield check_open_files()
 
 
-def check_filesystem(place: Path, mounts: str) -> Finding:
-    """Check the filesystem below `place`. `mounts` is the text of /proc/mounts."""
+def check_filesystem(index: Path, mounts: str) -> Finding:
+    """Check the filesystem below `index`. `mounts` is the text of /proc/mounts."""
     where = ""
     kind = "unknown"
     for line in mounts.splitlines():
         _, point, found, *_ = line.split(" ")
         point = point.replace("\\040", " ")
-        if (place.resolve() == Path(point) or Path(point) in place.resolve().parents) and len(point) >= len(
+        if (index.resolve() == Path(point) or Path(point) in index.resolve().parents) and len(point) >= len(
             where
         ):
             where = point
             kind = found
-    found_text = f"{place} is on {kind}, mounted at {where or '?'}"
+    found_text = f"{index} is on {kind}, mounted at {where or '?'}"
     if kind in VOLATILE:
         return Finding(
             Harm.LOSES_DATA,
@@ -113,12 +113,12 @@ def check_filesystem(place: Path, mounts: str) -> Finding:
     return Finding(Harm.NONE, "filesystem", found_text)
 
 
-def check_sync(place: Path) -> Finding:
+def check_sync(index: Path) -> Finding:
     try:
-        latencies = sync_latencies_s(place, count=SYNCS)
+        latencies = sync_latencies_s(index, count=SYNCS)
     except OSError as error:
         return Finding(
-            Harm.UNKNOWN, "disk", f"{place}: {error.strerror}", "run doctor as root or as the service's user"
+            Harm.UNKNOWN, "disk", f"{index}: {error.strerror}", "run doctor as root or as the service's user"
         )
     median = statistics.median(latencies)
     worst = max(latencies)
@@ -132,9 +132,9 @@ def check_sync(place: Path) -> Finding:
     return Finding(Harm.NONE, "disk", found)
 
 
-def check_space(place: Path) -> Finding:
-    free = shutil.disk_usage(place).free
-    found = f"{free / GIB:.1f} GiB free at {place}"
+def check_space(index: Path) -> Finding:
+    free = shutil.disk_usage(index).free
+    found = f"{free / GIB:.1f} GiB free at {index}"
     if free < LEAST_FREE_BYTES:
         return Finding(Harm.STOPS, "space", found, "writes are refused when it is full; free some space")
     return Finding(Harm.NONE, "space", found)

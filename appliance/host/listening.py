@@ -25,14 +25,14 @@ def listening_sockets(address: str, *, backlog: int, is_any_family: bool = False
     hosts = [host]
     if is_any_family and hosts[0] in WILDCARDS:
         hosts = list(WILDCARDS)
-    places = [
+    indexes = [
         (item[0], item[4])
         for name in hosts
         for item in socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     ]
     listeners: list[socket.socket] = []
     failure: OSError | None = None
-    for family, where in dict.fromkeys(places):
+    for family, where in dict.fromkeys(indexes):
         number = listeners[0].getsockname()[1] if listeners else where[1]
         try:
             listeners.append(_listening(family, (where[0], number, *where[2:]), backlog))

@@ -89,8 +89,8 @@ async def build(
     size_bytes = 0
     reading_count = 0
     cost = 0
-    for place in range(start, min(len(items), start + min(series_max, limits.SERIES_PER_REQUEST_MAX))):
-        series, (times, values) = items[place]
+    for index in range(start, min(len(items), start + min(series_max, limits.SERIES_PER_REQUEST_MAX))):
+        series, (times, values) = items[index]
         size_bytes += (
             SERIES_OVERHEAD_BYTES + len(series[0].encode()) + len(series[1].encode()) + 16 * len(times)
         )
@@ -143,12 +143,12 @@ def by_number(listed: list[int], times: list[int], values: list[float]) -> comma
     if len(listed) == 1:
         return one_by_number(listed[0], times[0], values[0])
     encode = _encode_short_list if len(listed) <= SHORT_LIST_MAX else _encode_list
-    series, integer_places = encode(struct.pack(f"{len(listed)}q", *listed))
+    series, integer_indexes = encode(struct.pack(f"{len(listed)}q", *listed))
     bits = array("q", struct.pack(f"{len(values)}d", *values))
-    for place in integer_places:
-        if not is_whole(values[place]):
+    for index in integer_indexes:
+        if not is_whole(values[index]):
             return None
-        bits[place] = int(values[place])
+        bits[index] = int(values[index])
     write = list_write(series, np.array(times, np.int64), np.frombuffer(bits, np.int64))
     return command_pb2.Operation(write_listed=write)
 

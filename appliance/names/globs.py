@@ -40,13 +40,13 @@ def matcher(pattern: str) -> Callable[[str], object]:
 
 def literal_prefix(pattern: str) -> str:
     """Return the literal prefix that all matching names share."""
-    return next((pattern[:place] for place, one in enumerate(pattern) if one in _WILDCARDS), pattern)
+    return next((pattern[:index] for index, one in enumerate(pattern) if one in _WILDCARDS), pattern)
 
 
 def other_splits(sensor: str, metric: str) -> list[tuple[str, str]]:
     """Return the other pairs of globs that are written as the same SENSOR/METRIC, the shortest metric first."""
     parts = f"{sensor}/{metric}".rsplit("/", METRIC_SLASHES_MAX + 1)
-    splits = [("/".join(parts[:place]), "/".join(parts[place:])) for place in range(len(parts) - 1, 0, -1)]
+    splits = [("/".join(parts[:index]), "/".join(parts[index:])) for index in range(len(parts) - 1, 0, -1)]
     return [split for split in splits if all(split) and split != (sensor, metric)]
 
 

@@ -86,10 +86,10 @@ class Space:
         """Return how much the store may grow before writes are refused or readings dropped."""
         options = self._options()
         percent = DROP_AT_PERCENT if options.when_full == DROP_OLDEST else WRITE_LIMIT_PERCENT
-        room = percent * self.quota_bytes // 100 - self.used_bytes
+        capacity = percent * self.quota_bytes // 100 - self.used_bytes
         if self.disk_free_bytes is not None:
-            room = min(room, self.disk_free_bytes - options.disk_free_bytes_min)
-        return max(room, 0)
+            capacity = min(capacity, self.disk_free_bytes - options.disk_free_bytes_min)
+        return max(capacity, 0)
 
     @property
     def limit_bytes(self) -> int:

@@ -120,8 +120,8 @@ def event_fields(event: command_pb2.AlarmEvent) -> dict[str, object]:
         fields["value"] = event.integer_value
     elif kind == "value" and math.isfinite(event.value):
         fields["value"] = event.value
-    moment = datetime.fromtimestamp(event.time_unix_nano // 1_000_000_000, tz=UTC)
-    return fields | {"unit": event.unit, "time": moment.strftime("%Y-%m-%dT%H:%M:%SZ")}
+    timestamp = datetime.fromtimestamp(event.time_unix_nano // 1_000_000_000, tz=UTC)
+    return fields | {"unit": event.unit, "time": timestamp.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
 def _json(content: object) -> Body:

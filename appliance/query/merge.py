@@ -82,8 +82,8 @@ def fill(
     column = cast(Column, np.zeros(len(labels), values.dtype))
     is_known = np.zeros(len(labels), bool)
     if len(times):
-        places = np.minimum(np.searchsorted(times, labels), len(times) - 1)
-        column, is_known = values[places], times[places] == labels
+        indexes = np.minimum(np.searchsorted(times, labels), len(times) - 1)
+        column, is_known = values[indexes], times[indexes] == labels
     if how in ("previous", "linear"):
         before = np.maximum.accumulate(np.where(is_known, np.arange(len(labels)), -1))
         if how == "previous":

@@ -51,14 +51,14 @@ class Changes:
 
 def changes_of(labels: Times, column: Filled, how: Transform, unit_ns: int) -> Filled:
     """Return what Changes gives for a whole column of windows."""
-    places = np.flatnonzero(column.is_known)
+    indexes = np.flatnonzero(column.is_known)
     with np.errstate(all="ignore"):
-        changes = np.diff(column.values[places])
+        changes = np.diff(column.values[indexes])
         if how.endswith("derivative"):
-            changes = changes / (np.abs(np.diff(labels[places])) / unit_ns)
+            changes = changes / (np.abs(np.diff(labels[indexes])) / unit_ns)
     result = Filled(np.zeros(len(labels), changes.dtype), np.zeros(len(labels), bool))
-    result.values[places[1:]] = changes
-    result.is_known[places[1:]] = changes >= 0 if how.startswith("non_negative") else True
+    result.values[indexes[1:]] = changes
+    result.is_known[indexes[1:]] = changes >= 0 if how.startswith("non_negative") else True
     return result
 
 

@@ -157,7 +157,7 @@ class CalendarWindows:
         The first run begins at or before first. A run's last window ends where the next run begins.
         """
         runs = self._months(first, last) if self.step.months else self._spans(first, last)
-        start = max(place for place, run in enumerate(runs) if run.begin <= first)
+        start = max(index for index, run in enumerate(runs) if run.begin <= first)
         return [run for run in runs[start:] if run.begin <= last]
 
     def begins(self, first: int, last: int) -> Iterator[int]:
@@ -232,10 +232,10 @@ def _begin_of_month(month: int, changes: list[tuple[int, int]]) -> int:
     """Return when the wall clock first showed the start of a month, or a later time if it skipped that."""
     years, months = divmod(month, 12)
     wall = (datetime(1970 + years, months + 1, 1, tzinfo=UTC) - _EPOCH).days * DAY_NS
-    place = max(bisect_right(changes, (wall - 2 * DAY_NS, 0)) - 1, 0)
-    while place + 1 < len(changes) and wall - changes[place][1] >= changes[place + 1][0]:
-        place += 1
-    since, offset = changes[place]
+    index = max(bisect_right(changes, (wall - 2 * DAY_NS, 0)) - 1, 0)
+    while index + 1 < len(changes) and wall - changes[index][1] >= changes[index + 1][0]:
+        index += 1
+    since, offset = changes[index]
     return max(wall - offset, since)
 
 
@@ -290,8 +290,8 @@ def _change_before(zone: ZoneInfo, later: datetime, offset: timedelta) -> dateti
     return later - timedelta(seconds=low)
 
 
-def _offset(zone: ZoneInfo, moment: datetime) -> timedelta:
-    offset = moment.astimezone(zone).utcoffset()
+def _offset(zone: ZoneInfo, timestamp: datetime) -> timedelta:
+    offset = timestamp.astimezone(zone).utcoffset()
     assert offset is not None, f"{zone} has no offset"
     return offset
 
@@ -328,9 +328,9 @@ def _zone_names() -> dict[str, str]:
 @lru_cache(maxsize=256)
 def _suggestion(wanted: str) -> str:
     known = _zone_names()
-    places = {name.rpartition("/")[2]: name for name in known}
-    place = wanted.rpartition("/")[2].replace(" ", "_")
-    near = [place] if place in places else get_close_matches(place, places, n=2, cutoff=0.7)
+    indexes = {name.rpartition("/")[2]: name for name in known}
+    index = wanted.rpartition("/")[2].replace(" ", "_")
+    near = [index] if index in indexes else get_close_matches(index, indexes, n=2, cutoff=0.7)
     if not near:
         return "write its name as in Europe/Rome"
-    return f"do you mean {' or '.join(known[places[one]] for one in near)}?"
+    return f"do you mean {' or '.join(known[indexes[one]] for one in near)}?"

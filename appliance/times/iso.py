@@ -118,11 +118,11 @@ def parse_iso_time(text: str, zone: tzinfo) -> int:
     if is_leap_second:
         clock = f"{clock[:-2]}59"
     try:
-        moment = datetime.fromisoformat(f"{day}T{clock}{offset or ''}")
+        timestamp = datetime.fromisoformat(f"{day}T{clock}{offset or ''}")
     except ValueError as error:
         raise ValueError(f"{text!r} is not a time: {error}") from error
     if offset is None:
-        moment = moment.replace(tzinfo=zone)
-    since = moment - _EPOCH
+        timestamp = timestamp.replace(tzinfo=zone)
+    since = timestamp - _EPOCH
     seconds = since.days * 86_400 + since.seconds + is_leap_second
     return seconds * SECOND_NS + int((fraction or "0").ljust(9, "0"))

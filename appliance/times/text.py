@@ -31,9 +31,9 @@ def format_local_time(time_unix_nano: int, zone: tzinfo | None) -> str:
     zone: None means that of this machine.
     """
     seconds, nanos = divmod(time_unix_nano, SECOND_NS)
-    moment = (_EPOCH + timedelta(seconds=seconds)).astimezone(zone)
+    timestamp = (_EPOCH + timedelta(seconds=seconds)).astimezone(zone)
     millis = nanos // 1_000_000
-    return f"{moment.isoformat(' ')[:19]}{f'.{millis:03d}' if millis else ''} {moment.tzname()}"
+    return f"{timestamp.isoformat(' ')[:19]}{f'.{millis:03d}' if millis else ''} {timestamp.tzname()}"
 
 
 def _fraction(nanos: int) -> str:

@@ -85,10 +85,10 @@ class Curves:
         try:
             async for chunks in result:
                 for chunk in chunks:
-                    places = (chunk.times // MILLISECOND_NS - begin_ms) // WINDOW_MS
+                    indexes = (chunk.times // MILLISECOND_NS - begin_ms) // WINDOW_MS
                     column = columns[chunk.aggregation]
-                    for place, value in zip(places.tolist(), chunk.values.tolist(), strict=True):
-                        column[place] = value
+                    for index, value in zip(indexes.tolist(), chunk.values.tolist(), strict=True):
+                        column[index] = value
         finally:
             await result.aclose()
         curve = Curve(
@@ -111,7 +111,7 @@ def usual_ms_of(counts: Sequence[float]) -> int | None:
     If the other windows have many readings, those without one do not count. So a sensor that is off at night does not
     seem slow.
     """
-    filled = [place for place, count in enumerate(counts) if count]
+    filled = [index for index, count in enumerate(counts) if count]
     total = sum(counts)
     if total < 2:
         return None

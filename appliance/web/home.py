@@ -59,8 +59,8 @@ async def _groups(
     node: WebNode, alarms: Alarms, found: GroupedNames, offset: int, limit: int
 ) -> list[dict[str, Any]]:
     groups = []
-    for place in range(offset, min(offset + limit, found.group_count)):
-        group = found.group(place)
+    for index in range(offset, min(offset + limit, found.group_count)):
+        group = found.group(index)
         names = list(group.part(0, ROWS_MAX))
         groups.append(
             {

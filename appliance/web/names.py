@@ -26,7 +26,7 @@ from appliance.web.sliced import AT_ONCE, in_order, slices
 Name = tuple[str, str]
 """Sensor and metric."""
 
-Places = NDArray[np.uint32]
+Indexes = NDArray[np.uint32]
 
 NAMES_KEPT_S: Final = 5.0
 SEARCHED_TEXTS: Final = 4
@@ -51,11 +51,11 @@ class SortedNames:
     def __iter__(self) -> Iterator[Name]:
         return (_name_in(line) for text in self._texts for line in text.split("\n"))
 
-    def at(self, places: Places) -> Iterator[Name]:
+    def at(self, indexes: Indexes) -> Iterator[Name]:
         """Yield the names at these places."""
-        for number, within in groupby(places.tolist(), lambda place: place // AT_ONCE):
+        for number, within in groupby(indexes.tolist(), lambda index: index // AT_ONCE):
             lines = self._texts[number].split("\n")
-            yield from (_name_in(lines[place % AT_ONCE]) for place in within)
+            yield from (_name_in(lines[index % AT_ONCE]) for index in within)
 
     async def containing(self, wanted: str) -> NDArray[np.bool_]:
         """Return which names contain each word of `wanted`. Case does not matter."""
@@ -83,7 +83,7 @@ class Selection:
     """Some of the names, in any order."""
 
     names: SortedNames
-    places: Places
+    places: Indexes
 
     def __len__(self) -> int:
         return len(self.places)
@@ -104,8 +104,8 @@ class GroupedNames:
     """Names, ordered by group. `begins` holds the index at which each group begins, and the end of the last one."""
 
     names: SortedNames
-    places: Places
-    begins: Places
+    places: Indexes
+    begins: Indexes
 
     @property
     def group_count(self) -> int:
@@ -120,13 +120,13 @@ class GroupedNames:
         if not text:
             return self
         is_found = (await self.names.containing(text))[self.places]
-        places = self.places[is_found]
+        indexes = self.places[is_found]
         await asyncio.sleep(0)
         found_before = np.zeros(len(is_found) + 1, np.uint32)
         np.cumsum(is_found, out=found_before[1:])
         await asyncio.sleep(0)
         begins = found_before[self.begins]
-        return GroupedNames(self.names, places, begins[np.append(begins[:-1] != begins[1:], True)])
+        return GroupedNames(self.names, indexes, begins[np.append(begins[:-1] != begins[1:], True)])
 
 
 class Names:
@@ -177,17 +177,17 @@ def _name_in(line: str) -> Name:
 
 async def _grouped(names: SortedNames) -> GroupedNames:
     keys = (
-        None if is_roll_up(metric) else (group_of(sensor), metric.endswith("_total"), place)
-        for place, (sensor, metric) in enumerate(names)
+        None if is_roll_up(metric) else (group_of(sensor), metric.endswith("_total"), index)
+        for index, (sensor, metric) in enumerate(names)
     )
-    places = array("I")
+    indexes = array("I")
     begins = array("I")
     last_group = None
     async for part in in_order(keys):
-        for group, _, place in part:
+        for group, _, index in part:
             if group != last_group:
                 last_group = group
-                begins.append(len(places))
-            places.append(place)
-    begins.append(len(places))
-    return GroupedNames(names, np.frombuffer(places, np.uint32), np.frombuffer(begins, np.uint32))
+                begins.append(len(indexes))
+            indexes.append(index)
+    begins.append(len(indexes))
+    return GroupedNames(names, np.frombuffer(indexes, np.uint32), np.frombuffer(begins, np.uint32))

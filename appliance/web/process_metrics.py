@@ -38,7 +38,7 @@ class ProcessMetrics(Collector):
             limits = (self._proc / "limits").read_text("ascii")
         except OSError:
             return
-        user, system, start, virtual, resident = (int(fields[place]) for place in (11, 12, 19, 20, 21))
+        user, system, start, virtual, resident = (int(fields[index]) for index in (11, 12, 19, 20, 21))
         files_max = next(line.split()[3] for line in limits.splitlines() if line.startswith("Max open files"))
         yield CounterMetricFamily(
             "process_cpu_seconds_total",

@@ -42,8 +42,8 @@ def readings_spec(request: Request, find: Find) -> tuple[QuerySpec, str]:
     metric = _pattern(request, "metric")
     zone = time_zone(request, "timezone")
     now_ns = time.time_ns()
-    start = _moment(request, "start", zone, now_ns)
-    end = _moment(request, "end", zone, now_ns)
+    start = _timestamp(request, "start", zone, now_ns)
+    end = _timestamp(request, "end", zone, now_ns)
     if start is not None and end is not None and end < start:
         raise InvalidArgument("end", f"{asked['end'][:40]!r} lies before the start, {asked['start'][:40]!r}")
     aggregate = _choice(request, "aggregate", AGGREGATES)
@@ -91,7 +91,7 @@ def _step(request: Request) -> Step | None:
         raise InvalidArgument("step", str(error)) from error
 
 
-def _moment(request: Request, field: str, zone: ZoneInfo | None, now_ns: int) -> int | None:
+def _timestamp(request: Request, field: str, zone: ZoneInfo | None, now_ns: int) -> int | None:
     """Return a time in nanoseconds since 1970. None if the parameter is missing or empty."""
     text = request.query_params.get(field, "").strip()
     if not text:

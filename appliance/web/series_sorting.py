@@ -101,19 +101,19 @@ class Orders:
 
     async def _sort(self, order: Order) -> Selection:
         names = (await self._names.by_name()).names
-        places = array("I")
+        indexes = array("I")
         last = array("I")
 
-        def ranked(place: int, name: Name) -> tuple[Any, int] | None:
+        def ranked(index: int, name: Name) -> tuple[Any, int] | None:
             if not order.with_rollups and is_roll_up(name[1]):
                 return None
             rank = COLUMNS[order.column](self._node.state, name)
             if rank is None:
-                last.append(place)
+                last.append(index)
                 return None
-            return rank, place
+            return rank, index
 
         async for pairs in in_order(starmap(ranked, enumerate(names))):
-            places.extend(place for _, place in pairs)
+            indexes.extend(index for _, index in pairs)
         direction = -1 if order.is_descending else 1
-        return Selection(names, np.concatenate((np.frombuffer(places, np.uint32)[::direction], last)))
+        return Selection(names, np.concatenate((np.frombuffer(indexes, np.uint32)[::direction], last)))

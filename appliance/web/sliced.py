@@ -56,6 +56,6 @@ async def in_order(items: Iterable[Any]) -> AsyncIterator[list[Any]]:
 def _taken(run: list[NDArray[np.object_]]) -> Iterator[Any]:
     """Yield the items and let go of each. All runs may end in the same turn."""
     for part in run:
-        for place, item in enumerate(part):
-            part[place] = None
+        for index, item in enumerate(part):
+            part[index] = None
             yield item

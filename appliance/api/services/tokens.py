@@ -125,7 +125,7 @@ def scopes(field: str, globs: Sequence[str]) -> tuple[str, ...]:
     """Return the validated globs of one kind. Raises InvalidArgument."""
     if len(globs) > limits.SCOPES_MAX:
         raise InvalidArgument(field, f"{len(globs)} globs; a token has at most {limits.SCOPES_MAX} of a kind")
-    return tuple(validate.scope(f"{field}[{place}]", glob) for place, glob in enumerate(globs))
+    return tuple(validate.scope(f"{field}[{index}]", glob) for index, glob in enumerate(globs))
 
 
 def _token(record: TokenRecord) -> access_pb2.Token:

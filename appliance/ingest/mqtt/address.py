@@ -78,8 +78,8 @@ def check_topics(topics: Iterable[str]) -> None:
             )
         levels = topic.split("/")
         is_misplaced = any(
-            ("#" in level and (level != "#" or place < len(levels) - 1)) or ("+" in level and level != "+")
-            for place, level in enumerate(levels)
+            ("#" in level and (level != "#" or index < len(levels) - 1)) or ("+" in level and level != "+")
+            for index, level in enumerate(levels)
         )
         if not topic or "\0" in topic or len(topic.encode()) > TOPIC_BYTES_MAX or is_misplaced:
             raise ValueError(

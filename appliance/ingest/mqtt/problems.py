@@ -140,14 +140,14 @@ class MixedSensors:
         self._mixed: dict[str, tuple[str, float]] = {}
 
     def hear(self, sensor: str, path: str, identifier: str) -> None:
-        place, own = hash((sensor, path)), hash(identifier)
-        recent = self._recent.pop(place, ())
+        index, own = hash((sensor, path)), hash(identifier)
+        recent = self._recent.pop(index, ())
         if own in recent[1:]:
             self._mixed.pop(sensor, None)
             self._mixed[sensor] = _shown(path), self._monotonic_s()
             if len(self._mixed) > TOPICS_SHOWN_MAX:
                 del self._mixed[next(iter(self._mixed))]
-        self._recent[place] = (own, *(each for each in recent if each != own))[:TURNS_MAX]
+        self._recent[index] = (own, *(each for each in recent if each != own))[:TURNS_MAX]
         if len(self._recent) > WATCHED_MAX:
             self._recent.popitem(last=False)
 

@@ -27,7 +27,7 @@ REMEMBERED_MAX: Final = 10_000
 
 SERIES_REMEMBERED_MAX: Final = 10_000
 
-SAME_MOMENT_NS: Final = 2_000_000_000
+SAME_TIME_NS: Final = 2_000_000_000
 """Messages with one time that arrive within this span are from that time. For later ones the time stands still."""
 
 UNDER_WAY_NS_MAX: Final = 60_000_000_000
@@ -164,7 +164,7 @@ class OwnTimes:
     async def _after_same_time(self, series: Series, history: _History, arrival_ns: int) -> int | None:
         """Return the time for a new value with the time of the message before."""
         assert history.own is not None
-        if history.named_at_ns is not None and arrival_ns - history.named_at_ns <= SAME_MOMENT_NS:
+        if history.named_at_ns is not None and arrival_ns - history.named_at_ns <= SAME_TIME_NS:
             history.stored_ns += 1
             stored = await self._number_at(series, history.stored_ns)
             if stored is None or stored == history.own.number:

@@ -25,10 +25,10 @@ _TIME_OPERATORS: Final = frozenset({"=", ">", ">=", "<", "<="})
 
 @dataclass(frozen=True, slots=True)
 class _TimeBound:
-    """A comparison of time with a moment. A text becomes a moment once the statement's time zone is known."""
+    """A comparison of time with a timestamp. A text becomes a timestamp once the statement's time zone is known."""
 
     operator: str
-    moment: int | str
+    timestamp: int | str
     shift_ns: int
 
 
@@ -46,11 +46,11 @@ class Where:
         start_ns = TIME_MIN
         end_ns = TIME_MAX
         for bound in self._bounds:
-            moment_ns = _moment_ns(bound.moment, zone) + bound.shift_ns
+            timestamp_ns = _timestamp_ns(bound.timestamp, zone) + bound.shift_ns
             if bound.operator in {"=", ">=", ">"}:
-                start_ns = max(start_ns, moment_ns + (bound.operator == ">"))
+                start_ns = max(start_ns, timestamp_ns + (bound.operator == ">"))
             if bound.operator in {"=", "<=", "<"}:
-                end_ns = min(end_ns, moment_ns + (bound.operator != "<"))
+                end_ns = min(end_ns, timestamp_ns + (bound.operator != "<"))
         return min(start_ns, TIME_MAX), max(end_ns, TIME_MIN)
 
     def _any_of(self, depth_left: int) -> Condition | None:
@@ -108,17 +108,17 @@ class Where:
         if operator not in _TIME_OPERATORS:
             raise tokens.refusal("= > >= < or <= after time")
         tokens.take()
-        moment = self._moment()
+        timestamp = self._timestamp()
         shift_ns = 0
         while (is_minus := tokens.take_sign("-")) or tokens.take_sign("+"):
             sign = -1 if is_minus else 1
             if tokens.next.kind is not Kind.DURATION:
                 raise tokens.refusal("a duration such as 1h")
             shift_ns += sign * duration_ns(tokens.take().text)
-        return _TimeBound(operator, moment, shift_ns)
+        return _TimeBound(operator, timestamp, shift_ns)
 
-    def _moment(self) -> int | str:
-        """Return a moment in nanoseconds since 1970, or as text."""
+    def _timestamp(self) -> int | str:
+        """Return a timestamp in nanoseconds since 1970, or as text."""
         tokens = self._tokens
         if tokens.take_word("NOW"):
             if not (tokens.take_sign("(") and tokens.take_sign(")")):
@@ -136,11 +136,11 @@ class Where:
         )
 
 
-def _moment_ns(moment: int | str, zone: ZoneInfo) -> int:
-    """Return a moment in nanoseconds since 1970."""
-    if isinstance(moment, int):
-        return moment
+def _timestamp_ns(timestamp: int | str, zone: ZoneInfo) -> int:
+    """Return a timestamp in nanoseconds since 1970."""
+    if isinstance(timestamp, int):
+        return timestamp
     try:
-        return parse_iso_time(moment, zone)
+        return parse_iso_time(timestamp, zone)
     except ValueError as error:
         raise StatementError(str(error)) from error

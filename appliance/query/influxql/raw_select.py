@@ -83,8 +83,8 @@ def _trim(readings: Readings, field: str, limit: int, *, newest_first: bool) -> 
     """Drop the readings of a field that come after its first `limit` rows. Return their number."""
     held = [chunks for (_, _, its_field), chunks in readings.items() if its_field == field]
     times = np.concatenate([chunk.times for chunks in held for chunk in chunks])
-    place = len(times) - limit if newest_first else limit - 1
-    last = np.partition(times, place)[place]
+    index = len(times) - limit if newest_first else limit - 1
+    last = np.partition(times, index)[index]
     kept_count = 0
     for chunks in held:
         masks = [chunk.times >= last if newest_first else chunk.times <= last for chunk in chunks]
@@ -160,8 +160,8 @@ def _changes(statement: Select, joined: Iterable[Joined], budget: Budget) -> Ite
     for time, rows in groupby(_values(statement, joined, budget), itemgetter(0)):
         changes: list[Value] = [None] * len(columns)
         for _, values in rows:
-            for place, value in enumerate(values):
-                if (change := columns[place].step(time, value)) is not None:
-                    changes[place] = change
+            for index, value in enumerate(values):
+                if (change := columns[index].step(time, value)) is not None:
+                    changes[index] = change
         if changes.count(None) < len(changes):
             yield time, changes

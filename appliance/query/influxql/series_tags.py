@@ -31,7 +31,7 @@ def tags_of(sensor: str) -> dict[str, str]:
     not record which tag it was.
     """
     pieces = sensor.split("/")
-    leading_count = next((place for place, piece in enumerate(pieces) if _is_tag(piece)), len(pieces))
+    leading_count = next((index for index, piece in enumerate(pieces) if _is_tag(piece)), len(pieces))
     leading = "/".join(pieces[:leading_count])
     if leading_count < len(pieces):
         leading = unquote(leading)

@@ -94,8 +94,8 @@ class _GroupColumns:
         if not figures:
             return
         items = {
-            place: item
-            for place, item in enumerate(self._statement.items)
+            index: item
+            for index, item in enumerate(self._statement.items)
             if bool(item.transform) is part.is_for_changes
         }
         labels = _union(times for times, _ in self._budget.checked(figures.values()))
@@ -107,12 +107,12 @@ class _GroupColumns:
         self._memory.add(len(labels) * (WINDOW_BYTES + len(items) * VALUE_BYTES))
         labels = labels[self._order]
         has_row = np.full(len(labels), not part.is_for_changes)
-        for place, item in self._budget.checked(items.items()):
+        for index, item in self._budget.checked(items.items()):
             column = self._aggregates(item, figures, labels)
             if item.transform:
                 column = changes_of(labels, column, item.transform, item.unit_ns or part.windows.width_ns)
                 has_row |= column.is_known
-            self._columns[place] = labels, column
+            self._columns[index] = labels, column
         self.labels = _union((self.labels, labels[has_row][self._order]))
 
     def _aggregates(self, item: Item, figures: Figures, labels: Times) -> Filled:

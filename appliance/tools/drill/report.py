@@ -109,7 +109,9 @@ def _row(number: int, fault: Record) -> str:
 
 
 def _moments(record: Record) -> str:
-    marks = [(moment["at_s"], moment["what"]) for fault in record["faults"] for moment in fault["moments"]]
+    marks = [
+        (timestamp["at_s"], timestamp["what"]) for fault in record["faults"] for timestamp in fault["moments"]
+    ]
     marks += [(one["at_s"], f"{one['name']} seen leading in term {one['term']}") for one in record["leaders"]]
     return "".join(f"<li><b>{at_s:.1f} s</b> {_text(what)}</li>\n" for at_s, what in sorted(marks))
 

@@ -80,16 +80,16 @@ def _local_times(times_unix_nano: Sequence[int], *, zone: tzinfo, decimal: str) 
     A time gets its offset only if the clock shows it for the second time, and the rows before it do not reveal this.
     """
     times, rows = np.unique(np.array(times_unix_nano, np.int64), return_inverse=True)
-    quarters, places = np.unique(times // QUARTER_NS, return_inverse=True)
+    quarters, indexes = np.unique(times // QUARTER_NS, return_inverse=True)
     moments = [
         datetime.fromtimestamp(quarter * (QUARTER_NS // SECOND_NS), zone) for quarter in quarters.tolist()
     ]
-    offsets = [(moment.utcoffset() or timedelta()) // timedelta(milliseconds=1) for moment in moments]
-    local = times // 1_000_000 + np.array(offsets, np.int64)[places]
+    offsets = [(timestamp.utcoffset() or timedelta()) // timedelta(milliseconds=1) for timestamp in moments]
+    local = times // 1_000_000 + np.array(offsets, np.int64)[indexes]
     written: list[str] = local.astype("datetime64[ms]").astype(str).tolist()
     texts = [text.replace("T", " ").replace(".", decimal) for text in written]
-    for place in _ambiguous(local, np.array([moment.fold for moment in moments], np.bool_)[places]):
-        texts[place] += f"{moments[places[place]]:%z}"
+    for index in _ambiguous(local, np.array([timestamp.fold for timestamp in moments], np.bool_)[indexes]):
+        texts[index] += f"{moments[indexes[index]]:%z}"
     return [texts[row] for row in rows.tolist()]
 
 
@@ -97,12 +97,12 @@ def _ambiguous(local_ms: NDArray[np.int64], is_second: NDArray[np.bool_]) -> Ite
     """Yield the places of times in the second pass of a repeated hour that `import` would take for the first."""
     steps_ms = np.diff(local_ms, prepend=local_ms[:1] - 1)
     is_revealed = False
-    for place in np.flatnonzero(is_second).tolist():
-        step_ms = steps_ms[place]
-        if not is_second[place - 1] or step_ms >= HOUR_MS:
-            is_revealed = step_ms < 0 or (step_ms == 0 and steps_ms[place - 1] >= HOUR_MS)
+    for index in np.flatnonzero(is_second).tolist():
+        step_ms = steps_ms[index]
+        if not is_second[index - 1] or step_ms >= HOUR_MS:
+            is_revealed = step_ms < 0 or (step_ms == 0 and steps_ms[index - 1] >= HOUR_MS)
         if not is_revealed:
-            yield place
+            yield index
 
 
 def _format_with_comma(value: int | float) -> str:

@@ -79,11 +79,11 @@ def group_by_shape(cells: list[str]) -> Iterator[Group]:
     if len(set(shapes)) == 1:
         yield _trimmed(Group(shapes[0], cells, np.arange(len(cells))))
         return
-    places: defaultdict[str, list[int]] = defaultdict(list)
-    for place, shape in enumerate(shapes):
-        places[shape].append(place)
-    for shape, found in places.items():
-        yield _trimmed(Group(shape, [cells[place] for place in found], np.array(found, np.intp)))
+    indexes: defaultdict[str, list[int]] = defaultdict(list)
+    for index, shape in enumerate(shapes):
+        indexes[shape].append(index)
+    for shape, found in indexes.items():
+        yield _trimmed(Group(shape, [cells[index] for index in found], np.array(found, np.intp)))
 
 
 def _trimmed(group: Group) -> Group:

@@ -174,9 +174,9 @@ class _Reader:
     def read(self, start: int, on_measurement: Callable[[float], None]) -> None:
         """Read everything from a time on. on_measurement: called with the share that was read."""
         names = [one["name"] for one in self._server.rows(f"SHOW MEASUREMENTS ON {self._database}")]
-        for place, name in enumerate(names):
+        for index, name in enumerate(names):
             self._read_measurement(name, start)
-            on_measurement((place + 1) / len(names))
+            on_measurement((index + 1) / len(names))
 
     def _read_measurement(self, name: str, start: int) -> None:
         kinds: dict[str, str] = {}

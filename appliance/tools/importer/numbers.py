@@ -193,8 +193,8 @@ def _read_numbers(group: Group, shape: ValueShape, decimal: str, values: Values)
         if shape.unit not in values.units:
             values.units.append(shape.unit)
         values.unit[group.places] = values.units.index(shape.unit)
-    for place in np.flatnonzero(np.abs(numbers) >= EXACT_MAX).tolist():
-        _read_large(texts[place], int(group.places[place]), values)
+    for index in np.flatnonzero(np.abs(numbers) >= EXACT_MAX).tolist():
+        _read_large(texts[index], int(group.places[index]), values)
 
 
 def _plain_texts(cells: list[str], shape: ValueShape, decimal: str, text_shape: str) -> list[str]:
@@ -210,11 +210,11 @@ def _plain_texts(cells: list[str], shape: ValueShape, decimal: str, text_shape: 
     return joined.replace(",", ".").split("\0")
 
 
-def _read_large(text: str, place: int, values: Values) -> None:
+def _read_large(text: str, index: int, values: Values) -> None:
     """Read a whole number that a double cannot hold. Mark a number as too large if it became infinite."""
     if math.isinf(float(text)):
         if _INFINITY.fullmatch(text) is None:
-            values.state[place] = CellState.TOO_LARGE
+            values.state[index] = CellState.TOO_LARGE
     elif text.lstrip("+-").isdecimal() and -(2**63) <= (whole := int(Decimal(text))) < 2**63:
-        values.exact[place] = whole
-        values.is_exact[place] = True
+        values.exact[index] = whole
+        values.is_exact[index] = True

@@ -26,9 +26,9 @@ class Readings(NamedTuple):
         """The number of readings."""
         return len(self.series)
 
-    def at(self, places: NDArray[Any] | slice) -> Readings:
+    def at(self, indexes: NDArray[Any] | slice) -> Readings:
         """Return the readings at these places."""
-        return Readings(self.series[places], self.times[places], self.bits[places], self.is_exact[places])
+        return Readings(self.series[indexes], self.times[indexes], self.bits[indexes], self.is_exact[indexes])
 
     def numbers(self) -> NDArray[np.float64]:
         """Return the values as doubles. A large whole number becomes the nearest double."""

@@ -109,8 +109,8 @@ class SortedRuns:
         """Return the sorted readings of all parts. Record the earliest one that was replaced."""
         readings, replaced = sort_once(join(parts))
         if replaced.size:
-            place = int(replaced.times.argmin())
-            found = int(replaced.series[place]), int(replaced.times[place])
+            index = int(replaced.times.argmin())
+            found = int(replaced.series[index]), int(replaced.times[index])
             if self.first_repeated is None or found[1] < self.first_repeated[1]:
                 self.first_repeated = found
         return readings

@@ -97,14 +97,14 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
     times = plan.times
     columns = plan.columns
 
-    def names(places: Iterable[int]) -> list[str]:
-        return [plan.layout.names[place] or f"column {place + 1}" for place in places]
+    def names(indexes: Iterable[int]) -> list[str]:
+        return [plan.layout.names[index] or f"column {index + 1}" for index in indexes]
 
     unit = f", as {_UNITS.get(times.unit, times.unit)}" if times.unit else ""
     zone = f", in {times.zone.name} ({times.zone_source})" if times.zone_source else ""
     yield f"  time: {' + '.join(names(times.columns))}{unit}{zone}"
     if columns.naming is Naming.INFLUX_1 and (
-        tags := names(place for place in columns.keys if place > times.columns[0])
+        tags := names(index for index in columns.keys if index > times.columns[0])
     ):
         yield f"  taken for tags: {listed(tags)}; leave out a field of text with --leave-out"
     if not columns.values:

@@ -137,19 +137,19 @@ class ImportWriter:
     def _batches(self, on_progress: Callable[[int], None]) -> Iterator[Batch]:
         sequence = 1
         held: list[reading_pb2.Readings] = []
-        room = BATCH_READINGS
+        capacity = BATCH_READINGS
         for number, readings in self._missing(on_progress):
             start = 0
             while start < readings.size:
-                part = readings.at(slice(start, start + room))
+                part = readings.at(slice(start, start + capacity))
                 held.append(self._message(number, part))
                 start += part.size
-                room -= part.size
-                if not room or len(held) == BATCH_SERIES:
+                capacity -= part.size
+                if not capacity or len(held) == BATCH_SERIES:
                     yield Batch(sequence, held)
                     sequence += 1
                     held = []
-                    room = BATCH_READINGS
+                    capacity = BATCH_READINGS
         if held:
             yield Batch(sequence, held)
 
@@ -191,9 +191,9 @@ class ImportWriter:
                     if stored.int_value
                     else np.array(stored.value, np.float64).view(np.int64)
                 )
-                places = np.minimum(np.searchsorted(readings.times, times), readings.size - 1)
-                is_same = (readings.times[places] == times) & (wanted[places] == values)
-                is_there[places[is_same]] = True
+                indexes = np.minimum(np.searchsorted(readings.times, times), readings.size - 1)
+                is_same = (readings.times[indexes] == times) & (wanted[indexes] == values)
+                is_there[indexes[is_same]] = True
         return is_there
 
     def _message(self, number: int, readings: Readings) -> reading_pb2.Readings:

@@ -33,14 +33,14 @@ def first_reading(rows: Sequence[Row], header: int) -> int | None:
     """
     line, names = rows[header]
     below = next((cells for _, cells in rows[header + 1 :] if _makeup(cells).times), [])
-    places = [place for place in range(header) if _is_reading(rows[place][1], below)]
-    if not places:
+    indexes = [index for index in range(header) if _is_reading(rows[index][1], below)]
+    if not indexes:
         return None
-    over = rows[places[0] - 1][1] if places[0] else []
-    readings = [rows[place][1] for place in places]
+    over = rows[indexes[0] - 1][1] if indexes[0] else []
+    readings = [rows[index][1] for index in indexes]
     has_own_header = len(over) >= len(readings[0]) and all(over[1:2]) and not _makeup(over).number_count
     if not has_own_header and all(_fits(cells, below, names) for cells in readings):
-        return places[0]
+        return indexes[0]
     # Rows that begin with a label describe the file. So does one row with names of its own.
     if sum(not cells[0][:1].isalpha() for cells in readings) > 1 or (
         has_own_header and set(filter(None, over)) & set(names)
@@ -63,7 +63,7 @@ def note_left_out(above: Sequence[Row], below: Sequence[Row], separator: str) ->
 def is_fragment(cells: Sequence[str]) -> bool:
     """Return whether a row may be the end of a reading whose beginning is cut off."""
     # pandas numbers the columns that have no name.
-    if len(cells) > 1 and all(cell == str(place) for place, cell in enumerate(cells)):
+    if len(cells) > 1 and all(cell == str(index) for index, cell in enumerate(cells)):
         return False
     has_digits = any(map(str.isdigit, cells[0]))
     return has_digits and set(cells[0]) <= set("0123456789:.,-+/ TZ") and not _makeup(cells[1:]).text_count
@@ -84,9 +84,9 @@ def _is_reading(cells: Sequence[str], below: Sequence[str]) -> bool:
 def _makeup(cells: Sequence[str]) -> _Makeup:
     times: list[tuple[int, bool]] = []
     kinds: list[Kind] = []
-    for place, shape in enumerate(shapes_of(list(cells))):
-        if time_shape(shape) or is_clock(shape) or (not times and is_epoch(cells[place])):
-            times.append((place, is_date(shape)))
+    for index, shape in enumerate(shapes_of(list(cells))):
+        if time_shape(shape) or is_clock(shape) or (not times and is_epoch(cells[index])):
+            times.append((index, is_date(shape)))
         else:
             kinds.append(value_shape(shape).kind)
     return _Makeup(tuple(times), kinds.count(Kind.NUMBER), kinds.count(Kind.TEXT))

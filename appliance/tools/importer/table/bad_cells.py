@@ -41,6 +41,6 @@ class BadCells:
             return
         first_rows = cells.first_rows()
         counts = np.bincount(cells.rows)
-        for place in np.flatnonzero(is_bad).tolist():
-            cell = quoted(cells.cells[place].strip())
-            self.refuse(block.lines[first_rows[place]], f"{where}: {cell} {complaint}", int(counts[place]))
+        for index in np.flatnonzero(is_bad).tolist():
+            cell = quoted(cells.cells[index].strip())
+            self.refuse(block.lines[first_rows[index]], f"{where}: {cell} {complaint}", int(counts[index]))

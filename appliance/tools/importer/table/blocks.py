@@ -63,22 +63,22 @@ class Block:
         """Return how many rows there are."""
         return len(self.lines)
 
-    def at(self, places: Sequence[int]) -> Block:
+    def at(self, indexes: Sequence[int]) -> Block:
         """Return a block of the rows at these places."""
-        rows = np.array(places, np.intp)
+        rows = np.array(indexes, np.intp)
         return replace(
             self,
             columns=[one.at(rows) for one in self.columns],
-            lines=[self.lines[place] for place in places],
+            lines=[self.lines[index] for index in indexes],
         )
 
     def cell(self, row: int, column: int) -> str:
         """Return one cell."""
         return self.columns[column].cells[int(self.columns[column].rows[row])]
 
-    def row(self, place: int) -> list[str]:
+    def row(self, index: int) -> list[str]:
         """Return the cells of one row."""
-        return [column.cells[column.rows[place]] for column in self.columns]
+        return [column.cells[column.rows[index]] for column in self.columns]
 
 
 def read_blocks(text: OpenText, *, separator: str, width: int, skipped_lines: int) -> Iterator[Block]:

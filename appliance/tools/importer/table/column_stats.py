@@ -42,8 +42,8 @@ class ColumnStats:
             return
         first_rows = cache(column.first_rows)
 
-        def example(place: int) -> Example:
-            return Example(column.cells[place].strip(), block.lines[first_rows()[place]])
+        def example(index: int) -> Example:
+            return Example(column.cells[index].strip(), block.lines[first_rows()[index]])
 
         for group in group_by_shape(column.cells):
             if group.shape not in self.shapes:
@@ -70,9 +70,9 @@ class ColumnStats:
         decimal = POINT if separator == "." else COMMA
         if not separator or decimal in self.decimals or len(value_shape(group.shape).decimals) != 2:
             return
-        for place, cell in enumerate(group.cells):
+        for index, cell in enumerate(group.cells):
             if cell.lstrip("+-−").startswith("0"):
-                self.decimals[decimal] = example(int(group.places[place]))
+                self.decimals[decimal] = example(int(group.places[index]))
                 return
 
 
@@ -81,12 +81,12 @@ class TableStats:
     """The columns of one table."""
 
     columns: list[ColumnStats]
-    time_places: frozenset[int]
+    time_indexes: frozenset[int]
     """Columns whose names say that their numbers may be times."""
 
     now_unix_nano: int
 
     def add(self, block: Block) -> None:
         """Add the next block."""
-        for place, (stats, column) in enumerate(zip(self.columns, block.columns, strict=True)):
-            stats.add(column, block, is_time=place in self.time_places, now_unix_nano=self.now_unix_nano)
+        for index, (stats, column) in enumerate(zip(self.columns, block.columns, strict=True)):
+            stats.add(column, block, is_time=index in self.time_indexes, now_unix_nano=self.now_unix_nano)

@@ -115,15 +115,15 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
     ignored = _named_columns(folded, options.left_out)
     sensors = _named_columns(folded, options.sensor_columns)
     naming = _naming(layout, folded, options)
-    free = [place for place in range(len(names)) if place not in times.columns and place not in ignored]
+    free = [index for index in range(len(names)) if index not in times.columns and index not in ignored]
     if naming in (Naming.INFLUX_1, Naming.INFLUX_2):
         roles = (roles_of_version_1 if naming is Naming.INFLUX_1 else roles_of_version_2)(layout, table)
-        keys = {place for place in free if place in sensors or roles[place] is Role.KEY}
-        values = _fields(names, table, roles, [place for place in free if place not in keys], options)
+        keys = {index for index in free if index in sensors or roles[index] is Role.KEY}
+        values = _fields(names, table, roles, [index for index in free if index not in keys], options)
     else:
-        keys = {place for place in free if place in sensors or _is_key(folded[place], table.columns[place])}
+        keys = {index for index in free if index in sensors or _is_key(folded[index], table.columns[index])}
         values = _value_columns(
-            layout, _value_places(layout, table, [one for one in free if one not in keys], options)
+            layout, _value_indexes(layout, table, [one for one in free if one not in keys], options)
         )
     if not values and layout.form is not Form.INFLUX:
         _refuse_without_values(names, table, times, keys)
@@ -133,17 +133,17 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
             f"the columns {columns} hold numbers, and --metric names one: leave it out, or the others with --leave-out"
         )
     used = {*times.columns, *keys, *(one.place for one in values)}
-    left_out = tuple(place for place in range(len(names)) if place not in used)
+    left_out = tuple(index for index in range(len(names)) if index not in used)
     key_names = names if naming in (Naming.INFLUX_1, Naming.INFLUX_2) else folded
     # InfluxDB's own columns need no reason.
     reasons = tuple(
-        "" if place in ignored or layout.form is Form.INFLUX else _why_not_read(folded[place], table, place)
-        for place in left_out
+        "" if index in ignored or layout.form is Form.INFLUX else _why_not_read(folded[index], table, index)
+        for index in left_out
     )
     return ColumnPlan(
         naming,
         tuple(sorted(keys)),
-        tuple(key_names[place] for place in sorted(keys)),
+        tuple(key_names[index] for index in sorted(keys)),
         values,
         left_out,
         _decimal([table.columns[one.place] for one in values], options),
@@ -172,21 +172,21 @@ def plan_wide_columns(
         raise FileRefused("its first row names the sensors: leave out --sensor-column")
     folded = [name.casefold() for name in names]
     ignored = {name.casefold() for name in options.left_out}
-    left_out = tuple(place for place in range(1, len(names)) if folded[place] in ignored)
-    places = [place for place in range(1, len(names)) if folded[place] not in ignored]
-    if not places:
+    left_out = tuple(index for index in range(1, len(names)) if folded[index] in ignored)
+    indexes = [index for index in range(1, len(names)) if folded[index] not in ignored]
+    if not indexes:
         raise FileRefused("--leave-out names all its columns")
     values = tuple(
-        ValueColumn(place, from_spreadsheet(names[place]), "", from_spreadsheet(sensors[place]))
-        for place in places
+        ValueColumn(index, from_spreadsheet(names[index]), "", from_spreadsheet(sensors[index]))
+        for index in indexes
     )
-    decimal = _decimal([table.columns[place] for place in places], options)
+    decimal = _decimal([table.columns[index] for index in indexes], options)
     return ColumnPlan(Naming.WIDE, (), (), values, left_out, decimal)
 
 
-def _why_not_read(name: str, table: TableStats, place: int) -> str:
+def _why_not_read(name: str, table: TableStats, index: int) -> str:
     """Return why a column gives no readings."""
-    stats = table.columns[place]
+    stats = table.columns[index]
     if texts := stats.shapes_of_kind(Kind.TEXT):
         is_times = all(map(time_shape, texts))
         return "times" if is_times else f"text such as {quoted(next(iter(texts.values())).cell)}"
@@ -223,49 +223,49 @@ def _fields(
     names: Sequence[str],
     table: TableStats,
     roles: Sequence[Role],
-    places: Sequence[int],
+    indexes: Sequence[int],
     options: ImportOptions,
 ) -> tuple[ValueColumn, ...]:
     """Return the columns of InfluxDB's fields that give readings. Their names stay as they are."""
 
-    def gives_readings(place: int) -> bool:
-        if roles[place] is Role.TEXT and options.takes_switches:
-            return any(switch_value(shape) is not None for shape in table.columns[place].shapes)
-        if roles[place] is Role.MIXED and not options.skips_bad_cells and not options.takes_switches:
-            example = next(iter(table.columns[place].shapes_of_kind(Kind.TEXT).values()))
-            name = quoted(names[place])
+    def gives_readings(index: int) -> bool:
+        if roles[index] is Role.TEXT and options.takes_switches:
+            return any(switch_value(shape) is not None for shape in table.columns[index].shapes)
+        if roles[index] is Role.MIXED and not options.skips_bad_cells and not options.takes_switches:
+            example = next(iter(table.columns[index].shapes_of_kind(Kind.TEXT).values()))
+            name = quoted(names[index])
             raise Unreadable(
                 f"line {example.line}, column {name}: {quoted(example.cell)} is not a number, and other cells are; "
                 f"--sensor-column {name} if it is a tag, --leave-out {name} if it is text, else --skip-bad"
             )
-        return roles[place] in (Role.NUMBER, Role.BOOLEAN, Role.MIXED)
+        return roles[index] in (Role.NUMBER, Role.BOOLEAN, Role.MIXED)
 
     return tuple(
         ValueColumn(
-            place, names[place], "", is_boolean=roles[place] is Role.BOOLEAN or names[place] == "_value"
+            index, names[index], "", is_boolean=roles[index] is Role.BOOLEAN or names[index] == "_value"
         )
-        for place in places
-        if gives_readings(place)
+        for index in indexes
+        if gives_readings(index)
     )
 
 
-def _value_places(
-    layout: Layout, table: TableStats, places: Sequence[int], options: ImportOptions
+def _value_indexes(
+    layout: Layout, table: TableStats, indexes: Sequence[int], options: ImportOptions
 ) -> list[int]:
     """Return those of the places whose columns hold readings."""
     names = layout.names
     if options.takes_plain_form(names):
-        places = [place for place in places if names[place].casefold() == "value"][:1]
+        indexes = [index for index in indexes if names[index].casefold() == "value"][:1]
         if layout.form is Form.PLAIN and not any(
-            table.columns[one].shapes_of_kind(Kind.TEXT) for one in places
+            table.columns[one].shapes_of_kind(Kind.TEXT) for one in indexes
         ):
-            return places
-    return [place for place in places if _is_value(names[place], table, place, options)]
+            return indexes
+    return [index for index in indexes if _is_value(names[index], table, index, options)]
 
 
-def _is_value(name: str, table: TableStats, place: int, options: ImportOptions) -> bool:
+def _is_value(name: str, table: TableStats, index: int, options: ImportOptions) -> bool:
     """Return whether a column holds readings. Raise FileRefused if only some of its cells are numbers."""
-    stats = table.columns[place]
+    stats = table.columns[index]
     if name.casefold() in ROW_NUMBERS or may_be_epoch(stats, now_unix_nano=table.now_unix_nano):
         return False
     numbers = stats.shapes_of_kind(Kind.NUMBER)
@@ -285,41 +285,41 @@ def _is_value(name: str, table: TableStats, place: int, options: ImportOptions) 
 
 
 def _refuse_without_values(names: Sequence[str], table: TableStats, times: TimePlan, keys: set[int]) -> None:
-    for place, stats in enumerate(table.columns):
+    for index, stats in enumerate(table.columns):
         texts = stats.shapes_of_kind(Kind.TEXT)
-        if place in times.columns or place in keys or not texts:
+        if index in times.columns or index in keys or not texts:
             continue
         example = next(iter(texts.values()))
         if switch_value(example.cell) is not None:
             raise FileRefused(
-                f"line {example.line}, {column_label(names[place])}: {quoted(example.cell)} is not a number; "
+                f"line {example.line}, {column_label(names[index])}: {quoted(example.cell)} is not a number; "
                 "--on-off reads such words as 1 and 0"
             )
         raise FileRefused(
-            f"line {example.line}, {column_label(names[place])}: {quoted(example.cell)} is not a number"
+            f"line {example.line}, {column_label(names[index])}: {quoted(example.cell)} is not a number"
         )
     raise FileRefused(f"no column holds numbers beside the time; the columns are {listed(names)}")
 
 
-def _value_columns(layout: Layout, places: Sequence[int]) -> tuple[ValueColumn, ...]:
+def _value_columns(layout: Layout, indexes: Sequence[int]) -> tuple[ValueColumn, ...]:
     """Return the columns of numbers, each with a different name."""
-    if not layout.header_line and len(places) == 1:
-        return (ValueColumn(places[0], "value", ""),)
-    whole = {place: from_spreadsheet(layout.names[place]) for place in places}
-    split = {place: split_unit(name) for place, name in whole.items()}
+    if not layout.header_line and len(indexes) == 1:
+        return (ValueColumn(indexes[0], "value", ""),)
+    whole = {index: from_spreadsheet(layout.names[index]) for index in indexes}
+    split = {index: split_unit(name) for index, name in whole.items()}
     short = Counter(name for name, _ in split.values())
     columns: list[ValueColumn] = []
     numbers: Counter[str] = Counter()
     taken: set[str] = set()
-    for place, (name, unit) in split.items():
+    for index, (name, unit) in split.items():
         # Only the unit distinguishes "Temperature (°C)" from "Temperature (°F)".
-        wanted = without_square_brackets(whole[place] if short[name] > 1 else name)
+        wanted = without_square_brackets(whole[index] if short[name] > 1 else name)
         unique = wanted
         while unique in taken:
             numbers[wanted] += 1
             unique = f"{wanted} {numbers[wanted] + 1}"
         taken.add(unique)
-        columns.append(ValueColumn(place, unique, unit))
+        columns.append(ValueColumn(index, unique, unit))
     return tuple(columns)
 
 

@@ -52,7 +52,7 @@ class Converter:
         )
         self._mixing = MixingGuard(plan, options)
         self._short_rows = ShortRows(plan)
-        names = " + ".join(plan.layout.names[place] for place in plan.times.columns)
+        names = " + ".join(plan.layout.names[index] for index in plan.times.columns)
         self._times = RowTimes(plan.times, column_label(names or "of times"), self.bad)
 
     def add(self, block: Block) -> None:

@@ -31,7 +31,7 @@ def cut_columns(content: str, separator: str, width: int) -> list[Distinct[str]]
     if len(ends) != width * np.count_nonzero(ends_row) or not ends_row[ends[width - 1 :: width]].all():
         return None
     begins = np.concatenate(([0], ends[:-1] + 1))
-    return [_column(raw, begins[place::width], ends[place::width]) for place in range(width)]
+    return [_column(raw, begins[index::width], ends[index::width]) for index in range(width)]
 
 
 def _column(raw: bytes, begins: NDArray[np.intp], ends: NDArray[np.intp]) -> Distinct[str]:

@@ -61,15 +61,15 @@ class DateEvidence:
 
         self._first_change: tuple[str, Example] | None = None
 
-    def add(self, block: Block, places: tuple[int, ...]) -> None:
-        """Add the next block. `places` holds the column of the times, or those of the date and the time of day."""
-        dates = self._number_dates(block.columns[places[0]], block)
+    def add(self, block: Block, indexes: tuple[int, ...]) -> None:
+        """Add the next block. `indexes` holds the column of the times, or those of the date and the time of day."""
+        dates = self._number_dates(block.columns[indexes[0]], block)
         rows = np.flatnonzero(dates)
         if not len(rows):
             return
 
         def cell(row: int) -> str:
-            return " ".join(block.cell(row, place).strip() for place in places)
+            return " ".join(block.cell(row, index).strip() for index in indexes)
 
         changes = np.flatnonzero(np.diff(dates[rows])).tolist()
         pairs = [(cell(rows[change]), rows[change + 1]) for change in changes]

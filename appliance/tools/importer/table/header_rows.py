@@ -37,7 +37,7 @@ def joined_names(
     is_upper_header = not any(map(names_time, lower))
     own = [pair[0 if is_upper_header else 1] for pair in pairs]
     other = [pair[1 if is_upper_header else 0] for pair in pairs]
-    times = {place for place, name in enumerate(own) if names_time(name)}
+    times = {index for index, name in enumerate(own) if names_time(name)}
     if not times or other[min(times)] or not all(any(map(str.isalpha, cell)) for cell in other if cell):
         return None
     counts = Counter(second for _, second in pairs)
@@ -47,13 +47,13 @@ def joined_names(
         is_needed = any(count > 1 for name, count in counts.items() if name)
     if not is_needed:
         return None
-    firsts = ["" if place in times else first for place, (first, _) in enumerate(pairs)]
+    firsts = ["" if index in times else first for index, (first, _) in enumerate(pairs)]
     # A merged cell has its text in its first column only.
     if is_upper_header or any(second and counts[second] > 1 and not first for first, second in pairs):
-        for place in range(1, len(firsts)):
-            firsts[place] = firsts[place] or firsts[place - 1]
+        for index in range(1, len(firsts)):
+            firsts[index] = firsts[index] or firsts[index - 1]
     names = tuple(
-        own[place] if place in times or not second else f"{firsts[place]} {second}".strip()
-        for place, (_, second) in enumerate(pairs)
+        own[index] if index in times or not second else f"{firsts[index]} {second}".strip()
+        for index, (_, second) in enumerate(pairs)
     )
     return names if len(set(names) - {""}) > len(set(own) - {""}) else None

@@ -42,12 +42,12 @@ def roles_of_version_1(layout: Layout, table: TableStats) -> list[Role]:
     own = {folded.index(name) for name in ("name", "tags") if name in folded}
     is_grouped = "tags" in folded and any(table.columns[folded.index("tags")].shapes)
     roles = []
-    for place, (name, stats) in enumerate(zip(layout.names, table.columns, strict=True)):
+    for index, (name, stats) in enumerate(zip(layout.names, table.columns, strict=True)):
         role = _by_cells(stats)
         may_be_names = role is Role.MIXED or name in SENSOR_TAGS
         has_decimals = any("." in shape for shape in stats.shapes_of_kind(Kind.NUMBER))
         is_tag = not is_grouped and (role is Role.TEXT or (may_be_names and not has_decimals))
-        roles.append(Role.KEY if place in own or is_tag else role)
+        roles.append(Role.KEY if index in own or is_tag else role)
     return roles
 
 

@@ -37,15 +37,15 @@ def influx_layout(rows: Sequence[Row], separator: str) -> Layout | None:
     if not filled:
         return None
     line, header = filled[0]
-    place = _time_place(header)
-    if place is None:
+    index = _time_index(header)
+    if index is None:
         return None
     if header[:2] == ["name", "time"]:
         # The shell `influx` prints this header. Other programs do too, but not with nanoseconds.
         first = filled[-1][1]
         if len(first) < 2 or not _NANOSECONDS.fullmatch(first[1]):
             return None
-    return Layout(separator, tuple(header), line, 0, 0, form=Form.INFLUX, time_place=place)
+    return Layout(separator, tuple(header), line, 0, 0, form=Form.INFLUX, time_index=index)
 
 
 def declared(layout: Layout, annotation: str) -> tuple[str, ...]:
@@ -89,8 +89,8 @@ class _Splitter:
             if row[0] in ANNOTATIONS:
                 self._annotations[row[0]] = tuple(row)
                 self.is_in_table = False
-            elif (place := _time_place(row)) is not None:
-                self._begin(row, place)
+            elif (index := _time_index(row)) is not None:
+                self._begin(row, index)
                 current = tables[self.layout]
             elif row[-2:] == ["error", "reference"]:
                 raise FileRefused(f"line {line}: InfluxDB ended this export with an error: export again")
@@ -100,19 +100,19 @@ class _Splitter:
                 raise FileRefused(f"line {line}: the table {quoted(','.join(row))} has no column _time")
         return {layout: found for layout, found in tables.items() if found}
 
-    def _begin(self, header: list[str], time_place: int) -> None:
+    def _begin(self, header: list[str], time_index: int) -> None:
         """Begin a table. A header that is only repeated keeps its annotations."""
         names = tuple(name.strip() for name in header)
         while not names[-1]:
             names = names[:-1]
         if self._annotations or names != self.layout.names:
             annotations = tuple(self._annotations.values())
-            self.layout = replace(self.layout, names=names, time_place=time_place, annotations=annotations)
+            self.layout = replace(self.layout, names=names, time_index=time_index, annotations=annotations)
         self._annotations = {}
         self.is_in_table = True
 
 
-def _time_place(row: list[str]) -> int | None:
+def _time_index(row: list[str]) -> int | None:
     """Return the column of the times if the row is a header of InfluxDB, else None."""
     if row[0] == "name" and (row[1:2] == ["time"] or row[1:3] == ["tags", "time"]):
         return row.index("time")

@@ -83,7 +83,7 @@ class Layout:
     names."""
 
     form: Form = Form.OTHER
-    time_place: int | None = None
+    time_index: int | None = None
     """The column of the times, if the layout decides it."""
 
     annotations: tuple[tuple[str, ...], ...] = ()
@@ -153,10 +153,10 @@ def _words_of(name: str) -> set[str]:
     return {word.lower() for part in _CAMEL.split(name) for word in _WORDS.findall(part)}
 
 
-def _name(cell: str, place: int) -> str:
+def _name(cell: str, index: int) -> str:
     """Return the name in a header cell. The first cell may begin with #, because the header may be a comment."""
     name = cell.strip()
-    return name.lstrip("#").strip() or name if place == 0 else name
+    return name.lstrip("#").strip() or name if index == 0 else name
 
 
 def _likely_separator(beginning: str) -> str:
@@ -175,7 +175,7 @@ def _likely_separator(beginning: str) -> str:
 def _with_header(rows: Sequence[Row], header: int, separator: str) -> Layout:
     """Return the layout of filled rows whose header is at this index."""
     line, row = rows[header]
-    names = _trimmed([_name(cell, place) for place, cell in enumerate(row)])
+    names = _trimmed([_name(cell, index) for index, cell in enumerate(row)])
     if (first := first_reading(rows, header)) is not None:
         note = f"the rows above the header in line {line} are read as its columns"
         return Layout(separator, names, line, rows[first][0] - 1, first, note=note)
@@ -191,7 +191,7 @@ def _with_header(rows: Sequence[Row], header: int, separator: str) -> Layout:
 
 def _trimmed(names: Sequence[str]) -> tuple[str, ...]:
     """Return the names up to the last one that is not empty."""
-    return tuple(names[: max((place for place, name in enumerate(names) if name), default=0) + 1])
+    return tuple(names[: max((index for index, name in enumerate(names) if name), default=0) + 1])
 
 
 def _find_header(rows: Sequence[Row], time_column: str) -> int | None:
@@ -253,27 +253,27 @@ def _has_number(cells: list[str]) -> bool:
     return any(value_shape(shape).kind is Kind.NUMBER for shape in shapes_of(cells))
 
 
-def _from_first_reading(rows: Sequence[Row], index: int, separator: str, time_place: int | None) -> Layout:
+def _from_first_reading(rows: Sequence[Row], index: int, separator: str, time_index: int | None) -> Layout:
     """Return the layout of rows whose first reading is at this index. The row above it may be a header."""
     line, cells = rows[index]
     header_line, header = rows[index - 1] if index else (0, [])
     if _names_columns(header, cells):
         if header[0].casefold() not in SHORT_TIME_NAMES:
             # Large numbers below another name may be serial numbers. --time decides.
-            time_place = None
-        return Layout(separator, tuple(header), header_line, line - 1, index - 1, time_place=time_place)
+            time_index = None
+        return Layout(separator, tuple(header), header_line, line - 1, index - 1, time_index=time_index)
     names = tuple(f"column {place + 1}" for place in range(len(cells)))
-    return Layout(separator, names, 0, line - 1, index, time_place=time_place)
+    return Layout(separator, names, 0, line - 1, index, time_index=time_index)
 
 
 def _names_columns(header: Sequence[str], reading: Sequence[str]) -> bool:
     """Return whether a row has a name for each number of the reading below it. The first cell may have none."""
     numbers = [
-        place
-        for place, shape in enumerate(shapes_of(list(reading)))
+        index
+        for index, shape in enumerate(shapes_of(list(reading)))
         if value_shape(shape).kind is Kind.NUMBER
     ]
-    is_named = all(place < len(header) and header[place] for place in numbers if place)
+    is_named = all(index < len(header) and header[index] for index in numbers if index)
     return len(header) > 1 and any(header[1:]) and is_named and not is_fragment(header)
 
 

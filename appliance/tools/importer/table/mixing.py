@@ -36,9 +36,9 @@ class MixingGuard:
         """The sampled rows, each with its line number, its source and a hash of its time."""
 
         self._sample_cells = {
-            place: np.empty(0, object)
-            for place in plan.columns.left_out
-            if self._names[place].casefold() not in chosen
+            index: np.empty(0, object)
+            for index in plan.columns.left_out
+            if self._names[index].casefold() not in chosen
         }
 
     def check(
@@ -60,16 +60,16 @@ class MixingGuard:
         # A second sensor repeats about half of all times. In the plain form, fewer repeats are corrections.
         if self._is_plain and len(repeated) < PLAIN_REPEATS_SHARE * rows.shape[1]:
             repeated = repeated[:0]
-        for place, sample in self._sample_cells.items():
-            column = block.columns[place]
+        for index, sample in self._sample_cells.items():
+            column = block.columns[index]
             if column.cells == [""] and not len(sample):
                 continue
             if not len(sample):
                 sample = np.full(len(order) - len(good), "", object)
             cells = np.concatenate((sample, np.array(column.cells, object)[column.rows[good]]))[order]
-            self._sample_cells[place] = cells[:SAMPLE_ROWS].copy()
-            if not _describes_rows(self._names[place], cells, len(repeated)):
-                _check_alike(self._names[place], cells, rows[0], repeated)
+            self._sample_cells[index] = cells[:SAMPLE_ROWS].copy()
+            if not _describes_rows(self._names[index], cells, len(repeated)):
+                _check_alike(self._names[index], cells, rows[0], repeated)
 
 
 def _describes_rows(name: str, cells: NDArray[np.object_], repeated_count: int) -> bool:

@@ -59,8 +59,8 @@ def _name_as_line(plan: ColumnPlan, keys: tuple[str, ...], field: str) -> tuple[
 
 def _take(cells: list[tuple[str, str]], wanted: str) -> str:
     """Remove and return the cell of the first column with this name. Return an empty text if there is none."""
-    place = next((place for place, (name, _) in enumerate(cells) if name.casefold() == wanted), None)
-    return "" if place is None else cells.pop(place)[1]
+    index = next((index for index, (name, _) in enumerate(cells) if name.casefold() == wanted), None)
+    return "" if index is None else cells.pop(index)[1]
 
 
 def _name_by_columns(cells: Mapping[str, str], column: ValueColumn, file_sensor: str) -> tuple[str, str, str]:

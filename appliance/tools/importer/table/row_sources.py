@@ -59,7 +59,7 @@ class RowSources:
 
     def number(self, block: Block) -> NDArray[np.intp]:
         """Return the number of the source of each row."""
-        keys = [block.columns[place] for place in self._plan.keys]
+        keys = [block.columns[index] for index in self._plan.keys]
         if not keys:
             if not self._series_of[self._number((), block.lines[0])]:
                 raise FileRefused("it names no sensor, and a pipe has no name: give --sensor")
@@ -76,10 +76,10 @@ class RowSources:
         numbers = [
             self._number(cells, block.lines[row]) for cells, row in zip(found.cells, first_rows, strict=True)
         ]
-        for place, number in enumerate(numbers):
+        for index, number in enumerate(numbers):
             if not self._series_of[number]:
                 self._bad.refuse(
-                    block.lines[first_rows[place]], "the row names no sensor, others do", counts[place]
+                    block.lines[first_rows[index]], "the row names no sensor, others do", counts[index]
                 )
         return np.array(numbers, np.intp)[found.rows]
 

@@ -34,10 +34,10 @@ class RowTimes:
 
     def read(self, block: Block, sources: NDArray[np.intp]) -> tuple[NDArray[np.int64], NDArray[np.bool_]]:
         """Return the time of each row, and whether it is valid. `sources` holds the source number of each row."""
-        places = self._plan.columns
-        cells = block.columns[places[0]]
-        if len(places) == 2:
-            pairs = zip(cells.by_row(), block.columns[places[1]].by_row(), strict=True)
+        indexes = self._plan.columns
+        cells = block.columns[indexes[0]]
+        if len(indexes) == 2:
+            pairs = zip(cells.by_row(), block.columns[indexes[1]].by_row(), strict=True)
             cells = distinct_cells([_joined(date.strip(), clock.strip()) for date, clock in pairs])
         nano = np.zeros(len(cells.cells), np.int64)
         is_good = np.zeros(len(cells.cells), np.bool_)
@@ -82,7 +82,7 @@ class RowTimes:
         skipped = np.flatnonzero(self._clock.skipped(wall))
         if len(skipped):
             row = int(rows[skipped[0]])
-            cell = " ".join(block.cell(row, place).strip() for place in self._plan.columns)
+            cell = " ".join(block.cell(row, index).strip() for index in self._plan.columns)
             raise FileRefused(
                 f"line {block.lines[row]}: {quoted(cell)} does not exist in {self._clock.zone.name}, where clocks were "
                 "put forward; a device that keeps winter time needs a fixed offset, such as --timezone +01:00"

@@ -17,8 +17,8 @@ class ShortRows:
         used = (*plan.times.columns, *plan.columns.keys, *(one.place for one in plan.columns.values))
         is_plain = plan.layout.form is Form.PLAIN
         self._needed = max(set(used) - set(plan.columns.keys if is_plain else ())) + 1
-        self._time_place = max(plan.times.columns)
-        self._ends_in_time = self._time_place == self._width - 1 and not is_plain
+        self._time_index = max(plan.times.columns)
+        self._ends_in_time = self._time_index == self._width - 1 and not is_plain
         self._earlier_times: list[str] = []
         self._has_rows = False
         self._count = 0
@@ -38,7 +38,7 @@ class ShortRows:
         if self._ends_in_time:
             if is_open:
                 self._check_last_time(block)
-            self._earlier_times = block.columns[self._time_place].cells
+            self._earlier_times = block.columns[self._time_index].cells
         self._has_rows = True
 
     def note(self) -> str:
@@ -50,7 +50,7 @@ class ShortRows:
 
     def _check_last_time(self, block: Block) -> None:
         """Refuse a last time that is only the beginning of the others. A fraction of a second may be missing."""
-        *before, last = block.columns[self._time_place].by_row()
+        *before, last = block.columns[self._time_index].by_row()
         (shape,) = shapes_of([last.strip()])
         others = set(shapes_of([cell.strip() for cell in (*self._earlier_times, *before)]))
         if all(other.startswith(shape) and other[len(shape) :].strip(".,0") for other in others):

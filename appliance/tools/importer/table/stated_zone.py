@@ -57,22 +57,22 @@ def find_stated_zone(above: Sequence[Row], units: Sequence[Row]) -> StatedZone |
 
 def _statements(line: int, cells: Sequence[str], below: Sequence[str]) -> Iterator[StatedZone]:
     """Yield the zones that a row states. The zone stands behind its label, or below it."""
-    for place, cell in enumerate(cells):
+    for index, cell in enumerate(cells):
         if len(cell) > CELL_CHARACTERS_MAX:
             continue
         if label := _LABEL.fullmatch(cell):
             own = (label[1] or "").strip()
-            texts = [own] if own else [*cells[place + 1 : place + 2], *below[place : place + 1]]
+            texts = [own] if own else [*cells[index + 1 : index + 2], *below[index : index + 1]]
             yield from (StatedZone(line, text, _zone(text)) for text in texts if text)
         elif sentence := _SENTENCE.search(cell):
             yield StatedZone(line, sentence[1], _zone(sentence[1]))
 
 
 def _zone(text: str) -> Zone | None:
-    place = PLACE.search(text[:CELL_CHARACTERS_MAX])
-    name = place[0] if place else text
+    index = PLACE.search(text[:CELL_CHARACTERS_MAX])
+    name = index[0] if index else text
     # CET and EST may mean the time with or without its summer.
-    if place or not name.isalpha() or name.upper() in ("UTC", "GMT", "Z"):
+    if index or not name.isalpha() or name.upper() in ("UTC", "GMT", "Z"):
         with suppress(ValueError):
             return parse_zone(name)
     return None

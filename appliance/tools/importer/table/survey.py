@@ -54,8 +54,8 @@ class Survey:
             self._time_columns = find_time_columns(self._layout, stats, whole, self._options)
             self._stats = self._no_stats(frozenset(self._time_columns[:1]))
         if self._layout.form is Form.PLAIN:
-            place = [name.casefold() for name in self._layout.names].index("value")
-            block.columns[place] = with_usual_digits(block.columns[place])
+            index = [name.casefold() for name in self._layout.names].index("value")
+            block.columns[index] = with_usual_digits(block.columns[index])
         column = block.columns[self._time_columns[0]]
         cells = column.cells
         # Fast path: all cells begin with a digit, so each counts as a time.
@@ -69,12 +69,12 @@ class Survey:
         if not others:
             return block
         kept = []
-        filled = [place for place, one in enumerate(block.columns) if one.cells != [""]]
-        for place, cell in enumerate(column.by_row()):
+        filled = [index for index, one in enumerate(block.columns) if one.cells != [""]]
+        for index, cell in enumerate(column.by_row()):
             if cell not in others:
-                kept.append(place)
-            elif any(block.cell(place, one).strip() for one in filled):
-                self._leave_out(block, place)
+                kept.append(index)
+            elif any(block.cell(index, one).strip() for one in filled):
+                self._leave_out(block, index)
         return block.at(kept)
 
     def add(self, block: Block) -> None:
@@ -95,23 +95,23 @@ class Survey:
             columns = plan_columns(self._layout, self._stats, times, self._options)
         return TablePlan(self._layout, times, columns, note)
 
-    def _leave_out(self, block: Block, place: int) -> None:
+    def _leave_out(self, block: Block, index: int) -> None:
         """Count a row without a reading. Raise FileRefused if it is the header of another table."""
         names = self._layout.repeated_names or self._layout.names
-        cell = block.cell(place, self._time_columns[0]).strip()
+        cell = block.cell(index, self._time_columns[0]).strip()
         if cell and cell in self._names and (cell == names[self._time_columns[0]] or not is_no_reading(cell)):
-            row = tuple(one.strip() for one in block.row(place))
+            row = tuple(one.strip() for one in block.row(index))
             if row[1 : len(names)] != names[1:]:
-                raise another_table(block.lines[place])
+                raise another_table(block.lines[index])
         self.rows_left_out += 1
 
-    def _no_stats(self, time_places: frozenset[int]) -> TableStats:
+    def _no_stats(self, time_indexes: frozenset[int]) -> TableStats:
         """Return empty facts. They will hold the range of numbers at these places, and below names of times."""
         names = self._layout.names
         chosen = self._options.time_column.casefold()
-        may_be_times = time_places | frozenset(
-            place
-            for place, name in enumerate(names)
+        may_be_times = time_indexes | frozenset(
+            index
+            for index, name in enumerate(names)
             if names_time(name) or (chosen and name.casefold() == chosen)
         )
         return TableStats([ColumnStats() for _ in names], may_be_times, self._now_unix_nano)

@@ -78,8 +78,8 @@ def find_time_columns(
         return _chosen(names, options.time_column)
     if options.takes_plain_form(names):
         return _chosen(names, "timestamp")
-    if layout.time_place is not None:
-        return (layout.time_place,)
+    if layout.time_index is not None:
+        return (layout.time_index,)
     candidates = _candidates(names, table.columns, table.now_unix_nano)
     if len(candidates) == 2:
         twins = {find_twin(one, names, table, block) for one in candidates}
@@ -89,16 +89,16 @@ def find_time_columns(
 
 
 def plan_times(
-    layout: Layout, table: TableStats, places: tuple[int, ...], order: str, options: ImportOptions
+    layout: Layout, table: TableStats, indexes: tuple[int, ...], order: str, options: ImportOptions
 ) -> TimePlan:
     """Return how to read the times in these columns. Raise FileRefused if there is no way, or more than one."""
-    stats = table.columns[places[0]]
+    stats = table.columns[indexes[0]]
     is_plain = layout.form is Form.PLAIN and not options.skips_bad_cells
     shapes = time_cells(stats)
     numbers = [shape for shape in shapes if NUMBER_SHAPE.fullmatch(shape)]
     others = [shape for shape in shapes if not _is_written(shape) and not NUMBER_SHAPE.fullmatch(shape)]
     if others and not options.skips_bad_cells:
-        _refuse_cell(stats.shapes[others[0]], layout.names[places[0]])
+        _refuse_cell(stats.shapes[others[0]], layout.names[indexes[0]])
     if not numbers:
         unit = ""
     elif options.time_unit:
@@ -109,9 +109,9 @@ def plan_times(
     else:
         unit = _unit_among_others(stats, table.now_unix_nano, is_plain=is_plain)
     zone, source = _zone_of(
-        [layout.names[place] for place in places], layout.stated_zone, stats, unit, options
+        [layout.names[index] for index in indexes], layout.stated_zone, stats, unit, options
     )
-    return TimePlan(places, unit, order, layout.form is Form.PLAIN, zone, source)
+    return TimePlan(indexes, unit, order, layout.form is Form.PLAIN, zone, source)
 
 
 def time_cells(stats: ColumnStats) -> list[str]:
@@ -133,14 +133,14 @@ def _unit_among_others(stats: ColumnStats, now_unix_nano: int, *, is_plain: bool
 
 
 def _with_hour(
-    places: tuple[int, ...], names: Sequence[str], columns: Sequence[ColumnStats]
+    indexes: tuple[int, ...], names: Sequence[str], columns: Sequence[ColumnStats]
 ) -> tuple[int, ...]:
     """Add the column `HH` behind a column of dates, as the Dutch weather service writes it."""
-    place = places[0]
-    has_dates = all(is_date(shape) or shape == "0" * 8 for shape in time_cells(columns[place]))
-    if len(places) == 1 and has_dates and tuple(names[place + 1 : place + 2]) == ("HH",):
-        return place, place + 1
-    return places
+    index = indexes[0]
+    has_dates = all(is_date(shape) or shape == "0" * 8 for shape in time_cells(columns[index]))
+    if len(indexes) == 1 and has_dates and tuple(names[index + 1 : index + 2]) == ("HH",):
+        return index, index + 1
+    return indexes
 
 
 def _is_written(shape: str) -> bool:
@@ -163,25 +163,25 @@ def _candidates(
 ) -> list[tuple[int, ...]]:
     """Return the columns that hold times, and adjacent columns of the date and the time of day."""
     joined = _date_and_clock(names, columns)
-    used = {place for pair in joined for place in pair}
+    used = {index for pair in joined for index in pair}
     whole = [
-        (place,)
-        for place, stats in enumerate(columns)
-        if place not in used and not stats.is_text and any(time_shape(shape) for shape in time_cells(stats))
+        (index,)
+        for index, stats in enumerate(columns)
+        if index not in used and not stats.is_text and any(time_shape(shape) for shape in time_cells(stats))
     ]
     candidates: list[tuple[int, ...]] = [*joined, *whole]
     # A date in words is a note, if another column holds times.
     in_digits = [one for one in candidates if not _names_months(columns[one[0]])]
     if in_digits or any(may_be_epoch(stats, now_unix_nano=now_unix_nano) for stats in columns):
         candidates = in_digits
-    good = [one for one in candidates if all(_is_good(columns[place]) for place in one)]
+    good = [one for one in candidates if all(_is_good(columns[index]) for index in one)]
     if not candidates:
         good = [
-            (place,)
-            for place, stats in enumerate(columns)
+            (index,)
+            for index, stats in enumerate(columns)
             if stats.numbers.lowest and all(NUMBER_SHAPE.fullmatch(shape) for shape in time_cells(stats))
         ]
-        candidates = [(place,) for place, stats in enumerate(columns) if stats.numbers.lowest]
+        candidates = [(index,) for index, stats in enumerate(columns) if stats.numbers.lowest]
     return good or candidates
 
 
@@ -196,10 +196,10 @@ def _is_good(stats: ColumnStats) -> bool:
 def _date_and_clock(names: Sequence[str], columns: Sequence[ColumnStats]) -> list[tuple[int, ...]]:
     """Return pairs of adjacent columns, of which one holds dates and the other times of day."""
 
-    def holds(place: int, form: Callable[[str], bool]) -> bool:
-        shapes = time_cells(columns[place])
+    def holds(index: int, form: Callable[[str], bool]) -> bool:
+        shapes = time_cells(columns[index])
         # One damaged cell must not turn a column of times into notes, which would leave all rows at midnight.
-        if names_time(names[place]):
+        if names_time(names[index]):
             shapes = [shape for shape in shapes if _is_written(shape)]
         return bool(shapes) and all(form(shape) for shape in shapes)
 
@@ -224,10 +224,10 @@ def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple
         called = [one for one in candidates if names[one[0]].casefold() == exact]
         if len(called) == 1:
             return called[0]
-    named = [one for one in candidates if any(names_time(names[place]) for place in one)]
+    named = [one for one in candidates if any(names_time(names[index]) for index in one)]
     if len(named) == 1:
         return named[0]
-    choices = [" + ".join(names[place] for place in one) for one in candidates]
+    choices = [" + ".join(names[index] for index in one) for one in candidates]
     raise FileRefused(
         f"{' and '.join(map(quoted, choices[:4]))} are times: name the readings' own with --time NAME"
     )

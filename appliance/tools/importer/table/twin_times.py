@@ -38,25 +38,25 @@ def find_twin(
 ) -> tuple[int, ...]:
     """Return the column with the times of the columns `local` and a known zone. Return `local` if there is none."""
     rows = np.unique(np.linspace(0, block.row_count - 1, SAMPLE_ROWS).astype(np.intp)).tolist()
-    cells = [" ".join(block.cell(row, place).strip() for place in local) for row in rows]
+    cells = [" ".join(block.cell(row, index).strip() for index in local) for row in rows]
     own_name = names[local[0]].casefold()
     if _NAMES_UTC.search(own_name):
         return local
     readings = [_local_seconds(cells, order) for order in DATE_ORDERS]
     if all(np.isnan(one).all() for one in readings):
         return local
-    for place, stats in enumerate(table.columns):
-        name = names[place].casefold()
+    for index, stats in enumerate(table.columns):
+        name = names[index].casefold()
         if (
-            place in local
+            index in local
             or "" in stats.shapes
             or _OTHER_EVENT.findall(name) != _OTHER_EVENT.findall(own_name)
         ):
             continue
         if stats.numbers.lowest or any(map(time_shape, stats.shapes)):
-            other = _utc_seconds([block.cell(row, place) for row in rows], name)
+            other = _utc_seconds([block.cell(row, index) for row in rows], name)
             if any(_differ_by_zone(one, other) for one in readings):
-                return (place,)
+                return (index,)
     return local
 
 

@@ -153,8 +153,8 @@ class Digits:
 
     def digit_count(self, part: str) -> int:
         """Return how many digits a part has."""
-        place = self._parts[part]
-        return int(place.stop) - int(place.start)
+        index = self._parts[part]
+        return int(index.stop) - int(index.start)
 
 
 @dataclass(frozen=True, slots=True)

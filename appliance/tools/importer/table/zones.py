@@ -112,23 +112,23 @@ class WallClock:
         if (fixed := self.zone.fixed_ns) is not None:
             offsets = np.full(len(wall), fixed, np.int64)
             return offsets, offsets
-        quarters, places = np.unique(wall // GRID_NS, return_inverse=True)
-        pairs = np.array([self._pair(int(quarter)) for quarter in quarters], np.int64).reshape(-1, 2)[places]
+        quarters, indexes = np.unique(wall // GRID_NS, return_inverse=True)
+        pairs = np.array([self._pair(int(quarter)) for quarter in quarters], np.int64).reshape(-1, 2)[indexes]
         return pairs[:, 0], pairs[:, 1]
 
     def _pair(self, quarter: int) -> tuple[int, int]:
         if quarter not in self._offsets:
-            moment = _EPOCH + timedelta(seconds=quarter * (GRID_NS // SECOND_NS))
-            both = [self.zone.rule.utcoffset(moment.replace(fold=fold)) or timedelta(0) for fold in (0, 1)]
+            timestamp = _EPOCH + timedelta(seconds=quarter * (GRID_NS // SECOND_NS))
+            both = [self.zone.rule.utcoffset(timestamp.replace(fold=fold)) or timedelta(0) for fold in (0, 1)]
             first, second = (int(offset.total_seconds()) * SECOND_NS for offset in both)
             self._offsets[quarter] = first, second
         return self._offsets[quarter]
 
     def _keep_last(self, wall: NDArray[np.int64], sources: NDArray[np.intp]) -> None:
         """Keep the last row of each source, because a repeated hour may begin with the next block."""
-        found, places = np.unique(sources[::-1], return_index=True)
-        for source, place in zip(found.tolist(), places.tolist(), strict=True):
-            self._last[source] = _Wall(int(wall[len(wall) - 1 - place]))
+        found, indexes = np.unique(sources[::-1], return_index=True)
+        for source, index in zip(found.tolist(), indexes.tolist(), strict=True):
+            self._last[source] = _Wall(int(wall[len(wall) - 1 - index]))
 
     def _follow(self, source: int, wall_ns: int, is_repeated: bool) -> bool:
         """Return whether this row is from the second time that the clock shows this local time."""
