@@ -31,7 +31,7 @@ REQUEST_BYTES_MAX: Final = 64 * KIB
 """The largest request without readings or a key's value. A token with the most globs has 52 KB. Parsing and checking
 4 MiB of empty elements would take seconds."""
 
-ANSWER_NS: Final = 500_000_000
+RESPONSE_NS: Final = 500_000_000
 """The time reserved for an answer to reach the client from a busy Pi, or by radio."""
 
 Context: TypeAlias = Call
@@ -53,7 +53,7 @@ def answer_by_ns(context: Context) -> int:
     To the client, a refusal that comes too late is a timeout.
     """
     end_ns = deadline_ns(context)
-    return end_ns - min(ANSWER_NS, max(0, end_ns - time.monotonic_ns()) // 4)
+    return end_ns - min(RESPONSE_NS, max(0, end_ns - time.monotonic_ns()) // 4)
 
 
 async def abort(context: Context, error: BaseException) -> NoReturn:

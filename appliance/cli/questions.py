@@ -10,11 +10,11 @@ import click
 def confirm(question: str) -> None:
     """Return after a yes. Raises Abort after a no, and UsageError if there is no terminal to answer on."""
     click.echo(f"{question} [y/N]: ", nl=False, err=True)
-    answer = sys.stdin.readline() if sys.stdin else ""
-    if not answer:
+    response = sys.stdin.readline() if sys.stdin else ""
+    if not response:
         click.echo(err=True)
         raise click.UsageError(
             "Standard input is closed, so nobody can answer. Nothing was changed: give --yes."
         )
-    if answer.strip().lower() not in ("y", "yes"):
+    if response.strip().lower() not in ("y", "yes"):
         raise click.Abort

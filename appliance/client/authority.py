@@ -22,7 +22,7 @@ from appliance.util.addresses import split_address
 from raftberry.v1 import join_pb2
 
 CONNECT_TIMEOUT_S: Final = 5.0
-ANSWER_TIMEOUT_S: Final = 20.0
+RESPONSE_TIMEOUT_S: Final = 20.0
 
 _GET_AUTHORITY: Final = "/raftberry.v1.JoinService/GetAuthority"
 _OPTIONS: Final = (("grpc.ssl_target_name_override", NODE_HOST),)
@@ -46,10 +46,10 @@ def fetch_authority(endpoint: str, fingerprint: bytes) -> bytes:
     with open_channel(endpoint, grpc.ssl_channel_credentials(shown.encode()), _OPTIONS) as channel:
         call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_GET_AUTHORITY)
         try:
-            answer = call(b"", timeout=ANSWER_TIMEOUT_S)
+            response = call(b"", timeout=RESPONSE_TIMEOUT_S)
         except grpc.RpcError as error:
             raise failures.from_call(error, endpoint, is_read=True) from error
-    pem = join_pb2.GetAuthorityResponse.FromString(answer).authority_pem
+    pem = join_pb2.GetAuthorityResponse.FromString(response).authority_pem
     try:
         der = ssl.PEM_cert_to_DER_cert(pem.decode("ascii"))
     except ValueError as error:

@@ -12,7 +12,7 @@ from appliance.client.credentials import ClientCredentials
 from appliance.errors import NoLeader, NotApplied, Overloaded, Quarantined, RaftberryError
 from raftberry.v1 import join_pb2
 
-ANSWER_TIMEOUT_S: Final = 20.0
+RESPONSE_TIMEOUT_S: Final = 20.0
 
 _JOIN: Final = "/raftberry.v1.JoinService/Join"
 
@@ -22,10 +22,10 @@ def join(endpoint: str, authority_pem: bytes, request: join_pb2.JoinRequest) -> 
     with ClientCredentials(authority_pem=authority_pem).channel(endpoint) as channel:
         call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_JOIN)
         try:
-            answer = call(request.SerializeToString(), timeout=ANSWER_TIMEOUT_S)
+            response = call(request.SerializeToString(), timeout=RESPONSE_TIMEOUT_S)
         except grpc.RpcError as error:
             raise failures.from_call(error, endpoint) from error
-    return join_pb2.JoinResponse.FromString(answer)
+    return join_pb2.JoinResponse.FromString(response)
 
 
 def is_final(error: RaftberryError) -> bool:

@@ -223,7 +223,7 @@ class SteadyLoad:
             call = method(metadata=self._metadata)
             sending = asyncio.create_task(self._send(writer, call, pending))
             try:
-                await self._take_answers(writer, call, pending, sending)
+                await self._take_responses(writer, call, pending, sending)
             except grpc.aio.AioRpcError as error:
                 self._judge(error, writer)
             except (TimeoutError, Unfinished):
@@ -256,7 +256,7 @@ class SteadyLoad:
             self.unanswered.setdefault(writer.name, set()).add(writer.sequence)
             await call.write(request)
 
-    async def _take_answers(
+    async def _take_responses(
         self, writer: _Writer, call: _Stream, pending: _Pending, sending: asyncio.Task[None]
     ) -> None:
         """Process answers until every message is sent and answered. Raises TimeoutError if one takes over ATTEMPT_S."""

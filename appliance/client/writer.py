@@ -26,7 +26,7 @@ from raftberry.v1 import reading_pb2
 
 PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 1.0
-ANSWER_TIMEOUT_S: Final = 10.0
+RESPONSE_TIMEOUT_S: Final = 10.0
 """The longest wait for an answer. After that the next endpoint is tried."""
 
 
@@ -135,7 +135,7 @@ class ResumingWriter:
                 yield self._take(response, endpoint)
         except grpc.RpcError as error:
             if watchdog.has_bitten:
-                raise failures.Unfinished(f"{endpoint}: no answer for {ANSWER_TIMEOUT_S:g} s") from error
+                raise failures.Unfinished(f"{endpoint}: no answer for {RESPONSE_TIMEOUT_S:g} s") from error
             raise failures.from_call(error, endpoint) from error
         finally:
             watchdog.stop()
@@ -208,10 +208,10 @@ class _Watchdog:
         self._stopped.set()
 
     def _watch(self) -> None:
-        while not self._stopped.wait(ANSWER_TIMEOUT_S / 10):
+        while not self._stopped.wait(RESPONSE_TIMEOUT_S / 10):
             if not self._is_waiting():
                 self.feed()
-            elif time.monotonic() - self._fed_s > ANSWER_TIMEOUT_S:
+            elif time.monotonic() - self._fed_s > RESPONSE_TIMEOUT_S:
                 self.has_bitten = True
                 self._bite()
                 return

@@ -173,8 +173,8 @@ class Joiner:
             return
         self._say(f"asking {self._endpoint} to be taken in as {self._config.node.name}")
         request = self._request(authority_pem)
-        answer = await asyncio.to_thread(exchange.join, self._endpoint, authority_pem, request)
-        self._keep(answer=base64.b64encode(answer.SerializeToString()).decode())
+        response = await asyncio.to_thread(exchange.join, self._endpoint, authority_pem, request)
+        self._keep(answer=base64.b64encode(response.SerializeToString()).decode())
 
     def _request(self, authority_pem: bytes) -> join_pb2.JoinRequest:
         intent = self._intent
@@ -215,23 +215,23 @@ def complete(config: Config, intent: Intent, machine_id: str) -> None:
     """Run step 3. Each part can be repeated after a power cut, and the intent is removed last."""
     assert intent.answer
     config = config.named(intent.name)
-    answer = join_pb2.JoinResponse.FromString(base64.b64decode(intent.answer))
-    cluster_id = ClusterId(int(answer.cluster_id, 16))
+    response = join_pb2.JoinResponse.FromString(base64.b64decode(intent.answer))
+    cluster_id = ClusterId(int(response.cluster_id, 16))
     members = tuple(
         Member(MemberId(int(one.member_id, 16)), one.name, one.number, one.peer_address, one.voter)
-        for one in sorted(answer.members, key=lambda one: int(one.member_id, 16))
+        for one in sorted(response.members, key=lambda one: int(one.member_id, 16))
     )
     if not _is_new_life(config, intent, machine_id):
         discard(config.data)
     with _open(config, intent, machine_id) as directory:
-        directory.join(cluster_id, Configuration(answer.members_version, members))
+        directory.join(cluster_id, Configuration(response.members_version, members))
     keyring = Keyring(config.data)
     authority = Authority.parse(intent.authority_pem.encode()) if intent.authority_pem else keyring.authority
-    if answer.certificate_pem and authority is not None:
-        keyring.install(authority, intent.key_pem.encode(), answer.certificate_pem)
+    if response.certificate_pem and authority is not None:
+        keyring.install(authority, intent.key_pem.encode(), response.certificate_pem)
         keyring.open_door(intent.advertised_host)
     forget_intent(config.data)
-    log.info("joined cluster=%s member=%s", answer.cluster_id, hex_id(intent.member_id))
+    log.info("joined cluster=%s member=%s", response.cluster_id, hex_id(intent.member_id))
 
 
 def _is_new_life(config: Config, intent: Intent, machine_id: str) -> bool:

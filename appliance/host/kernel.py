@@ -54,10 +54,10 @@ class _SystemInformation(ctypes.Structure):
 
 def is_clock_synchronized() -> bool | None:
     """Return whether a time service keeps the clock synchronised."""
-    answer = _Timex()
-    if _LIBC.adjtimex(ctypes.byref(answer)) < 0:
+    response = _Timex()
+    if _LIBC.adjtimex(ctypes.byref(response)) < 0:
         return None
-    return int(answer.maxerror) < CLOCK_ERROR_US_MAX
+    return int(response.maxerror) < CLOCK_ERROR_US_MAX
 
 
 def load_1m() -> float | None:
@@ -108,5 +108,5 @@ def _hardware_monitors(root: Path) -> Iterator[Path]:
 
 
 def _system_information() -> _SystemInformation | None:
-    answer = _SystemInformation()
-    return answer if _LIBC.sysinfo(ctypes.byref(answer)) == 0 else None
+    response = _SystemInformation()
+    return response if _LIBC.sysinfo(ctypes.byref(response)) == 0 else None

@@ -74,8 +74,8 @@ def _interfaces(probe: socket.socket) -> list[tuple[str, str]]:
     """
     buffer = array.array("B", bytes(_IFREQ_BYTES * _INTERFACES_MAX))
     begin, _ = buffer.buffer_info()
-    answer = fcntl.ioctl(probe, _SIOCGIFCONF, struct.pack("iL", len(buffer), begin))
-    (used,) = struct.unpack_from("i", answer)
+    response = fcntl.ioctl(probe, _SIOCGIFCONF, struct.pack("iL", len(buffer), begin))
+    (used,) = struct.unpack_from("i", response)
     found = []
     for offset in range(0, used, _IFREQ_BYTES):
         name, family, octets = struct.unpack_from("=16sH2x4s", buffer, offset)

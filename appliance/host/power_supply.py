@@ -25,9 +25,9 @@ _KERNEL_LOGS: Final = (("journalctl", "--dmesg", "--boot", "--quiet", "--no-page
 
 def power_troubles() -> list[str] | None:
     """Return the problems of the supply since the start, or None if this user cannot read them."""
-    answer = _THROTTLED.search(_output(("vcgencmd", "get_throttled")))
-    if answer is not None:
-        bits = int(answer[1], 16)
+    response = _THROTTLED.search(_output(("vcgencmd", "get_throttled")))
+    if response is not None:
+        bits = int(response[1], 16)
         return [text for bit, text in _BITS if bits >> bit & 1]
     log = next(filter(None, map(_output, _KERNEL_LOGS)), "")
     if not log:

@@ -103,17 +103,17 @@ class Answers(RecordUpdateListener):
 async def find_foreign(name: str, cluster_id: str, address: str) -> list[str]:
     """Ask the network of `address` for the name, and return the addresses outside this cluster. Raises OSError."""
     asking = AsyncZeroconf(interfaces=[address])
-    answers = Answers(name, cluster_id)
+    responses = Answers(name, cluster_id)
     try:
         await asking.zeroconf.async_wait_for_start()
-        asking.zeroconf.async_add_listener(answers, None)
+        asking.zeroconf.async_add_listener(responses, None)
         await asyncio.gather(
             AddressResolverIPv4(f"{name}{DOMAIN}").async_request(asking.zeroconf, LISTEN_MS),
             ServiceInfo(SERVICE, f"{name}.{SERVICE}").async_request(asking.zeroconf, LISTEN_MS),
             # The first answer ends a request, but other machines may answer later.
             asyncio.sleep(LISTEN_MS / 1_000),
         )
-        return answers.foreign()
+        return responses.foreign()
     except Error as error:
         raise OSError(f"mDNS: {error!r}") from error
     finally:

@@ -36,8 +36,8 @@ from appliance.node.opening import first_configuration, open_log
 from appliance.node.options import NodeOptions
 from appliance.node.pipeline import CommitPipeline
 from appliance.node.reads.barriers import BarrierDone, Barriers
-from appliance.node.snapshots.answers import SnapshotAnswers
 from appliance.node.snapshots.receiver import SnapshotReceiver
+from appliance.node.snapshots.responses import SnapshotResponses
 from appliance.node.snapshots.sender import SnapshotSender
 from appliance.node.upkeep.housekeeping import Housekeeping
 from appliance.node.upkeep.pacing import UpkeepPacing
@@ -106,9 +106,9 @@ class NodeCore:
         )
         self.events = EventLog(clock.wall_ns)
         self.engine = self._new_engine(plan.checkpoint, rng)
-        self._snapshot_answers = SnapshotAnswers(self.log, self.send_frame)
+        self._snapshot_responses = SnapshotResponses(self.log, self.send_frame)
         self.pipeline = CommitPipeline(
-            self.engine, self.log, journal, workers, clock, hooks.wake, self._snapshot_answers.release
+            self.engine, self.log, journal, workers, clock, hooks.wake, self._snapshot_responses.release
         )
         self.writes = self._new_write_path()
         self.barriers = Barriers(
@@ -132,7 +132,7 @@ class NodeCore:
             self._is_snapshot_needed,
             self._restore,
             self._installed,
-            self._snapshot_answers.send,
+            self._snapshot_responses.send,
             clock,
         )
         self.handover = Handover(self)
@@ -416,7 +416,7 @@ class NodeCore:
         if self.acquaintances.has_news:
             self.log.remember_peers(self.acquaintances.memory())
         self.pipeline.flush()
-        self._snapshot_answers.release()
+        self._snapshot_responses.release()
 
     def next_wake_ns(self) -> int:
         wake_ns = self.engine.next_wake_ns()

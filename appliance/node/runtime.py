@@ -32,8 +32,8 @@ from appliance.node.status.report import report
 from appliance.node.status.status import NodeStatus, SecurityStatus, with_security
 from appliance.node.turns import Turns
 from appliance.node.workers import ThreadWorkers
-from appliance.node.writes.answers import Answers, settle
 from appliance.node.writes.outcome import Done
+from appliance.node.writes.responses import Responses, settle
 from appliance.state import OperationResult, StateMachine
 from appliance.state.alarms.rules import Target
 from appliance.state.membership import Change
@@ -82,7 +82,7 @@ class Node:
         self._timer_ns = 0
         self._wake_ns = 0
         self._was_serving = False
-        self._answers = Answers(self._loop)
+        self._responses = Responses(self._loop)
         self._scan_capacity = ScanCapacity(SCANS_MAX, f"{SCANS_MAX} queries are running")
         self._list_capacity = ScanCapacity(
             LISTED_SERIES_MAX, f"lists of {LISTED_SERIES_MAX} series are running"
@@ -233,7 +233,7 @@ class Node:
         return self._core.state
 
     def submit(self, operation: command_pb2.Operation, tell: Done, *, deadline_ns: int | None) -> None:
-        self._core.submit(operation, self._deadline(deadline_ns), self._answers.to(tell))
+        self._core.submit(operation, self._deadline(deadline_ns), self._responses.to(tell))
 
     def write(
         self, operation: command_pb2.Operation, *, deadline_ns: int | None

@@ -25,7 +25,7 @@ REQUEST_TIMEOUT_S: Final = 10.0
 CONNECT_TIMEOUT_S: Final = 3.0
 """The timeout for each address but the last. A name may have addresses that do not answer."""
 
-ANSWER_BYTES_MAX: Final = 64 * 1024
+RESPONSE_BYTES_MAX: Final = 64 * 1024
 
 Resolve = Callable[[str, int], Sequence[str]]
 
@@ -90,12 +90,12 @@ class HttpPost:
                 if not may_send():
                     raise Withheld
                 connection.settimeout(_left(deadline))
-                client = h11.Connection(h11.CLIENT, max_incomplete_event_size=ANSWER_BYTES_MAX)
+                client = h11.Connection(h11.CLIENT, max_incomplete_event_size=RESPONSE_BYTES_MAX)
                 connection.sendall(_request(client, url, body))
-                answer = _read_head(client, connection, deadline)
+                response = _read_head(client, connection, deadline)
                 if not wants_content:
-                    return answer
-                return replace(answer, content=_read_content(client, connection, deadline))
+                    return response
+                return replace(response, content=_read_content(client, connection, deadline))
         except TimeoutError as error:
             raise NotSent(f"no answer within {self.timeout_s:g} s") from error
         except ssl.SSLCertVerificationError as error:
@@ -171,14 +171,14 @@ def _read_head(client: h11.Connection, connection: socket.socket, deadline: floa
 
 
 def _read_content(client: h11.Connection, connection: socket.socket, deadline: float) -> bytes:
-    """Read the content up to ANSWER_BYTES_MAX, or as much as comes. The status has said that the message arrived."""
+    """Read the content up to RESPONSE_BYTES_MAX, or as much as comes. The status has said that the message arrived."""
     content = b""
     with suppress(NotSent, OSError):
-        while len(content) < ANSWER_BYTES_MAX and isinstance(
+        while len(content) < RESPONSE_BYTES_MAX and isinstance(
             event := _next_event(client, connection, deadline), h11.Data
         ):
             content += event.data
-    return content[:ANSWER_BYTES_MAX]
+    return content[:RESPONSE_BYTES_MAX]
 
 
 def _next_event(client: h11.Connection, connection: socket.socket, deadline: float) -> object:

@@ -65,7 +65,7 @@ class WebhookSender:
 
     def _deliver(self, message: Message, may_send: Callable[[], bool], is_loopback_allowed: bool) -> Delivery:
         try:
-            answer = self._http.send(
+            response = self._http.send(
                 parse_url(message.target.url),
                 body_of(message),
                 is_loopback_allowed=is_loopback_allowed,
@@ -76,7 +76,7 @@ class WebhookSender:
             return Delivery(Verdict.WITHHELD)
         except (NotSent, InvalidArgument) as error:
             return Delivery(Verdict.FAILED, str(error))
-        return replace(verdict_of(answer), is_replaceable=_names(answer, message.sequence))
+        return replace(verdict_of(response), is_replaceable=_names(response, message.sequence))
 
 
 def webhook_sender(
@@ -92,18 +92,18 @@ def webhook_sender(
     )
 
 
-def verdict_of(answer: Answer) -> Delivery:
+def verdict_of(response: Answer) -> Delivery:
     """Return the result of a delivery by the receiver's status alone. The receiver's text is never shown."""
-    if 200 <= answer.status < 300:
+    if 200 <= response.status < 300:
         return Delivery(Verdict.SENT)
-    reason = f"it answered {answer.status}"
-    if 300 <= answer.status < 400:
+    reason = f"it answered {response.status}"
+    if 300 <= response.status < 400:
         reason += ", a redirect: set the address that it leads to"
-    return Delivery(Verdict.FAILED, reason, answer.retry_after_ns)
+    return Delivery(Verdict.FAILED, reason, response.retry_after_ns)
 
 
-def _names(answer: Answer, sequence: str) -> bool:
+def _names(response: Answer, sequence: str) -> bool:
     """Return whether an answer repeats the sequence. An ntfy that can replace messages does so."""
-    return bool(sequence) and b'"sequence_id":"' + sequence.encode() + b'"' in answer.content.replace(
+    return bool(sequence) and b'"sequence_id":"' + sequence.encode() + b'"' in response.content.replace(
         b" ", b""
     )

@@ -14,14 +14,14 @@ from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)
 
-ANSWER_TIMEOUT_S = 5.0
+RESPONSE_TIMEOUT_S = 5.0
 
 
 async def fetch_authority(peer: PeerAddress, credentials: PeerCredentials) -> bytes:
     """Return the CA with its key as PEM, or b"" if that member does not give it."""
     try:
         async with (
-            asyncio.timeout(ANSWER_TIMEOUT_S),
+            asyncio.timeout(RESPONSE_TIMEOUT_S),
             await open_channel(peer.address, PeerOptions(), credentials, peer.member_id) as channel,
         ):
             method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(FETCH_AUTHORITY)

@@ -94,17 +94,17 @@ async def _connected(connection: socket.socket, where: tuple[Any, ...]) -> None:
 
 async def _is_prelude_taken(connection: socket.socket, prelude: bytes) -> bool:
     loop = asyncio.get_running_loop()
-    answer = b""
+    response = b""
     try:
         await loop.sock_sendall(connection, prelude)
-        while len(answer) < PRELUDE_BYTES and prelude.startswith(answer):
-            data = await loop.sock_recv(connection, PRELUDE_BYTES - len(answer))
+        while len(response) < PRELUDE_BYTES and prelude.startswith(response):
+            data = await loop.sock_recv(connection, PRELUDE_BYTES - len(response))
             if not data:
                 return False
-            answer += data
+            response += data
     except ConnectionError:
         return False
-    return answer == prelude
+    return response == prelude
 
 
 async def _begin(

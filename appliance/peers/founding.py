@@ -43,7 +43,7 @@ class Founder:
 
 
 @dataclass(frozen=True, slots=True)
-class FounderAnswer:
+class FounderResponse:
     """A founder's answer. `known_member_id` is the id that it knows for the asker's name, or 0 for none."""
 
     name: str
@@ -77,22 +77,24 @@ def derive_cluster_id(member_ids: Mapping[str, MemberId]) -> ClusterId:
     return ClusterId(int.from_bytes(digest.digest()[:8], "big") or 1)
 
 
-def decide_founding(own: Founder, answers: Mapping[str, FounderAnswer]) -> Founding | None:
+def decide_founding(own: Founder, responses: Mapping[str, FounderResponse]) -> Founding | None:
     """Return the cluster if the answers, by the name that was asked, decide it; None if more answers are needed.
 
     Raises DataDirectoryRefused or ConfigurationError if more answers would never help.
     """
-    for asked, answer in sorted(answers.items()):
-        _check_name(own, asked, answer)
-    joined = _existing_cluster(own, answers)
+    for asked, response in sorted(responses.items()):
+        _check_name(own, asked, response)
+    joined = _existing_cluster(own, responses)
     if joined is not None:
         return joined
-    for _, answer in sorted(answers.items()):
-        _check_founders(own, answer)
-    _check_distinct(own, answers)
-    if set(answers) | {own.name} != set(own.addresses):
+    for _, response in sorted(responses.items()):
+        _check_founders(own, response)
+    _check_distinct(own, responses)
+    if set(responses) | {own.name} != set(own.addresses):
         return None
-    member_ids = {name: answer.member_id for name, answer in answers.items()} | {own.name: own.member_id}
+    member_ids = {name: response.member_id for name, response in responses.items()} | {
+        own.name: own.member_id
+    }
     members = tuple(
         Member(member_id=member_ids[name], name=name, number=number, peer_address=own.addresses[name])
         for number, name in enumerate(sorted(member_ids), start=1)
@@ -151,7 +153,7 @@ class FoundingDesk:
         )
 
 
-def decode_answer(response: peer_pb2.FoundResponse) -> FounderAnswer:
+def decode_founder_response(response: peer_pb2.FoundResponse) -> FounderResponse:
     """Return a FoundResponse as a value. The members in it become durable.
 
     Raises DecodeError for an answer that no correct node gives.
@@ -164,7 +166,7 @@ def decode_answer(response: peer_pb2.FoundResponse) -> FounderAnswer:
         )
     if response.known_member_id and response.known_member_id not in ids:
         raise DecodeError(f"{response.name} knows this node, and does not name it among the members")
-    return FounderAnswer(
+    return FounderResponse(
         name=response.name,
         member_id=MemberId(response.member_id),
         founders=tuple(response.founders),
@@ -188,67 +190,67 @@ def _encode_member(member: Member) -> command_pb2.Member:
     )
 
 
-def _existing_cluster(own: Founder, answers: Mapping[str, FounderAnswer]) -> Founding | None:
+def _existing_cluster(own: Founder, responses: Mapping[str, FounderResponse]) -> Founding | None:
     """Return the cluster that a peer says it has, if the peer knows this node by its id."""
-    joined: tuple[FounderAnswer, Founding] | None = None
-    for _, answer in sorted(answers.items()):
-        if not answer.cluster_id:
+    joined: tuple[FounderResponse, Founding] | None = None
+    for _, response in sorted(responses.items()):
+        if not response.cluster_id:
             continue
-        _check_known(own, answer)
+        _check_known(own, response)
         if joined is None:
-            joined = answer, Founding(answer.cluster_id, answer.members, answer.version)
-        elif joined[1].cluster_id != answer.cluster_id:
+            joined = response, Founding(response.cluster_id, response.members, response.version)
+        elif joined[1].cluster_id != response.cluster_id:
             first = joined[0]
             raise DataDirectoryRefused(
-                f"{first.name} is in cluster {hex_id(first.cluster_id)}, {answer.name} in "
-                f"{hex_id(answer.cluster_id)}: the initial members belong to different clusters; "
+                f"{first.name} is in cluster {hex_id(first.cluster_id)}, {response.name} in "
+                f"{hex_id(response.cluster_id)}: the initial members belong to different clusters; "
                 "one of the two data directories is not of this cluster"
             )
     return joined[1] if joined else None
 
 
-def _check_known(own: Founder, answer: FounderAnswer) -> None:
-    cluster = hex_id(answer.cluster_id)
-    if not answer.known_member_id:
+def _check_known(own: Founder, response: FounderResponse) -> None:
+    cluster = hex_id(response.cluster_id)
+    if not response.known_member_id:
         raise DataDirectoryRefused(
-            f"this data directory is empty, and {answer.name} is in the cluster {cluster}, which has no "
+            f"this data directory is empty, and {response.name} is in the cluster {cluster}, which has no "
             f"member {own.name}: a node is not added by --initial-members; add {own.name} to the cluster "
             "first, or give the name it has there"
         )
-    if answer.known_member_id != own.member_id:
+    if response.known_member_id != own.member_id:
         raise DataDirectoryRefused(
-            f"this data directory is empty, but {answer.name} knows the cluster {cluster} with {own.name} as "
-            f"{hex_id(answer.known_member_id)}: this node lost its data. It does not vote, because it may "
+            f"this data directory is empty, but {response.name} knows the cluster {cluster} with {own.name} as "
+            f"{hex_id(response.known_member_id)}: this node lost its data. It does not vote, because it may "
             "have acknowledged what it no longer holds. If the data is elsewhere, correct --data; if it is "
             f"gone, remove {own.name} from the cluster and add it again as a new member"
         )
 
 
-def _check_name(own: Founder, asked: str, answer: FounderAnswer) -> None:
-    if answer.name != asked:
+def _check_name(own: Founder, asked: str, response: FounderResponse) -> None:
+    if response.name != asked:
         raise ConfigurationError(
-            f"at {own.addresses[asked]} answers {answer.name}, not {asked}; "
+            f"at {own.addresses[asked]} answers {response.name}, not {asked}; "
             f"correct --initial-members here or --name there"
         )
 
 
-def _check_founders(own: Founder, answer: FounderAnswer) -> None:
+def _check_founders(own: Founder, response: FounderResponse) -> None:
     ours = set(own.addresses)
-    theirs = set(answer.founders)
+    theirs = set(response.founders)
     if ours != theirs:
         raise ConfigurationError(
-            f"{answer.name} founds with other initial members: only here: {_listed(ours - theirs)}; "
+            f"{response.name} founds with other initial members: only here: {_listed(ours - theirs)}; "
             f"only there: {_listed(theirs - ours)}; give every founder the same --initial-members"
         )
 
 
-def _check_distinct(own: Founder, answers: Mapping[str, FounderAnswer]) -> None:
+def _check_distinct(own: Founder, responses: Mapping[str, FounderResponse]) -> None:
     holders = {own.member_id: own.name}
-    for name, answer in sorted(answers.items()):
-        other = holders.setdefault(answer.member_id, name)
+    for name, response in sorted(responses.items()):
+        other = holders.setdefault(response.member_id, name)
         if other != name:
             raise DataDirectoryRefused(
-                f"{other} and {name} have the same member id {hex_id(answer.member_id)}: one data directory "
+                f"{other} and {name} have the same member id {hex_id(response.member_id)}: one data directory "
                 "is a copy of the other; empty the copy, so that it draws an id of its own"
             )
 

@@ -17,18 +17,18 @@ from google.protobuf.message import DecodeError
 from appliance.peers.credentials import PeerCredentials
 from appliance.peers.founding import (
     Founder,
-    FounderAnswer,
+    FounderResponse,
     Founding,
     FoundingDesk,
     decide_founding,
-    decode_answer,
+    decode_founder_response,
 )
 from appliance.peers.wire import FOUND, PeerOptions, open_channel
 from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)
 
-ANSWER_TIMEOUT_S = 2.0
+RESPONSE_TIMEOUT_S = 2.0
 """The longest wait for an answer, so that an address that drops packets does not delay the round."""
 
 ROUND_PAUSE_S = 0.25
@@ -52,11 +52,11 @@ async def found_cluster(
     while True:
         asked = [_ask(own.addresses[name], desk, options or PeerOptions(), credentials) for name in others]
         results = await asyncio.gather(*asked)
-        answers = {name: found for name, found in zip(others, results, strict=True) if found is not None}
-        founding = decide_founding(own, answers)
+        responses = {name: found for name, found in zip(others, results, strict=True) if found is not None}
+        founding = decide_founding(own, responses)
         if founding is not None:
             return founding
-        missing = [name for name in others if name not in answers]
+        missing = [name for name in others if name not in responses]
         if missing != waiting_for:
             waiting_for = missing
             places = ", ".join(f"{name} at {own.addresses[name]}" for name in missing)
@@ -66,16 +66,16 @@ async def found_cluster(
 
 async def _ask(
     address: str, desk: FoundingDesk, options: PeerOptions, credentials: PeerCredentials | None
-) -> FounderAnswer | None:
+) -> FounderResponse | None:
     """Return one founder's answer, or None if it gives none."""
     try:
         async with (
-            asyncio.timeout(ANSWER_TIMEOUT_S),
+            asyncio.timeout(RESPONSE_TIMEOUT_S),
             await open_channel(address, options, credentials) as channel,
         ):
             method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(FOUND)
             data = await method(desk.request().SerializeToString())
-            return decode_answer(peer_pb2.FoundResponse.FromString(data))
+            return decode_founder_response(peer_pb2.FoundResponse.FromString(data))
     except (grpc.aio.AioRpcError, OSError, DecodeError) as error:
         log.debug("no founding answer: address=%s reason=%s", address, error)
         return None

@@ -23,7 +23,7 @@ from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)
 
-ANSWER_TIMEOUT_S: Final = 15.0
+RESPONSE_TIMEOUT_S: Final = 15.0
 """The time for an answer: every card commits a change of the membership meanwhile."""
 
 
@@ -40,7 +40,7 @@ async def ask_replacement(
     member_id = peer.member_id if credentials is not None else None
     try:
         async with (
-            asyncio.timeout(ANSWER_TIMEOUT_S),
+            asyncio.timeout(RESPONSE_TIMEOUT_S),
             await open_channel(peer.address, PeerOptions(), credentials, member_id) as channel,
         ):
             method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(REPLACE)

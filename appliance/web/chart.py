@@ -95,12 +95,12 @@ async def get_chart(request: Request) -> Response:
     info = next(iter(node.state.series(asked.sensor, asked.metric)), None)
     unit = info.unit if info else ""
     async with charts.taken():
-        answer = await _raw(node, asked) or await _windows(node, asked)
+        response = await _raw(node, asked) or await _windows(node, asked)
         if _is_meter(asked.metric, unit):
-            answer["increase"] = await _increase(node, asked)
+            response["increase"] = await _increase(node, asked)
     alarms: Alarms = request.app.state.alarms
     await alarms.look()
-    drawn = answer["mean"] if answer["step_ms"] else answer["values"]
+    drawn = response["mean"] if response["step_ms"] else response["values"]
     named = {
         "sensor": asked.sensor,
         "metric": asked.metric,
@@ -109,18 +109,18 @@ async def get_chart(request: Request) -> Response:
         "limits": alarms.limits_of((asked.sensor, asked.metric)),
         "left_out_count": drawn.count(None),
     }
-    if exact := _as_text_where_large(answer):
-        answer["exact"] = exact
-    return JSONResponse({**named, **answer})
+    if exact := _as_text_where_large(response):
+        response["exact"] = exact
+    return JSONResponse({**named, **response})
 
 
-def _as_text_where_large(answer: dict[str, Any]) -> dict[str, Any]:
+def _as_text_where_large(response: dict[str, Any]) -> dict[str, Any]:
     exact: dict[str, Any] = {}
     for name in ("values", "min", "max", "last"):
-        if any(map(_is_large, answer.get(name, ()))):
-            exact[name] = list(map(str, answer[name]))
-    if _is_large(answer.get("increase")):
-        exact["increase"] = str(answer["increase"])
+        if any(map(_is_large, response.get(name, ()))):
+            exact[name] = list(map(str, response[name]))
+    if _is_large(response.get("increase")):
+        exact["increase"] = str(response["increase"])
     return exact
 
 

@@ -87,8 +87,8 @@ class Gate:
         # Starlette tells an error handler the application only through its request.
         request = Request(scope)
         try:
-            answer = self._refusal(request)
-            await (answer or self._app)(scope, receive, send_guarded)
+            response = self._refusal(request)
+            await (response or self._app)(scope, receive, send_guarded)
         except ClientDisconnect:
             # The client disconnected before its request was complete. No answer is needed, and nothing is
             # logged.

@@ -42,7 +42,7 @@ async def get_home(request: Request) -> Response:
     found = await groups.find(request.query_params.get("q", "")[:NAME_BYTES_MAX])
     alarms: Alarms = request.app.state.alarms
     await alarms.look()
-    answer = {
+    response = {
         "now_ms": time.time() * 1_000,
         "group_count": found.group_count,
         "series_count": len(found.places),
@@ -52,7 +52,7 @@ async def get_home(request: Request) -> Response:
         "alarms": await alarms.shown(),
         "may_mute": request.app.state.sessions.is_operator(request),
     }
-    return JSONResponse(answer)
+    return JSONResponse(response)
 
 
 async def _groups(

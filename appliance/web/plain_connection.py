@@ -121,7 +121,7 @@ class PlainConnection(asyncio.Protocol):
     async def _answer(self, head: PostHead, body: bytes) -> None:
         assert self._answering is not None
         try:
-            answer = await self._port.posts.answer(head, body)
+            response = await self._port.posts.answer(head, body)
         finally:
             self._port.tasks.discard(self._answering)
         is_last = self._head is not None and self._head.is_last
@@ -131,7 +131,7 @@ class PlainConnection(asyncio.Protocol):
         self._since_s = self._loop.time()
         if self.transport.is_closing():
             return
-        self.transport.write(answer)
+        self.transport.write(response)
         if is_last:
             self.transport.close()
         elif self._received:

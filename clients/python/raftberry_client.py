@@ -41,7 +41,7 @@ log = logging.getLogger("raftberry_client")
 WEB_PORT = 7442
 BATCH_READINGS = 5_000
 BATCH_BYTES = 1 << 20
-ANSWER_TIMEOUT_S = 10.0
+RESPONSE_TIMEOUT_S = 10.0
 SPOOL_AFTER_S = 5.0
 RETRY_DELAY_S = 0.2
 RETRY_DELAY_MAX_S = 10.0
@@ -176,7 +176,7 @@ class Writer:
             self._give_up_s = min(self._give_up_s, time.monotonic() + timeout_s)
             self._changed.notify_all()
         # Readings in flight can go to the spool, as a repeat counts once. Without a spool, wait for their answer.
-        self._thread.join(timeout_s + (0 if self._spool else ANSWER_TIMEOUT_S))
+        self._thread.join(timeout_s + (0 if self._spool else RESPONSE_TIMEOUT_S))
         self._keep_the_rest()
         for node in self._nodes:
             node.close()
@@ -471,7 +471,7 @@ class _Node:
 
     def _connect(self) -> http.client.HTTPConnection:
         if not self._is_encrypted:
-            return http.client.HTTPConnection(self._host, self._port, timeout=ANSWER_TIMEOUT_S)
+            return http.client.HTTPConnection(self._host, self._port, timeout=RESPONSE_TIMEOUT_S)
         if self._context is None:
             self._context = self._trusting()
         return _EncryptedConnection(self._host, self._port, self._context)
@@ -503,7 +503,7 @@ class _EncryptedConnection(http.client.HTTPConnection):
     """HTTP over TLS to a node, whatever address it has."""
 
     def __init__(self, host: str, port: int, context: ssl.SSLContext) -> None:
-        super().__init__(host, port, timeout=ANSWER_TIMEOUT_S)
+        super().__init__(host, port, timeout=RESPONSE_TIMEOUT_S)
         self._context = context
 
     def connect(self) -> None:

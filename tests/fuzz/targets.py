@@ -50,7 +50,7 @@ from appliance.model import (
 )
 from appliance.names.globs import matcher
 from appliance.node.recovery.backup_file import BackupReader, encode_backup
-from appliance.peers.founding import Founder, FoundingDesk, decide_founding, decode_answer
+from appliance.peers.founding import Founder, FoundingDesk, decide_founding, decode_founder_response
 from appliance.peers.wire import BadFrame, decode_frame, decode_response
 from appliance.state import StateMachine, StateOptions
 from appliance.state.configuration import decode_configuration, encode_configuration
@@ -114,7 +114,7 @@ def _found_request(data: bytes) -> None:
 
 def _found_response(data: bytes) -> None:
     own = Founder("n1", MemberId(1), {"n1": "n1:7441", "n2": "n2:7441"})
-    answer = decode_answer(peer_pb2.FoundResponse.FromString(data))
+    answer = decode_founder_response(peer_pb2.FoundResponse.FromString(data))
     founding = decide_founding(own, {"n2": answer})
     if founding is not None:
         assert founding.cluster_id

@@ -13,7 +13,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from appliance.model import ClusterId, MemberId
-from appliance.notify.http_post import ANSWER_BYTES_MAX, HttpPost, NotSent, Withheld
+from appliance.notify.http_post import RESPONSE_BYTES_MAX, HttpPost, NotSent, Withheld
 from appliance.notify.requests import Body
 from appliance.security.profile import NEVER, build_authority, build_node, pem_of, pem_of_key
 from appliance.state.alarms.urls import parse_url
@@ -95,7 +95,7 @@ def test_interim_answers_and_answers_in_pieces_are_understood() -> None:
         (b"Content-Length: 8\r\n\r\nsequence and more", b"sequence"),
         (b"\r\nsequence", b"sequence"),
         (b"Content-Length: 8\r\n\r\nseq", b"seq"),
-        (b"\r\n" + bytes(2 * ANSWER_BYTES_MAX), bytes(ANSWER_BYTES_MAX)),
+        (b"\r\n" + bytes(2 * RESPONSE_BYTES_MAX), bytes(RESPONSE_BYTES_MAX)),
     ],
     ids=["chunked", "length", "until the end", "cut off", "too long"],
 )

@@ -12,11 +12,11 @@ from appliance.errors import ConfigurationError, DataDirectoryRefused
 from appliance.model import ClusterId, Member, MemberId
 from appliance.peers.founding import (
     Founder,
-    FounderAnswer,
+    FounderResponse,
     Founding,
     FoundingDesk,
     decide_founding,
-    decode_answer,
+    decode_founder_response,
     derive_cluster_id,
 )
 from raftberry.internal.v1 import command_pb2, peer_pb2
@@ -33,16 +33,16 @@ def founder(name: str) -> Founder:
     return Founder(name=name, member_id=IDS[name], addresses=ADDRESSES)
 
 
-def answer(name: str) -> FounderAnswer:
-    return FounderAnswer(name=name, member_id=IDS[name], founders=tuple(sorted(ADDRESSES)))
+def answer(name: str) -> FounderResponse:
+    return FounderResponse(name=name, member_id=IDS[name], founders=tuple(sorted(ADDRESSES)))
 
 
-def joined(name: str, knows: int) -> FounderAnswer:
+def joined(name: str, knows: int) -> FounderResponse:
     known = MemberId(knows)
     return dataclasses.replace(answer(name), cluster_id=CLUSTER, known_member_id=known, members=MEMBERS)
 
 
-def decide(name: str, *answers: FounderAnswer) -> Founding | None:
+def decide(name: str, *answers: FounderResponse) -> Founding | None:
     return decide_founding(founder(name), {one.name: one for one in answers})
 
 
@@ -130,9 +130,9 @@ def test_a_name_outside_the_initial_members_is_refused() -> None:
 def test_the_desk_names_the_cluster_and_the_members_id_once_joined() -> None:
     desk = FoundingDesk("node-1", IDS["node-1"], list(ADDRESSES))
     request = FoundingDesk("node-2", IDS["node-2"], list(ADDRESSES)).request()
-    assert decode_answer(desk.answer(request)) == answer("node-1")
+    assert decode_founder_response(desk.answer(request)) == answer("node-1")
     desk.joined(CLUSTER, MEMBERS)
-    assert decode_answer(desk.answer(request)) == joined("node-1", 0x22)
+    assert decode_founder_response(desk.answer(request)) == joined("node-1", 0x22)
 
 
 def test_the_desk_reports_a_wiped_node_once(caplog: pytest.LogCaptureFixture) -> None:
@@ -162,4 +162,4 @@ def test_the_desk_reports_a_wiped_node_once(caplog: pytest.LogCaptureFixture) ->
 )
 def test_an_impossible_answer_is_rejected(wrong: peer_pb2.FoundResponse) -> None:
     with pytest.raises(DecodeError):
-        decode_answer(wrong)
+        decode_founder_response(wrong)

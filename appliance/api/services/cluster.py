@@ -86,10 +86,10 @@ class ClusterService:
         name = self._node.name
         connected = [peer.name for peer in self._node.status().peers if peer.connected and peer.name != name]
         timeout_s = min(PEERS_WAIT_S_MAX, (deadline_ns(context) - time.monotonic_ns()) / 2e9)
-        answers = await self._ask_peers(connected, timeout_s)
+        responses = await self._ask_peers(connected, timeout_s)
         response = convert.status_message(self._node.status())
         for peer in response.peers:
-            if (status := _peer_status(answers.get(peer.name))) is not None:
+            if (status := _peer_status(responses.get(peer.name))) is not None:
                 response.peer_statuses.append(status)
             elif peer.name != name:
                 response.silent_peers.append(peer.name)

@@ -28,7 +28,7 @@ from appliance.client.methods import GET_LATEST
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
 
-ANSWER_TIMEOUT_S: Final = 1.0
+RESPONSE_TIMEOUT_S: Final = 1.0
 SNAPSHOT_INTERVAL_S: Final = 5.0
 """The time between two snapshots without a terminal. It keeps a log readable."""
 
@@ -51,13 +51,13 @@ ROLE_STYLES: Final = {"leader": "bold green", "unreachable": "bold red", "quaran
 class View:
     """The state of the cluster at one moment."""
 
-    def __init__(self, answers: Sequence[survey.Answer], values: Sequence[Row], value_count: int) -> None:
-        self.nodes = survey.rows(answers)
-        self.alarms = [*survey.alarms(answers), *(one.problem for one in answers if one.problem)]
-        self.has_quorum = survey.has_quorum(answers)
+    def __init__(self, responses: Sequence[survey.Answer], values: Sequence[Row], value_count: int) -> None:
+        self.nodes = survey.rows(responses)
+        self.alarms = [*survey.alarms(responses), *(one.problem for one in responses if one.problem)]
+        self.has_quorum = survey.has_quorum(responses)
         self.values = values
         self.value_count = value_count
-        leader = survey.leader_of(answers)
+        leader = survey.leader_of(responses)
         self.headline = "no leader"
         if leader is not None:
             rate = leader.readings_per_second
@@ -91,17 +91,17 @@ def show(endpoints: Sequence[str], *, interval: Duration, duration: Duration | N
     is_terminal = sys.stdout.isatty()
     pause_s = interval / 1e9 if is_terminal else max(SNAPSHOT_INTERVAL_S, interval / 1e9)
     with (
-        survey.Survey(endpoints, timeout_s=ANSWER_TIMEOUT_S) as nodes,
-        connect(endpoints, Duration(int(ANSWER_TIMEOUT_S * 1e9))) as connection,
+        survey.Survey(endpoints, timeout_s=RESPONSE_TIMEOUT_S) as nodes,
+        connect(endpoints, Duration(int(RESPONSE_TIMEOUT_S * 1e9))) as connection,
     ):
 
         def look() -> View:
-            answers = nodes.ask()
-            for one in answers:
+            responses = nodes.ask()
+            for one in responses:
                 if one.status is not None:
                     connection.prefer(one.endpoint)
             rows = _latest_values(connection)
-            return View(answers, rows[:VALUES_MAX], len(rows))
+            return View(responses, rows[:VALUES_MAX], len(rows))
 
         try:
             if is_terminal:

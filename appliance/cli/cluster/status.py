@@ -53,14 +53,14 @@ def status(
     if named := given("--interval", "--for"):
         raise click.UsageError(f"{named[0]} needs --live.")
     with survey.Survey(endpoints, timeout_s=min(STATUS_TIMEOUT_S, timeout / 1e9)) as nodes:
-        answers = nodes.ask()
-    if not any(one.status for one in answers):
-        raise no_node_answers([f"{one.endpoint}: {one.reason}" for one in answers])
-    emit(survey.rows(answers), survey.COLUMNS, output)
+        responses = nodes.ask()
+    if not any(one.status for one in responses):
+        raise no_node_answers([f"{one.endpoint}: {one.reason}" for one in responses])
+    emit(survey.rows(responses), survey.COLUMNS, output)
     sys.stdout.flush()
-    for alarm in survey.alarms(answers):
+    for alarm in survey.alarms(responses):
         note(f"alarm: {alarm}")
-    if not survey.has_quorum(answers):
+    if not survey.has_quorum(responses):
         note("no quorum: the cluster takes no writes until a majority of its nodes can talk to each other")
         return EXIT_NO_QUORUM
     return EXIT_OK

@@ -86,10 +86,10 @@ class Survey:
         return Answer(endpoint, status)
 
 
-def statuses_of(answers: Sequence[Answer]) -> list[tuple[str, cluster_pb2.GetStatusResponse]]:
+def statuses_of(responses: Sequence[Answer]) -> list[tuple[str, cluster_pb2.GetStatusResponse]]:
     """Return where each status came from, and the status: those of the endpoints by name, then those passed on."""
     asked = sorted(
-        ((one.endpoint, one.status) for one in answers if one.status), key=lambda pair: pair[1].name
+        ((one.endpoint, one.status) for one in responses if one.status), key=lambda pair: pair[1].name
     )
     names = {status.name for _, status in asked}
     passed = {
@@ -101,35 +101,35 @@ def statuses_of(answers: Sequence[Answer]) -> list[tuple[str, cluster_pb2.GetSta
     return [*asked, *(passed[name] for name in sorted(passed))]
 
 
-def leader_of(answers: Sequence[Answer]) -> cluster_pb2.GetStatusResponse | None:
+def leader_of(responses: Sequence[Answer]) -> cluster_pb2.GetStatusResponse | None:
     """Return the status of the leader with the highest term among the answers."""
-    leaders = [status for _, status in statuses_of(answers) if status.role == cluster_pb2.ROLE_LEADER]
+    leaders = [status for _, status in statuses_of(responses) if status.role == cluster_pb2.ROLE_LEADER]
     return max(leaders, key=lambda status: status.term, default=None)
 
 
-def members_of(answers: Sequence[Answer]) -> Sequence[cluster_pb2.Peer]:
+def members_of(responses: Sequence[Answer]) -> Sequence[cluster_pb2.Peer]:
     """Return the members as the leader knows them or, without a leader, the node that is furthest ahead."""
-    leader = leader_of(answers)
-    listed = [status for _, status in statuses_of(answers) if status.peers]
+    leader = leader_of(responses)
+    listed = [status for _, status in statuses_of(responses) if status.peers]
     source = leader or max(listed, key=lambda status: (status.term, status.last_index), default=None)
     return source.peers if source else ()
 
 
-def has_quorum(answers: Sequence[Answer]) -> bool:
+def has_quorum(responses: Sequence[Answer]) -> bool:
     """Return whether the node of an endpoint says that the cluster commits."""
-    return any(one.status is not None and one.status.has_quorum for one in answers)
+    return any(one.status is not None and one.status.has_quorum for one in responses)
 
 
-def rows(answers: Sequence[Answer]) -> list[Row]:
+def rows(responses: Sequence[Answer]) -> list[Row]:
     """Return a row for each status, then for the other members, then for silent endpoints of no known node."""
-    leader = leader_of(answers)
-    statuses = statuses_of(answers)
+    leader = leader_of(responses)
+    statuses = statuses_of(responses)
     head = leader.last_index if leader else max((status.last_index for _, status in statuses), default=0)
-    asked = {one.status.name for one in answers if one.status}
+    asked = {one.status.name for one in responses if one.status}
     peers = sorted(
-        (peer for peer in members_of(answers) if peer.name not in asked), key=lambda peer: peer.name
+        (peer for peer in members_of(responses) if peer.name not in asked), key=lambda peer: peer.name
     )
-    silent = {one.endpoint: one for one in answers if one.status is None}
+    silent = {one.endpoint: one for one in responses if one.status is None}
     behind = nodes_behind(list(silent), peers)
     found = [_status_row(endpoint, status, head) for endpoint, status in statuses]
     names = {status.name for _, status in statuses}
@@ -146,9 +146,9 @@ def rows(answers: Sequence[Answer]) -> list[Row]:
     return found + [_silent_row(one) for endpoint, one in silent.items() if endpoint not in behind]
 
 
-def alarms(answers: Sequence[Answer]) -> list[str]:
+def alarms(responses: Sequence[Answer]) -> list[str]:
     """Return each warning once, with the names of the nodes that report it."""
-    statuses = [status for _, status in statuses_of(answers)]
+    statuses = [status for _, status in statuses_of(responses)]
     reporters: dict[str, list[str]] = {}
     for status in statuses:
         for alarm in status.alarms:
@@ -236,19 +236,24 @@ def _peer_row(peer: cluster_pb2.Peer, head: int | None, *, is_silent: bool) -> R
     return {**row, **known}
 
 
-def _silent_peer_row(row: Row, answer: Answer) -> Row:
+def _silent_peer_row(row: Row, response: Answer) -> Row:
     """Return the row of a member whose endpoint did not answer."""
     alarms = row["alarms"]
     assert isinstance(alarms, list)
-    return {**row, "role": "unreachable", "endpoint": answer.endpoint, "alarms": [*alarms, answer.problem]}
+    return {
+        **row,
+        "role": "unreachable",
+        "endpoint": response.endpoint,
+        "alarms": [*alarms, response.problem],
+    }
 
 
-def _silent_row(answer: Answer) -> Row:
+def _silent_row(response: Answer) -> Row:
     row = dict.fromkeys(_status_row("", cluster_pb2.GetStatusResponse(), 0))
     return {
         **row,
         "name": "?",
         "role": "unreachable",
-        "endpoint": answer.endpoint,
-        "alarms": [answer.problem],
+        "endpoint": response.endpoint,
+        "alarms": [response.problem],
     }

@@ -123,21 +123,23 @@ def test(
         listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
         targets = {one.name: one for one in listed.targets}
         names = [name] if name else list(targets)
-        answers = [
+        responses = [
             connection.call(
                 TEST_ALARM_TARGET, alarm_pb2.TestAlarmTargetRequest(target=one), is_repeatable=False
             )
             for one in names
         ]
-    rows = [_test_row(one, answer) for one, answer in zip(names, answers, strict=True)]
+    rows = [_test_row(one, response) for one, response in zip(names, responses, strict=True)]
     emit(rows, TEST_COLUMNS, output)
     if not names:
         note("there is no target: `sudo raftberry alarm target set phone https://ntfy.sh/TOPIC` sets one")
-    if any(answer.sent and targets[one].kind == "json" for one, answer in zip(names, answers, strict=True)):
+    if any(
+        response.sent and targets[one].kind == "json" for one, response in zip(names, responses, strict=True)
+    ):
         note(
             "some receivers take every message, Home Assistant also one to an unknown id: look whether it came"
         )
-    if not all(answer.sent for answer in answers):
+    if not all(response.sent for response in responses):
         context.exit(EXIT_ERROR)
 
 
@@ -152,11 +154,11 @@ def _row(one: alarm_pb2.AlarmTargetState) -> Row:
     }
 
 
-def _test_row(name: str, answer: alarm_pb2.TestAlarmTargetResponse) -> Row:
+def _test_row(name: str, response: alarm_pb2.TestAlarmTargetResponse) -> Row:
     return {
         "target": name,
-        "node": answer.node,
-        "sent": answer.sent,
-        "took": f"{answer.duration_nano // 1_000_000} ms",
-        "reason": answer.reason,
+        "node": response.node,
+        "sent": response.sent,
+        "took": f"{response.duration_nano // 1_000_000} ms",
+        "reason": response.reason,
     }

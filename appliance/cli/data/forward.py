@@ -122,7 +122,7 @@ def _open_tail(endpoints: tuple[str, ...], timeout: Duration, request: reading_p
 
 def _find_dialect(receiver: Receiver) -> Dialect:
     connection = Connection(receiver)
-    Delivery(connection, str(receiver), say=note).wait_for_answer()
+    Delivery(connection, str(receiver), say=note).wait_for_response()
     connection.close()
     return connection.dialect
 

@@ -94,11 +94,11 @@ def doctor(
             one for one in check_machine(config.data) if has_data or one.what not in OF_DATA_DIRECTORY
         ]
     with connect(endpoints, timeout) as connection:
-        answers = list(_check_node(connection))
+        responses = list(_check_node(connection))
         cluster_id = _cluster_id(connection)
-    findings += answers
+    findings += responses
     if scope is Scope.SERVICE:
-        is_served = not any(finding.what == "node" and finding.harm is Harm.STOPS for finding in answers)
+        is_served = not any(finding.what == "node" and finding.harm is Harm.STOPS for finding in responses)
         findings += _check_ports(config, is_served=is_served)
         findings += check_shared_name(config, cluster_id)
         findings += check_passwords(CONFIGURATION_DIRECTORY)

@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from appliance.ingest.influx.responses import HEADERS, VERSION, answer, json_answer
+from appliance.ingest.influx.responses import HEADERS, VERSION, empty_response, json_response
 
 _DATABASE: Final = "raftberry"
 _CREATE: Final = re.compile(r"\s*create\s+database\s", re.IGNORECASE)
@@ -24,7 +24,7 @@ QUERY_BYTES_MAX: Final = 16 << 10
 async def ping(request: Request) -> Response:
     """Answer that the server is reachable."""
     if request.query_params.get("verbose", "") in ("", "false", "0"):
-        return answer(204)
+        return empty_response(204)
     return JSONResponse({"version": VERSION}, headers=HEADERS)
 
 
@@ -52,23 +52,25 @@ async def query(request: Request) -> Response:
         names = sorted({_DATABASE, database or _DATABASE}, key=lambda name: name != _DATABASE)
         result["series"] = [{"name": "databases", "columns": ["name"], "values": [[name] for name in names]}]
     elif not _CREATE.match(text):
-        return json_answer(400, "this port understands CREATE DATABASE and SHOW DATABASES")
+        return json_response(400, "this port understands CREATE DATABASE and SHOW DATABASES")
     return JSONResponse({"results": [result]}, headers=HEADERS)
 
 
 async def flux(_request: Request) -> Response:
     """Refuse a query in Flux."""
-    return json_answer(400, f"Raftberry does not understand Flux: {_USE_INFLUXQL}")
+    return json_response(400, f"Raftberry does not understand Flux: {_USE_INFLUXQL}")
 
 
 async def query_v3(_request: Request) -> Response:
     """Refuse a query at the routes of InfluxDB 3."""
-    return json_answer(400, f"Raftberry answers neither SQL nor other queries of InfluxDB 3: {_USE_INFLUXQL}")
+    return json_response(
+        400, f"Raftberry answers neither SQL nor other queries of InfluxDB 3: {_USE_INFLUXQL}"
+    )
 
 
 async def unknown(_request: Request) -> Response:
     """Refuse the other routes of InfluxDB 2 and 3."""
-    return json_answer(
+    return json_response(
         404,
         "of the API of InfluxDB 2 and 3, Raftberry has /api/v2/write and /api/v3/write_lp only; "
         "any name of a bucket or database may be written to without creating it",

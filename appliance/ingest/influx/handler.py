@@ -42,7 +42,7 @@ from appliance.ingest.influx.known_lines import KnownLines
 from appliance.ingest.influx.line_columns import Unusual
 from appliance.ingest.influx.parser import LineReader, Steps
 from appliance.ingest.influx.parsing_queue import PART_BYTES, ParsingQueue
-from appliance.ingest.influx.responses import answer, json_answer, text_answer
+from appliance.ingest.influx.responses import empty_response, json_response, text_response
 from appliance.ingest.influx.series_cache import SeriesCache
 from appliance.ingest.influx.write_options import WriteOptions, options_of
 from appliance.ingest.interfaces import IngestNode
@@ -60,7 +60,7 @@ AUTHORIZATION_FAILED: Final = "authorization failed"
 """InfluxDB's words. Home Assistant looks for them to tell its user that the token is wrong."""
 
 LINE_SHOWN_BYTES: Final = 200
-_STORED: Final = answer(204)
+_STORED: Final = empty_response(204)
 
 ReadOptions = Callable[[RequestHead, Caller], WriteOptions]
 
@@ -142,7 +142,7 @@ class Writing:
             if await self._write_known(body, options, now_ns, caller):
                 return _STORED
             if not options.accepts_partial and (fault := await self._fault_of(body, options, now_ns, caller)):
-                return json_answer(400, f"{fault}; nothing was written")
+                return json_response(400, f"{fault}; nothing was written")
             return await self._write_in_parts(body, options, now_ns, caller)
 
     async def _fault_of(
@@ -235,11 +235,11 @@ class Writing:
         if reader.first_unreadable is not None:
             reason = self._count_unreadable(reader)
             if not has_readings and not reader.text_count:
-                return json_answer(400, reason, headers)
+                return json_response(400, reason, headers)
         dropped_count = reader.unreadable_count + set_aside.count
         if dropped_count:
-            return json_answer(400, f"partial write: {reason} dropped={dropped_count}", headers)
-        return answer(204, headers=headers)
+            return json_response(400, f"partial write: {reason} dropped={dropped_count}", headers)
+        return empty_response(204, headers=headers)
 
     def _count_unreadable(self, reader: LineReader) -> str:
         """Count the unreadable lines for the metrics, and return what is wrong with the first."""
@@ -251,18 +251,18 @@ class Writing:
     def _refusal(self, error: RaftberryError) -> Response:
         match error:
             case TooLarge():
-                return json_answer(413, error.message)
+                return json_response(413, error.message)
             case Unreadable() | InvalidArgument() | SequenceReused() | SequenceTooOld():
-                return json_answer(400, error.message)
+                return json_response(400, error.message)
             case PermissionDenied():
-                return text_answer(403, f"{AUTHORIZATION_FAILED}: {error.message}")
+                return text_response(403, f"{AUTHORIZATION_FAILED}: {error.message}")
             case Unauthenticated() if self._node.is_serving():
-                return text_answer(401, f"{AUTHORIZATION_FAILED}: {error.message}")
+                return text_response(401, f"{AUTHORIZATION_FAILED}: {error.message}")
             case Unauthenticated():
                 # A node that was away, or stands by, may not know the present tokens.
-                return text_answer(503, f"this node is not serving now; {error.message}")
+                return text_response(503, f"this node is not serving now; {error.message}")
             case _:
-                return text_answer(503, error.message)
+                return text_response(503, error.message)
 
 
 def _shown(line: bytes) -> str:

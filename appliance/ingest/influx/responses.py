@@ -31,18 +31,18 @@ _CODES: Final = {
 _UNPRINTABLE: Final = re.compile(r"[^ -~]+")
 
 
-def answer(status: int, headers: Mapping[str, str] | None = None) -> Response:
+def empty_response(status: int, headers: Mapping[str, str] | None = None) -> Response:
     """Return an answer without a body."""
     return Response(status_code=status, headers={**HEADERS, **(headers or {})})
 
 
-def json_answer(status: int, error: str, headers: Mapping[str, str] | None = None) -> Response:
+def json_response(status: int, error: str, headers: Mapping[str, str] | None = None) -> Response:
     """Return an error that another try does not change."""
     content = {"error": error, "code": _CODES.get(status, "invalid"), "message": error}
     return JSONResponse(content, status, _error_headers(error) | dict(headers or {}))
 
 
-def text_answer(status: int, error: str) -> Response:
+def text_response(status: int, error: str) -> Response:
     """Return an error that may be gone later. Telegraf keeps a batch if its refusal is not JSON."""
     headers = _error_headers(error)
     if status == 503:

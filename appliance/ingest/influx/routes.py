@@ -16,7 +16,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from appliance.ingest.http.tokens import RequestHead
 from appliance.ingest.influx import compatibility
 from appliance.ingest.influx.handler import Writing
-from appliance.ingest.influx.responses import json_answer, text_answer
+from appliance.ingest.influx.responses import json_response, text_response
 from appliance.ingest.influx.write_options import options_of_v3
 
 Respond = Callable[[Request], Awaitable[Response]]
@@ -57,8 +57,8 @@ def refusal(path: str, status: int, error: str) -> Response | None:
     """Return a refusal of the port itself as InfluxDB's clients read it, or None if the path is not InfluxDB's."""
     if path in WRITE_PATHS or path == WRITE_PATH_V3:
         # Telegraf keeps its batch after a text. It can send the batch when the node or its address is corrected.
-        return json_answer(status, error) if status in (400, 414) else text_answer(status, error)
-    return json_answer(status, error) if path in _OTHER_PATHS or path.startswith(_PREFIXES) else None
+        return json_response(status, error) if status in (400, 414) else text_response(status, error)
+    return json_response(status, error) if path in _OTHER_PATHS or path.startswith(_PREFIXES) else None
 
 
 def plain_endpoints(
@@ -102,5 +102,5 @@ class _Endpoint:
     async def _answer(self, request: Request) -> Response:
         if self._methods and request.method not in self._methods:
             allowed = ", ".join(self._methods)
-            return json_answer(405, f"{self._path} takes {allowed} only", {"Allow": allowed})
+            return json_response(405, f"{self._path} takes {allowed} only", {"Allow": allowed})
         return await self._respond(request)

@@ -41,7 +41,7 @@ ASK_AGAIN_NS: Final = 50_000_000
 """The time between two requests to the leader. A change takes one commit on a majority. A learner takes longer to
 catch up, and is asked about as often."""
 
-ANSWER_NS_MAX: Final = 500_000_000
+RESPONSE_NS_MAX: Final = 500_000_000
 """The time after which a request or its answer counts as lost."""
 
 LOOK_AGAIN_NS: Final = 100_000_000
@@ -129,7 +129,7 @@ class Changes:
         elif leader is not None and node.send_frame(
             leader, lambda frame: write_request(frame, number, asked.change)
         ):
-            asked.ask_ns = now_ns + ANSWER_NS_MAX
+            asked.ask_ns = now_ns + RESPONSE_NS_MAX
 
     def on_reply(self, reply: peer_pb2.MembershipReply) -> None:
         asked = self._asked.get(reply.request)

@@ -2,7 +2,7 @@
 
 Invariant: each follower has at most one transfer. The log after the checkpoint is kept meanwhile (housekeeping
 limits how much). At most WINDOW chunks are unanswered; the follower answers when a chunk is on its disk. A transfer
-that is not answered for ANSWER_TIMEOUT_NS is ended, since its stream may break while the connection stays up. Chunks
+that is not answered for RESPONSE_TIMEOUT_NS is ended, since its stream may break while the connection stays up. Chunks
 are read in the pool. Loop thread only.
 """
 
@@ -22,7 +22,7 @@ from raftberry.internal.v1 import peer_pb2
 
 WINDOW = 4
 
-ANSWER_TIMEOUT_NS = 10_000_000_000
+RESPONSE_TIMEOUT_NS = 10_000_000_000
 """The time for which a transfer may stay unanswered. A card may stall for five seconds. The follower waits meanwhile,
 and is sent a new transfer afterwards."""
 
@@ -84,7 +84,7 @@ class SnapshotSender:
         """
         now = self._clock.monotonic_ns()
         for member, transfer in list(self._transfers.items()):
-            if not self._engine.is_leader or now - transfer.moved_ns > ANSWER_TIMEOUT_NS:
+            if not self._engine.is_leader or now - transfer.moved_ns > RESPONSE_TIMEOUT_NS:
                 self._end(member, None)
             else:
                 self._advance(member, transfer)

@@ -27,7 +27,7 @@ STEPS: Final = Limit(
 )
 """A step makes one value, or does one calculation with it."""
 
-ANSWER_BYTES: Final = Limit(
+RESPONSE_BYTES: Final = Limit(
     32 * MIB, "the answer has more than 32 MiB; take wider windows, a shorter time or fewer statements"
 )
 

@@ -97,7 +97,7 @@ class Queries:
         except BaseException:
             budget.close()
             raise
-        return _Answer(pieces, self._headers, budget)
+        return _Response(pieces, self._headers, budget)
 
     async def _results(
         self, request: Request, query: str, fields: Mapping[str, str], budget: Budget
@@ -130,7 +130,7 @@ class Queries:
         return JSONResponse({"error": error}, status, dict(self._headers))
 
 
-class _Answer(StreamingResponse):
+class _Response(StreamingResponse):
     """An answer that ends its request's budget when it is sent."""
 
     def __init__(self, pieces: list[bytearray], headers: Mapping[str, str], budget: Budget) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 from appliance.limits import KIB
 from appliance.node.budget import Budget
 from appliance.node.interfaces import IsVisible
-from appliance.query.influxql.costs import ANSWER_BYTES, Context
+from appliance.query.influxql.costs import RESPONSE_BYTES, Context
 from appliance.query.influxql.grouping import find_members
 from appliance.query.influxql.raw_select import select_readings
 from appliance.query.influxql.response_times import time_format
@@ -42,7 +42,7 @@ async def answer(
 
     def encode(number: int, tables: Iterable[Table]) -> None:
         for piece in encode_result(number, tables):
-            budget.charge(ANSWER_BYTES, len(piece))
+            budget.charge(RESPONSE_BYTES, len(piece))
             budget.reserve(len(piece))
             if len(pieces[-1]) >= PIECE_BYTES:
                 pieces.append(bytearray())

@@ -112,7 +112,7 @@ class Delivery:
             self._receiver.post(b"")
         self.alive_s = began_s
 
-    def wait_for_answer(self) -> None:
+    def wait_for_response(self) -> None:
         """Send requests without lines until the receiver takes or refuses one."""
         with suppress(Refused, TooLarge):
             self._post(b"")

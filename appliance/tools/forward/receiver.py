@@ -20,10 +20,10 @@ from appliance import __version__
 from appliance.tools.forward.lines import Dialect
 from appliance.tools.influx_address import PORT, basic_login, split_address
 
-ANSWER_TIMEOUT_S: Final = 60.0
+RESPONSE_TIMEOUT_S: Final = 60.0
 """A database on an old machine may merge files for long before it answers."""
 
-ANSWER_BYTES_MAX: Final = 64 << 10
+RESPONSE_BYTES_MAX: Final = 64 << 10
 REASON_LETTERS_MAX: Final = 300
 
 PORTS: Final = {"http": PORT, "https": 443}
@@ -165,13 +165,13 @@ class Connection:
                 if self._connection is None:
                     self._connection = self._connect()
                 self._connection.request("POST", self._receiver.path, body, self._headers)
-                answer = self._connection.getresponse()
-                content = answer.read(ANSWER_BYTES_MAX + 1)
-                if len(content) > ANSWER_BYTES_MAX:
+                response = self._connection.getresponse()
+                content = response.read(RESPONSE_BYTES_MAX + 1)
+                if len(content) > RESPONSE_BYTES_MAX:
                     self.close()
-                self.dialect = _dialect(answer.headers)
-                wait = answer.headers.get("Retry-After", "")
-                return answer.status, _reason(content), int(wait[:9]) if wait.isdecimal() else 0
+                self.dialect = _dialect(response.headers)
+                wait = response.headers.get("Retry-After", "")
+                return response.status, _reason(content), int(wait[:9]) if wait.isdecimal() else 0
             except ssl.SSLCertVerificationError as error:
                 self.close()
                 raise NotTaken(f"its certificate is not trusted: {error.verify_message}") from error
@@ -187,8 +187,8 @@ class Connection:
         host = self._receiver.host
         port = self._receiver.port
         if self._trusted is None:
-            return http.client.HTTPConnection(host, port, timeout=ANSWER_TIMEOUT_S)
-        return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=self._trusted)
+            return http.client.HTTPConnection(host, port, timeout=RESPONSE_TIMEOUT_S)
+        return http.client.HTTPSConnection(host, port, timeout=RESPONSE_TIMEOUT_S, context=self._trusted)
 
 
 def _dialect(headers: http.client.HTTPMessage) -> Dialect:

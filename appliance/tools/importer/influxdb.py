@@ -24,7 +24,7 @@ from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.influx_address import PORT, basic_login, split_address
 
 ROWS_AT_ONCE: Final = 10_000
-ANSWER_S_MAX: Final = 300
+RESPONSE_S_MAX: Final = 300
 """The longest wait for an answer. An old Pi may search for long before it sends the first row of a day."""
 
 LINE_BYTES_MAX: Final = 64 << 20
@@ -105,13 +105,13 @@ class _Result(msgspec.Struct):
     error: str = ""
 
 
-class _Answer(_Result):
+class _Response(_Result):
     """A line of an answer."""
 
     results: list[_Result] = []
 
 
-_ANSWERS: Final = msgspec.json.Decoder(_Answer)
+_RESPONSES: Final = msgspec.json.Decoder(_Response)
 
 
 class _Server:
@@ -119,7 +119,7 @@ class _Server:
 
     def __init__(self, database: Database, password: str) -> None:
         kind = http.client.HTTPSConnection if database.is_encrypted else http.client.HTTPConnection
-        self._connection = kind(database.host, database.port, timeout=ANSWER_S_MAX)
+        self._connection = kind(database.host, database.port, timeout=RESPONSE_S_MAX)
         self._headers: dict[str, str] = {}
         if database.user:
             self._headers["Authorization"] = basic_login(database.user, password)
@@ -132,14 +132,14 @@ class _Server:
         """Yield the series of an answer, each with at most ROWS_AT_ONCE rows. Read all before the next question."""
         parameters = urlencode({"q": query, "epoch": "ns", "chunked": "true", "chunk_size": ROWS_AT_ONCE})
         self._connection.request("GET", f"/query?{parameters}", headers=self._headers)
-        answer = self._connection.getresponse()
-        if answer.status == HTTPStatus.UNAUTHORIZED:
+        response = self._connection.getresponse()
+        if response.status == HTTPStatus.UNAUTHORIZED:
             raise FileRefused(
                 "InfluxDB wants http://USER@HOST:PORT/DATABASE and the password in INFLUX_PASSWORD"
             )
-        while line := answer.readline(LINE_BYTES_MAX):
+        while line := response.readline(LINE_BYTES_MAX):
             try:
-                content = _ANSWERS.decode(line)
+                content = _RESPONSES.decode(line)
             except ValueError as error:
                 raise FileRefused(
                     f"this is no answer of InfluxDB: {quoted(line.decode(errors='replace'))}"

@@ -16,7 +16,7 @@ from grpc_reflection.v1alpha import reflection_pb2
 
 from api.v1 import key_value_pb2 as sample_pb2
 from api.v1 import raft_pb2
-from appliance.api.calls import ANSWER_NS, UNARY_DEADLINE_DEFAULT_NS
+from appliance.api.calls import RESPONSE_NS, UNARY_DEADLINE_DEFAULT_NS
 from appliance.api.interfaces import AppliedEffects
 from appliance.api.server import ClientServer
 from appliance.api.services.key_value import key_messages
@@ -158,7 +158,7 @@ async def test_a_transfer_and_a_change_of_members_are_given_up_before_the_caller
     for given_ns in api.node.deadlines:
         assert given_ns is not None
         left_ns = time.monotonic_ns() + UNARY_DEADLINE_DEFAULT_NS - given_ns
-        assert ANSWER_NS <= left_ns < ANSWER_NS + time.monotonic_ns() - begun_ns
+        assert RESPONSE_NS <= left_ns < RESPONSE_NS + time.monotonic_ns() - begun_ns
 
 
 async def test_events_come_with_the_number_of_missed_ones(api: Api) -> None:

@@ -57,7 +57,7 @@ async def test_a_request_beyond_its_budget_is_refused_and_leaves_no_memory_taken
 
 
 async def test_the_statements_of_a_request_share_its_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(select, "ANSWER_BYTES", Limit(300, "too long"))
+    monkeypatch.setattr(select, "RESPONSE_BYTES", Limit(300, "too long"))
     server = Server()
     assert (await server.ask("SELECT value FROM level;" * 2)).status_code == 200
     assert (await server.ask("SELECT value FROM level;" * 3)).json() == {"error": "too long"}

@@ -21,7 +21,7 @@ Result = TypeVar("Result")
 log = logging.getLogger(__name__)
 
 
-class Answers:
+class Responses:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._waiting: deque[tuple[Done, Outcome]] = deque()

@@ -16,7 +16,7 @@ from raftberry.internal.v1 import peer_pb2
 SendFrame = Callable[[MemberId, Callable[[peer_pb2.Frame], None]], bool]
 
 
-class SnapshotAnswers:
+class SnapshotResponses:
     def __init__(self, log: LogImage, send_frame: SendFrame) -> None:
         self._log = log
         self._send_frame = send_frame

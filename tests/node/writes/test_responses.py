@@ -9,8 +9,8 @@ import pytest
 
 from appliance.errors import NotApplied, Overloaded
 from appliance.model import Verdict
-from appliance.node.writes.answers import Answers, settle
 from appliance.node.writes.outcome import Outcome
+from appliance.node.writes.responses import Responses, settle
 from appliance.state import OperationResult
 from appliance.times.clock import system_clock
 from appliance.times.time_slice import SLICE_NS
@@ -22,7 +22,7 @@ def applied(index: int) -> OperationResult:
 
 class Told:
     def __init__(self) -> None:
-        self.answers = Answers(asyncio.get_running_loop())
+        self.answers = Responses(asyncio.get_running_loop())
         self.got: list[int | str] = []
 
     def tell(self, outcome: Outcome) -> None:
