@@ -37,7 +37,7 @@ from appliance.daemon.lifecycle import Life
 from appliance.daemon.mqtt import make_subscriber, reading_mqtt
 from appliance.daemon.port_security import Trust, socket_path
 from appliance.daemon.systemd import Reload, ailment_of, beating, describe
-from appliance.daemon.web_port import NodeFacts, make_observing, open_web
+from appliance.daemon.web_port import NodeProcessInfo, make_observing, open_web
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, RaftberryError, WrittenByNewer
 from appliance.host.journald import configure_logging
 from appliance.host.machine_id import machine_id
@@ -286,13 +286,13 @@ async def _stand_by(life: Life, config: Config, status: NodeStatus) -> None:
     client = ClientServer(node, settled.client.address, credentials=_client_credentials(trust), access=access)
     async with _local_socket(life, config, node):
         try:
-            facts = NodeFacts(
+            process_info = NodeProcessInfo(
                 settled,
                 client.tally,
                 trust.certificate_ends if trust else dict,
                 trust.authority_pem if trust else bytes,
             )
-            web = open_web(settled, node, facts, access)
+            web = open_web(settled, node, process_info, access)
             async with web:
                 await client.start()
                 life.notifier.ready(reason)
@@ -357,8 +357,10 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
     )
     ingest = Common()
     mqtt = make_subscriber(config.mqtt, core, parts.node, ingest.tallies.left_out)
-    facts = NodeFacts(config, client.tally, trust.certificate_ends, trust.authority_pem, ingest, mqtt)
-    observing = make_observing(core, parts.node, parts.links, facts)
+    process_info = NodeProcessInfo(
+        config, client.tally, trust.certificate_ends, trust.authority_pem, ingest, mqtt
+    )
+    observing = make_observing(core, parts.node, parts.links, process_info)
     parts.upcalls.on_observing = observing.on_frame
     serving.peer_server.answer_authority = trust.authority_for(lambda member: member in core.members)
     serving.peer_server.answer_replace = admission.replace
@@ -368,7 +370,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
     )
     async with (
         _local_socket(life, config, parts.node, admission, observing.peer_statuses),
-        open_web(config, parts.node, facts, access, observing, trust.web_context()),
+        open_web(config, parts.node, process_info, access, observing, trust.web_context()),
         open_devices(
             trust.devices_address,
             parts.node,

@@ -29,14 +29,14 @@ from appliance.query.influxql.handler import Queries
 from appliance.times.clock import system_clock
 from appliance.web.app import make_app
 from appliance.web.authority import authority_route
-from appliance.web.interfaces import Facts, describe
+from appliance.web.interfaces import ProcessInfo, describe
 from appliance.web.plain_posts import PlainPosts
 from appliance.web.server import WebServer
 from raftberry.internal.v1 import peer_pb2
 
 
 @dataclass(frozen=True, slots=True)
-class NodeFacts:
+class NodeProcessInfo:
     """Facts for the web port that the node itself does not have, about the machine and the client port."""
 
     config: Config
@@ -89,11 +89,11 @@ class _CoreLinks:
         }
 
 
-def make_observing(core: NodeCore, node: Node, links: PeerLinks, facts: Facts) -> Observing:
+def make_observing(core: NodeCore, node: Node, links: PeerLinks, process_info: ProcessInfo) -> Observing:
     """Build the Observing of this node. PeerLinks must pass Observe and Observation frames to its `on_frame`."""
     return Observing(
         node.name,
-        lambda: describe(node.status(), facts),
+        lambda: describe(node.status(), process_info),
         core.events,
         system_clock,
         _CoreLinks(core, links),
@@ -105,7 +105,7 @@ def make_observing(core: NodeCore, node: Node, links: PeerLinks, facts: Facts) -
 async def open_web(
     config: Config,
     node: Node | StandbyNode,
-    facts: NodeFacts,
+    process_info: NodeProcessInfo,
     access: Access,
     observing: Observing | None = None,
     tls: ssl.SSLContext | None = None,
@@ -115,24 +115,24 @@ async def open_web(
     `observing` is None if the node stands by and has no peers.
     """
     observing = observing or Observing(
-        node.name, lambda: describe(node.status(), facts), EventLog(system_clock.wall_ns), system_clock
+        node.name, lambda: describe(node.status(), process_info), EventLog(system_clock.wall_ns), system_clock
     )
-    writing = Writing(node, access, facts.ingest)
+    writing = Writing(node, access, process_info.ingest)
     queries = Queries(node, HttpAccess(access, "read"), authorization_of, HEADERS)
     app = make_app(
         node,
         observing,
-        facts,
+        process_info,
         access,
         is_any_host_allowed=config.security.insecure,
         others=[
-            *make_routes(writing, facts.ingest.tallies.requests, queries.respond),
-            authority_route(facts.authority_pem),
+            *make_routes(writing, process_info.ingest.tallies.requests, queries.respond),
+            authority_route(process_info.authority_pem),
         ],
         refuse=refusal,
     )
     posts = PlainPosts(
-        plain_endpoints(writing, facts.ingest.tallies.requests),
+        plain_endpoints(writing, process_info.ingest.tallies.requests),
         is_any_host_allowed=config.security.insecure or access.is_required,
     )
     server = WebServer(app, config.web.address, posts=posts, tls=tls)

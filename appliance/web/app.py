@@ -25,7 +25,7 @@ from appliance.web.curves import Curves, get_curves
 from appliance.web.gate import Gate, Refuse, error_response
 from appliance.web.health import healthz, readyz
 from appliance.web.home import get_home
-from appliance.web.interfaces import Access, Facts, Observing, WebNode
+from appliance.web.interfaces import Access, Observing, ProcessInfo, WebNode
 from appliance.web.metrics import exposition
 from appliance.web.names import Names
 from appliance.web.read_slots import ReadSlots
@@ -45,7 +45,7 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 def make_app(
     node: WebNode,
     observing: Observing,
-    facts: Facts,
+    process_info: ProcessInfo,
     access: Access,
     *,
     is_any_host_allowed: bool = False,
@@ -82,7 +82,7 @@ def make_app(
     )
     app.state.node = node
     app.state.observing = observing
-    app.state.facts = facts
+    app.state.process_info = process_info
     sessions = Sessions(access)
     app.state.sessions = sessions
     app.state.names = Names(node)
@@ -125,7 +125,7 @@ def _read(endpoint: Endpoint, queue: asyncio.Semaphore | None = None) -> Endpoin
 
 async def _metrics(request: Request) -> Response:
     state = request.app.state
-    body, content_type = exposition(state.node, state.facts, request.headers.get("accept", ""))
+    body, content_type = exposition(state.node, state.process_info, request.headers.get("accept", ""))
     return Response(body, headers={"content-type": content_type, "cache-control": "no-store"})
 
 

@@ -112,7 +112,7 @@ class Mqtt(Protocol):
     def is_connected(self) -> bool: ...
 
 
-class Facts(Protocol):
+class ProcessInfo(Protocol):
     """Facts from other packages of floor 6. daemon/web_port.py passes them in."""
 
     def resources(self) -> Resources: ...
@@ -134,14 +134,14 @@ class Facts(Protocol):
         """Return the end of each certificate in use, in seconds since 1970, by its name. Empty without TLS."""
 
 
-def describe(status: NodeStatus, facts: Facts) -> dict[str, Any]:
+def describe(status: NodeStatus, process_info: ProcessInfo) -> dict[str, Any]:
     """Return a node as the page needs it: each field of its status, then `resources` and `certificates`."""
     found = {name: getattr(status, name) for name in NodeStatus.__slots__}
     found["role"] = status.role.value
     found["peers"] = [{name: getattr(peer, name) for name in type(peer).__slots__} for peer in status.peers]
-    resources = facts.resources()
+    resources = process_info.resources()
     found["resources"] = {name: getattr(resources, name) for name in _RESOURCES}
-    found["certificates"] = dict(facts.certificates())
+    found["certificates"] = dict(process_info.certificates())
     return found
 
 

@@ -23,7 +23,7 @@ from prometheus_client.registry import Collector
 from appliance.model import Role
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.web.interfaces import Facts, Mqtt, WebNode
+from appliance.web.interfaces import Mqtt, ProcessInfo, WebNode
 from appliance.web.process_metrics import PROCESS_METRICS
 
 NS_PER_S: Final = 1e9
@@ -49,15 +49,15 @@ _GAUGES: Final = (
 _ELECTION_EVENTS: Final = {"started": "became_candidate", "won": "became_leader"}
 
 
-def exposition(node: WebNode, facts: Facts, accept: str) -> tuple[bytes, str]:
+def exposition(node: WebNode, process_info: ProcessInfo, accept: str) -> tuple[bytes, str]:
     """Return the body and the content type, in the format that the header `accept` asks for."""
     encode, content_type = choose_encoder(accept)
-    return encode(registry_of(node, facts)), content_type
+    return encode(registry_of(node, process_info)), content_type
 
 
-def registry_of(node: WebNode, facts: Facts) -> CollectorRegistry:
+def registry_of(node: WebNode, process_info: ProcessInfo) -> CollectorRegistry:
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(NodeCollector(node, facts))
+    registry.register(NodeCollector(node, process_info))
     registry.register(PROCESS_METRICS)
     return registry
 
@@ -65,9 +65,9 @@ def registry_of(node: WebNode, facts: Facts) -> CollectorRegistry:
 class NodeCollector(Collector):
     """Collects the figures of one node for one scrape."""
 
-    def __init__(self, node: WebNode, facts: Facts) -> None:
+    def __init__(self, node: WebNode, process_info: ProcessInfo) -> None:
         self._node = node
-        self._facts = facts
+        self._process_info = process_info
 
     def collect(self) -> Iterator[Metric]:
         status = self._node.status()
@@ -82,15 +82,15 @@ class NodeCollector(Collector):
         yield _histogram(figures)
         yield from _turns(figures)
         yield from self._resources()
-        yield _requests(self._facts.request_counts())
-        yield _left_out(self._facts.left_out_counts())
-        if self._facts.mqtt is not None:
-            yield from _mqtt(self._facts.mqtt)
-        yield _certificates(self._facts.certificates())
+        yield _requests(self._process_info.request_counts())
+        yield _left_out(self._process_info.left_out_counts())
+        if self._process_info.mqtt is not None:
+            yield from _mqtt(self._process_info.mqtt)
+        yield _certificates(self._process_info.certificates())
 
     def _resources(self) -> Iterator[Metric]:
         """Yield the resources. Leave out those that cannot be read: zero free bytes would raise an alarm."""
-        found = self._facts.resources()
+        found = self._process_info.resources()
         if found.written_bytes is not None:
             yield CounterMetricFamily(
                 "raftberry_written_bytes_total",

@@ -18,7 +18,7 @@ from starlette.responses import JSONResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from appliance.node.status.observing import Observer
-from appliance.web.interfaces import Facts, Observing, WebNode, describe
+from appliance.web.interfaces import Observing, ProcessInfo, WebNode, describe
 from appliance.web.parameters import whole
 from appliance.web.session import Sessions
 
@@ -29,8 +29,8 @@ RETRY_MS: Final = 1_000
 async def get_cluster(request: Request) -> Response:
     """Answer GET /api/v1/cluster with this node's own status, for scripts and for a page before its first event."""
     node: WebNode = request.app.state.node
-    facts: Facts = request.app.state.facts
-    return JSONResponse({"node": node.name, "status": describe(node.status(), facts)})
+    process_info: ProcessInfo = request.app.state.process_info
+    return JSONResponse({"node": node.name, "status": describe(node.status(), process_info)})
 
 
 async def get_live(request: Request) -> Response:

@@ -9,7 +9,7 @@ import pytest
 
 from appliance.config.load import load
 from appliance.daemon.port_security import Trust, host_names
-from appliance.daemon.web_port import NodeFacts, open_web
+from appliance.daemon.web_port import NodeProcessInfo, open_web
 from appliance.model import ClusterId, MemberId
 from appliance.node.access.access import Access
 from appliance.security.keyring import Keyring
@@ -52,9 +52,9 @@ async def test_the_ca_certificate_is_public(pem: bytes, status: int) -> None:
     config = load(path=Path("/dev/null"), environment={}, flags={"web.address": address})
     node = FakeNode()
     access = Access(lambda: node.state.access, system_clock, is_token_required=True)
-    facts = NodeFacts(config, {}, dict, lambda: pem)
+    process_info = NodeProcessInfo(config, {}, dict, lambda: pem)
     async with (
-        open_web(config, node, facts, access, make_observing(WebNode())),  # type: ignore[arg-type]
+        open_web(config, node, process_info, access, make_observing(WebNode())),  # type: ignore[arg-type]
         httpx.AsyncClient(base_url=f"http://{address}", trust_env=False) as http,
     ):
         answer = await http.get("/ca.pem")

@@ -34,7 +34,7 @@ MS = 1_000_000
 
 
 def peer(name: str, **changes: object) -> PeerStatus:
-    facts: dict[str, object] = {
+    process_info: dict[str, object] = {
         "name": name,
         "member_id": "0000000000000002",
         "number": 2,
@@ -45,7 +45,7 @@ def peer(name: str, **changes: object) -> PeerStatus:
         "voter": True,
         "refused": "",
     }
-    return PeerStatus(**{**facts, **changes})  # type: ignore[arg-type]
+    return PeerStatus(**{**process_info, **changes})  # type: ignore[arg-type]
 
 
 LEADER = NodeStatus(
@@ -190,7 +190,7 @@ class FakeMqtt:
 
 
 @dataclass
-class FakeFacts:
+class FakeProcessInfo:
     counts: Mapping[tuple[str, str], int] = field(
         default_factory=lambda: {
             ("ReadingService/Write", "OK"): 5,
@@ -253,13 +253,15 @@ def client(
     node: FakeNode | None = None,
     access: TokenAccess | None = None,
     *,
-    facts: FakeFacts | None = None,
+    process_info: FakeProcessInfo | None = None,
     observing: Observing | None = None,
     base_url: str = "http://127.0.0.1:7442",
 ) -> httpx.AsyncClient:
     """Return an HTTP client that calls the routes without a port."""
-    node, facts = node or FakeNode(), facts or FakeFacts()
-    app = make_app(node, observing or make_observing(node, facts), facts, access or OpenAccess())
+    node, process_info = node or FakeNode(), process_info or FakeProcessInfo()
+    app = make_app(
+        node, observing or make_observing(node, process_info), process_info, access or OpenAccess()
+    )
     return httpx.AsyncClient(
         transport=httpx.ASGITransport(app, raise_app_exceptions=False),  # type: ignore[arg-type]
         base_url=base_url,
@@ -292,11 +294,11 @@ class StateNode(FakeNode):
         return self.results[-1]
 
 
-def make_observing(node: FakeNode, facts: FakeFacts | None = None) -> Observing:
+def make_observing(node: FakeNode, process_info: FakeProcessInfo | None = None) -> Observing:
     """Return the observing of a node that has no peers."""
     return Observing(
         node.name,
-        lambda: describe(node.status(), facts or FakeFacts()),
+        lambda: describe(node.status(), process_info or FakeProcessInfo()),
         EventLog(lambda: 0),
         FakeClock(),
     )

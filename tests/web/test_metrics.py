@@ -12,13 +12,13 @@ from prometheus_client.parser import text_string_to_metric_families
 from appliance.model import Role
 from appliance.node.status.figures import Figures
 from appliance.web.process_metrics import ProcessMetrics
-from tests.web.fakes import LEADER, FakeFacts, FakeMqtt, FakeNode, FakeState, client
+from tests.web.fakes import LEADER, FakeMqtt, FakeNode, FakeProcessInfo, FakeState, client
 
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 
-async def scrape(node: FakeNode, facts: FakeFacts | None = None) -> Samples:
-    async with client(node, facts=facts) as http:
+async def scrape(node: FakeNode, process_info: FakeProcessInfo | None = None) -> Samples:
+    async with client(node, process_info=process_info) as http:
         answer = await http.get("/metrics")
     assert answer.status_code == 200
     return {
@@ -104,7 +104,7 @@ async def test_alarms_on_readings_are_counted_by_state_and_their_messages_by_out
 
 
 async def test_the_end_of_each_certificate_is_reported() -> None:
-    samples = await scrape(FakeNode(), FakeFacts(ends={"peer": 2e9}))
+    samples = await scrape(FakeNode(), FakeProcessInfo(ends={"peer": 2e9}))
     assert of(samples, "raftberry_certificate_expiry_timestamp_seconds", certificate="peer") == 2e9
 
 
@@ -157,7 +157,7 @@ def test_the_start_time_of_the_process_is_right_and_stands_still() -> None:
 
 
 async def test_mqtt_has_metrics_if_a_broker_is_configured() -> None:
-    samples = await scrape(FakeNode(), FakeFacts(mqtt=FakeMqtt()))
+    samples = await scrape(FakeNode(), FakeProcessInfo(mqtt=FakeMqtt()))
     assert of(samples, "raftberry_mqtt_connected") == 1
     assert of(samples, "raftberry_mqtt_messages_total") == 7
     assert not [name for name, _ in await scrape(FakeNode()) if "mqtt" in name]

@@ -12,7 +12,7 @@ from starlette.routing import Route
 
 from appliance.web.app import make_app
 from appliance.web.interfaces import Access
-from tests.web.fakes import FakeFacts, FakeNode, OpenAccess, TokenAccess, make_observing
+from tests.web.fakes import FakeNode, FakeProcessInfo, OpenAccess, TokenAccess, make_observing
 from tests.web.test_full_connection import serving
 from tests.web.test_plain_posts import send
 
@@ -24,7 +24,7 @@ async def take(_request: Request) -> Response:
 def port(access: Access) -> httpx.AsyncClient:
     node = FakeNode()
     others = [Route("/write", take, methods=["POST"]), Route("/api/v2/write", take, methods=["POST"])]
-    app = make_app(node, make_observing(node), FakeFacts(), access, others=others)
+    app = make_app(node, make_observing(node), FakeProcessInfo(), access, others=others)
     return httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://pi-1.local")  # type: ignore[arg-type]
 
 
@@ -59,8 +59,8 @@ async def test_a_read_ends_when_its_client_leaves(url: str) -> None:
 
     node = FakeNode()
     node.query = endless  # type: ignore[assignment, method-assign]
-    facts = FakeFacts()
-    async with serving(make_app(node, make_observing(node, facts), facts, OpenAccess())) as web:
+    process_info = FakeProcessInfo()
+    async with serving(make_app(node, make_observing(node, process_info), process_info, OpenAccess())) as web:
         _, writer = await send(web, f"GET {url} HTTP/1.1\r\nhost: pi\r\n\r\n".encode())
         await has_begun.wait()
         writer.close()

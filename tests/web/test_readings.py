@@ -22,7 +22,7 @@ from appliance.web.app import make_app
 from appliance.web.server import WebServer
 from tests.node.harness import FakeClock
 from tests.state.fakes import Cluster, write
-from tests.web.fakes import Chunks, FakeFacts, OpenAccess, StateNode, client, make_observing
+from tests.web.fakes import Chunks, FakeProcessInfo, OpenAccess, StateNode, client, make_observing
 
 PATH = "/api/v1/readings"
 NOON = 1_767_607_200_000_000_000
@@ -182,7 +182,7 @@ async def test_an_error_before_the_first_byte_has_a_status() -> None:
 @pytest.mark.parametrize(("version", "status"), [("1.1", b"200"), ("1.0", b"505")])
 async def test_an_answer_that_breaks_off_has_no_end(version: str, status: bytes) -> None:
     node = BreakingNode(stored().cluster)
-    web = WebServer(make_app(node, make_observing(node), FakeFacts(), OpenAccess()), "127.0.0.1:0")
+    web = WebServer(make_app(node, make_observing(node), FakeProcessInfo(), OpenAccess()), "127.0.0.1:0")
     await web.start()
     async with asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
