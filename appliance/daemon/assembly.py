@@ -115,7 +115,7 @@ def assemble(
     hooks = NodeHooks(
         send=lambda member, frame, is_bulk: parts.links.send(member, frame, bulk=is_bulk),
         wake=lambda: parts.node.wake(),  # noqa: PLW0108 - there is no node yet
-        notices=webhook_sender(
+        notifications=webhook_sender(
             asyncio.get_running_loop(),
             lambda: [member.peer_address for member in parts.core.members.values()],
             make_alarm_sender(

@@ -152,9 +152,11 @@ class NodeCore:
         self._has_applied_administration = False
         self.verification = Verification(self)
         self.alarms = AlarmKeeper(self)
-        self.notices = NotificationDelivery(self, hooks.notices)
-        self.heartbeats = Heartbeats(self, hooks.notices, self.notices.may_send)
-        self.node_problems = NodeProblems(self, hooks.notices, self.notices.may_send, self._lack_of_space)
+        self.notifications = NotificationDelivery(self, hooks.notifications)
+        self.heartbeats = Heartbeats(self, hooks.notifications, self.notifications.may_send)
+        self.node_problems = NodeProblems(
+            self, hooks.notifications, self.notifications.may_send, self._lack_of_space
+        )
         self.interruption_listeners: list[Callable[[], None]] = []
         """Callbacks for the moment when the state is replaced, or the node stops serving."""
 
@@ -411,7 +413,7 @@ class NodeCore:
         self.housekeeping.cycle()
         self.verification.cycle()
         self.alarms.cycle()
-        self.notices.cycle()
+        self.notifications.cycle()
         self.heartbeats.cycle()
         if self.acquaintances.has_news:
             self.log.remember_peers(self.acquaintances.memory())

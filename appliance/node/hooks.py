@@ -28,7 +28,7 @@ class NodeHooks:
     wake: Callable[[], None]
     """Run a cycle soon."""
 
-    notices: NotificationSender = field(default_factory=NoSender)
+    notifications: NotificationSender = field(default_factory=NoSender)
     """Sends the messages about alarms."""
 
     on_store_replaced: Callable[[Store], None] = _ignore

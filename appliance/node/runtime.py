@@ -336,7 +336,7 @@ class Node:
 
     async def test_alarm_target(self, name: str) -> Delivery:
         future: asyncio.Future[Delivery] = self._loop.create_future()
-        self._core.notices.test(name, partial(settle, future))
+        self._core.notifications.test(name, partial(settle, future))
         return await future
 
     async def try_heartbeat(self, target: Target) -> Delivery:
@@ -350,7 +350,7 @@ class Node:
         found: dict[str, Delivery] = {}
         for name in filter(is_wanted, sorted(self.state.alarms.targets)):
             future: asyncio.Future[Delivery] = self._loop.create_future()
-            self._core.notices.tell(name, f"{self.name}: {text}", partial(settle, future))
+            self._core.notifications.tell(name, f"{self.name}: {text}", partial(settle, future))
             found[name] = await future
         return found
 

@@ -199,7 +199,7 @@ class Cluster:
             hooks=NodeHooks(
                 send=lambda to, frame, _bulk: self._send(me, to, frame),
                 wake=wake,
-                notices=Phone(me, self.receiver, workers),
+                notifications=Phone(me, self.receiver, workers),
                 on_removed=told.removed.append,
                 on_outlived=told.outlived.append,
             ),

@@ -207,7 +207,7 @@ class Process:
             hooks=NodeHooks(
                 send=self._send,
                 wake=self.wake,
-                notices=machine.phone.sender(self) if machine.phone else NoSender(),
+                notifications=machine.phone.sender(self) if machine.phone else NoSender(),
                 on_members_heard=self._remember_members,
                 on_peers_changed=lambda peers: self.watcher.peers_changed(self, peers),
             ),

@@ -68,7 +68,7 @@ def sent_before_the_commit(patch: Patch) -> None:
         table = node.state.alarms
         event = command_pb2.AlarmEvent(id=table.events.last_id + 1)
         for target in table.targets.values():
-            node.notices._sender.send(Message(target, (event,), (0,)), lambda: True, lambda _: None)  # type: ignore[attr-defined]
+            node.notifications._sender.send(Message(target, (event,), (0,)), lambda: True, lambda _: None)  # type: ignore[attr-defined]
         return original(*arguments)  # type: ignore[arg-type]
 
     patch.setattr(AlarmKeeper, "cycle", noted)

@@ -220,5 +220,5 @@ class NotificationDelivery:
                 self.counts["given_up"] += 1
 
 
-def _keys(notices: Iterable[tuple[Event, Event.Notice]]) -> Iterable[NotificationKey]:
-    return ((event.id, notification.target) for event, notification in notices)
+def _keys(notifications: Iterable[tuple[Event, Event.Notice]]) -> Iterable[NotificationKey]:
+    return ((event.id, notification.target) for event, notification in notifications)

@@ -55,7 +55,7 @@ def figures(core: NodeCore, turns: Turns, *, watch_count: int) -> Figures:
         loop_turn_longest_ns=turns.longest_ns(),
         loop_turn_long_counts=turns.long_counts,
         reading_alarm_counts=core.state.alarms.state_counts(core.state.elapsed_ns),
-        notification_counts=core.notices.counts,
+        notification_counts=core.notifications.counts,
         open_notification_count=core.state.alarms.events.open_count,
         write_refusal=_write_refusal(core),
     )

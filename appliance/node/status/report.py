@@ -113,7 +113,7 @@ def _problems(core: NodeCore, running: Running) -> tuple[str, ...]:
         problems.append(rival)
     if core.verification.problem:
         problems.append(core.verification.problem)
-    problems.extend(core.notices.problems())
+    problems.extend(core.notifications.problems())
     problems.extend(core.alarms.problems())
     if len(core.members) == 1:
         problems.append("cluster of one: no copy elsewhere")

@@ -177,7 +177,7 @@ def test_a_receiver_that_is_down_shows_in_the_status_and_gets_everything_later(c
     read(calm_home, -5.0)
     calm_home.run_for(11 * MINUTE_MS)
     leader = calm_home.leader
-    assert [text for text in leader.core.notices.problems() if "phone" in text] == [
+    assert [text for text in leader.core.notifications.problems() if "phone" in text] == [
         "phone: not reached for 11 min (connection refused); 1 messages about alarms wait"
     ]
     index = leader.core.state.position.index
@@ -187,8 +187,8 @@ def test_a_receiver_that_is_down_shows_in_the_status_and_gets_everything_later(c
     calm_home.run_for(6 * MINUTE_MS)
     (_, message) = calm_home.receiver.taken[0]
     assert message.ages_ns[0] > 15 * 60 * SECOND_NS
-    assert leader.core.notices.problems() == []
-    assert leader.core.notices.counts["failed"] > 3
+    assert leader.core.notifications.problems() == []
+    assert leader.core.notifications.counts["failed"] > 3
 
 
 def test_a_message_is_given_up_in_the_end(calm_home: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -202,7 +202,7 @@ def test_a_message_is_given_up_in_the_end(calm_home: Cluster, monkeypatch: pytes
     events = calm_home.leader.core.state.alarms.events
     assert not events.open_count
     assert events.by_id[1].notices[0].outcome == command_pb2.AlarmEvent.GIVEN_UP
-    assert calm_home.leader.core.notices.counts["given_up"] == 1
+    assert calm_home.leader.core.notifications.counts["given_up"] == 1
 
 
 @pytest.mark.slow
@@ -273,17 +273,17 @@ def test_alarms_work_in_a_full_store() -> None:
 
 def test_a_target_is_tested_once_in_ten_seconds(home: Cluster) -> None:
     submit(home, set_alarm_target(replace(PHONE, name="tablet")))
-    notices = home.leader.core.notices
+    notifications = home.leader.core.notifications
     told: list[Delivery] = []
-    notices.test("phone", told.append)
+    notifications.test("phone", told.append)
     with pytest.raises(RateLimited, match="phone was tested a moment ago"):
-        notices.test("phone", told.append)
-    notices.test("tablet", told.append)
+        notifications.test("phone", told.append)
+    notifications.test("tablet", told.append)
     home.run_for(9 * SECOND_MS)
     with pytest.raises(RateLimited) as refused:
-        notices.test("phone", told.append)
+        notifications.test("phone", told.append)
     home.run_for(refused.value.retry_ms)
-    notices.test("phone", told.append)
+    notifications.test("phone", told.append)
     home.settle()
     assert [message.target.name for _, message in home.receiver.taken] == ["phone", "tablet", "phone"]
     assert len(told) == 3
