@@ -13,7 +13,7 @@ def test_a_policy_says_how_many_series_it_matches(shared_cluster: Cluster) -> No
     for globs, words in (
         (
             "roll/*",
-            "matches no series now: sensor 'roll', metric '*'. Sensors that are named roll/... are matched by",
+            "matches no series now: it was read as sensor 'roll', metric '*'. 'roll/*/*' matches 1 series",
         ),
         ("roll/*/*", "matches 1 series now"),
     ):

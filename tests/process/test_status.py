@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 from tests.process.support.nodes import Cluster, wait_for
 
@@ -21,6 +22,7 @@ def test_a_follower_shows_the_leader_and_names_a_dead_node(cluster: Cluster) -> 
         "all roles by the port", lambda: sorted(status(asked.client_address)[0].values()) == whole or None
     )
     other.kill()
-    problem = f"{asked.name}: {other.name} is not connected"
-    wait_for("the problem", lambda: problem in status(socket)[1] or None)
+    # A problem is said once, after the names of all nodes that report it.
+    problem = re.compile(rf"\b{asked.name}(, \w+)*: {other.name} is not connected")
+    wait_for("the problem", lambda: problem.search(status(socket)[1]))
     assert status(socket)[0][other.name] == "unreachable"

@@ -25,9 +25,9 @@ os.environ[main.CIPHERS_VARIABLE] = main.RESTRICTED_CIPHERS
 # ruff: noqa: E402
 import grpc
 import pytest
-from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from appliance.api import access as gate
+from appliance.api import conversions
 from appliance.api import server as client_port
 from appliance.api.calls import Context, Handler, abort
 from appliance.daemon import admission
@@ -41,6 +41,7 @@ from appliance.peers import server as peer_port
 from appliance.peers.credentials import PeerCredentials
 from appliance.rpc import Call
 from appliance.state.access import AccessTable
+from appliance.web.full_connection import FullConnection
 from tests.simulation.mutation import Patch
 
 HOUR_MS: Final = 3_600_000
@@ -171,6 +172,7 @@ def wait_for_handshakes(patch: Patch) -> None:
 
 def take_messages_of_any_size(patch: Patch) -> None:
     _change_options(patch, {"grpc.max_receive_message_length": UNLIMITED})
+    patch.setattr(conversions, "WAITING_BYTES_MAX", 1 << 40)
 
 
 def _change_options(patch: Patch, changes: dict[str, int]) -> None:
@@ -196,10 +198,10 @@ def read_before_refusing(patch: Patch) -> None:
 def fail_on_garbage(patch: Patch) -> None:
     """Fail where the web port answers 400. It is the only port whose parser is not in gRPC's core."""
 
-    def fail(_protocol: H11Protocol, message: str) -> NoReturn:
+    def fail(_protocol: FullConnection, message: str) -> NoReturn:
         raise RuntimeError(message)
 
-    patch.setattr(H11Protocol, "send_400_response", fail)
+    patch.setattr(FullConnection, "send_400_response", fail)
 
 
 # Files ----------------------------------------------------------------------------------------------------
