@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from appliance import limits
+from appliance.api.calls import REQUEST_BYTES_MAX
 from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.node.disk_quota import QUOTA_BYTES_MAX, QUOTA_BYTES_MIN
 
@@ -34,7 +35,7 @@ ROWS: Final = (
     (
         "One message by gRPC",
         f"{size(limits.MESSAGE_BYTES_MAX)}, {limits.READINGS_PER_REQUEST_MAX:,} readings, "
-        f"{limits.SERIES_PER_REQUEST_MAX:,} series",
+        f"{limits.SERIES_PER_REQUEST_MAX:,} series; {size(REQUEST_BYTES_MAX)} without readings or a key's value",
     ),
     (
         "Keys",

@@ -1,4 +1,4 @@
-"""What the URL and the headers of a write say about its body. Pure functions."""
+"""The options of a write, from its URL and its headers. Pure functions."""
 
 from __future__ import annotations
 

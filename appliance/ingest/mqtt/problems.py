@@ -1,4 +1,4 @@
-"""What the node's status says about MQTT: messages set aside, silent filters, stale series and mixed sensors.
+"""The problems of MQTT in the status: messages set aside, silent filters, stale series and mixed sensors.
 
 Loop thread only.
 """

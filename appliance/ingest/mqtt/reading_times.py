@@ -70,7 +70,7 @@ class Reading(NamedTuple):
 
 @dataclass(slots=True)
 class _History:
-    """What the earlier messages of a series mean for the next one."""
+    """The earlier messages of a series, as far as they decide the time of the next one."""
 
     own: Reading | None = None
     """The time and the value of the last message that named a time."""

@@ -17,7 +17,7 @@ from appliance.tools.importer.table.written_times import is_clock, is_date, time
 
 
 class _Makeup(NamedTuple):
-    """What the cells of a row hold."""
+    """The kinds of content in the cells of a row."""
 
     times: tuple[tuple[int, bool], ...]
     """The place of each time, and whether it is only a date."""

@@ -94,7 +94,7 @@ class Layout:
     """The row that names the times in a header of two rows. A logger may repeat it."""
 
     note: str = ""
-    """What the user should know about the rows above the header."""
+    """The notes for the user about the rows above the header."""
 
     def __post_init__(self) -> None:
         if len(self.names) > COLUMNS_MAX:
