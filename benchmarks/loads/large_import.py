@@ -143,7 +143,9 @@ def into_influxdb(folder: Path, lines: Path, row_count: int) -> Run:
 
 def main() -> None:
     parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="script/benchmark large_import",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--rows", type=int, default=10_000_000)
     row_count = parser.parse_args().rows

@@ -210,7 +210,9 @@ def print_turns(seconds: float) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="script/benchmark line_protocol",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("parts", nargs="*", default=PARTS, metavar="PART")
     parser.add_argument("--rounds", type=int, default=3)

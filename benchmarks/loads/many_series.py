@@ -63,7 +63,9 @@ def show(columns: list[dict[str, float]]) -> None:
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="script/benchmark many_series",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--against", metavar="COMMIT", help="measure this commit or checkout, too")
     parser.add_argument("--influxdb", action="store_true", help="measure Debian's InfluxDB, too")

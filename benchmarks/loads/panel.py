@@ -109,7 +109,9 @@ def longest_turn(path: Path, begun: float) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="script/benchmark panel",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("--days", type=int, default=30)
     parser.add_argument("--rounds", type=int, default=9)

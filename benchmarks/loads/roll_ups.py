@@ -118,7 +118,7 @@ def restart(folder: Path) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="script/benchmark roll_ups", description=__doc__)
     parser.add_argument("--series", type=int, default=limits.SERIES_MAX)
     count = parser.parse_args().series
     memory.bound_memory()

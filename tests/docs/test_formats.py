@@ -73,6 +73,11 @@ def test_every_table_in_use_has_a_diagram(table: str) -> None:
     assert "┌" in section_of(table)
 
 
+def test_the_rows_of_each_diagram_are_equally_wide() -> None:
+    diagrams = re.findall(r"┌.*?┘", PAGE, re.DOTALL)
+    assert [diagram for diagram in diagrams if len(set(map(len, diagram.splitlines()))) > 1] == []
+
+
 def test_every_module_with_a_format_is_named() -> None:
     with_format = {
         str(path.relative_to(CODE))

@@ -37,9 +37,9 @@ def test_help_is_the_comment_at_the_top(name: str) -> None:
     assert done.stdout == re.sub(r"^# ?", "", comment, flags=re.MULTILINE) + "\n"
 
 
-@pytest.mark.parametrize("name", ["build", "build-deb", "release", "setup"])
+@pytest.mark.parametrize("name", ["build", "build-deb", "release", "setup", "check fuzz"])
 def test_an_unknown_option_is_refused_by_name(name: str) -> None:
-    done = run(name, "--sign")
+    done = run(*name.split(), "--sign")
     assert (done.returncode, done.stdout) == (2, "")
     assert "unknown option --sign" in done.stderr
 
@@ -61,6 +61,11 @@ def test_the_list_of_checks_has_a_sentence_for_each() -> None:
     done = run("check")
     assert done.returncode == 0
     assert re.findall(r"^  (\S+) +[A-Z].*\.$", done.stdout, re.MULTILINE) == [path.name for path in CHECKS]
+
+
+def test_the_page_about_tests_explains_each_check() -> None:
+    page = (ROOT / "tests/README.md").read_text(encoding="utf-8")
+    assert set(re.findall(r"`script/check ([a-z][\w-]*)", page)) == {path.name for path in CHECKS}
 
 
 @pytest.mark.parametrize("path", CHECKS, ids=lambda path: path.name)

@@ -29,6 +29,18 @@ ARGUMENTS: Final = [
     "--no-sandbox", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync",
 ]  # fmt: skip
+TOURS: Final = (
+    "tokens",
+    "pages",
+    "live",
+    "readings",
+    "questions",
+    "alarm",
+    "election",
+    "down",
+    "majority",
+    "lost",
+)
 LOOKS: Final = {
     "desktop": {"viewport": {"width": 1280, "height": 860}},
     "dark": {"viewport": {"width": 1280, "height": 860}, "color_scheme": "dark"},
@@ -451,18 +463,13 @@ def main(build: Path) -> int:
     pictures = build / "screenshots"
     pictures.mkdir(parents=True, exist_ok=True)
     axe = build / "axe.min.js"
-    wanted = sys.argv[2:] or [
-        "tokens",
-        "pages",
-        "live",
-        "readings",
-        "questions",
-        "alarm",
-        "election",
-        "down",
-        "majority",
-        "lost",
-    ]
+    wanted = sys.argv[2:] or list(TOURS)
+    if unknown := [name for name in wanted if name not in TOURS]:
+        print(
+            f"check web: {unknown[0]} is none of {', '.join(TOURS)}; see script/check web --help",
+            file=sys.stderr,
+        )
+        return 2
     troubles = tour_with_tokens(build, pictures) if "tokens" in wanted else []
     if "questions" in wanted:
         troubles += tour_of_a_house(build, pictures)

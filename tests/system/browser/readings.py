@@ -59,13 +59,16 @@ def strange_readings(tour: Tour) -> None:
     """Check that nothing overflows with a name like a script, a huge or missing value, or a time in the future."""
     tour.command("write", NASTY, "huge", "1e300")
     tour.command("write", "odd", "broken", "nan")
-    tour.command("write", "odd", "early", "3", "--time", str(int(time.time()) + 600))
+    # Home warns of a reading that is up to five minutes ahead, and ignores one that is further ahead.
+    tour.command("write", "odd", "early", "3", "--time", str(int(time.time()) + 280))
+    tour.command("write", "odd", "future", "4", "--time", str(int(time.time()) + 3_600))
     for look in ("desktop", "phone"):
         with tour.page(f"{tour.dev.web(2)}/", look) as page:
             page.on("dialog", lambda dialog: tour.troubles.append(f"a name was run: {dialog.message}"))
             odd = page.locator("section.group", has=page.get_by_role("heading", name="odd"))
             expect(odd).to_contain_text("NaN")
-            expect(odd).to_contain_text("wrong clock?")
+            expect(odd.locator("tr", has_text="early")).to_contain_text("wrong clock?")
+            expect(odd.locator("tr", has_text="future").locator("td").last).to_have_text("\N{EN DASH}")
             nasty = page.locator("section.group", has=page.get_by_role("heading", name=NASTY.split("/")[0]))
             expect(nasty).to_contain_text("1E300")
             check_width(page)
