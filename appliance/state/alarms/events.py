@@ -1,7 +1,7 @@
 """Events of alarms and the outcome of their messages: the history and the unsent messages in one.
 
 Invariant: a message (event, target) is open until the log says that it was sent or given up. The numbers of events
-count up. The newest event is never forgotten, so that no ref is used again. Loop thread only.
+count up. The newest event is never forgotten, so that no number is used again. Loop thread only.
 """
 
 from __future__ import annotations
