@@ -23,12 +23,13 @@ FLOOR = {
     "state": 3,
     "consensus": 4, "devices": 4,
     "node": 5, "rpc": 5, "host": 5,
-    "api": 6, "broker": 6, "client": 6, "ingest": 6, "notify": 6, "peers": 6, "query": 6, "security": 6, "web": 6,
-    "tools": 7,
-    "daemon": 8, "cli": 8, "config": 8, "__main__": 8,
+    "broker": 6, "client": 6, "ingest": 6, "notify": 6, "peers": 6, "query": 6, "security": 6,
+    "api": 7, "tools": 7,
+    "web": 8,
+    "daemon": 9, "cli": 9, "config": 9, "__main__": 9,
 }  # fmt: skip
 
-TOP_FLOOR = 8
+TOP_FLOOR = 9
 """The floor whose parts may import each other: __main__ calls cli, cli calls config and daemon."""
 
 INNER_ORDER = {
@@ -59,7 +60,7 @@ OUTSIDE = {
     "notify": {"h11"},
     "security": {"cryptography"},
     # numpy holds the series names: the garbage collector skips its arrays, so 100,000 names cause no long pass.
-    "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy"},
+    "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy", "msgspec"},
     # msgspec reads a column of floats several times as fast as `float`.
     "ingest": {"starlette", "paho", "msgspec", "numpy"},
     "tools": {"msgspec", "numpy", "openpyxl"},
