@@ -19,10 +19,11 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from appliance import limits
 from appliance.api.access import GatedHandlers
+from appliance.api.alarms import service as alarms
 from appliance.api.call_counts import Tally, counter_of
 from appliance.api.calls import Handlers, log
 from appliance.api.interfaces import ApiNode
-from appliance.api.services import alarms, cluster, devices, key_value, mqtt, policy, reading, sample, tokens
+from appliance.api.services import cluster, devices, key_value, mqtt, policy, reading, sample, tokens
 from appliance.api.write_arrivals import note_end
 from appliance.errors import ConfigurationError
 from appliance.node.access.access import Access

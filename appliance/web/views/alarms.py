@@ -16,10 +16,10 @@ from google.protobuf.json_format import MessageToDict
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
+from appliance.api.alarms.listing import AlarmListing, last_failures
 from appliance.errors import InvalidArgument
 from appliance.limits import ALARM_TIME_MAX_NS
 from appliance.names.globs import matcher
-from appliance.node.alarms.listing import AlarmListing, last_failures
 from appliance.node.alarms.wording import Wordings
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.operations import mute_alarm

@@ -8,14 +8,14 @@ from typing import Final
 
 from appliance.api import validate
 from appliance.api.access import present_caller
-from appliance.api.alarm_messages import rule_from
-from appliance.api.alarm_preview import preview_of
+from appliance.api.alarms.listing import AlarmListing, alarm_message
+from appliance.api.alarms.messages import rule_from
+from appliance.api.alarms.preview import preview_of
 from appliance.api.calls import Context, Handlers, deadline_ns, unary
 from appliance.api.interfaces import ApiNode
 from appliance.api.spelled_globs import stored_globs
 from appliance.names.spelling import kept_name
 from appliance.node.alarms.interfaces import Verdict
-from appliance.node.alarms.listing import AlarmListing, alarm_message
 from appliance.node.membership.new_cluster import NewCluster
 from appliance.state.alarms.operations import delete_alarm, mute_alarm, set_alarm
 from appliance.state.alarms.rules import Rule, rule_message, rule_of

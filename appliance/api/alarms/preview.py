@@ -9,13 +9,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from appliance.api.alarms.listing import alarm_message, in_turns
 from appliance.api.interfaces import ApiNode
 from appliance.errors import InvalidArgument
 from appliance.limits import ALARM_INSTANCES_MAX
 from appliance.model import ValueType
 from appliance.names.from_tags import switch_value
 from appliance.node.alarms.blind_spots import BlindSpots, is_placeholder
-from appliance.node.alarms.listing import alarm_message, in_turns
 from appliance.node.alarms.wording import Wordings
 from appliance.node.reads.scan import capture
 from appliance.state.alarms.rules import Condition, Rule
