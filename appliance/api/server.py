@@ -24,7 +24,7 @@ from appliance.api.call_counts import Tally, counter_of
 from appliance.api.calls import Handlers, log
 from appliance.api.interfaces import ApiNode
 from appliance.api.services import cluster, devices, key_value, mqtt, policy, reading, sample, tokens
-from appliance.api.write_arrivals import note_end
+from appliance.api.write.arrivals import note_end
 from appliance.errors import ConfigurationError
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import NO_FINGERPRINT

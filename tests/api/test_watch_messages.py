@@ -15,7 +15,7 @@ from appliance.state.operations import delete_series
 from appliance.tsdb.encoding.batch_codec import encode_series, encode_times
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1.reading_pb2 import Readings, WatchResponse
-from tests.api.writing import WritingNode, random_readings, request_of, rows_of
+from tests.api.write.writing import WritingNode, random_readings, request_of, rows_of
 
 ALL = Wanted(lambda *_: True, True, "all")
 

@@ -24,7 +24,7 @@ from google.protobuf.message import DecodeError
 
 from appliance import features
 from appliance.api.failures import status_of
-from appliance.api.write_elements import sequence_of
+from appliance.api.write.elements import sequence_of
 from appliance.broker.codec.reasons import PacketError
 from appliance.config.load import load, parse_members
 from appliance.consensus.plausible import implausible
@@ -106,7 +106,7 @@ from appliance.tsdb.series.present_readings import decode_group
 from appliance.util.units import parse_duration, parse_size
 from raftberry.internal.v1 import backup_pb2, command_pb2, peer_pb2
 from raftberry.v1 import reading_pb2
-from tests.api.writing import WritingNode
+from tests.api.write.writing import WritingNode
 from tests.fuzz import discovery_messages, mqtt_streams
 from tests.host.fake_sys import AFTER_RESET, BAD_CRC, w1_slave
 from tests.ingest.influx.both_ways import read_both_ways

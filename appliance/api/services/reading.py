@@ -1,7 +1,7 @@
 """raftberry.v1.ReadingService: calls that write and read readings.
 
 Invariant: validation happens before the node is asked for anything. Loop thread. The life of a Write: 1. its bytes
-become an Operation (api/write_request.py), 2. the node commits it, 3. the outcome becomes the response.
+become an Operation (api/write/request.py), 2. the node commits it, 3. the outcome becomes the response.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from appliance.api.calls import (
     unary,
 )
 from appliance.api.columns import grouped
-from appliance.api.conversions import Conversions
 from appliance.api.interfaces import ApiNode
 from appliance.api.slices import in_slices, unchanged
 from appliance.api.span_deletes import delete_span
 from appliance.api.spelled_globs import readable, stored_globs
-from appliance.api.stream_write import StreamWriter
 from appliance.api.watch_messages import Wanted, WatchMessages
 from appliance.api.watching import FanOut, run_watch
-from appliance.api.write_arrivals import note_write, sender_of
+from appliance.api.write.arrivals import note_write, sender_of
+from appliance.api.write.conversions import Conversions
+from appliance.api.write.stream import StreamWriter
 from appliance.errors import InvalidArgument
 from appliance.limits import UNIT_BYTES_MAX
 from appliance.names.spelling import composed, is_same_unit, kept_name

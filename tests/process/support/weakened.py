@@ -27,9 +27,9 @@ import grpc
 import pytest
 
 from appliance.api import access as gate
-from appliance.api import conversions
 from appliance.api import server as client_port
 from appliance.api.calls import Context, Handler, abort
+from appliance.api.write import conversions
 from appliance.daemon import admission
 from appliance.daemon.port_security import Trust
 from appliance.errors import RaftberryError

@@ -1,7 +1,7 @@
 """Reads all elements of a WriteRequest together: numpy finds each field in all of them at once.
 
 It expects an element as protobuf writes it: the key of the series, the packed times if there are any, and the values.
-Protobuf rewrites the other elements to that form first. A wrong request is left to write_elements.py, which says
+Protobuf rewrites the other elements to that form first. A wrong request is left to elements.py, which says
 what is wrong with it. Pure functions.
 """
 
@@ -16,8 +16,8 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.message_parts import has_more_fields, may_have_too_many
-from appliance.api.write_elements import READINGS_FIELD, TEXT_FIELD, Column, Elements, in_usual_form
+from appliance.api.write.elements import READINGS_FIELD, TEXT_FIELD, Column, Elements, in_usual_form
+from appliance.api.write.message_parts import has_more_fields, may_have_too_many
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, NO_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import text_key
 from raftberry.internal.v1 import wire_pb2

@@ -10,9 +10,9 @@ from collections.abc import Callable
 import pytest
 
 from appliance import limits
-from appliance.api import conversions
-from appliance.api.conversions import Conversions
-from appliance.api.stream_write import STREAM_IN_FLIGHT_BYTES_MAX, StreamWriter
+from appliance.api.write import conversions
+from appliance.api.write.conversions import Conversions
+from appliance.api.write.stream import STREAM_IN_FLIGHT_BYTES_MAX, StreamWriter
 from appliance.errors import Fatal, OutcomeUnknown
 from raftberry.v1 import reading_pb2
 from tests.api.fake_node import FakeNode, Outcome

@@ -14,12 +14,12 @@ from numpy.typing import NDArray
 from appliance import limits
 from appliance.api import validate
 from appliance.api.interfaces import WriteTarget
-from appliance.api.known_requests import KnownRequests
-from appliance.api.message_parts import PART_BYTES
-from appliance.api.write_elements import Column, Elements, read_elements
-from appliance.api.write_layout import read_together
-from appliance.api.write_numbers import read_few, read_rest, read_single
-from appliance.api.write_series import WrittenSeries
+from appliance.api.write.elements import Column, Elements, read_elements
+from appliance.api.write.known_requests import KnownRequests
+from appliance.api.write.layout import read_together
+from appliance.api.write.message_parts import PART_BYTES
+from appliance.api.write.numbers import read_few, read_rest, read_single
+from appliance.api.write.series import WrittenSeries
 from appliance.errors import InvalidArgument
 from appliance.node.access.access import Caller
 from appliance.state.write_operations import one_operation

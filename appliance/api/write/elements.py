@@ -18,7 +18,13 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.message_parts import PART_BYTES, content_of, has_more_fields, may_have_too_many, parts_of
+from appliance.api.write.message_parts import (
+    PART_BYTES,
+    content_of,
+    has_more_fields,
+    may_have_too_many,
+    parts_of,
+)
 from appliance.errors import InvalidArgument
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key

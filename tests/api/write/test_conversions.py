@@ -7,12 +7,12 @@ import asyncio
 import pytest
 
 from appliance import features
-from appliance.api import conversions
+from appliance.api.write import conversions
 from appliance.errors import ConditionFailed
 from appliance.node.access.access import EVERYONE
 from appliance.state.operations import raise_feature_level
 from raftberry.v1.reading_pb2 import Readings
-from tests.api.writing import WritingNode, request_of
+from tests.api.write.writing import WritingNode, request_of
 
 TEXT = request_of(Readings(sensor="door", metric="state", text_value=["open"]))
 NUMBER = request_of(Readings(sensor="door", metric="angle", value=[90]))

@@ -12,7 +12,7 @@ import numpy as np
 
 from appliance.api import validate
 from appliance.api.interfaces import State, WriteTarget
-from appliance.api.write_elements import Column, in_element
+from appliance.api.write.elements import Column, in_element
 from appliance.errors import InvalidArgument
 from appliance.limits import KIB, MIB
 from appliance.names.spelling import kept_name

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from appliance import features, limits
 from appliance.api.access import with_token
 from appliance.api.interfaces import ApiNode
-from appliance.api.write_request import Steps, WriteRequests
+from appliance.api.write.request import Steps, WriteRequests
 from appliance.errors import ConditionFailed, Overloaded
 from appliance.node.access.access import Caller
 from appliance.node.membership import new_cluster

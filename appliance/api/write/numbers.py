@@ -13,9 +13,9 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from appliance import limits
-from appliance.api.message_parts import PART_BYTES, varint_at
 from appliance.api.readings_bytes import TIME_TAG, VALUE_TAGS
-from appliance.api.write_layout import ELEMENTS_MIN
+from appliance.api.write.layout import ELEMENTS_MIN
+from appliance.api.write.message_parts import PART_BYTES, varint_at
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND
 from appliance.tsdb.encoding.series_keys import SeriesKey
 from raftberry.internal.v1 import wire_pb2

@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from appliance import limits
-from appliance.api.write_elements import sequence_of
+from appliance.api.write.elements import sequence_of
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied
 from appliance.tsdb.encoding.columns import CODEC_PCODEC, CODEC_RAW, decode_columns
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
-from tests.api.writing import NOW, WritingNode
+from tests.api.write.writing import NOW, WritingNode
 
 TIMES = [-5, 0, 2**63 - 1, -(2**63)]
 

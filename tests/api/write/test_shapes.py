@@ -7,8 +7,9 @@ import random
 import pytest
 
 from appliance import features, limits
-from appliance.api import known_requests, write_layout, write_request
 from appliance.api.watch_messages import Wanted, WatchMessages
+from appliance.api.write import known_requests, layout
+from appliance.api.write import request as write_request
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, PermissionDenied
 from appliance.node.access.access import EVERYONE
 from appliance.node.reads.watches import AppliedEffects
@@ -16,10 +17,18 @@ from appliance.state.operations import delete_series, raise_feature_level, set_s
 from appliance.tsdb.encoding.series_keys import key_of, text_key
 from raftberry.internal.v1.command_pb2 import DeleteReadings, Operation
 from raftberry.v1.reading_pb2 import Readings, WatchResponse, WriteRequest
-from tests.api.writing import NOW, WritingNode, delimited, random_readings, request_of, rows_of, unusually
+from tests.api.write.writing import (
+    NOW,
+    WritingNode,
+    delimited,
+    random_readings,
+    request_of,
+    rows_of,
+    unusually,
+)
 from tests.state.fakes import columns
 
-MANY = 2 * write_layout.ELEMENTS_MIN
+MANY = 2 * layout.ELEMENTS_MIN
 
 
 def single(number, value=1.0, **fields):
@@ -97,7 +106,7 @@ def test_a_damaged_request_has_the_outcome_of_reading_it_one_by_one(monkeypatch,
         raw = whole[:at] + bytes([byte]) + whole[at + 1 : rng.choice([None] * 9 + [at + 9])]
         found = outcome(node, raw)
         with monkeypatch.context() as patch:
-            patch.setattr(write_layout, "ELEMENTS_MIN", 10**6)
+            patch.setattr(layout, "ELEMENTS_MIN", 10**6)
             patch.setattr(write_request, "read_single", lambda _: None)
             patch.setattr(write_request, "read_few", lambda _: None)
             patch.setattr(node, "requests", write_request.WriteRequests(node))

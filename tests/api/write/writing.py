@@ -7,7 +7,7 @@ import struct
 from functools import partial
 
 from appliance import features
-from appliance.api.write_request import WriteRequests
+from appliance.api.write.request import WriteRequests
 from appliance.errors import NotApplied
 from appliance.node.access.access import EVERYONE, Caller
 from appliance.state import Applied, EntryEffects, StateMachine, effects

@@ -18,10 +18,10 @@ from numpy.typing import NDArray
 from appliance import limits
 from appliance.api import validate
 from appliance.api.interfaces import WriteTarget
-from appliance.api.message_parts import field_sizes
-from appliance.api.write_elements import Column
-from appliance.api.write_layout import at_each_byte, join, layout_of, reading_places
-from appliance.api.write_numbers import read_rest
+from appliance.api.write.elements import Column
+from appliance.api.write.layout import at_each_byte, join, layout_of, reading_places
+from appliance.api.write.message_parts import field_sizes
+from appliance.api.write.numbers import read_rest
 from appliance.node.access.access import Caller
 from appliance.tsdb.encoding.batch import Batch, SeriesIds
 from appliance.tsdb.encoding.series_keys import SeriesKey

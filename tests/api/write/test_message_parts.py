@@ -9,11 +9,11 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from appliance.api.message_parts import PART_BYTES, parts_of
+from appliance.api.write.message_parts import PART_BYTES, parts_of
 from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.node.access.access import EVERYONE
 from raftberry.v1 import reading_pb2
-from tests.api.writing import WritingNode
+from tests.api.write.writing import WritingNode
 
 
 def request(lengths: list[int]) -> bytes:

@@ -19,10 +19,10 @@ from appliance import limits
 from appliance.api import failures
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, log
-from appliance.api.conversions import Conversions
 from appliance.api.interfaces import ApiNode
-from appliance.api.write_arrivals import note_refusal, note_write, sender_of
-from appliance.api.write_elements import sequence_of
+from appliance.api.write.arrivals import note_refusal, note_write, sender_of
+from appliance.api.write.conversions import Conversions
+from appliance.api.write.elements import sequence_of
 from appliance.errors import Fatal, NotApplied, OutcomeUnknown
 from appliance.rpc import EOF
 from appliance.state import OperationResult
