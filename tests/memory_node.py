@@ -1,0 +1,239 @@
+"""The real node in memory: runtime, consensus and state machine, without a disk, a port or a process.
+
+`async with memory_node() as node` runs a cluster of one that leads, at the newest feature level. It starts in about
+10 ms. Its wall clock stands still, and its election timeouts outlast any test.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import threading
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+from unittest.mock import patch
+
+from appliance import __version__, features
+from appliance.api.write.request import WriteRequests
+from appliance.consensus import ConsensusOptions
+from appliance.errors import NoLeader, NotApplied
+from appliance.model import ClusterId, Member, MemberId
+from appliance.node.access.access import EVERYONE
+from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.core import NodeCore
+from appliance.node.hooks import NodeHooks
+from appliance.node.identity import Self
+from appliance.node.links import CoreLinks
+from appliance.node.options import NodeOptions
+from appliance.node.runtime import Node
+from appliance.node.workers import ThreadWorkers
+from appliance.node.writes.outcome import Done
+from appliance.state import Applied, OperationResult, StateOptions
+from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
+from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.query.spec import QuerySpec
+from raftberry.internal.v1 import command_pb2, peer_pb2
+from raftberry.v1 import reading_pb2
+
+NOW_NS = 1_767_607_200 * SECOND_NS
+"""2026-01-05T10:00:00Z"""
+
+CLUSTER_ID = ClusterId(0xFF)
+
+_CONSENSUS = ConsensusOptions(
+    election_timeout_min_ns=600 * SECOND_NS, election_timeout_max_ns=601 * SECOND_NS
+)
+
+
+@dataclass
+class SettableClock:
+    now_ns: int | None = NOW_NS
+    """The wall clock. None: the machine's. 0: a clock that was never set."""
+
+    skipped_ns: int = 0
+
+    def monotonic_ns(self) -> int:
+        return time.monotonic_ns() + self.skipped_ns
+
+    def wall_ns(self) -> int:
+        return time.time_ns() + self.skipped_ns if self.now_ns is None else self.now_ns
+
+
+class Outbox:
+    """The messages to alarm targets. Each has `delivery` as its result."""
+
+    def __init__(self) -> None:
+        self.messages: list[Message] = []
+        self.delivery = Delivery(Verdict.SENT)
+
+    def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
+        self.messages.append(message)
+        asyncio.get_running_loop().call_soon(done, self.delivery)
+
+
+class MemoryNode(Node):
+    """A Node with the means to look at it, and to make it fail."""
+
+    def __init__(
+        self, member: Member, founders: tuple[Member, ...], options: NodeOptions, state_options: StateOptions
+    ) -> None:
+        self.clock = SettableClock()
+        self.outbox = Outbox()
+        self.operations: list[command_pb2.Operation] = []
+        """The committed operations of callers, also those that the state machine refused."""
+
+        self.write_errors: deque[Exception | None] = deque()
+        """The error of each of the next writes, or None. A write is committed unless its error is NotApplied."""
+
+        self.fatal_errors: list[BaseException] = []
+        self.links: dict[MemberId, CoreLinks] = {}
+        workers = ThreadWorkers(asyncio.get_running_loop(), self.fatal_errors.append)
+        disk = MemoryDisk()
+        self.core = NodeCore(
+            Self(member.member_id, member.name, CLUSTER_ID, founders, member.number, __version__),
+            MemoryJournal(disk),
+            MemoryStore(disk),
+            hooks=NodeHooks(send=self._send, wake=self.wake, notifications=self.outbox),
+            workers=workers,
+            clock=self.clock,
+            rng=random.Random(member.number),
+            options=options,
+            consensus_options=_CONSENSUS,
+            state_options=state_options,
+        )
+        self.core.applied_listeners.append(self._record)
+        super().__init__(self.core, workers, self.fatal_errors.append)
+
+    # what a test does ------------------------------------------------------------------------------------
+
+    async def commit(self, operation: command_pb2.Operation) -> OperationResult:
+        return await self.write(operation, deadline_ns=None)
+
+    async def store(self, sensor: str, metric: str, readings: Mapping[int, Any]) -> OperationResult:
+        """Write values by their times. The first value's type decides between floats, integers and text."""
+        values = list(readings.values())
+        column = {float: "value", int: "int_value", str: "text_value"}[type(values[0])]
+        element: dict[str, Any] = {"time_unix_nano": list(readings), column: values}
+        request = reading_pb2.WriteRequest(
+            readings=[reading_pb2.Readings(sensor=sensor, metric=metric, **element)]
+        )
+        steps = WriteRequests(self).steps(request.SerializeToString(), EVERYONE)
+        return await self.commit(next(filter(None, steps)))
+
+    async def readings(self, sensor: str, metric: str, *, is_text: bool = False) -> dict[int, Any]:
+        """Return the stored values of a series by their times."""
+        scan = await self.query(QuerySpec(sensor, metric, include_text=is_text))
+        chunks = [chunk async for some in scan for chunk in some if chunk.is_text == is_text]
+        await scan.aclose()
+        return {
+            time_ns: value
+            for chunk in chunks
+            for time_ns, value in zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
+        }
+
+    def pass_time(self, duration_ns: int) -> None:
+        """Move both clocks forward. The deadlines of calls that have begun pass too."""
+        self.clock.skipped_ns += duration_ns
+        if self.clock.now_ns is not None:
+            self.clock.now_ns += duration_ns
+        self._cycle()
+
+    @contextmanager
+    def without_majority(self) -> Iterator[None]:
+        """Refuse writes and linearizable reads, and report it in the status, as a node does that hears no leader."""
+        with patch.multiple(
+            self.core.engine, silence=lambda: NoLeader("no leader is known"), confirmed_ns=lambda: None
+        ):
+            self._tell_serving()
+            yield
+        self._tell_serving()
+
+    @contextmanager
+    def stalled_disk(self) -> Iterator[None]:
+        """Let all writes wait for their commit."""
+        is_over = threading.Event()
+        self._workers.write("journal", is_over.wait, lambda _: None)
+        try:
+            yield
+        finally:
+            is_over.set()
+
+    # where it differs from a Node ------------------------------------------------------------------------
+
+    def submit(self, operation: command_pb2.Operation, tell: Done, *, deadline_ns: int | None) -> None:
+        error = self.write_errors.popleft() if self.write_errors else None
+        if isinstance(error, NotApplied):
+            raise error
+        super().submit(operation, lambda outcome: tell(error or outcome), deadline_ns=deadline_ns)
+
+    def _deadline(self, deadline_ns: int | None) -> int:
+        """Convert a caller's deadline, which is on the machine's clock."""
+        return super()._deadline(deadline_ns and deadline_ns + self.clock.skipped_ns)
+
+    def _record(self, applied: Applied) -> None:
+        if applied.command is not None:
+            self.operations += (one for one in applied.command.operations if one.origin_member)
+
+    def _send(self, member: MemberId, frame: peer_pb2.Frame, is_bulk: bool) -> bool:
+        if member in self.links:
+            copy = peer_pb2.Frame.FromString(frame.SerializeToString())
+            self._loop.call_soon(self.links[member].on_frame, self.core.me.member_id, copy)
+        return member in self.links
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Let the loop run until a condition holds. The limit only ends a test that would hang."""
+    async with asyncio.timeout(60):
+        while not condition():
+            await asyncio.sleep(0.001)
+
+
+@asynccontextmanager
+async def memory_cluster(
+    size: int, *, level: int = features.LEVEL, options: NodeOptions | None = None, **bounds: Any
+) -> AsyncIterator[list[MemoryNode]]:
+    """Run node-1, which leads, node-2 and so on. `level` is that of their software. `bounds` are StateOptions."""
+    founders = tuple(
+        Member(MemberId(number), f"node-{number}", number, f"node-{number}:7441")
+        for number in range(1, size + 1)
+    )
+    state_options = StateOptions(feature_level_max=level, **bounds)
+    nodes = [MemoryNode(member, founders, options or NodeOptions(), state_options) for member in founders]
+    pairs = [(node, other) for node in nodes for other in nodes if other is not node]
+    for node, other in pairs:
+        assert other.core.check_hello(node.core.hello(other.core.me.member_id)) is None
+        node.links[other.core.me.member_id] = CoreLinks(other.core, other)
+    for node, other in pairs:
+        node.core.on_up(other.core.me.member_id)
+    nodes[0].core.engine._election.deadline_ns = 0
+    try:
+        for node in nodes:
+            node.start()
+        for node in nodes:
+            await until(partial(_is_ready, node, level))
+            node._tell_serving()
+        yield nodes
+    finally:
+        for node in nodes:
+            # An orderly stop would hand the leadership over, and write a checkpoint.
+            node.core.retire()
+        for node in nodes:
+            await node.stop(deadline_ns=0)
+            await node.close()
+    assert [error for node in nodes for error in node.fatal_errors] == []
+
+
+@asynccontextmanager
+async def memory_node(**options: Any) -> AsyncIterator[MemoryNode]:
+    """Run a cluster of one, with the options of `memory_cluster`."""
+    async with memory_cluster(1, **options) as (node,):
+        yield node
+
+
+def _is_ready(node: MemoryNode, level: int) -> bool:
+    return node.is_serving() and bool(node.state.members()) and node.state.feature_level == level
