@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
+from msgspec import Struct
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
@@ -29,6 +30,7 @@ from appliance.web.interfaces import Access, Calls, Observing, ProcessInfo, WebN
 from appliance.web.metrics import exposition
 from appliance.web.read_slots import ReadSlots
 from appliance.web.readings import get_readings
+from appliance.web.responses import JsonResponse
 from appliance.web.session import Sessions
 from appliance.web.session_routes import delete_session, get_session, post_session
 from appliance.web.static_files import load_static, serve_static
@@ -42,12 +44,36 @@ from appliance.web.views.series import list_series
 from appliance.web.views.series_sorting import Orders
 from appliance.web.views.status_stream import get_cluster, get_live
 
-SEARCHES_AT_ONCE: Final = 4
-"""The number of requests that go through the names of all series at once. Each needs a few bytes per series."""
-
 CALL_PATH: Final = "/api/v1/call/"
 
-Endpoint = Callable[[Request], Awaitable[Response]]
+QUEUES: Final = {"searches": 4, "alarms": 1, "metrics": 1}
+"""The number of requests of each queue that run at once. A search needs a few bytes for each series."""
+
+
+class View(NamedTuple):
+    """The handler of a GET address."""
+
+    answer: Callable[[Request], Awaitable[Struct | Response]]
+    """A record that it returns is sent as JSON."""
+
+    queue: str | None = None
+    has_budget: bool = True
+    """Whether the work is bounded, and ends when the client leaves."""
+
+
+VIEWS: Final = {
+    "/api/v1/session": View(get_session, has_budget=False),
+    "/api/v1/cluster": View(get_cluster, has_budget=False),
+    "/api/v1/live": View(get_live, has_budget=False),
+    "/api/v1/home": View(get_home, "searches"),
+    "/api/v1/description": View(get_description, "searches"),
+    "/api/v1/device": View(get_device, "searches"),
+    "/api/v1/series": View(list_series, "searches"),
+    "/api/v1/curves": View(get_curves),
+    "/api/v1/chart": View(get_chart),
+    "/api/v1/alarms": View(get_alarms, "alarms"),
+}
+"""The addresses from which the pages read. packaging/page_types.py makes their types from the return annotations."""
 
 
 def make_app(
@@ -67,34 +93,25 @@ def make_app(
     of other packages. They check the token themselves, and `refuse` formats refusals for them. `calls` are the
     gRPC methods for pages.
     """
-    searches = asyncio.Semaphore(SEARCHES_AT_ONCE)
     app = Starlette(
         routes=[
             *others,
             Route("/healthz", healthz),
             Route("/readyz", readyz),
-            Route("/metrics", _read(_metrics, asyncio.Semaphore(1))),
-            Route("/api/v1/session", get_session, methods=["GET"]),
+            _route("/metrics", View(_metrics, "metrics")),
+            *(_route(path, view) for path, view in VIEWS.items()),
             Route("/api/v1/session", post_session, methods=["POST"]),
             Route("/api/v1/session", delete_session, methods=["DELETE"]),
             *([Route(f"{CALL_PATH}{{service}}/{{method}}", post_call, methods=["POST"])] if calls else []),
             Route("/api/v1/backup", get_backup),
-            Route("/api/v1/cluster", get_cluster),
-            Route("/api/v1/live", get_live),
-            Route("/api/v1/home", _read(get_home, searches)),
-            Route("/api/v1/description", _read(get_description, searches)),
-            Route("/api/v1/device", _read(get_device, searches)),
-            Route("/api/v1/curves", _read(get_curves)),
-            Route("/api/v1/alarms", _read(get_alarms, asyncio.Semaphore(1))),
             Route("/api/v1/alarms/mute", post_mute, methods=["POST"]),
-            Route("/api/v1/series", _read(list_series, searches)),
-            Route("/api/v1/chart", _read(get_chart)),
-            Route("/api/v1/readings", _read(get_readings)),
+            _route("/api/v1/readings", View(get_readings)),
             Route("/", serve_static),
             Route("/{path:path}", serve_static),
         ],
         exception_handlers={HTTPException: _http_error, RaftberryError: _our_error, Exception: _our_error},
     )
+    app.state.queues = {name: asyncio.Semaphore(count) for name, count in QUEUES.items()}
     app.state.node = node
     app.state.observing = observing
     app.state.process_info = process_info
@@ -122,22 +139,24 @@ def make_app(
     )
 
 
-def _read(endpoint: Endpoint, queue: asyncio.Semaphore | None = None) -> Endpoint:
-    """Return an endpoint that ends its work when the client leaves. With a queue, requests wait in it."""
+def _route(path: str, view: View) -> Route:
+    async def encoded(request: Request) -> Response:
+        answer = await view.answer(request)
+        return answer if isinstance(answer, Response) else JsonResponse(answer)
 
     async def in_turn(request: Request) -> Response:
-        if queue is None:
-            return await endpoint(request)
-        async with queue:
-            # Requests that arrive together then queue up, even if the endpoint itself never waits.
+        if view.queue is None:
+            return await encoded(request)
+        async with request.app.state.queues[view.queue]:
+            # Requests that arrive together then queue up, even if the view itself never waits.
             await asyncio.sleep(0)
-            return await endpoint(request)
+            return await encoded(request)
 
-    async def respond(request: Request) -> Response:
+    async def within_budget(request: Request) -> Response:
         with Budget() as budget:
             return await budget.run(in_turn(request), request.receive)
 
-    return respond
+    return Route(path, within_budget if view.has_budget else in_turn)
 
 
 async def _metrics(request: Request) -> Response:

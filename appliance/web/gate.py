@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from starlette.requests import ClientDisconnect, Request
-from starlette.responses import JSONResponse, PlainTextResponse, Response
+from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from appliance.errors import (
@@ -25,6 +25,7 @@ from appliance.errors import (
 )
 from appliance.node.budget import OverBudget
 from appliance.web.origins import is_own_host, origin_of
+from appliance.web.responses import JsonResponse
 from appliance.web.session import TOKEN_NEEDED
 
 log = logging.getLogger(__name__)
@@ -138,9 +139,9 @@ def log_bug(path: str, error: Exception) -> None:
 def error_response(error: Exception) -> Response:
     """Return the answer for an error. Only a RaftberryError shows its text."""
     if not isinstance(error, RaftberryError):
-        return JSONResponse({"error": "this node has a bug here; its journal says more"}, 500)
+        return JsonResponse({"error": "this node has a bug here; its journal says more"}, 500)
     if isinstance(error, Unauthenticated):
-        return JSONResponse({"error": error.message}, 401, {"www-authenticate": 'Bearer realm="raftberry"'})
+        return JsonResponse({"error": error.message}, 401, {"www-authenticate": 'Bearer realm="raftberry"'})
     status = 503
     if isinstance(error, InvalidArgument | OverBudget):
         status = 400
@@ -152,4 +153,4 @@ def error_response(error: Exception) -> Response:
         status = 409
     elif isinstance(error, Overloaded):
         status = 429
-    return JSONResponse({"error": error.message}, status)
+    return JsonResponse({"error": error.message}, status)

@@ -9,15 +9,17 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from typing import Final
+from typing import Final, Literal
 
+from msgspec import Struct
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
+from starlette.responses import Response
 
 from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown, PermissionDenied, Unauthenticated
 from appliance.limits import LOGIN_IDLE_S
 from appliance.web.gate import error_response
 from appliance.web.origins import require_own_origin
+from appliance.web.responses import JsonResponse
 from appliance.web.session import (
     BODY_BYTES_MAX,
     COOKIE,
@@ -54,15 +56,30 @@ _SYSTEMS: Final = {
 }
 
 
-async def get_session(request: Request) -> Response:
+NO_STORE: Final = {"cache-control": "no-store"}
+
+
+class SessionAnswer(Struct):
+    required: bool
+    """Whether the cluster has tokens, so that a browser must log in."""
+
+    name: str | None
+    role: Literal["owner", "read-only", "token"] | None
+    login_id: str | None
+
+
+async def get_session(request: Request) -> JsonResponse[SessionAnswer]:
     """Answer GET /api/v1/session. The cookie of a login then lasts for another 90 days."""
     sessions: Sessions = request.app.state.sessions
     login = sessions.login(request)
     if login is None:
         name = sessions.reader(request) if sessions.is_required else None
-        return _answer(sessions, name=name, role="token" if name else None, login_id=None)
-    role = "read-only" if login.read_only else "owner"
-    response = _answer(sessions, name=login.name, role=role, login_id=login.id)
+        answer = SessionAnswer(sessions.is_required, name, "token" if name else None, login_id=None)
+        return JsonResponse(answer, headers=NO_STORE)
+    answer = SessionAnswer(
+        sessions.is_required, login.name, "read-only" if login.read_only else "owner", login.id
+    )
+    response = JsonResponse(answer, headers=NO_STORE)
     cookie = login_cookie(request)
     _set_cookie(request, response, cookie, request.cookies[cookie], LOGIN_IDLE_S)
     return response
@@ -74,7 +91,7 @@ async def post_session(request: Request) -> Response:
     try:
         kind, secret = _secret_of(await read_body(request, BODY_BYTES_MAX))
     except BodyTooLarge:
-        return JSONResponse({"error": f"the body has more than {BODY_BYTES_MAX} bytes"}, 413)
+        return JsonResponse({"error": f"the body has more than {BODY_BYTES_MAX} bytes"}, 413)
     response = _answer(sessions)
     try:
         if kind == "link":
@@ -88,7 +105,7 @@ async def post_session(request: Request) -> Response:
             _remove_cookie(request, response, login_cookie(request))
     except (Unauthenticated, PermissionDenied) as error:
         await asyncio.sleep(WRONG_TOKEN_PAUSE_S)
-        return JSONResponse({"error": error.message}, 401)
+        return JsonResponse({"error": error.message}, 401)
     return response
 
 
@@ -117,8 +134,8 @@ def describe_browser(user_agent: str) -> str:
     return " on ".join(filter(None, found))
 
 
-def _answer(sessions: Sessions, **fields: str | None) -> Response:
-    return JSONResponse({"required": sessions.is_required, **fields}, headers={"cache-control": "no-store"})
+def _answer(sessions: Sessions) -> Response:
+    return JsonResponse({"required": sessions.is_required}, headers=NO_STORE)
 
 
 def _set_cookie(request: Request, response: Response, name: str, value: str, seconds: int) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final, cast
 
 from google.protobuf.json_format import MessageToDict
+from msgspec import Struct
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
@@ -26,7 +27,6 @@ from appliance.state.alarms.operations import mute_alarm
 from appliance.state.alarms.rules import Rule, rule_message
 from appliance.state.alarms.series import Value
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
-from appliance.tsdb.series.row import Series
 from appliance.util.quoting import quoted
 from appliance.web.interfaces import WebNode
 from appliance.web.session import BODY_BYTES_MAX, Sessions
@@ -40,6 +40,31 @@ EPISODES_MAX: Final = 100
 LOOK_AGAIN_S: Final = 1.0
 MUTE_WITHIN_NS: Final = 10_000_000_000
 UNMUTE: Final = -1
+
+
+class AlarmLimit(Struct):
+    alarm: str
+    condition: str
+    limit: float
+
+
+class RingingAlarm(Struct):
+    alarm: str
+    sensor: str
+    metric: str
+    value: float | str | None
+    value_text: str | None
+    title: str
+    unit: str
+    words: tuple[str, str] | None
+    bad_word: str | None
+    condition: str
+    limit: float | None
+    limit_text: str | None
+    text: str
+    since_ms: float
+    phase: str
+    muted: bool
 
 
 class Alarms:
@@ -112,25 +137,14 @@ class Alarms:
             "silent_ms": min(spans) // MILLISECOND_NS if spans else None,
         }
 
-    def present_reading(self, series: Series | None) -> dict[str, Any]:
-        """Return the value and the time of the newest reading outside the future. Empty if there is none."""
-        present = self._node.state.alarms.present_of(series)
-        if present is None:
-            return {}
-        return {"value": as_json_number(present.value), "time_ms": present.time / MILLISECOND_NS}
-
-    def limits_of(self, name: Name) -> list[dict[str, Any]]:
+    def limits_of(self, name: Name) -> list[AlarmLimit]:
         """Return the condition and the limit of each alarm that watches numbers of the series."""
         return [
-            {
-                "alarm": instance.key[0],
-                "condition": instance.rule.condition.name.lower(),
-                "limit": instance.rule.limit,
-            }
+            AlarmLimit(instance.key[0], instance.rule.condition.name.lower(), instance.rule.limit)
             for instance in self._limits.get(name, ())
         ]
 
-    async def shown(self) -> list[dict[str, Any]]:
+    async def shown(self) -> list[RingingAlarm]:
         """Return the alarms that ring, the newest first."""
         elapsed_ns = self._node.elapsed_ns()
         return [
@@ -139,30 +153,30 @@ class Alarms:
             for instance in part
         ]
 
-    def _describe(self, instance: AlarmInstance, elapsed_ns: int) -> dict[str, Any]:
+    def _describe(self, instance: AlarmInstance, elapsed_ns: int) -> RingingAlarm:
         alarm, sensor, metric = instance.key
         rule = instance.rule
         alarms = self._node.state.alarms
         wording = Wordings(self._node.state).of_instance(instance)
         value = alarms.value_of(instance)
-        return {
-            "alarm": alarm,
-            "sensor": sensor,
-            "metric": metric,
-            "value": None if value is None or isinstance(value, str) else as_json_number(value),
-            "value_text": quoted(value) if isinstance(value, str) else None,
-            "title": wording.subject,
-            "unit": wording.unit,
-            "words": wording.words,
-            "bad_word": wording.bad_word(rule_message(rule)) or None,
-            "condition": rule.condition.name.lower(),
-            "limit": None if rule.is_silence or rule.is_on_text else rule.limit,
-            "limit_text": quoted(rule.text) if rule.is_on_text else None,
-            "text": wording.of_condition(rule_message(rule)),
-            "since_ms": instance.shown_since_unix_ns / MILLISECOND_NS,
-            "phase": _phase(instance, value),
-            "muted": instance.is_muted(elapsed_ns),
-        }
+        return RingingAlarm(
+            alarm=alarm,
+            sensor=sensor,
+            metric=metric,
+            value=None if value is None or isinstance(value, str) else as_json_number(value),
+            value_text=quoted(value) if isinstance(value, str) else None,
+            title=wording.subject,
+            unit=wording.unit,
+            words=wording.words,
+            bad_word=wording.bad_word(rule_message(rule)) or None,
+            condition=rule.condition.name.lower(),
+            limit=None if rule.is_silence or rule.is_on_text else rule.limit,
+            limit_text=quoted(rule.text) if rule.is_on_text else None,
+            text=wording.of_condition(rule_message(rule)),
+            since_ms=instance.shown_since_unix_ns / MILLISECOND_NS,
+            phase=_phase(instance, value),
+            muted=instance.is_muted(elapsed_ns),
+        )
 
 
 def _phase(instance: AlarmInstance, value: Value | None) -> str:

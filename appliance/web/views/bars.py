@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 from zoneinfo import ZoneInfo
+
+from msgspec import Struct
 
 from appliance.errors import InvalidArgument
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
@@ -23,6 +25,17 @@ BARS_MAX: Final = 1_000
 STEPS: Final = {"hour": Step(HOUR_NS), "day": Step(DAY_NS), "month": Step(months=1)}
 
 
+class MeterBars(Struct):
+    edges_ms: list[float]
+    """Bar i lies between the edges i and i + 1."""
+
+    counted: list[float | None]
+    """None for a bar that has no reading to count from, or none at all."""
+
+    after_gap: list[int]
+    """The places of the bars that also hold what was counted in the empty bars before them."""
+
+
 def bar_windows(per: str, zone: ZoneInfo | None, start: int, end: int) -> CalendarWindows:
     """Return the windows of bars. Raises InvalidArgument if `per` is unknown, or the span would have too many."""
     if per not in STEPS:
@@ -35,12 +48,8 @@ def bar_windows(per: str, zone: ZoneInfo | None, start: int, end: int) -> Calend
 
 async def bars(
     node: WebNode, name: Name, start: int, end: int, windows: CalendarWindows, history: History
-) -> dict[str, Any]:
-    """Return the bars of the span [start, end).
-
-    Bar i lies between `edges_ms` i and i + 1. It `counted` null if it has no reading to count from, or none at all.
-    `after_gap` are the places of the bars that also hold what was counted in the empty bars before them.
-    """
+) -> MeterBars:
+    """Return the bars of the span [start, end)."""
     later = islice(windows.begins(start, end - 1), 1, None)
     edges_ms = [edge / MILLISECOND_NS for edge in (start, *later, end)]
     spec = QuerySpec(*name, start=start, end=end, aggregations=(Aggregation.INCREASE,), calendar=windows)
@@ -61,4 +70,4 @@ async def bars(
             after_gap.append(place)
         is_gap = is_heard and each is None
         is_heard = is_heard or each is not None
-    return {"edges_ms": edges_ms, "counted": counted, "after_gap": after_gap}
+    return MeterBars(edges_ms, counted, after_gap)

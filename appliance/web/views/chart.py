@@ -11,11 +11,11 @@ import math
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Final
 from zoneinfo import ZoneInfo
 
+from msgspec import UNSET, Struct, UnsetType
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
 
 from appliance.devices.description import Kind
 from appliance.devices.descriptions import Descriptions
@@ -27,13 +27,13 @@ from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import WebNode
 from appliance.web.parameters import milliseconds, series_part, time_zone, whole
 from appliance.web.read_slots import ReadSlots
-from appliance.web.views.alarms import Alarms
-from appliance.web.views.bars import bar_windows, bars
+from appliance.web.views.alarms import AlarmLimit, Alarms
+from appliance.web.views.bars import MeterBars, bar_windows, bars
 from appliance.web.views.columns import read_columns
 from appliance.web.views.history import History, Part, counted_earlier, find_history
 from appliance.web.views.points import Point, add_points, add_rolled_points
-from appliance.web.views.timeline import timeline
-from appliance.web.views.values import SAFE_INTEGER_MAX, described
+from appliance.web.views.timeline import Timeline, timeline
+from appliance.web.views.values import SAFE_INTEGER_MAX, DescribedSeries, described
 
 POINTS_MAX: Final = 2_000
 MONTH_MS: Final = 30 * 86_400_000
@@ -92,21 +92,63 @@ class ChartRequest:
         return CalendarWindows(Step(self.step_ns, is_weekly=self.step_ns % WEEK_NS == 0), self.zone)
 
 
-async def get_chart(request: Request) -> Response:
-    """Answer GET /api/v1/chart?sensor&metric&start&end&points&timezone&per, with times in milliseconds.
+Column = list[float | None]
+"""The values of the points. NaN and infinities are None."""
 
-    The answer has the description of the series. A span with few readings gives {step_ms: 0, times_ms, values}. Any
-    other gives {step_ms, times_ms, min, mean, max, last}. NaN and infinities are null, and `left_out_count` is their
-    number. `exists` says whether the name has numbers. `limits` are those of the alarms that watch the series.
-    `exact` repeats as text the columns, and the increase, that hold integers too large for JavaScript.
 
-    A meter has `increase`, what it counted in the span, and `bars` if `per` is hour, day or month. A state, and any
-    name with text, has a `timeline`.
+class ExactNumbers(Struct):
+    """The fields of a chart that hold integers too large for JavaScript, repeated as text."""
 
-    Before the first kept reading, all but states go on with roll-ups. `rolled_ms` are the widths of those in the span.
-    `kept_from_ms` is the time at which the readings begin, if earlier ones of the span were dropped. `rolled_from_ms`
-    is the time of the oldest roll-up, if the span begins before the readings.
-    """
+    values: list[str] | UnsetType = UNSET
+    min: list[str] | UnsetType = UNSET
+    max: list[str] | UnsetType = UNSET
+    last: list[str] | UnsetType = UNSET
+    increase: str | UnsetType = UNSET
+
+
+class ChartAnswer(DescribedSeries, kw_only=True):
+    """The points of a span: the `values` of few readings, or else `min`, `mean`, `max` and `last` of windows."""
+
+    exists: bool
+    """Whether the name has numbers."""
+
+    limits: list[AlarmLimit]
+    """The limits of the alarms that watch the series."""
+
+    rolled_ms: list[float]
+    """The widths of the roll-ups that are drawn before the first kept reading. A state has none."""
+
+    rolled_from_ms: float | None
+    """The time of the oldest roll-up, if the span begins before the readings."""
+
+    kept_from_ms: float | None
+    """The time at which the readings begin, if earlier ones of the span were dropped."""
+
+    step_ms: float = 0
+    """The width of a window, or 0 for readings."""
+
+    times_ms: Sequence[float] = ()
+    values: Column | UnsetType = UNSET
+    min: Column | UnsetType = UNSET
+    mean: Column | UnsetType = UNSET
+    max: Column | UnsetType = UNSET
+    last: Column | UnsetType = UNSET
+    left_out_count: int = 0
+    """The number of points that are NaN or infinite."""
+
+    exact: ExactNumbers | UnsetType = UNSET
+    increase: float | UnsetType | None = UNSET
+    """The amount that a meter counted in the span. None if there are too few readings."""
+
+    bars: MeterBars | UnsetType = UNSET
+    """A meter has them, if the request says `per`."""
+
+    timeline: Timeline | UnsetType = UNSET
+    """A state has one, and any name with text."""
+
+
+async def get_chart(request: Request) -> ChartAnswer:
+    """Answer GET /api/v1/chart?sensor&metric&start&end&points&timezone&per, with times in milliseconds."""
     asked = _chart_request(request)
     node: WebNode = request.app.state.node
     charts: ReadSlots = request.app.state.charts
@@ -114,34 +156,40 @@ async def get_chart(request: Request) -> Response:
     description = Descriptions(node.state).describe(*name)
     is_state = description.kind is Kind.STATE
     exists = node.state.find_series(*name) is not None
+    alarms: Alarms = request.app.state.alarms
+    await alarms.look()
     async with charts.taken():
         asked = replace(asked, is_meter=description.kind is Kind.METER)
         history = History() if is_state else await find_history(node, name, asked.start, _width_max_ns(asked))
         parts = history.parts_in(asked.start, asked.end)
-        response = (None if parts else await _raw(node, asked)) or await _windows(node, asked, parts)
-        response |= _sources(node, asked, history)
-        if asked.is_meter:
-            response |= await _bars(node, asked, history) or await _increase(node, asked, history)
-        elif asked.metric.endswith(METER_ENDINGS) or (description.unit or asked.metric) in METER_UNITS:
-            response |= await _increase(node, asked, history)
+        answer = ChartAnswer(
+            **described(description),
+            exists=exists or bool(history.parts),
+            limits=alarms.limits_of(name),
+            rolled_ms=[usual_ns(part.width) / MILLISECOND_NS for part in parts],
+            rolled_from_ms=history.parts[0].start / MILLISECOND_NS if history.parts else None,
+            kept_from_ms=_kept_from_ms(node, asked, history),
+        )
+        if not parts and (readings := await _readings(node, asked)):
+            answer.times_ms, answer.values = readings
+        else:
+            await _add_windows(answer, node, asked, parts)
+        if asked.is_meter and asked.bars:
+            answer.bars = await bars(node, name, asked.start, asked.end, asked.bars, history)
+            answer.increase = _sum(answer.bars.counted)
+        elif (
+            asked.is_meter
+            or asked.metric.endswith(METER_ENDINGS)
+            or (description.unit or asked.metric) in METER_UNITS
+        ):
+            answer.increase = await _increase(node, asked, history)
         if (is_state and exists) or node.state.find_series(*name, is_text=True):
             # Nothing is known of the future.
             held_until = min(asked.end, time.time_ns())
-            response["timeline"] = await timeline(node, name, asked.start, held_until, is_state=is_state)
-    alarms: Alarms = request.app.state.alarms
-    await alarms.look()
-    drawn = response["mean"] if response["step_ms"] else response["values"]
-    named = {
-        "sensor": asked.sensor,
-        "metric": asked.metric,
-        **described(description),
-        "exists": exists or bool(history.parts),
-        "limits": alarms.limits_of(name),
-        "left_out_count": drawn.count(None),
-    }
-    if exact := _as_text_where_large(response):
-        response["exact"] = exact
-    return JSONResponse({**named, **response})
+            answer.timeline = await timeline(node, name, asked.start, held_until, is_state=is_state)
+    answer.left_out_count = (answer.mean or answer.values or []).count(None)
+    answer.exact = _exact(answer)
+    return answer
 
 
 def _width_max_ns(asked: ChartRequest) -> int:
@@ -151,44 +199,40 @@ def _width_max_ns(asked: ChartRequest) -> int:
     return TIME_MAX
 
 
-def _sources(node: WebNode, asked: ChartRequest, history: History) -> dict[str, Any]:
-    """Return which roll-ups are drawn, and from when readings are kept."""
-    parts = history.parts_in(asked.start, asked.end)
+def _kept_from_ms(node: WebNode, asked: ChartRequest, history: History) -> float | None:
     both = (node.state.find_series(asked.sensor, asked.metric, is_text=each) for each in (False, True))
     kept_from = max((series.dropped_before for series in both if series), default=asked.start)
-    if parts and history.first:
+    if history.first and history.parts_in(asked.start, asked.end):
         kept_from = history.first.time
-    return {
-        "rolled_ms": [usual_ns(part.width) / MILLISECOND_NS for part in parts],
-        "rolled_from_ms": history.parts[0].start / MILLISECOND_NS if history.parts else None,
-        "kept_from_ms": kept_from / MILLISECOND_NS if kept_from > asked.start else None,
-    }
+    return kept_from / MILLISECOND_NS if kept_from > asked.start else None
 
 
-def _as_text_where_large(response: dict[str, Any]) -> dict[str, Any]:
-    exact: dict[str, Any] = {}
-    for name in ("values", "min", "max", "last"):
-        if any(map(_is_large, response.get(name, ()))):
-            exact[name] = list(map(str, response[name]))
-    if _is_large(response.get("increase")):
-        exact["increase"] = str(response["increase"])
-    return exact
+def _exact(answer: ChartAnswer) -> ExactNumbers | UnsetType:
+    def as_text(column: Column | UnsetType) -> list[str] | UnsetType:
+        return list(map(str, column)) if column and any(map(_is_large, column)) else UNSET
+
+    increase = str(answer.increase) if _is_large(answer.increase) else UNSET
+    exact = ExactNumbers(
+        as_text(answer.values), as_text(answer.min), as_text(answer.max), as_text(answer.last), increase
+    )
+    return UNSET if exact == ExactNumbers() else exact
 
 
-def _is_large(value: float | None) -> bool:
+def _is_large(value: object) -> bool:
     return isinstance(value, int) and abs(value) > SAFE_INTEGER_MAX
 
 
-async def _raw(node: WebNode, asked: ChartRequest) -> dict[str, Any] | None:
-    """Return the readings. None if there are more than `asked.points`; no more than one beyond that is read."""
+async def _readings(node: WebNode, asked: ChartRequest) -> tuple[list[float], Column] | None:
+    """Return times and values. None if there are more than `asked.points`; no more than one beyond that is read."""
     spec = QuerySpec(asked.sensor, asked.metric, start=asked.start, end=asked.end, limit=asked.points + 1)
-    columns = await read_columns(node, spec)
-    times, values = columns[Aggregation.RAW]
-    return None if len(times) > asked.points else {"step_ms": 0, "times_ms": times, "values": values}
+    times, values = (await read_columns(node, spec))[Aggregation.RAW]
+    return None if len(times) > asked.points else (times, values)
 
 
-async def _windows(node: WebNode, asked: ChartRequest, parts: Sequence[Part] = ()) -> dict[str, Any]:
-    """Return the windows of the readings, and before them those of these parts of the history."""
+async def _add_windows(
+    answer: ChartAnswer, node: WebNode, asked: ChartRequest, parts: Sequence[Part]
+) -> None:
+    """Add the windows of the readings, and before them those of these parts of the history."""
     asked = replace(asked, step_min_ns=max((usual_ns(part.width) for part in parts), default=0))
     step_ns = asked.step_ns
     windows = asked.windows
@@ -210,30 +254,27 @@ async def _windows(node: WebNode, asked: ChartRequest, parts: Sequence[Part] = (
     times = columns[Aggregation.MIN][0]
     since = max(start, parts[-1].end) if parts else start
     add_points(points, times, [columns[each][1] for each in WINDOWED], since, step_ns)
-    named = {
-        each.name.lower(): [point[place] for point in points.values()] for place, each in enumerate(WINDOWED)
-    }
-    return {"step_ms": step_ns / MILLISECOND_NS, "times_ms": list(points), **named}
+    answer.step_ms = step_ns / MILLISECOND_NS
+    answer.times_ms = list(points)
+    answer.min = [point.low for point in points.values()]
+    answer.mean = [point.mean for point in points.values()]
+    answer.max = [point.high for point in points.values()]
+    answer.last = [point.last for point in points.values()]
 
 
-async def _bars(node: WebNode, asked: ChartRequest, history: History) -> dict[str, Any] | None:
-    """Return a meter's `bars` and their sum. None if the page asks for no bars."""
-    if asked.bars is None:
-        return None
-    found = await bars(node, (asked.sensor, asked.metric), asked.start, asked.end, asked.bars, history)
-    counted = [each for each in found["counted"] if each is not None]
-    return {"increase": sum(counted) if counted else None, "bars": found}
-
-
-async def _increase(node: WebNode, asked: ChartRequest, history: History) -> dict[str, Any]:
+async def _increase(node: WebNode, asked: ChartRequest, history: History) -> float | None:
     """Return how much a meter rose from start to end, which is None if there are too few readings."""
     spec = QuerySpec(
         asked.sensor, asked.metric, start=asked.start, end=asked.end, aggregations=(Aggregation.INCREASE,)
     )
     _, values = (await read_columns(node, spec))[Aggregation.INCREASE]
     values += [amount for _, amount in await counted_earlier(node, history, asked.start, asked.end)]
-    counted = [each for each in values if each is not None]
-    return {"increase": sum(counted) if counted else None}
+    return _sum(values)
+
+
+def _sum(amounts: Column) -> float | None:
+    counted = [each for each in amounts if each is not None]
+    return sum(counted) if counted else None
 
 
 def _chart_request(request: Request) -> ChartRequest:

@@ -11,11 +11,11 @@ import time
 from array import array
 from collections import OrderedDict
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
 
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
@@ -41,8 +41,7 @@ SUM_ERROR: Final = 1e-6
 """The largest rounding error of the sum of a window."""
 
 
-@dataclass(frozen=True, slots=True)
-class Today:
+class MeterToday(Struct, frozen=True):
     """The `increase` of a meter since `begin_ms`, up to its reading `last`. `last` is None without a reading."""
 
     begin_ms: int
@@ -64,8 +63,26 @@ class Curve:
     usual_ms: int | None
     is_switch: bool
     constant: float | None
-    today: Today | None
+    today: MeterToday | None
     read_s: float
+
+
+class SeriesCurve(Struct):
+    sensor: str
+    metric: str
+    mean: list[float | None]
+    """The mean of each window. None is a gap."""
+
+    usual_ms: int | None
+    is_switch: bool
+    is_constant: bool
+    today: MeterToday | None
+
+
+class CurvesAnswer(Struct):
+    begin_ms: int
+    step_ms: int
+    curves: list[SeriesCurve]
 
 
 class Curves:
@@ -126,9 +143,9 @@ class Curves:
             await result.aclose()
         return [found[each] if math.isfinite(found.get(each, math.nan)) else None for each in wanted]
 
-    async def _today(self, name: Name, day_ms: int) -> Today:
+    async def _today(self, name: Name, day_ms: int) -> MeterToday:
         increase, last = await self._totals(name, day_ms, Aggregation.INCREASE, Aggregation.LAST)
-        return Today(day_ms, increase or 0, last)
+        return MeterToday(day_ms, increase or 0, last)
 
     async def _constant(self, name: Name, begin_ms: int, means: Sequence[float]) -> float | None:
         known = [mean for mean in means if not math.isnan(mean)]
@@ -207,27 +224,23 @@ def is_switch(means: Sequence[float], counts: Sequence[float]) -> bool:
     )
 
 
-async def get_curves(request: Request) -> Response:
-    """Answer GET /api/v1/curves?s=SENSOR%0AMETRIC&s=... with one curve per series.
-
-    The answer is {begin_ms, step_ms, curves: [{sensor, metric, mean, usual_ms, is_switch, is_constant}]}. A mean of
-    null is a gap. With day=MS, the reader's midnight, a meter also has `today`: {begin_ms, increase, last}.
-    """
+async def get_curves(request: Request) -> CurvesAnswer:
+    """Answer GET /api/v1/curves?s=SENSOR%0AMETRIC&s=... With day=MS, the reader's midnight, a meter has `today`."""
     curves: Curves = request.app.state.curves
     names = series_names(request)
     now_ms = int(time.time() * 1_000)
     begin_ms = (now_ms // WINDOW_MS - WINDOW_COUNT + 1) * WINDOW_MS
     day_ms = whole(request, "day", default=0, low=now_ms - 2 * DAY_MS, high=now_ms + DAY_MS) or None
     found = [
-        {
-            "sensor": sensor,
-            "metric": metric,
-            "mean": [float(f"{mean:.7g}") if math.isfinite(mean) else None for mean in curve.means],
-            "usual_ms": curve.usual_ms,
-            "is_switch": curve.is_switch,
-            "is_constant": curve.constant is not None,
-            "today": asdict(curve.today) if curve.today and day_ms else None,
-        }
+        SeriesCurve(
+            sensor=sensor,
+            metric=metric,
+            mean=[float(f"{mean:.7g}") if math.isfinite(mean) else None for mean in curve.means],
+            usual_ms=curve.usual_ms,
+            is_switch=curve.is_switch,
+            is_constant=curve.constant is not None,
+            today=curve.today if day_ms else None,
+        )
         for (sensor, metric), curve in zip(names, await curves.find(names, begin_ms, day_ms), strict=True)
     ]
-    return JSONResponse({"begin_ms": begin_ms, "step_ms": WINDOW_MS, "curves": found})
+    return CurvesAnswer(begin_ms, WINDOW_MS, found)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from typing import Final
 
+from msgspec import Struct
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
 
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
@@ -18,16 +18,31 @@ from appliance.web.views.alarms import Alarms
 from appliance.web.views.names import Name
 from appliance.web.views.series_sorting import COLUMNS, Order, Orders
 from appliance.web.views.sliced import ROWS_AT_ONCE, slices
-from appliance.web.views.values import described, newest_reading, with_newer_text
+from appliance.web.views.values import SeriesRow, described
 
 PAGE_MAX: Final = 200
 
 
-async def list_series(request: Request) -> Response:
-    """Answer GET /api/v1/series?q=TEXT&offset=N&limit=N&sort=COLUMN&rollups=0 with {total, now_ms, series: [...]}.
+class ListedSeries(SeriesRow, kw_only=True):
+    labels: dict[str, str]
+    reading_count: int
+    size_bytes: int
+    first_time_ms: float
 
-    `sort` is one of orders.COLUMNS. With `-` before it, the highest value comes first. With s=SENSOR%0AMETRIC the
-    answer has only these series, for a page that shows them already.
+
+class SeriesAnswer(Struct):
+    total: int
+    """The number of series that were found, on all pages."""
+
+    now_ms: float
+    series: list[ListedSeries]
+
+
+async def list_series(request: Request) -> SeriesAnswer:
+    """Answer GET /api/v1/series?q=TEXT&offset=N&limit=N&sort=COLUMN&rollups=0.
+
+    `sort` is one of COLUMNS. With `-` before it, the highest value comes first. With s=SENSOR%0AMETRIC the answer has
+    only these series, for a page that shows them already.
     """
     node: WebNode = request.app.state.node
     orders: Orders = request.app.state.orders
@@ -44,12 +59,9 @@ async def list_series(request: Request) -> Response:
         page = found.part(offset, limit)
     await alarms.look()
     rows = [
-        {**row, **alarms.of_series(name)}
-        async for part in slices(page, ROWS_AT_ONCE)
-        for name in part
-        if (row := _row(node, name))
+        row async for part in slices(page, ROWS_AT_ONCE) for name in part if (row := _row(node, alarms, name))
     ]
-    return JSONResponse({"total": total, "now_ms": time.time() * 1_000, "series": rows})
+    return SeriesAnswer(total, time.time() * 1_000, rows)
 
 
 def _order(request: Request) -> Order:
@@ -61,7 +73,7 @@ def _order(request: Request) -> Order:
     return Order(column, is_descending=column != text, with_rollups=with_rollups)
 
 
-def _row(node: WebNode, name: Name) -> dict[str, Any] | None:
+def _row(node: WebNode, alarms: Alarms, name: Name) -> ListedSeries | None:
     """Return one row for the numbers and the text of a name."""
     state = node.state
     infos = list(state.series(*name, include_text=True))
@@ -69,11 +81,15 @@ def _row(node: WebNode, name: Name) -> dict[str, Any] | None:
         return None
     info = infos[0]
     first_time = min((one.first_time for one in infos if one.first_time is not None), default=0)
-    return {
+    row = ListedSeries(
         **described(Descriptions(state).describe(*name)),
-        "labels": dict(info.labels),
-        "reading_count": sum(one.reading_count for one in infos),
-        "size_bytes": sum(one.size_bytes for one in infos),
-        "first_time_ms": first_time / MILLISECOND_NS,
-        **with_newer_text(newest_reading(state.find_series(*name)), state.find_series(*name, is_text=True)),
-    }
+        **alarms.of_series(name),
+        labels=dict(info.labels),
+        reading_count=sum(one.reading_count for one in infos),
+        size_bytes=sum(one.size_bytes for one in infos),
+        first_time_ms=first_time / MILLISECOND_NS,
+    )
+    if (numbers := state.find_series(*name)) and numbers.value_type is not None:
+        row.take_number(numbers.last_time, numbers.last_value)
+    row.take_newer_text(state.find_series(*name, is_text=True))
+    return row

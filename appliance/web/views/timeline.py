@@ -11,9 +11,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import numpy as np
+from msgspec import UNSET, Struct, UnsetType
 from numpy.typing import NDArray
 
 from appliance.node.budget import Budget
@@ -38,6 +39,48 @@ NUMBERS_MAX: Final = 3_000_000
 
 Codes = NDArray[np.int64]
 """Places in the list of a timeline's states."""
+
+
+class TimelineState(Struct, kw_only=True):
+    """A text, a value, or all `other` texts or values."""
+
+    text: str | UnsetType = UNSET
+    value: float | str | UnsetType = UNSET
+    other: Literal["text", "value"] | UnsetType = UNSET
+    duration_ms: float
+    count: int
+    """The number of its stretches."""
+
+
+class TimelineChange(Struct):
+    time_ms: float
+    state: int
+    """The place in `states`."""
+
+
+class TimelineStretches(Struct):
+    """The begin and the state of each stretch to draw, and the number of changes that it stands for."""
+
+    begins_ms: list[float]
+    states: list[int]
+    counts: list[int]
+
+
+class Timeline(Struct):
+    states: list[TimelineState]
+    """The states that held in the span, the longest first."""
+
+    changes: list[TimelineChange]
+    """The newest changes, the newest first."""
+
+    change_count: int
+    stretches: TimelineStretches
+    end_ms: float
+    is_cut: bool
+    """Whether the span has earlier readings than the timeline."""
+
+    is_open: bool
+    """Whether the oldest change is only the first reading that was read. Its value may have held for longer."""
 
 
 class _Readings:
@@ -72,15 +115,8 @@ class _Readings:
         return self._codes[value]
 
 
-async def timeline(node: WebNode, name: Name, start: int, end: int, *, is_state: bool) -> dict[str, Any]:
-    """Return the timeline of the span [start, end). Unless `is_state`, all numbers count as one value.
-
-    `states` has each `text` or `value`, with the `duration_ms` for which it held and the `count` of its stretches.
-    `other` in their place stands for all further texts or values. `changes` are the newest changes, the newest first,
-    of `change_count` in all. `stretches` are for drawing, up to `end_ms`. `is_cut` says that the span has earlier
-    readings than the timeline. With `is_open`, the oldest change is only the first reading that was read: its value may
-    have held for longer.
-    """
+async def timeline(node: WebNode, name: Name, start: int, end: int, *, is_state: bool) -> Timeline:
+    """Return the timeline of the span [start, end). Unless `is_state`, all numbers count as one value."""
     states: list[dict[str, Any]] = []
     texts = _Readings("text", states)
     async with aclosing(_backwards(node, name, start, end, is_text=True)) as pieces:
@@ -103,10 +139,8 @@ async def timeline(node: WebNode, name: Name, start: int, end: int, *, is_state:
     # At the limits, each of these two steps takes longer than a turn of the loop should.
     budget = Budget()
     times, codes = await budget.in_thread(lambda: _changes(numbers, texts, start))
-    described = await budget.in_thread(lambda: _describe(times, codes, states, start, end))
     is_cut = (numbers.is_cut or texts.is_cut) and int(times[0]) > start
-    is_open = is_cut or bool(len(times) and times[0] <= start)
-    return {**described, "is_cut": is_cut, "is_open": is_open}
+    return await budget.in_thread(lambda: _describe(times, codes, states, start, end, is_cut=is_cut))
 
 
 async def _backwards(
@@ -163,8 +197,8 @@ def _changes(numbers: _Readings, texts: _Readings, start: int) -> tuple[Times, C
 
 
 def _describe(
-    times: Times, codes: Codes, states: list[dict[str, Any]], start: int, end: int
-) -> dict[str, Any]:
+    times: Times, codes: Codes, states: list[dict[str, Any]], start: int, end: int, *, is_cut: bool
+) -> Timeline:
     begins_ms = np.maximum(times, start) / MILLISECOND_NS
     end_ms = end / MILLISECOND_NS
     durations_ms = np.bincount(codes, np.diff(begins_ms, append=end_ms), len(states))
@@ -173,23 +207,25 @@ def _describe(
     order = np.argsort(-durations_ms, kind="stable")
     ranks = np.argsort(order)[codes]
     newest = slice(None, -CHANGES_MAX - 1, -1)
-    return {
-        "states": [
-            {**states[code], "duration_ms": float(durations_ms[code]), "count": int(counts[code])}
+    return Timeline(
+        states=[
+            TimelineState(**states[code], duration_ms=float(durations_ms[code]), count=int(counts[code]))
             for code in order[: int(ranks.max(initial=-1)) + 1].tolist()
         ],
-        "changes": [
-            {"time_ms": time / MILLISECOND_NS, "state": rank}
+        changes=[
+            TimelineChange(time / MILLISECOND_NS, rank)
             for time, rank in zip(times[newest].tolist(), ranks[newest].tolist(), strict=True)
         ],
-        "change_count": len(times),
-        "stretches": _stretches(begins_ms, ranks, end_ms),
-        "end_ms": end_ms,
-    }
+        change_count=len(times),
+        stretches=_stretches(begins_ms, ranks, end_ms),
+        end_ms=end_ms,
+        is_cut=is_cut,
+        is_open=is_cut or bool(len(times) and times[0] <= start),
+    )
 
 
-def _stretches(begins_ms: NDArray[np.float64], ranks: Codes, end_ms: float) -> dict[str, list[Any]]:
-    """Return the begin and the state of each stretch, and the number of changes that it stands for.
+def _stretches(begins_ms: NDArray[np.float64], ranks: Codes, end_ms: float) -> TimelineStretches:
+    """Return the stretches to draw.
 
     Where there are too many, changes that lie close together become one stretch of their rarest state. So a door that
     was open for seconds shows in a year.
@@ -204,4 +240,4 @@ def _stretches(begins_ms: NDArray[np.float64], ranks: Codes, end_ms: float) -> d
         firsts = np.union1d(lasts, np.append(0, lasts[:-1] + 1))
         counts = np.diff(firsts, append=len(ranks))
         begins_ms, ranks = begins_ms[firsts], np.maximum.reduceat(ranks, firsts)
-    return {"begins_ms": begins_ms.tolist(), "states": ranks.tolist(), "counts": counts.tolist()}
+    return TimelineStretches(begins_ms.tolist(), ranks.tolist(), counts.tolist())

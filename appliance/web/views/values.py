@@ -1,11 +1,13 @@
-"""Returns the description and the newest reading of a series, in a form that JSON and JavaScript can hold."""
+"""The description and the newest reading of a series, in a form that JSON and JavaScript can hold."""
 
 from __future__ import annotations
 
 import math
-from typing import Any, Final
+from typing import Any, Final, Literal
 
-from appliance.devices.description import Description
+from msgspec import UNSET, Struct, UnsetType, field
+
+from appliance.devices.description import Description, Kind
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.series.row import Series
 
@@ -13,8 +15,59 @@ SAFE_INTEGER_MAX: Final = 1 << 53
 """The highest number up to which JavaScript holds every whole number. A higher one is sent as text."""
 
 
+class DescribedSeries(Struct, kw_only=True):
+    """The names of a series, and the fields of its description."""
+
+    sensor: str
+    metric: str
+    title: str
+    """The name that stands alone, such as `Freezer Temperature`."""
+
+    name: str
+    device: str
+    device_name: str
+    room: str
+    unit: str
+    kind: Kind
+    device_class: str = field(name="class")
+    words: tuple[str, str] | None
+    """The words for 0 and for 1."""
+
+    diagnostic: bool
+    hidden: bool
+    device_hidden: bool
+    pinned: bool
+
+
+class SeriesRow(DescribedSeries, kw_only=True):
+    """The numbers and the text of a name, with the newer of their newest readings."""
+
+    value: float | str | UnsetType = UNSET
+    """A string stands for NaN, an infinity or an integer that is too large for JavaScript."""
+
+    text: str | UnsetType = UNSET
+    time_ms: float | UnsetType = UNSET
+    alarm: Literal["ringing", "muted"] | None
+    silent_ms: int | None
+    """The time for which an alarm lets the sensor be silent."""
+
+    def take_number(self, time_ns: int, value: float) -> None:
+        self.value = as_json_number(value)
+        self.time_ms = time_ns / MILLISECOND_NS
+
+    def take_newer_text(self, texts: Series | None) -> None:
+        """Show the newest text in place of the number, unless that is as new."""
+        if texts is None or texts.value_type is None:
+            return
+        time_ms = texts.last_time / MILLISECOND_NS
+        if self.time_ms is UNSET or self.time_ms < time_ms:
+            self.value = UNSET
+            self.text = texts.last_text
+            self.time_ms = time_ms
+
+
 def described(description: Description) -> dict[str, Any]:
-    """Return the names of a series and the fields of its description."""
+    """Return the arguments for a DescribedSeries, or for a record that extends it."""
     return {
         "sensor": description.sensor,
         "metric": description.metric,
@@ -24,33 +77,14 @@ def described(description: Description) -> dict[str, Any]:
         "device_name": description.device_name,
         "room": description.room,
         "unit": description.unit,
-        "kind": description.kind.value,
-        "class": description.device_class,
+        "kind": description.kind,
+        "device_class": description.device_class,
         "words": description.words,
         "diagnostic": description.diagnostic,
         "hidden": description.hidden,
         "device_hidden": description.device_hidden,
         "pinned": description.pinned,
     }
-
-
-def newest_reading(series: Series | None) -> dict[str, Any]:
-    """Return the value and the time of the newest reading of a series. Empty if it has none."""
-    if series is None or series.value_type is None:
-        return {}
-    return {"value": as_json_number(series.last_value), "time_ms": series.last_time / MILLISECOND_NS}
-
-
-def with_newer_text(reading: dict[str, Any], texts: Series | None) -> dict[str, Any]:
-    """Return `text` and `time_ms` of a name's newest text in place of its newest number, unless that is as new."""
-    if texts is None or texts.value_type is None:
-        return reading
-    time_ms = texts.last_time / MILLISECOND_NS
-    return (
-        reading
-        if reading and reading["time_ms"] >= time_ms
-        else {"text": texts.last_text, "time_ms": time_ms}
-    )
 
 
 def as_json_number(value: float | int) -> float | int | str:
