@@ -16,9 +16,9 @@ from appliance.ingest.influx.handler import Common, Writing
 from appliance.ingest.influx.routes import make_app, plain_endpoints, refusal
 from appliance.ingest.interfaces import IngestNode
 from appliance.node.interfaces import Authorizer
-from appliance.web.gate import Gate
-from appliance.web.plain_posts import PlainPosts
-from appliance.web.server import WebServer
+from appliance.web.server.gate import Gate
+from appliance.web.server.plain_posts import PlainPosts
+from appliance.web.server.port import WebServer
 
 CONNECTIONS_MAX: Final = 1_200
 """The most connections. A thousand boards may all use the address of one node."""

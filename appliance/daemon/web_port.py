@@ -32,10 +32,10 @@ from appliance.peers.links import PeerLinks
 from appliance.query.influxql.handler import Queries
 from appliance.times.clock import system_clock
 from appliance.web.app import make_app
-from appliance.web.authority import authority_route
 from appliance.web.interfaces import ProcessInfo, describe
-from appliance.web.plain_posts import PlainPosts
-from appliance.web.server import WebServer
+from appliance.web.server.plain_posts import PlainPosts
+from appliance.web.server.port import WebServer
+from appliance.web.views.authority import authority_route
 from raftberry.internal.v1 import peer_pb2
 
 

@@ -22,26 +22,26 @@ from appliance.errors import RaftberryError
 from appliance.node.access.logins import Logins
 from appliance.node.budget import Budget
 from appliance.times.clock import system_clock
-from appliance.web.backup import get_backup
-from appliance.web.calls import post_call
-from appliance.web.gate import Gate, Refuse, error_response
-from appliance.web.health import healthz, readyz
 from appliance.web.interfaces import Access, Calls, Observing, ProcessInfo, WebNode
-from appliance.web.metrics import exposition
-from appliance.web.read_slots import ReadSlots
-from appliance.web.readings import get_readings
-from appliance.web.responses import JsonResponse
-from appliance.web.session import Sessions
-from appliance.web.session_routes import delete_session, get_session, post_session
-from appliance.web.static_files import load_static, serve_static
+from appliance.web.logins.routes import delete_session, get_session, post_session
+from appliance.web.logins.sessions import Sessions
+from appliance.web.server.gate import Gate, Refuse, error_response
+from appliance.web.server.responses import JsonResponse
 from appliance.web.views.alarms import Alarms, get_alarms, post_mute
+from appliance.web.views.backup import get_backup
+from appliance.web.views.calls import post_call
 from appliance.web.views.catalog import Catalogs
 from appliance.web.views.chart import get_chart
 from appliance.web.views.curves import Curves, get_curves
+from appliance.web.views.health import healthz, readyz
 from appliance.web.views.home import get_description, get_device, get_home
+from appliance.web.views.metrics import exposition
 from appliance.web.views.names import Names
+from appliance.web.views.read_slots import ReadSlots
+from appliance.web.views.readings import get_readings
 from appliance.web.views.series import list_series
 from appliance.web.views.series_sorting import Orders
+from appliance.web.views.static_files import load_static, serve_static
 from appliance.web.views.status_stream import get_cluster, get_live
 
 CALL_PATH: Final = "/api/v1/call/"

@@ -18,7 +18,7 @@ from appliance.security.keyring import Authority, Keyring
 from appliance.security.profile import build_authority, member_of
 from appliance.security.shared import shared_certificate
 from appliance.times.clock import system_clock
-from appliance.web.server import WebServer
+from appliance.web.server.port import WebServer
 
 NAME = "raftberry-cluster.local"
 ADDRESS = "127.0.0.1"

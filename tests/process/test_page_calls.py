@@ -17,7 +17,7 @@ from appliance import limits
 from appliance.api.access import WITH_ANY_TOKEN
 from appliance.api.page_methods import FOR_OWNERS, FOR_READERS
 from appliance.web.app import make_app
-from appliance.web.session import COOKIE
+from appliance.web.logins.sessions import COOKIE
 from raftberry.v1 import login_pb2, reading_pb2, reading_pb2_grpc
 from tests.process.support.logins import CALL, call, log_in, new_link, page_of
 from tests.process.support.nodes import ROOT

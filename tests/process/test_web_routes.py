@@ -11,7 +11,7 @@ import httpx
 import pytest
 
 from appliance.ingest.influx.routes import make_routes
-from appliance.web.authority import authority_route
+from appliance.web.views.authority import authority_route
 from tests.ingest.influx.server import Server
 from tests.process.support.nodes import Cluster, Node
 from tests.web.fakes import client

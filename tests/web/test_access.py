@@ -6,7 +6,9 @@ import pytest
 
 from appliance.node.access.logins import Logins
 from appliance.times.clock import system_clock
-from appliance.web import gate, origins, session, session_routes
+from appliance.web.logins import routes as session_routes
+from appliance.web.logins import sessions as session
+from appliance.web.server import gate, origins
 from tests.web.fakes import FakeNode, TokenAccess, client
 
 SECRETS = [

@@ -16,7 +16,7 @@ from uvicorn.protocols.http.flow_control import HIGH_WATER_LIMIT, FlowControl
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
-from appliance.web import plain_posts
+from appliance.web.server import plain_posts
 
 GET = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
 

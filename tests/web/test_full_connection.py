@@ -12,8 +12,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from appliance.web.full_connection import EVENTS_PER_TURN, HEADERS_BYTES_MAX
-from appliance.web.server import WebServer
+from appliance.web.server.full_connection import EVENTS_PER_TURN, HEADERS_BYTES_MAX
+from appliance.web.server.port import WebServer
 from tests.web.loop_work import counted_turns
 from tests.web.test_plain_posts import answers, send
 

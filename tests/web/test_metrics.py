@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from appliance.model import Role
 from appliance.node.status.figures import Figures
-from appliance.web.process_metrics import ProcessMetrics
+from appliance.web.views.process_metrics import ProcessMetrics
 from tests.web.fakes import LEADER, FakeBroker, FakeMqtt, FakeNode, FakeProcessInfo, FakeState, client
 
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]

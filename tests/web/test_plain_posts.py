@@ -13,9 +13,9 @@ import pytest
 from starlette.responses import Response
 
 from appliance.ingest.influx.routes import make_app, plain_endpoints, refusal
-from appliance.web import server
-from appliance.web.gate import Gate
-from appliance.web.plain_posts import BODY_BYTES_MAX, Endpoint, PlainPosts, PostHead
+from appliance.web.server import port as server
+from appliance.web.server.gate import Gate
+from appliance.web.server.plain_posts import BODY_BYTES_MAX, Endpoint, PlainPosts, PostHead
 from tests.ingest.influx.server import Server
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]

@@ -19,7 +19,7 @@ from appliance.node.access.tokens import hash_token
 from appliance.state.access import AccessTable, TokenRecord
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from appliance.web.app import make_app
-from appliance.web.server import WebServer
+from appliance.web.server.port import WebServer
 from tests.node.harness import FakeClock
 from tests.state.fakes import Cluster, write
 from tests.web.fakes import Chunks, FakeProcessInfo, OpenAccess, StateNode, client, make_observing

@@ -19,8 +19,9 @@ from appliance.host import accepting
 from appliance.model import ClusterId, MemberId
 from appliance.node.status.arrivals import Arrivals
 from appliance.security.keyring import Keyring
-from appliance.web import full_connection, server
-from appliance.web.server import WebServer
+from appliance.web.server import full_connection
+from appliance.web.server import port as server
+from appliance.web.server.port import WebServer
 
 REQUEST = b"GET / HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n"
 

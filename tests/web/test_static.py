@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.web.static_files import load_static
+from appliance.web.views.static_files import load_static
 from tests.web.fakes import client
 
 STATIC = Path(__file__).resolve().parents[2] / "appliance" / "web" / "static"

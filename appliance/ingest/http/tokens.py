@@ -12,7 +12,7 @@ from appliance.node.interfaces import Authorizer
 
 
 class RequestHead(Protocol):
-    """A request of Starlette, or the head of a plain one (web/plain_posts.py)."""
+    """A request of Starlette, or the head of a plain one (web/server/plain_posts.py)."""
 
     @property
     def headers(self) -> Mapping[str, str]: ...

@@ -1,1 +1,1 @@
-"""The data that the pages of the dashboard show, as JSON."""
+"""The handlers of the addresses: records for the pages, and metrics, health and readings for programs."""

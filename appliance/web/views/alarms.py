@@ -29,7 +29,7 @@ from appliance.state.alarms.series import Value
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.util.quoting import quoted
 from appliance.web.interfaces import WebNode
-from appliance.web.session import BODY_BYTES_MAX, Sessions
+from appliance.web.logins.sessions import BODY_BYTES_MAX, Sessions
 from appliance.web.views.names import Name
 from appliance.web.views.sliced import ROWS_AT_ONCE, in_order, slices
 from appliance.web.views.values import as_json_number

@@ -25,13 +25,13 @@ from appliance.times.calendar_windows import CalendarWindows, Step
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, WEEK_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import WebNode
-from appliance.web.parameters import milliseconds, series_part, time_zone, whole
-from appliance.web.read_slots import ReadSlots
 from appliance.web.views.alarms import AlarmLimit, Alarms
 from appliance.web.views.bars import MeterBars, bar_windows, bars
 from appliance.web.views.columns import read_columns
 from appliance.web.views.history import History, Part, counted_earlier, find_history
+from appliance.web.views.parameters import milliseconds, series_part, time_zone, whole
 from appliance.web.views.points import Point, add_points, add_rolled_points
+from appliance.web.views.read_slots import ReadSlots
 from appliance.web.views.timeline import Timeline, timeline
 from appliance.web.views.values import SAFE_INTEGER_MAX, DescribedSeries, described
 

@@ -22,9 +22,9 @@ from appliance.devices.descriptions import Descriptions
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import WebNode
-from appliance.web.parameters import series_names, whole
-from appliance.web.read_slots import ReadSlots
 from appliance.web.views.names import Name
+from appliance.web.views.parameters import series_names, whole
+from appliance.web.views.read_slots import ReadSlots
 
 WINDOW_COUNT: Final = 48
 WINDOW_MS: Final = 1_800_000

@@ -23,11 +23,11 @@ from appliance.limits import NAME_BYTES_MAX
 from appliance.names.roll_ups import rolled_from
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.interfaces import State
-from appliance.web.parameters import series_names, whole
 from appliance.web.views.alarms import Alarms, RingingAlarm
 from appliance.web.views.catalog import Cards, Catalog, Catalogs, Shelf, shelf_of
 from appliance.web.views.curves import AHEAD_NS, Curves
 from appliance.web.views.names import Indexes, Name
+from appliance.web.views.parameters import series_names, whole
 from appliance.web.views.sliced import ROWS_AT_ONCE, slices
 from appliance.web.views.values import DescribedSeries, SeriesRow, described
 

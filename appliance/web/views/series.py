@@ -13,9 +13,9 @@ from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.interfaces import WebNode
-from appliance.web.parameters import series_names, whole
 from appliance.web.views.alarms import Alarms
 from appliance.web.views.names import Name
+from appliance.web.views.parameters import series_names, whole
 from appliance.web.views.series_sorting import COLUMNS, Order, Orders
 from appliance.web.views.sliced import ROWS_AT_ONCE, slices
 from appliance.web.views.values import SeriesRow, described

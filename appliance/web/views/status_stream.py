@@ -19,8 +19,8 @@ from starlette.types import Receive, Scope, Send
 
 from appliance.node.status.observing import Observer
 from appliance.web.interfaces import Observing, ProcessInfo, WebNode, describe
-from appliance.web.parameters import whole
-from appliance.web.session import Sessions
+from appliance.web.logins.sessions import Sessions
+from appliance.web.views.parameters import whole
 
 KEEP_ALIVE_S: Final = 15.0
 RETRY_MS: Final = 1_000

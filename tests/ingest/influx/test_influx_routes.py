@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from appliance.ingest.influx.routes import make_app, refusal
-from appliance.web.gate import URL_BYTES_MAX, Gate
+from appliance.web.server.gate import URL_BYTES_MAX, Gate
 from tests.ingest.influx.server import Server
 
 THEN = 1_700_000_000_000_000_000

@@ -41,7 +41,7 @@ from appliance.peers import server as peer_port
 from appliance.peers.credentials import PeerCredentials
 from appliance.rpc import Call
 from appliance.state.access import AccessTable
-from appliance.web.full_connection import FullConnection
+from appliance.web.server.full_connection import FullConnection
 from tests.simulation.mutation import Patch
 
 HOUR_MS: Final = 3_600_000

@@ -6,9 +6,9 @@ import math
 
 import pytest
 
-from appliance.web.read_slots import ReadSlots
 from appliance.web.views import curves as module
 from appliance.web.views.curves import WINDOW_COUNT, WINDOW_MS, Curves, usual_ms_of
+from appliance.web.views.read_slots import ReadSlots
 from tests.state.fakes import Cluster, write
 from tests.web.fakes import StateNode, client
 

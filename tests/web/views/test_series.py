@@ -12,8 +12,7 @@ from appliance.model import ValueType
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series
 from appliance.tsdb.query.spec import Aggregation
-from appliance.web import read_slots
-from appliance.web.views import names
+from appliance.web.views import names, read_slots
 from appliance.web.views.chart import ChartRequest
 from appliance.web.views.values import as_json_number
 from tests.state.alarms.home import Home

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, cast
 
-from appliance.web.plain_posts import HEAD_BYTES_MAX, PlainPosts, PostHead
+from appliance.web.server.plain_posts import HEAD_BYTES_MAX, PlainPosts, PostHead
 
 _HEAD_END: Final = re.compile(rb"\n\r?\n")
 _LINE_ENDS: Final = (b"\r", b"\n")

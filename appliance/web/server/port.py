@@ -27,10 +27,10 @@ from appliance.host.accepting import Acceptor
 from appliance.host.listening import listening_sockets
 from appliance.node.status.arrivals import Arrivals, Reason, Sender, Way
 from appliance.node.status.handshakes import note_failed_handshake
-from appliance.web.full_connection import FullConnection
-from appliance.web.https_redirect import begins_with_tls, lead_to_https
-from appliance.web.plain_connection import PlainConnection, PlainPort
-from appliance.web.plain_posts import PlainPosts
+from appliance.web.server.full_connection import FullConnection
+from appliance.web.server.https_redirect import begins_with_tls, lead_to_https
+from appliance.web.server.plain_connection import PlainConnection, PlainPort
+from appliance.web.server.plain_posts import PlainPosts
 
 log = logging.getLogger(__name__)
 

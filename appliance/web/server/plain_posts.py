@@ -15,8 +15,8 @@ from urllib.parse import parse_qsl
 
 from starlette.responses import Response
 
-from appliance.web.gate import SECURITY_HEADERS, error_response, log_bug
-from appliance.web.origins import is_own_host
+from appliance.web.server.gate import SECURITY_HEADERS, error_response, log_bug
+from appliance.web.server.origins import is_own_host
 
 HEAD_BYTES_MAX: Final = 2 * 1024
 BODY_BYTES_MAX: Final = 64 * 1024

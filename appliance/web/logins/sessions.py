@@ -22,7 +22,7 @@ from appliance.node.access.access import EVERYONE, Caller
 from appliance.node.access.logins import VIEWER, Logins
 from appliance.state.logins import Login
 from appliance.web.interfaces import Access
-from appliance.web.origins import require_own_origin
+from appliance.web.server.origins import require_own_origin
 
 COOKIE: Final = "raftberry_session"
 LOGIN_COOKIE: Final = "raftberry_login"

@@ -13,7 +13,7 @@ from typing import Final
 
 import h11
 
-from appliance.web.gate import SECURITY_HEADERS, URL_BYTES_MAX
+from appliance.web.server.gate import SECURITY_HEADERS, URL_BYTES_MAX
 
 HEAD_BYTES_MAX: Final = URL_BYTES_MAX + 4 * 1024
 

@@ -17,10 +17,7 @@ from starlette.responses import Response
 
 from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown, PermissionDenied, Unauthenticated
 from appliance.limits import LOGIN_IDLE_S
-from appliance.web.gate import error_response
-from appliance.web.origins import require_own_origin
-from appliance.web.responses import JsonResponse
-from appliance.web.session import (
+from appliance.web.logins.sessions import (
     BODY_BYTES_MAX,
     COOKIE,
     SESSION_S,
@@ -29,6 +26,9 @@ from appliance.web.session import (
     login_cookie,
     read_body,
 )
+from appliance.web.server.gate import error_response
+from appliance.web.server.origins import require_own_origin
+from appliance.web.server.responses import JsonResponse
 
 WRONG_TOKEN_PAUSE_S: Final = 1.0
 

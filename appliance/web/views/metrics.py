@@ -23,9 +23,9 @@ from prometheus_client.registry import Collector
 from appliance.model import Role
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.web.broker_metrics import broker_metrics
 from appliance.web.interfaces import Mqtt, ProcessInfo, WebNode
-from appliance.web.process_metrics import PROCESS_METRICS
+from appliance.web.views.broker_metrics import broker_metrics
+from appliance.web.views.process_metrics import PROCESS_METRICS
 
 NS_PER_S: Final = 1e9
 

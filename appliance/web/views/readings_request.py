@@ -16,7 +16,7 @@ from appliance.node.reads.series_search import Search
 from appliance.times.calendar_windows import CalendarWindows, Step, parse_step
 from appliance.times.iso import BareNumber, read_time
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.parameters import time_zone, whole
+from appliance.web.views.parameters import time_zone, whole
 
 FORMATS: Final = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
 PARAMETERS: Final = (

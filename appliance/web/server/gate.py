@@ -24,9 +24,9 @@ from appliance.errors import (
     Unauthenticated,
 )
 from appliance.node.budget import OverBudget
-from appliance.web.origins import is_own_host, origin_of
-from appliance.web.responses import JsonResponse
-from appliance.web.session import TOKEN_NEEDED
+from appliance.web.logins.sessions import TOKEN_NEEDED
+from appliance.web.server.origins import is_own_host, origin_of
+from appliance.web.server.responses import JsonResponse
 
 log = logging.getLogger(__name__)
 

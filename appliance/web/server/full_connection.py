@@ -21,7 +21,7 @@ from uvicorn.protocols.http.flow_control import FlowControl
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
-from appliance.web.gate import SECURITY_HEADERS, URL_BYTES_MAX, URL_TOO_LONG
+from appliance.web.server.gate import SECURITY_HEADERS, URL_BYTES_MAX, URL_TOO_LONG
 
 HEADERS_BYTES_MAX: Final = 16 * 1024
 

@@ -20,7 +20,7 @@ from starlette.types import Message, Receive, Scope, Send
 from appliance.errors import RaftberryError
 from appliance.limits import STREAM_STALL_S_MAX
 from appliance.times.nanoseconds import SECOND_NS
-from appliance.web.session import require_owner
+from appliance.web.logins.sessions import require_owner
 from raftberry.v1 import reading_pb2
 
 log = logging.getLogger(__name__)

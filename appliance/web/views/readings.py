@@ -28,8 +28,8 @@ from appliance.tsdb.query.spec import QueryChunk
 from appliance.util.spreadsheet_text import to_spreadsheet
 from appliance.util.text_cells import TYPE_COLUMN, text_cell
 from appliance.web.interfaces import WebNode
-from appliance.web.readings_request import FORMATS, readings_spec
-from appliance.web.session import Sessions
+from appliance.web.logins.sessions import Sessions
+from appliance.web.views.readings_request import FORMATS, readings_spec
 
 log = logging.getLogger(__name__)
 

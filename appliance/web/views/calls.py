@@ -12,8 +12,8 @@ from appliance.errors import NotApplied, NotFound
 from appliance.limits import PAGE_REQUEST_BYTES_MAX
 from appliance.node.access.access import EVERYONE, Caller
 from appliance.web.interfaces import Calls
-from appliance.web.origins import require_own_origin
-from appliance.web.session import Sessions, read_body, require_owner
+from appliance.web.logins.sessions import Sessions, read_body, require_owner
+from appliance.web.server.origins import require_own_origin
 
 
 async def post_call(request: Request) -> Response:

@@ -1,0 +1,1 @@
+"""The senders of requests: logins, sessions and tokens."""
