@@ -123,9 +123,9 @@ class ClientServer:
             await server.stop(None)
             raise
         self._server = server
-        await self._set_health(is_serving=self._node.is_serving())
-        self._node.on_serving_change.append(self._health_changes.put_nowait)
-        self._health_task = asyncio.create_task(self._follow_serving(), name="api-health")
+        await self._set_health(has_quorum=self._node.has_quorum())
+        self._node.on_quorum_change.append(self._health_changes.put_nowait)
+        self._health_task = asyncio.create_task(self._follow_quorum(), name="api-health")
         server.start()
         if self._address.startswith(UNIX_PREFIX):
             log.info("local socket opened address=%s", self._address)
@@ -138,7 +138,7 @@ class ClientServer:
             return
         server = self._server
         self._server = None
-        self._node.on_serving_change.remove(self._health_changes.put_nowait)
+        self._node.on_quorum_change.remove(self._health_changes.put_nowait)
         if self._health_task is not None:
             self._health_task.cancel()
         await self._health.enter_graceful_shutdown()
@@ -190,14 +190,14 @@ class ClientServer:
         except OSError as error:
             raise _not_bound(self._address) from error
 
-    async def _follow_serving(self) -> None:
+    async def _follow_quorum(self) -> None:
         while True:
-            await self._set_health(is_serving=await self._health_changes.get())
+            await self._set_health(has_quorum=await self._health_changes.get())
 
-    async def _set_health(self, *, is_serving: bool) -> None:
+    async def _set_health(self, *, has_quorum: bool) -> None:
         status = (
             health_pb2.HealthCheckResponse.SERVING
-            if is_serving
+            if has_quorum
             else health_pb2.HealthCheckResponse.NOT_SERVING
         )
         for service in GATED_SERVICES:

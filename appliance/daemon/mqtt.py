@@ -153,7 +153,7 @@ class SourceReader:
             Recorder(node, self._left_out, make_converter(node, self._left_out, source.topics, discovery)),
             host=source.broker.address,
             connect=Connector(source, client_id_of(self._core)).connect,
-            is_leading=lambda: self._core.role is Role.LEADER and node.is_serving(),
+            is_leading=lambda: self._core.role is Role.LEADER and node.has_quorum(),
             confirm=lambda: node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None),
         )
         self._tasks = [

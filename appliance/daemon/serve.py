@@ -416,7 +416,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         announcing(
             config,
             hex_id(core.me.cluster_id),
-            lambda: core.role is Role.LEADER and parts.node.is_serving(),
+            lambda: core.role is Role.LEADER and parts.node.has_quorum(),
             core.serving,
         ),
         mqtt.running(),

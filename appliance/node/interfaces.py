@@ -44,7 +44,7 @@ class QueryResult(Protocol):
 
 
 class ReadableNode(Protocol):
-    def is_serving(self) -> bool: ...
+    def has_quorum(self) -> bool: ...
 
     async def query(self, spec: QuerySpec) -> QueryResult: ...
 
@@ -56,7 +56,7 @@ class ReadableNode(Protocol):
 
 
 class WritableNode(Protocol):
-    def is_serving(self) -> bool: ...
+    def has_quorum(self) -> bool: ...
 
     def wall_ns(self) -> int:
         """Return the time for a reading without one. Raises NotApplied while the clock is not set."""

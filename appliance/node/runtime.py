@@ -93,7 +93,7 @@ class Node:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ns = 0
         self._wake_ns = 0
-        self._was_serving = False
+        self._had_quorum = False
         self._responses = Responses(self._loop)
         self._scan_capacity = ScanCapacity(SCANS_MAX, f"{SCANS_MAX} queries are running")
         self._list_capacity = ScanCapacity(
@@ -124,7 +124,7 @@ class Node:
         self.live_watches = LiveWatches(self.watches, lambda: core.state.position)
         self._security = security
         self.remedy = remedy
-        self.on_serving_change: list[Callable[[bool], None]] = []
+        self.on_quorum_change: list[Callable[[bool], None]] = []
         self.before_hand_over: list[Callable[[], Awaitable[None]]] = []
         """Work that an orderly stop awaits first, while this node still serves. Each limits its own time."""
 
@@ -262,15 +262,15 @@ class Node:
         period_ns = self._core.consensus_options.election_timeout_max_ns
         while True:
             self.pace.sample()
-            self._tell_serving()
+            self._tell_quorum()
             await asyncio.sleep(period_ns / SECOND_NS)
 
-    def _tell_serving(self) -> None:
-        is_serving = self.is_serving()
-        if is_serving != self._was_serving:
-            self._was_serving = is_serving
-            for listener in self.on_serving_change:
-                listener(is_serving)
+    def _tell_quorum(self) -> None:
+        has_quorum = self.has_quorum()
+        if has_quorum != self._had_quorum:
+            self._had_quorum = has_quorum
+            for listener in self.on_quorum_change:
+                listener(has_quorum)
 
     # client API: writes ----------------------------------------------------------------------------------
 
@@ -434,7 +434,7 @@ class Node:
         """Return the time that the running commit has taken, for the watchdog. 0 if none is running."""
         return self._core.pipeline.busy_ns()
 
-    def is_serving(self) -> bool:
+    def has_quorum(self) -> bool:
         confirmed = self._core.engine.confirmed_ns()
         if confirmed is None or self._core.quarantine_reason:
             return False

@@ -41,7 +41,7 @@ class StandbyNode:
         self.state = StateMachine()
         self.arrivals = Arrivals()
         self.arrival_reports = ArrivalReports(status.name, self.arrivals)
-        self.on_serving_change: list[Callable[[bool], None]] = []
+        self.on_quorum_change: list[Callable[[bool], None]] = []
 
     @property
     def name(self) -> str:
@@ -53,7 +53,7 @@ class StandbyNode:
     def figures(self) -> Figures:
         return Figures()
 
-    def is_serving(self) -> bool:
+    def has_quorum(self) -> bool:
         return False
 
     def retention_doubt(self) -> str:

@@ -289,7 +289,7 @@ class FakeNode:
         self.state = FakeState()
         self.arrivals = Arrivals()
         self.arrival_reports = ArrivalReports(self.name, self.arrivals)
-        self.on_serving_change: list[Callable[[bool], None]] = []
+        self.on_quorum_change: list[Callable[[bool], None]] = []
         self.serving = True
         self.operations: list[command_pb2.Operation] = []
         self.deadlines: list[int | None] = []
@@ -408,7 +408,7 @@ class FakeNode:
     async def state_hash(self) -> tuple[Position, bytes]:
         return self.state.position, b"\x01" * 32
 
-    def is_serving(self) -> bool:
+    def has_quorum(self) -> bool:
         return self.serving
 
     def elapsed_ns(self) -> int:

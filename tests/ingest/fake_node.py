@@ -38,7 +38,7 @@ class FakeNode:
         if level > features.FIRST:
             self.apply(raise_feature_level(level))
 
-    def is_serving(self) -> bool:
+    def has_quorum(self) -> bool:
         return self.serving
 
     def wall_ns(self) -> int:

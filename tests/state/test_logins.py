@@ -36,7 +36,7 @@ class Desk:
     def state(self) -> StateMachine:
         return self.cluster.state
 
-    def is_serving(self) -> bool:
+    def has_quorum(self) -> bool:
         return self.has_majority
 
     def write(self, operation: command_pb2.Operation, *, deadline_ns: int | None) -> asyncio.Future[Any]:

@@ -154,7 +154,7 @@ class FakeNode:
             raise self.error
         return self.now
 
-    def is_serving(self) -> bool:
+    def has_quorum(self) -> bool:
         return self.serving
 
     def figures(self) -> Figures:

@@ -262,7 +262,7 @@ class Writing:
                 return json_response(400, error.message)
             case PermissionDenied():
                 return text_response(403, f"{AUTHORIZATION_FAILED}: {error.message}")
-            case Unauthenticated() if self._node.is_serving():
+            case Unauthenticated() if self._node.has_quorum():
                 return text_response(401, f"{AUTHORIZATION_FAILED}: {error.message}")
             case Unauthenticated():
                 # A node that was away, or stands by, may not know the present tokens.

@@ -48,7 +48,7 @@ class LoginNode(Protocol):
 
     @property
     def state(self) -> LoginState: ...
-    def is_serving(self) -> bool: ...
+    def has_quorum(self) -> bool: ...
     def write(
         self, operation: command_pb2.Operation, *, deadline_ns: int | None
     ) -> asyncio.Future[OperationResult]: ...
@@ -122,7 +122,7 @@ class Logins:
         login = self._node.state.access.logins.by_hash.get(hash_token(cookie))
         if login is None or login.is_link or self._is_over(login):
             return None
-        if login.is_use_due(self._clock.wall_ns()) and self._node.is_serving():
+        if login.is_use_due(self._clock.wall_ns()) and self._node.has_quorum():
             self._note_use(login)
         return login
 

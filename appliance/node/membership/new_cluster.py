@@ -25,7 +25,7 @@ class _State(Protocol):
 class _Node(Protocol):
     @property
     def state(self) -> _State: ...
-    def is_serving(self) -> bool: ...
+    def has_quorum(self) -> bool: ...
 
 
 class NewCluster:
@@ -38,6 +38,6 @@ class NewCluster:
         """Return when the level has risen, or after WAIT_S at most."""
         own_end_s = time.monotonic() + WAIT_S
         while node.state.feature_level == features.FIRST and time.monotonic() < min(own_end_s, self._end_s):
-            if node.is_serving():
+            if node.has_quorum():
                 self._end_s = min(self._end_s, time.monotonic() + WAIT_S)
             await asyncio.sleep(LOOK_EVERY_S)

@@ -24,7 +24,7 @@ class Running(Protocol):
     watches: Watches
     origin_problems: OriginProblems
 
-    def is_serving(self) -> bool: ...
+    def has_quorum(self) -> bool: ...
 
     @property
     def remedy(self) -> Callable[[], str]: ...
@@ -62,7 +62,7 @@ def report(core: NodeCore, running: Running, readings_per_second: float) -> Node
         boot_count=core.boot_count,
         uptime_seconds=(core.clock.monotonic_ns() - running.started_ns) // SECOND_NS,
         alarms=_problems(core, running),
-        has_quorum=running.is_serving(),
+        has_quorum=running.has_quorum(),
         key_count=core.state.key_count,
         text_series_count=core.state.text_series_count,
         stores_text=core.state.takes_batches,
@@ -109,7 +109,7 @@ def _problems(core: NodeCore, running: Running) -> tuple[str, ...]:
         problems.append(f"{core.quarantine_reason}; {REUSE}")
     elif core.quarantine_reason:
         problems.append(f"quarantined: {core.quarantine_reason}; {running.remedy()}")
-    elif not running.is_serving():
+    elif not running.has_quorum():
         problems.append(
             "no majority has confirmed a leader within two election timeouts: writes wait or are refused"
         )

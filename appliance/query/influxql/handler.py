@@ -82,7 +82,7 @@ class Queries:
             return self._refusal(403, error.message)
         except Unauthenticated as error:
             # A node that was away, or stands by, may not know the present tokens.
-            return self._refusal(401 if self._node.is_serving() else 503, error.message)
+            return self._refusal(401 if self._node.has_quorum() else 503, error.message)
         except NotApplied as error:
             return self._refusal(503, error.message)
 

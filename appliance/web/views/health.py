@@ -17,7 +17,7 @@ def unready_reason(node: WebNode) -> str:
     status = node.status()
     if status.role in (Role.QUARANTINED, Role.FOUNDING, Role.REMOVED):
         return f"this node is {status.role.value}: {'; '.join(status.alarms)}"
-    if not node.is_serving():
+    if not node.has_quorum():
         return "no majority has confirmed a leader within two election timeouts"
     return node.figures().write_refusal
 

@@ -353,11 +353,11 @@ async def health_of(api: Api, service: str) -> int:
 
 async def test_health_of_the_readings_follows_the_node_and_that_of_the_process_does_not(api: Api) -> None:
     assert await health_of(api, "raftberry.v1.ReadingService") == health_pb2.HealthCheckResponse.SERVING
-    api.node.on_serving_change[0](False)
+    api.node.on_quorum_change[0](False)
     assert await health_of(api, "raftberry.v1.ReadingService") == health_pb2.HealthCheckResponse.NOT_SERVING
     assert await health_of(api, "raftberry.v1.KeyValueService") == health_pb2.HealthCheckResponse.NOT_SERVING
     assert await health_of(api, "") == health_pb2.HealthCheckResponse.SERVING
-    api.node.on_serving_change[0](True)
+    api.node.on_quorum_change[0](True)
     assert await health_of(api, "raftberry.v1.ReadingService") == health_pb2.HealthCheckResponse.SERVING
 
 
@@ -419,7 +419,7 @@ async def test_a_port_in_use_is_an_error_that_names_the_address() -> None:
             ConfigurationError, match=f"127.0.0.1:{first.port} cannot be opened.*--client-address"
         ):
             await ClientServer(node, f"127.0.0.1:{first.port}").start()
-        assert node.on_serving_change == []
+        assert node.on_quorum_change == []
     finally:
         await first.stop(0)
 
@@ -430,7 +430,7 @@ async def test_stopping_closes_the_socket_and_forgets_the_node(tmp_path: Path) -
     await server.start()
     await server.stop(0)
     await server.stop(0)
-    assert node.on_serving_change == []
+    assert node.on_quorum_change == []
     assert [task for task in asyncio.all_tasks() if task.get_name() == "api-health"] == []
 
 

@@ -360,7 +360,7 @@ class _Serving:
     started_ns = 0
     origin_problems = OriginProblems()
 
-    def is_serving(self) -> bool:
+    def has_quorum(self) -> bool:
         return True
 
 

@@ -299,13 +299,13 @@ class Node:
     def wait_serving(self, *, timeout_s: float = READY_TIMEOUT_S) -> None:
         """Wait until the node serves linearizable requests."""
 
-        def is_serving() -> bool:
+        def is_ready() -> bool:
             assert self.is_running, (
                 f"{self.name} ended with {self.process and self.process.poll()}:\n{self.log[-4000:]}"
             )
             return self.health()
 
-        wait_for(f"{self.name} to serve; log: {self.log_path}", is_serving, timeout_s=timeout_s)
+        wait_for(f"{self.name} to serve; log: {self.log_path}", is_ready, timeout_s=timeout_s)
 
     def _forget_channel(self) -> None:
         if self._channel is not None:
