@@ -6,10 +6,10 @@ from typing import Final
 
 from appliance import limits
 from appliance.api.calls import REQUEST_BYTES_MAX
-from appliance.broker.server.strangers import STRANGERS_MAX
-from appliance.broker.sessions.counts import CLIENT_ID_BYTES_MAX
-from appliance.broker.sessions.subscriptions import SHARED_MAX, WILDCARD_MAX
 from appliance.config.load import DEFAULT_PORTS, Config
+from appliance.mqtt.broker.server.strangers import STRANGERS_MAX
+from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX
+from appliance.mqtt.broker.sessions.subscriptions import SHARED_MAX, WILDCARD_MAX
 from appliance.node.disk_quota import QUOTA_BYTES_MAX, QUOTA_BYTES_MIN
 from appliance.state.broker.bounds import PLACE_BYTES, SUBSCRIPTIONS_MAX, WILL_BYTES_MAX, WILLS_MAX
 

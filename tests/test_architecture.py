@@ -23,8 +23,8 @@ FLOOR = {
     "state": 3,
     "consensus": 4, "devices": 4,
     "node": 5, "rpc": 5, "host": 5,
-    "broker": 6, "client": 6, "ingest": 6, "notify": 6, "peers": 6, "query": 6, "security": 6,
-    "api": 7, "tools": 7,
+    "client": 6, "ingest": 6, "notify": 6, "peers": 6, "query": 6, "security": 6,
+    "api": 7, "mqtt": 7, "tools": 7,
     "web": 8,
     "daemon": 9, "cli": 9, "config": 9, "__main__": 9,
 }  # fmt: skip
@@ -34,7 +34,7 @@ TOP_FLOOR = 9
 
 INNER_ORDER = {
     "tsdb": ["encoding", "", "series", "index", "format", "query", "compaction"],
-    "ingest": ["", "http", "influx", "mqtt", "mqtt/discovery"],
+    "ingest": ["", "http", "influx"],
     "query": ["", "influxql"],
 }
 """The folders of a package, lowest first. "" stands for the modules that lie in the package itself."""
@@ -56,13 +56,13 @@ OUTSIDE = {
     "rpc": {"grpc", "msgspec"},
     "api": {"grpc", "grpc_health", "grpc_reflection", "grpc_status", "google.rpc", "numpy"},
     "peers": {"grpc"},
-    "broker": {"msgspec", "numpy"},
+    "mqtt": {"msgspec", "numpy", "paho"},
     "notify": {"h11"},
     "security": {"cryptography"},
     # numpy holds the series names: the garbage collector skips its arrays, so 100,000 names cause no long pass.
     "web": {"h11", "starlette", "uvicorn", "prometheus_client", "numpy", "msgspec"},
     # msgspec reads a column of floats several times as fast as `float`.
-    "ingest": {"starlette", "paho", "msgspec", "numpy"},
+    "ingest": {"starlette", "msgspec", "numpy"},
     "tools": {"msgspec", "numpy", "openpyxl"},
     # msgspec writes the JSON of an answer several times as fast as the standard library.
     "query": {"msgspec", "numpy", "re2", "starlette"},

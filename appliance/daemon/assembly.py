@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import partial
 
 from appliance import __version__
-from appliance.broker.server.server import BrokerServer
 from appliance.config.load import Config
 from appliance.consensus import ConsensusEvent, ConsensusOptions
 from appliance.daemon.broker import make_broker
@@ -27,6 +26,7 @@ from appliance.host.notify import Notifier
 from appliance.host.resources import read_resources
 from appliance.ingest.influx.handler import Common
 from appliance.model import Member
+from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.node.core import NodeCore
 from appliance.node.disk_quota import quota_of_disk
 from appliance.node.failpoints import Failpoints

@@ -7,14 +7,14 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from appliance.broker.server.ports import PortOptions
-from appliance.broker.server.server import BrokerServer
 from appliance.config.load import Config
 from appliance.daemon.broker_readings import BrokerReadings
 from appliance.daemon.mqtt import client_id_of
 from appliance.daemon.port_security import Trust, host_names
 from appliance.errors import DataDirectoryRefused, StorageFailed
 from appliance.ingest.left_out import LeftOut
+from appliance.mqtt.broker.server.ports import PortOptions
+from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.security.keyring import Keyring

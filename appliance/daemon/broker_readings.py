@@ -12,15 +12,15 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from appliance.broker.sessions.message import Message
 from appliance.daemon.mqtt import make_converter
 from appliance.errors import NotApplied
 from appliance.ingest.left_out import REFUSED, TEXT, UNREADABLE, LeftOut
-from appliance.ingest.mqtt.converter import RETRY_S, Row
-from appliance.ingest.mqtt.discovery.keeper import Discovery
-from appliance.ingest.mqtt.inbox import Arrival
-from appliance.ingest.mqtt.messages import SOURCE
-from appliance.ingest.mqtt.recorder import PENDING_VALUES_MAX, Recorder
+from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.converter import RETRY_S, Row
+from appliance.mqtt.discovery.keeper import Discovery
+from appliance.mqtt.messages.reader import SOURCE
+from appliance.mqtt.recorder import PENDING_VALUES_MAX, Recorder
+from appliance.mqtt.source.inbox import Arrival
 from appliance.node.budget import Budget
 from appliance.node.runtime import Node
 

@@ -15,14 +15,14 @@ from typing import Final
 
 from appliance.config.sections import MqttOptions
 from appliance.ingest.left_out import LeftOut
-from appliance.ingest.mqtt.connection import Connection
-from appliance.ingest.mqtt.converter import Converter
-from appliance.ingest.mqtt.discovery.configs import FILTERS
-from appliance.ingest.mqtt.discovery.keeper import Discovery
-from appliance.ingest.mqtt.recorder import Recorder
-from appliance.ingest.mqtt.subscriber import Subscriber
-from appliance.ingest.mqtt.topics import Filters
 from appliance.model import ClusterId, Role, hex_id
+from appliance.mqtt.converter import Converter
+from appliance.mqtt.discovery.configs import FILTERS
+from appliance.mqtt.discovery.keeper import Discovery
+from appliance.mqtt.messages.topics import Filters
+from appliance.mqtt.recorder import Recorder
+from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.subscriber import Subscriber
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.notify.mqtt import is_notification

@@ -15,8 +15,8 @@ from typing import Final
 from appliance.config.sections import MqttOptions
 from appliance.daemon.mqtt import source_of
 from appliance.daemon.web_port import SideLinks
-from appliance.ingest.mqtt.connection import Connection
 from appliance.model import MemberId
+from appliance.mqtt.source.connection import Connection
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
 from appliance.node.core import NodeCore
 from appliance.notify.mqtt import MqttSender

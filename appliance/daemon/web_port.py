@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 
 from appliance.api.calls import Handlers
 from appliance.api.page_calls import PageCalls
-from appliance.broker.server.server import BrokerServer
 from appliance.config.load import Config
 from appliance.consensus import EventLog
 from appliance.daemon.mqtt import SourceReader
@@ -21,8 +20,9 @@ from appliance.ingest.http.tokens import HttpAccess, authorization_of
 from appliance.ingest.influx.handler import Common, Writing
 from appliance.ingest.influx.responses import HEADERS
 from appliance.ingest.influx.routes import make_routes, plain_endpoints, refusal
-from appliance.ingest.mqtt.subscriber import Subscriber
 from appliance.model import MemberId
+from appliance.mqtt.broker.server.server import BrokerServer
+from appliance.mqtt.source.subscriber import Subscriber
 from appliance.node.access.access import Access
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node

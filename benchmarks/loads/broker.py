@@ -22,8 +22,6 @@ from benchmarks.harness.figures import Figures
 from benchmarks.loads.line_protocol import cpu_of, written_by
 from benchmarks.loads.writing import WriteLoad
 from benchmarks.reports.goals import OURS
-from tests.broker.codec import client_packets as packets
-from tests.ingest.mqtt.mosquitto import Mosquitto
 from tests.limits.broker_client import (
     CONNACK,
     PUBACK,
@@ -32,6 +30,8 @@ from tests.limits.broker_client import (
     allow_many_connections,
     switch_broker,
 )
+from tests.mqtt.broker.codec import client_packets as packets
+from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.client import all_readings
 from tests.process.support.nodes import Cluster
 

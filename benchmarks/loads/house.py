@@ -21,8 +21,8 @@ from benchmarks.harness.figures import Figures
 from benchmarks.loads.broker import connected, start_broker, steady_costs
 from benchmarks.loads.home_assistant import LINES_PER_MESSAGE, MONDAY, post, week_of_lines
 from benchmarks.loads.message_shapes import SECOND, Line
-from tests.broker.codec import client_packets as packets
 from tests.limits.broker_client import PUBACK
+from tests.mqtt.broker.codec import client_packets as packets
 from tests.process.support.nodes import Cluster
 
 TITLE: Final = "a house: Home Assistant with 500 entities, and 50 devices by MQTT"

@@ -57,10 +57,10 @@ PROBLEMS = [
     ("appliance/node/integrity/verification.py", "_describe"),
     ("appliance/daemon/port_security.py", "_problems"),
     ("appliance/daemon/serve.py", "_found"),
-    ("appliance/ingest/mqtt/subscriber.py", "describe"),
-    ("appliance/ingest/mqtt/problems.py", "describe"),
+    ("appliance/mqtt/source/subscriber.py", "describe"),
+    ("appliance/mqtt/problems.py", "describe"),
     ("appliance/daemon/mqtt.py", "describe_settings"),
-    ("appliance/broker/server/troubles.py", "note_own_source"),
+    ("appliance/mqtt/broker/server/troubles.py", "note_own_source"),
 ]
 
 

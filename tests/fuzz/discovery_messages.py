@@ -6,8 +6,8 @@ import json
 from typing import Final
 
 from appliance.devices.discovered import discovery_operations, storable
-from appliance.ingest.mqtt.discovery.configs import Config
-from appliance.ingest.mqtt.discovery.layers import describe_entity
+from appliance.mqtt.discovery.configs import Config
+from appliance.mqtt.discovery.layers import describe_entity
 from appliance.state import StateMachine, StateOptions
 
 TOPIC: Final = "homeassistant/device/a/config"

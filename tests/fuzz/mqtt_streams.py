@@ -5,11 +5,11 @@ from __future__ import annotations
 import itertools
 from typing import Final
 
-from appliance.broker.codec import encode
-from appliance.broker.codec.decoder import Decoder
-from appliance.broker.codec.packets import Packet, Publish
-from appliance.broker.codec.reasons import PacketError
-from appliance.broker.topics import (
+from appliance.mqtt.broker.codec import encode
+from appliance.mqtt.broker.codec.decoder import Decoder
+from appliance.mqtt.broker.codec.packets import Packet, Publish
+from appliance.mqtt.broker.codec.reasons import PacketError
+from appliance.mqtt.broker.topics import (
     RetainedTree,
     SubscriptionTree,
     covers,
@@ -17,7 +17,7 @@ from appliance.broker.topics import (
     split_shared,
     topic_problem,
 )
-from tests.broker.codec import client_packets as client
+from tests.mqtt.broker.codec import client_packets as client
 
 _PAIR: Final = client.user_property("k", "ä")
 _OF_MESSAGE: Final = b"\1\1\2\0\0\0\x3c\3\0\1t\x08\0\1r\x09\0\1\xff\x23\0\1" + _PAIR

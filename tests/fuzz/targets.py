@@ -25,7 +25,6 @@ from google.protobuf.message import DecodeError
 from appliance import features
 from appliance.api.failures import status_of
 from appliance.api.write.elements import sequence_of
-from appliance.broker.codec.reasons import PacketError
 from appliance.config.load import load, parse_members
 from appliance.consensus.plausible import implausible
 from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
@@ -41,8 +40,6 @@ from appliance.errors import (
 )
 from appliance.host.wired import one_wire
 from appliance.host.wired.sensor import NoReading
-from appliance.ingest.mqtt.discovery.configs import UnreadableConfig
-from appliance.ingest.mqtt.messages import VALUES_MAX, MessageRefused, read_message
 from appliance.model import (
     DEFLATED,
     Configuration,
@@ -54,6 +51,9 @@ from appliance.model import (
     Position,
     ValueType,
 )
+from appliance.mqtt.broker.codec.reasons import PacketError
+from appliance.mqtt.discovery.configs import UnreadableConfig
+from appliance.mqtt.messages.reader import VALUES_MAX, MessageRefused, read_message
 from appliance.names.globs import matcher
 from appliance.names.origins import FieldType, Origin, encode_origin
 from appliance.node.alarms.interfaces import Message

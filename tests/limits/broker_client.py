@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from raftberry.v1 import mqtt_pb2, mqtt_pb2_grpc
-from tests.broker.codec.client_packets import PINGREQ
+from tests.mqtt.broker.codec.client_packets import PINGREQ
 from tests.process.support.mqtt import set_broker
 from tests.process.support.nodes import READY_TIMEOUT_S, Node, wait_for
 

@@ -10,11 +10,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from appliance import limits
-from appliance.broker.sessions.counts import CLIENT_ID_BYTES_MAX
-from appliance.broker.sessions.subscriptions import WILDCARD_MAX
+from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX
+from appliance.mqtt.broker.sessions.subscriptions import WILDCARD_MAX
 from raftberry.v1 import mqtt_pb2, mqtt_pb2_grpc
-from tests.broker.codec import client_packets as packets
-from tests.broker.codec.client_packets import user_property
 from tests.limits import mqtt_messages
 from tests.limits.broker_client import (
     CONNACK,
@@ -31,6 +29,8 @@ from tests.limits.broker_client import (
     switch_broker,
 )
 from tests.limits.case import Case, Target, unique
+from tests.mqtt.broker.codec import client_packets as packets
+from tests.mqtt.broker.codec.client_packets import user_property
 from tests.process.support.nodes import READY_TIMEOUT_S, Node, wait_for
 
 BYTES: Final = limits.BROKER_PACKET_BYTES_MAX - 200

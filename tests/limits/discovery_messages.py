@@ -6,8 +6,8 @@ import json
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from appliance.ingest.mqtt.discovery.templates import TEMPLATE_CHARACTERS_MAX
 from appliance.limits import DESCRIBED_PER_OPERATION_MAX
+from appliance.mqtt.discovery.templates import TEMPLATE_CHARACTERS_MAX
 from raftberry.v1 import device_pb2, device_pb2_grpc
 from tests.limits.broker_packets import Clients, case, publish_all
 from tests.limits.case import Case, unique

@@ -9,9 +9,9 @@ import grpc
 from paho.mqtt.publish import multiple
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.ingest.mqtt.mosquitto import Mosquitto
 from tests.limits.case import Case, Target, unique
 from tests.limits.line_bodies import numbered, repeated
+from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, wait_for
 
 BYTES: Final = 65_000

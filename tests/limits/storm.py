@@ -23,10 +23,10 @@ from typing import Final
 import grpc
 
 from raftberry.v1 import reading_pb2_grpc
-from tests.ingest.mqtt.mosquitto import Mosquitto
 from tests.limits import grpc_requests, line_bodies, mqtt_messages, reads
 from tests.limits.case import Case, Target
 from tests.limits.meter import own_mib, peak_mib
+from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.client import readings_of, write_request
 from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node
 

@@ -11,7 +11,6 @@ from typing import Final
 
 import pytest
 
-from tests.ingest.mqtt.mosquitto import Mosquitto
 from tests.limits import (
     broker_packets,
     discovery_messages,
@@ -24,6 +23,7 @@ from tests.limits import (
 )
 from tests.limits.case import Case, Target
 from tests.limits.meter import measure, slowness, time_turns
+from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.nodes import Cluster
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(1_200)]

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from appliance.ingest.mqtt.connection import Connection
-from appliance.ingest.mqtt.inbox import Arrival
+from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.inbox import Arrival
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
 from appliance.notify.mqtt import MqttSender, is_notification
 from appliance.state.alarms.rules import Target
 from appliance.util.mqtt_address import Broker
-from tests.ingest.mqtt.mosquitto import Mosquitto
+from tests.mqtt.mosquitto import Mosquitto
 from tests.notify.test_requests import message
 
 TARGET = Target("broker", "mqtt", "mqtt:home/alarms")

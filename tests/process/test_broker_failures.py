@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc
-from tests.ingest.mqtt.mosquitto import Mosquitto
+from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.client import readings_of
 from tests.process.support.mqtt import Device, Refused, answer_to_connect, serving_node, set_broker
 from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node, wait_for

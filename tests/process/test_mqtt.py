@@ -12,7 +12,7 @@ import pytest
 from paho.mqtt import subscribe
 
 from raftberry.v1 import reading_pb2, reading_pb2_grpc
-from tests.ingest.mqtt.mosquitto import Mosquitto
+from tests.mqtt.mosquitto import Mosquitto
 from tests.process.support.client import readings_of
 from tests.process.support.nodes import Cluster, Node, wait_for
 from tests.process.test_backup import raftberry, run_command

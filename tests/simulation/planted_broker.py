@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from appliance.broker.sessions.commit_queue import CommitQueue
-from appliance.broker.sessions.router import Router
+from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
+from appliance.mqtt.broker.sessions.router import Router
 from appliance.state.broker.sessions import SessionTable
 from appliance.state.broker.table import BrokerTable
 from tests.simulation.mutation import Patch, mutate

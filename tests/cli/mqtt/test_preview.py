@@ -11,10 +11,10 @@ from appliance.cli.machine.doctor import _configuration_text
 from appliance.cli.mqtt.preview import RETAINED, rows_from, rows_of
 from appliance.config.load import Config, load
 from appliance.errors import ConfigurationError, NotApplied
-from appliance.ingest.mqtt.inbox import Arrival
-from appliance.ingest.mqtt.topics import Filters
+from appliance.mqtt.messages.topics import Filters
+from appliance.mqtt.source.inbox import Arrival
 from appliance.util.mqtt_address import Broker
-from tests.ingest.mqtt.mosquitto import Mosquitto
+from tests.mqtt.mosquitto import Mosquitto
 
 
 def configured(**settings: str) -> Config:

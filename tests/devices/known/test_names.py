@@ -19,10 +19,10 @@ from appliance.devices.descriptions import Descriptions
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
 from appliance.ingest.left_out import LeftOut
-from appliance.ingest.mqtt.inbox import Arrival
+from appliance.mqtt.source.inbox import Arrival
 from appliance.names.from_tags import metric_name, sensor_name
 from tests.fuzz.mutation import examples
-from tests.ingest.mqtt.recording import FakeNode, recorder_for
+from tests.mqtt.recording import FakeNode, recorder_for
 
 LINE = "lines"
 """A topic for line protocol, whose series are named as by HTTP."""

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from tests.broker.codec import client_packets as packets
+from tests.mqtt.broker.codec import client_packets as packets
 from tests.simulation.checkers.broker import BrokerChecker, Sent
 from tests.simulation.mqtt.lan import Wire
 from tests.simulation.mqtt.serving import Period

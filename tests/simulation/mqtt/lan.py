@@ -7,8 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from appliance.broker.sessions.broker import Broker
-from appliance.broker.sessions.rights import Rights
+from appliance.mqtt.broker.sessions.broker import Broker
+from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.node.serving.interfaces import Reply, Request, Result
 from tests.simulation.node import Process
 from tests.simulation.schedule import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Action, Schedule

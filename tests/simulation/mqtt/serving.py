@@ -1,4 +1,4 @@
-"""Runs the sessions and the committer on a simulated process, as appliance/broker/server does on a real one."""
+"""Runs the sessions and the committer on a simulated process, as appliance/mqtt/broker/server does on a real one."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from appliance.broker.commits.committer import Committer
-from appliance.broker.commits.readings import Row
-from appliance.broker.sessions.broker import Broker
-from appliance.broker.sessions.counts import Counts
 from appliance.errors import NotApplied
+from appliance.mqtt.broker.commits.committer import Committer
+from appliance.mqtt.broker.commits.readings import Row
+from appliance.mqtt.broker.sessions.broker import Broker
+from appliance.mqtt.broker.sessions.counts import Counts
 from appliance.node.writes.outcome import Outcome
 from tests.simulation.mqtt.lan import EVERYTHING
 from tests.simulation.node import Process

@@ -21,7 +21,7 @@ from typing import Any, Final
 import httpx
 from paho.mqtt import publish
 
-from appliance.ingest.mqtt.messages import read_message
+from appliance.mqtt.messages.reader import read_message
 from tests.system.browser.cluster import raftberry, wait_for
 
 DAYS: Final = 14

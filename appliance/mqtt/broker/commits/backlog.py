@@ -1,0 +1,243 @@
+"""The changes and readings that are not durable yet, in the order in which they were added.
+
+Invariant: applied in order, the waiting changes give the state that all added changes would give. A change that sets a
+record replaces the waiting one before it, unless an acknowledgement waits for that. A change that would change nothing
+is left out. So the waiting changes are bounded by the limits of the state, however long there is no majority.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from appliance import limits
+from appliance.mqtt.broker.commits.readings import Row
+from appliance.state.broker import records
+from appliance.state.broker.table import FREEING_KINDS, BrokerTable
+from raftberry.internal.v1.broker_pb2 import BrokerChange
+
+GROUP_BYTES_MAX: Final = 512 * limits.KIB
+GROUP_WEIGHT_MAX: Final = 1_000
+"""The size of an operation, and the number of records and readings that it touches. Every node applies it in one turn.
+A larger item goes alone."""
+
+ITEM_BYTES_MAX: Final = 4 * limits.MIB
+ITEM_ROWS_MAX: Final = 2_000
+"""The size and the number of readings above which one `add` is split, so that it fits the log's entries."""
+
+ITEM_OVERHEAD_BYTES: Final = 300
+CHANGE_OVERHEAD_BYTES: Final = 300
+ROW_BYTES: Final = 250
+"""The estimated memory of an item, a change and a reading, besides their payloads."""
+
+_VALUE_KINDS: Final = frozenset({"set_retained", "set_will", "set_session", "subscribe"})
+
+
+class Change(Struct, eq=False):
+    """One encoded change.
+
+    key: that of the record which it sets or deletes, if it may replace another change. previous: the change of the same
+    record before it, which stays.
+    """
+
+    body: bytes
+    ticket: int
+    weight: int = 1
+    key: bytes = b""
+    is_delete: bool = False
+    previous: Change | None = None
+
+
+class Item(Struct, eq=False):
+    """The changes and readings of one `add`, which share an entry."""
+
+    ticket: int
+    is_awaited: bool
+    rows: Sequence[Row]
+    changes: dict[Change, None]
+    size_bytes: int = ITEM_OVERHEAD_BYTES
+
+
+class Backlog:
+    def __init__(self, stored: Callable[[], BrokerTable]) -> None:
+        """Begin empty. stored: returns the applied state, which has all that was confirmed."""
+        self._stored = stored
+        self.items: OrderedDict[int, Item] = OrderedDict()
+        """The items that were not taken yet, by their tickets."""
+
+        self._latest: dict[bytes, Change] = {}
+        """The last change of each record, until it is confirmed."""
+
+        self._subscriptions: dict[int, set[bytes]] = {}
+        """The keys in `_latest` of each session's subscriptions."""
+
+        self._frees: deque[Change] = deque()
+        """The changes that only remove something, until they are confirmed."""
+
+        self.last_ticket = 0
+        self._released_ticket = 0
+        self.size_bytes = 0
+        """The memory of the items, including those that were taken and are not confirmed."""
+
+        self.replaced_count = 0
+
+    def add(self, changes: Iterable[BrokerChange], rows: Sequence[Row], *, is_awaited: bool) -> None:
+        """Add an item with the next ticket, unless it would change nothing and is not awaited."""
+        item = self._begin_item(is_awaited)
+        for change in changes:
+            if item.size_bytes > ITEM_BYTES_MAX:
+                item = self._begin_item(is_awaited)
+            self._add_change(item, change)
+        for begin in range(0, len(rows), ITEM_ROWS_MAX):
+            if begin or item.size_bytes > ITEM_BYTES_MAX:
+                item = self._begin_item(is_awaited)
+            item.rows = rows[begin : begin + ITEM_ROWS_MAX]
+            text_bytes = sum([len(value) for _, _, value in item.rows if isinstance(value, bytes)])
+            self._grow(item, ROW_BYTES * len(item.rows) + text_bytes)
+        self._forget_if_empty(item)
+
+    def take(self) -> list[Item]:
+        """Take the oldest items, as many as fit one operation. Nothing replaces their changes from now on."""
+        group: list[Item] = []
+        size_bytes = weight = 0
+        for item in self.items.values():
+            size_bytes += item.size_bytes
+            weight += len(item.rows) + sum([change.weight for change in item.changes])
+            if group and (size_bytes > GROUP_BYTES_MAX or weight > GROUP_WEIGHT_MAX):
+                break
+            group.append(item)
+        for item in group:
+            del self.items[item.ticket]
+        return group
+
+    def release(self, group: list[Item]) -> None:
+        """Forget items that were taken, because the state has their changes now."""
+        for item in group:
+            self.size_bytes -= item.size_bytes
+            for change in item.changes:
+                change.previous = None
+                if self._latest.get(change.key) is change:
+                    self._forget_key(change.key)
+        self._released_ticket = group[-1].ticket
+        while self._frees and self._frees[0].ticket <= self._released_ticket:
+            self._frees.popleft()
+
+    def first_frees(self) -> list[Change]:
+        """Return the oldest changes that only remove something, as many as fit one operation."""
+        frees: list[Change] = []
+        size_bytes = weight = 0
+        for change in self._frees:
+            size_bytes += len(change.body)
+            weight += change.weight
+            if frees and (size_bytes > GROUP_BYTES_MAX or weight > GROUP_WEIGHT_MAX):
+                break
+            frees.append(change)
+        return frees
+
+    def note_freed(self, count: int) -> None:
+        """Note that the state has the first of those changes. They also stay in their items, for the order."""
+        for _ in range(count):
+            self._frees.popleft()
+
+    def _begin_item(self, is_awaited: bool) -> Item:
+        self.last_ticket += 1
+        item = self.items[self.last_ticket] = Item(self.last_ticket, is_awaited, (), {})
+        self.size_bytes += item.size_bytes
+        return item
+
+    def _add_change(self, item: Item, message: BrokerChange) -> None:
+        kind = message.WhichOneof("kind") or ""
+        change = Change(message.SerializeToString(), item.ticket, 1, _key_of(kind, message))
+        change.is_delete = kind in FREEING_KINDS
+        if kind == "enqueue":
+            change.weight += len(message.enqueue.places)
+        elif kind == "end_session":
+            change.weight += self._stored().sessions.item_count(message.end_session)
+            for key in list(self._subscriptions.get(message.end_session, ())):
+                self._remove_latest(key, item)
+            # Two changes of the session may wait: its first and its last.
+            self._remove_latest(change.key, item)
+        if key := change.key:
+            # The change that opens a session stays, because the changes after it need the session.
+            if kind != "set_session" or not self._is_opening(key):
+                self._remove_latest(key, item)
+            if not item.is_awaited and self._changes_nothing(change, kind, message):
+                return
+            change.previous = self._latest.get(key)
+            self._latest[key] = change
+            if key.startswith(records.SUBSCRIPTION):
+                self._subscriptions.setdefault(records.number_of(key), set()).add(key)
+        if change.is_delete:
+            self._frees.append(change)
+        item.changes[change] = None
+        self._grow(item, CHANGE_OVERHEAD_BYTES + len(change.body))
+
+    def _remove_latest(self, key: bytes, adding: Item) -> None:
+        """Remove the waiting change that sets a record, if a later change may replace it."""
+        change = self._latest.get(key)
+        item = self.items.get(change.ticket) if change else None
+        # A delete stays, because the changes after it may need its space.
+        if change is None or item is None or item.is_awaited or change.is_delete:
+            return
+        del item.changes[change]
+        self._grow(item, -CHANGE_OVERHEAD_BYTES - len(change.body))
+        self.replaced_count += key.startswith(records.RETAINED)
+        if change.previous is not None and change.previous.ticket > self._released_ticket:
+            self._latest[key] = change.previous
+        else:
+            self._forget_key(key)
+        if item is not adding:
+            self._forget_if_empty(item)
+
+    def _is_opening(self, key: bytes) -> bool:
+        """Return whether the last change of a session is its first."""
+        change = self._latest.get(key)
+        return change is not None and change.previous is None and key not in self._stored().records.values
+
+    def _changes_nothing(self, change: Change, kind: str, message: BrokerChange) -> bool:
+        if before := self._latest.get(change.key):
+            return before.body == change.body or (before.is_delete and change.is_delete)
+        stored = self._stored().records.values.get(change.key)
+        if stored is None:
+            return change.is_delete
+        return kind in _VALUE_KINDS and stored == records.encode(getattr(message, kind))
+
+    def _forget_key(self, key: bytes) -> None:
+        del self._latest[key]
+        if key.startswith(records.SUBSCRIPTION):
+            session = records.number_of(key)
+            self._subscriptions[session].remove(key)
+            if not self._subscriptions[session]:
+                del self._subscriptions[session]
+
+    def _forget_if_empty(self, item: Item) -> None:
+        if not (item.is_awaited or item.rows or item.changes):
+            del self.items[item.ticket]
+            self.size_bytes -= item.size_bytes
+
+    def _grow(self, item: Item, size_bytes: int) -> None:
+        item.size_bytes += size_bytes
+        self.size_bytes += size_bytes
+
+
+def _key_of(kind: str, change: BrokerChange) -> bytes:
+    """Return the key of the record that a change sets or deletes. Empty for queues and packet ids."""
+    match kind:
+        case "set_retained":
+            return records.retained_key(change.set_retained.topic)
+        case "delete_retained":
+            return records.retained_key(change.delete_retained)
+        case "set_will":
+            return records.will_key(change.set_will.client_id)
+        case "delete_will":
+            return records.will_key(change.delete_will)
+        case "set_session":
+            return records.session_key(change.set_session.number)
+        case "end_session":
+            return records.session_key(change.end_session)
+        case "subscribe" | "unsubscribe":
+            return records.subscription_key(getattr(change, kind))
+    return b""

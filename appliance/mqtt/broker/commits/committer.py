@@ -1,0 +1,324 @@
+"""Turns the broker's changes and readings into operations of the log, and says which of them are durable.
+
+Invariant: one operation is in flight. It is submitted again, with the same sequence and the same items, until the state
+has it. So changes take effect in order and once, and an awaited ticket is confirmed only when all that was added up to
+it is on disk on a majority. No I/O: the caller submits what `take` returns, and gives the outcome to `finish`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Final, Protocol
+
+from appliance import limits
+from appliance.errors import (
+    InvalidArgument,
+    NotApplied,
+    OutcomeUnknown,
+    Overloaded,
+    SeriesLimitReached,
+    TextSeriesLimitReached,
+)
+from appliance.mqtt.broker.commits.backlog import Backlog, Change, Item
+from appliance.mqtt.broker.commits.readings import BatchMaker, LeftOut, Row
+from appliance.mqtt.broker.commits.timing import Timing
+from appliance.node.writes.outcome import Outcome
+from appliance.state.broker.table import BrokerTable
+from appliance.state.settings.table import SettingsTable
+from appliance.times.clock import Clock
+from appliance.tsdb.encoding.batch_codec import encode_batch
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
+from appliance.tsdb.encoding.series_keys import SeriesKey, varint
+from raftberry.internal.v1 import command_pb2
+from raftberry.internal.v1.broker_pb2 import BrokerChange
+
+RETRY_NS: Final = 50_000_000
+OVERLOADED_RETRY_NS: Final = 500_000_000
+
+WAITING_BYTES_MAX: Final = 32 * limits.MIB
+"""The memory of waiting changes and readings at which the committer is full: some 60,000 messages with one reading."""
+
+_CHANGE_TAG: Final = b"\x22"  # field 4 of ChangeBroker, length-delimited
+
+
+class State(Protocol):
+    @property
+    def broker(self) -> BrokerTable: ...
+    @property
+    def settings(self) -> SettingsTable: ...
+    def series_id(self, key: SeriesKey) -> int: ...
+
+
+@dataclass(slots=True)
+class CommitCounts:
+    """Counters for status and metrics. They may outlive a committer."""
+
+    operations: int = 0
+    readings_stored: int = 0
+    readings_refused: int = 0
+    """Readings that can never be stored."""
+
+    readings_dropped: int = 0
+    """Readings that did not fit the memory while nothing could be stored."""
+
+    retained_replaced: int = 0
+    """Retained values that a later one replaced while they waited."""
+
+    changes_dropped: int = 0
+    """Changes that were beyond a limit of the state, or that still waited when the committer was abandoned."""
+
+
+@dataclass(slots=True)
+class _Group:
+    """The items of the operation that is next, and what its tries have shown."""
+
+    items: list[Item]
+    new_refused: dict[int, str] = field(default_factory=dict)
+    """The reason why no series can be created, by the kind of series."""
+
+    all_refused: str = ""
+    """The reason why none of the readings can be stored."""
+
+    left_out: list[LeftOut] = field(default_factory=list)
+    is_in_doubt: bool = False
+    lacks_space: bool = False
+
+    @property
+    def rows(self) -> list[Row]:
+        return [row for item in self.items for row in item.rows]
+
+
+def _ignore(*_: object) -> None:
+    """Do nothing."""
+
+
+class Committer:
+    def __init__(
+        self,
+        state: Callable[[], State],
+        clock: Clock,
+        *,
+        epoch: int,
+        writer: int,
+        wake: Callable[[], None] = _ignore,
+        counts: CommitCounts | None = None,
+        on_left_out: Callable[[int, bool, str], None] = _ignore,
+        waiting_bytes_max: int = WAITING_BYTES_MAX,
+    ) -> None:
+        """Begin at the present state, from which the sessions are rebuilt.
+
+        writer: a random number of 64 bits. wake: is called when `due_ns` has become earlier. on_left_out: gets the
+        number of readings that are not stored, whether they are texts, and the reason.
+        """
+        self._state = state
+        self._clock = clock
+        self._epoch = epoch
+        self._writer = writer
+        self._wake = wake
+        self._on_left_out = on_left_out
+        self._waiting_bytes_max = waiting_bytes_max
+        self._backlog = Backlog(lambda: state().broker)
+        self._sequence = state().broker.sequence
+        """The sequence of the last operation that the sessions know of."""
+
+        self._group: _Group | None = None
+        self._in_flight: list[Change] | _Group | None = None
+        """The content of the submitted operation: the group, or changes that free space ahead of it."""
+
+        self._frees: list[Change] = []
+        """Changes that were submitted ahead of the group, until the state has them."""
+
+        self._timing = Timing()
+        self._retry_ns = 0
+        self._is_hurried = False
+        self.counts = counts or CommitCounts()
+        self.confirmed = 0
+        """The ticket up to which all is durable."""
+
+        self.problem = ""
+        """The reason why the last operation failed. Empty after a success."""
+
+    @property
+    def epoch(self) -> int:
+        """The epoch in which the log names this node. While it is not the state's epoch, nothing is submitted."""
+        return self._epoch
+
+    @epoch.setter
+    def epoch(self, epoch: int) -> None:
+        if epoch != self._epoch:
+            self._epoch = epoch
+            self._wake()
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the caller must add no awaited message and no `enqueue`."""
+        return self._backlog.size_bytes >= self._waiting_bytes_max
+
+    @property
+    def is_idle(self) -> bool:
+        return self._group is None and not self._backlog.items
+
+    @property
+    def waiting_bytes(self) -> int:
+        return self._backlog.size_bytes
+
+    @property
+    def is_superseded(self) -> bool:
+        """Whether another committer has changed the state. This one can store nothing any more."""
+        stored = self._state().broker
+        return stored.sequence != self._sequence and stored.writer != self._writer
+
+    @property
+    def due_ns(self) -> int | None:
+        """The monotonic time at which to call `take`, which may move it. None: not before `wake` or `finish`."""
+        if self._in_flight is not None or self.is_idle or not self._epoch:
+            return None
+        if self._group is not None or self._is_hurried:
+            return self._retry_ns
+        return max(self._timing.due_ns, self._retry_ns)
+
+    def add(
+        self, changes: Iterable[BrokerChange], readings: Sequence[Row] | None = (), is_awaited: bool = False
+    ) -> int:
+        """Add changes and readings that share an entry, and return their ticket.
+
+        Awaited ones are not gathered for a second, and are neither replaced nor dropped. They are committed even if
+        there are none, which proves that this node still serves.
+        """
+        due_before_ns = self.due_ns
+        backlog = self._backlog
+        if readings and not is_awaited and self.is_full:
+            self.counts.readings_dropped += len(readings)
+            self._on_left_out(len(readings), False, f"the broker's memory is full: {self.problem}")
+            readings = ()
+        if not backlog.items:
+            self._timing.begin_gathering(self._clock.monotonic_ns())
+        first_ticket = backlog.last_ticket + 1
+        backlog.add(changes, readings or (), is_awaited=is_awaited)
+        self.counts.retained_replaced += backlog.replaced_count
+        backlog.replaced_count = 0
+        if is_awaited:
+            self._timing.add_awaited(backlog.last_ticket + 1 - first_ticket)
+        elif self.is_idle:
+            self.confirmed = backlog.last_ticket
+        if backlog.size_bytes >= self._waiting_bytes_max // 32:
+            self._timing.end_gathering()
+        due_ns = self.due_ns
+        if due_ns is not None and (due_before_ns is None or due_ns < due_before_ns):
+            self._wake()
+        return backlog.last_ticket
+
+    def hurry(self) -> None:
+        """Gather nothing from now on. Call it before the node stops."""
+        self._is_hurried = True
+        self._wake()
+
+    def take(self) -> command_pb2.Operation | None:
+        """Return the operation to submit now, if there is one. Its outcome must be given to `finish`."""
+        due_ns = self.due_ns
+        now_ns = self._clock.monotonic_ns()
+        if due_ns is None or now_ns < due_ns:
+            return None
+        if self._state().settings.epoch != self._epoch or self.is_superseded:
+            self._retry_ns = now_ns + OVERLOADED_RETRY_NS
+            return None
+        if self._group is None:
+            if not (self._is_hurried or self._timing.is_due(now_ns)):
+                return None
+            self._group = _Group(self._backlog.take())
+            awaited_count = sum([item.is_awaited for item in self._group.items])
+            self._timing.sent(now_ns, awaited_count=awaited_count, is_all=not self._backlog.items)
+        group = self._group
+        # While the group may still be applied, nothing else may use its sequence.
+        if group.lacks_space and not group.is_in_doubt and not self._frees:
+            self._frees = self._backlog.first_frees()
+        if self._frees:
+            self._in_flight = self._frees
+            return self._operation(self._frees)
+        self._in_flight = group
+        operation = self._operation([change for item in group.items for change in item.changes])
+        self._add_readings(group, operation.change_broker)
+        return operation
+
+    def finish(self, outcome: Outcome) -> None:
+        """Take the outcome of the operation that `take` returned. `confirmed` may rise."""
+        sent, group = self._in_flight, self._group
+        assert sent is not None, "no operation is in flight"
+        assert group is not None
+        self._in_flight = None
+        if not isinstance(outcome, NotApplied | OutcomeUnknown):
+            self.counts.changes_dropped += outcome.skipped_count
+        elif not self._is_applied():
+            self._note_failure(group, outcome, is_group=sent is group)
+            return
+        self._sequence += 1
+        self.counts.operations += 1
+        self.problem = ""
+        if sent is group:
+            self._confirm(group)
+        else:
+            self._backlog.note_freed(len(self._frees))
+            self._frees = []
+            group.lacks_space = False
+
+    def abandon(self) -> list[Row]:
+        """End for good. Return the waiting readings of messages that no client will send again."""
+        items = [*(self._group.items if self._group else ()), *self._backlog.items.values()]
+        self.counts.changes_dropped += sum(len(item.changes) for item in items if not item.is_awaited)
+        self._backlog.items.clear()
+        self._epoch = 0
+        return [row for item in items if not item.is_awaited for row in item.rows]
+
+    def _operation(self, changes: list[Change]) -> command_pb2.Operation:
+        operation = command_pb2.Operation()
+        change_broker = operation.change_broker
+        change_broker.epoch = self._epoch
+        change_broker.sequence = self._sequence + 1
+        change_broker.writer = self._writer
+        change_broker.MergeFromString(
+            b"".join([_CHANGE_TAG + varint(len(change.body)) + change.body for change in changes])
+        )
+        return operation
+
+    def _add_readings(self, group: _Group, change_broker: command_pb2.ChangeBroker) -> None:
+        """Add the group's readings. Their series are looked up for each try, because one may have been deleted."""
+        if group.all_refused:
+            group.left_out = [LeftOut(isinstance(row[2], bytes), group.all_refused) for row in group.rows]
+            return
+        maker = BatchMaker(self._state().series_id, group.new_refused)
+        if batch := maker.make(group.rows):
+            encode_batch(batch, change_broker.readings)
+        group.left_out = maker.left_out
+
+    def _is_applied(self) -> bool:
+        """Return whether the state has the operation in flight, from this try or an earlier one."""
+        stored = self._state().broker
+        return stored.writer == self._writer and stored.sequence > self._sequence
+
+    def _note_failure(self, group: _Group, error: NotApplied | OutcomeUnknown, *, is_group: bool) -> None:
+        self.problem = error.message
+        delay_ns = RETRY_NS
+        if isinstance(error, OutcomeUnknown):
+            group.is_in_doubt |= is_group
+        elif isinstance(error, SeriesLimitReached):
+            kind = TEXT_KIND if isinstance(error, TextSeriesLimitReached) else FLOAT_KIND
+            group.new_refused[kind] = error.message
+            delay_ns = 0
+        elif isinstance(error, InvalidArgument):
+            group.all_refused = error.message
+        elif isinstance(error, Overloaded):
+            group.lacks_space = True
+            delay_ns = OVERLOADED_RETRY_NS
+        self._retry_ns = self._clock.monotonic_ns() + delay_ns
+
+    def _confirm(self, group: _Group) -> None:
+        backlog = self._backlog
+        backlog.release(group.items)
+        self._timing.confirmed(self._clock.monotonic_ns())
+        self._group = None
+        self.confirmed = next(iter(backlog.items)) - 1 if backlog.items else backlog.last_ticket
+        self.counts.readings_stored += sum([len(item.rows) for item in group.items]) - len(group.left_out)
+        self.counts.readings_refused += len(group.left_out)
+        for is_text, reason in group.left_out:
+            self._on_left_out(1, is_text, reason)

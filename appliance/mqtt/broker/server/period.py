@@ -1,0 +1,166 @@
+"""One period in which this node serves: the sessions and the committer, driven by the loop.
+
+Invariant: an orderly end stores what waits, for as long as the log names this node. Readings that are left then are
+stored as ordinary writes. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+from appliance.errors import NotApplied, OutcomeUnknown
+from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
+from appliance.mqtt.broker.server.interfaces import Readings
+from appliance.mqtt.broker.sessions.broker import Broker
+from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.node.runtime import Node
+from appliance.node.writes.outcome import Outcome
+from appliance.times.clock import system_clock
+from appliance.times.nanoseconds import SECOND_NS
+
+log = logging.getLogger(__name__)
+
+COMMIT_NS: Final = 4 * SECOND_NS
+ACKNOWLEDGE_S: Final = 0.5
+"""The time at an orderly end for acknowledgements that wait. Without them, clients would send their messages again."""
+
+FLUSH_S: Final = 3.0
+LOOK_EVERY_S: Final = 0.005
+
+
+class Period:
+    """Begins to serve when it is made."""
+
+    def __init__(
+        self,
+        node: Node,
+        readings: Readings,
+        *,
+        epoch: int,
+        rights_of: Callable[[str], Rights | None],
+        counts: Counts,
+        commit_counts: CommitCounts,
+    ) -> None:
+        self._node = node
+        self._loop = asyncio.get_running_loop()
+        self._is_work_due = False
+        self._commit_timer: asyncio.Handle | None = None
+        self._marked_ticket = 0
+        self._has_failed = False
+        self.readings = readings
+        self.committer = Committer(
+            lambda: node.state,
+            system_clock,
+            epoch=epoch,
+            writer=secrets.randbits(64),
+            wake=self._wake_committer,
+            counts=commit_counts,
+            on_left_out=readings.count_left_out,
+        )
+        self.broker = Broker(
+            system_clock,
+            self.committer,
+            stored=node.state.broker,
+            read=readings.read,
+            wake=self._wake_sessions,
+            rights_of=rights_of,
+            counts=counts,
+        )
+        self._reading = asyncio.create_task(readings.run(), name="broker readings")
+        self._reading.add_done_callback(lambda task: None if task.cancelled() else self._guarded(task.result))
+
+    @property
+    def must_begin_anew(self) -> bool:
+        """Whether the sessions no longer agree with the stored state."""
+        return self._has_failed or self.committer.is_superseded
+
+    def tick(self) -> None:
+        self._guarded(self.broker.tick)
+        committer = self.committer
+        if committer.confirmed >= self._marked_ticket or committer.is_full:
+            self.readings.mark()
+            self._marked_ticket = committer.add(())
+
+    async def acknowledge_waiting(self) -> None:
+        """Commit without delay from now on, and give clients a moment to get their acknowledgements."""
+        self.committer.hurry()
+        await _wait_until(self._is_flushed, ACKNOWLEDGE_S)
+
+    async def end(self) -> None:
+        """Close the connections, and store what waits. Readings may take as long as the cluster has no majority."""
+        self.committer.hurry()
+        self._guarded(self.broker.stop)
+        try:
+            await _wait_until(
+                lambda: (self.broker.is_done or self._has_failed) and self._is_flushed(), FLUSH_S
+            )
+        finally:
+            self._reading.cancel()
+            rows = self.committer.abandon()
+        await self.readings.store(rows)
+
+    def _is_flushed(self) -> bool:
+        """Return whether all is stored that the committer can store."""
+        committer = self.committer
+        return (
+            committer.is_idle or committer.is_superseded or committer.epoch != self._node.state.settings.epoch
+        )
+
+    def _guarded(self, call: Callable[[], object]) -> None:
+        """Run `call`. After a bug the broker begins anew from the stored state, and the node goes on."""
+        try:
+            call()
+        except Exception:
+            log.exception("the broker has failed, and begins anew")
+            self._has_failed = True
+
+    def _wake_sessions(self) -> None:
+        if not self._is_work_due:
+            self._is_work_due = True
+            self._loop.call_soon(self._work)
+
+    def _work(self) -> None:
+        self._is_work_due = False
+        self._guarded(self.broker.work)
+
+    def _wake_committer(self) -> None:
+        """Commit at the committer's time. That is after this turn at the earliest, so its messages share an entry."""
+        if self._commit_timer is not None:
+            self._commit_timer.cancel()
+            self._commit_timer = None
+        due_ns = self.committer.due_ns
+        if due_ns is not None:
+            delay_s = (due_ns - system_clock.monotonic_ns()) / SECOND_NS
+            self._commit_timer = self._loop.call_later(max(delay_s, 0), self._guarded, self._commit)
+
+    def _commit(self) -> None:
+        operation = self.committer.take()
+        if operation is None:
+            self._wake_committer()
+            return
+        try:
+            self._node.submit(
+                operation,
+                lambda outcome: self._guarded(lambda: self._finish(outcome)),
+                deadline_ns=system_clock.monotonic_ns() + COMMIT_NS,
+            )
+        except (NotApplied, OutcomeUnknown) as error:
+            self._finish(error)
+
+    def _finish(self, outcome: Outcome) -> None:
+        self.committer.finish(outcome)
+        self.broker.confirm()
+        self._wake_committer()
+
+
+async def _wait_until(is_ready: Callable[[], bool], timeout_s: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while not is_ready():
+                await asyncio.sleep(LOOK_EVERY_S)

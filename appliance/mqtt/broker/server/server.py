@@ -1,0 +1,286 @@
+"""The broker of one node: it follows the cluster's settings and the node's duty.
+
+Invariant: the ports are open only while the broker is on, and at most one period of serving takes connections. A
+client hears "server unavailable" only if it could do better at another address, because many never try again after
+that. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from appliance.model import MemberId
+from appliance.mqtt.broker.commits.committer import CommitCounts
+from appliance.mqtt.broker.server.interfaces import Readings
+from appliance.mqtt.broker.server.link import Link
+from appliance.mqtt.broker.server.logins import ANONYMOUS, Login, Logins, rights_of
+from appliance.mqtt.broker.server.passwords import PasswordChecker
+from appliance.mqtt.broker.server.period import Period
+from appliance.mqtt.broker.server.ports import Port, PortOptions
+from appliance.mqtt.broker.server.strangers import Strangers
+from appliance.mqtt.broker.server.troubles import Troubles
+from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.interfaces import Denied
+from appliance.mqtt.broker.sessions.refusal import unavailable
+from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.node.runtime import Node
+from appliance.node.status.arrivals import Reason, mqtt_sender
+from appliance.times.time_slice import begin_slice
+
+log = logging.getLogger(__name__)
+
+TICK_S: Final = 0.5
+HOLD_S: Final = 5.0
+"""The time for which a connection waits for this node to serve."""
+
+STOP_S: Final = 4.0
+"""The time to store what waits, when the node stops."""
+
+NOT_SERVING: Final = "no node serves the broker at present"
+SERVES_ELSEWHERE: Final = "another node serves the broker: give devices the shared address"
+
+
+class BrokerServer:
+    def __init__(
+        self,
+        node: Node,
+        ports: Sequence[PortOptions],
+        make_readings: Callable[[], Readings],
+        *,
+        member_id: MemberId,
+        source_client_id: str,
+    ) -> None:
+        """Prepare the broker. `source_client_id` is the client id with which the cluster reads the user's broker."""
+        self._node = node
+        self._make_readings = make_readings
+        self._member_id = member_id
+        self._source_client_id = source_client_id
+        self._loop = asyncio.get_running_loop()
+        self._ports = [Port(options, self._accept) for options in ports]
+        self._checker = PasswordChecker()
+        self._logins = Logins(lambda: node.state.settings, self._checker)
+        self._links: set[Link] = set()
+        self._held: dict[Link, float] = {}
+        """The open links that have no sessions, with the time at which each is closed."""
+
+        self._period: Period | None = None
+        self._ending: set[asyncio.Task[None]] = set()
+        self._ticker: asyncio.TimerHandle | None = None
+        self._is_stopping = False
+        self.strangers = Strangers()
+        self.arrivals = node.arrivals
+        self._counts = Counts(arrivals=node.arrivals)
+        self._commit_counts = CommitCounts()
+        self._troubles = Troubles(self._counts, self._commit_counts)
+        self._source = node.state.settings.source
+
+    @property
+    def is_on(self) -> bool:
+        return self._node.state.settings.broker.is_on
+
+    def start(self) -> None:
+        self._node.serving.listeners.append(self._follow_soon)
+        self._follow()
+
+    async def stop(self) -> None:
+        """Close the ports and the connections, and store what waits. Idempotent."""
+        if self._period is not None and not self._is_stopping:
+            await self._period.acknowledge_waiting()
+        self._is_stopping = True
+        self._follow()
+        if self._ending:
+            _, unfinished = await asyncio.wait(self._ending, timeout=STOP_S)
+            for task in unfinished:
+                log.warning("stopping before the broker has stored all messages: those with QoS 0 are lost")
+                task.cancel()
+        for link in list(self._links):
+            link.close()
+        self._checker.close()
+
+    def publish(self, topic: str, payload: bytes, is_retained: bool, done: Callable[[str], None]) -> None:
+        """Publish a message of the cluster itself. Call `done` with the reason of a failure, or an empty text."""
+        if self._period is None:
+            done(NOT_SERVING)
+        else:
+            self._period.broker.publish(
+                topic, payload, qos=1, retain=is_retained, on_durable=partial(done, "")
+            )
+
+    def problems(self) -> list[str]:
+        """Return the problems for the node's status."""
+        found = [port.problem for port in self._ports if port.problem]
+        if self._period is not None:
+            found += (*self._troubles.problems(), *self._period.readings.problems())
+        return found
+
+    def describe(self) -> dict[str, Any]:
+        """Return the fields of raftberry.v1.BrokerStatus, and the figures for the metrics."""
+        opened = [port.options for port in self._ports if port.is_open]
+        is_anonymous = self._node.state.settings.broker.is_anonymous
+        found: dict[str, Any] = {
+            "serving": self._period is not None,
+            "address": next((each.address for each in opened if each.tls is None), ""),
+            "tls_address": next((each.address for each in opened if each.tls is not None), ""),
+            "login_required": not is_anonymous and any(each.is_login_required for each in opened),
+            "problems": self.problems(),
+            "connect_count": self._counts.connects,
+            "received_count": self._counts.received,
+            "sent_count": self._counts.sent,
+            "reading_count": self._commit_counts.readings_stored,
+            "refusal_counts": {
+                **{refusal.value: count for refusal, count in self._counts.refusals.items()},
+                "not_logged_in": self.strangers.dropped_count,
+            },
+        }
+        if self._period is not None:
+            figures = self._period.broker.figures()
+            found |= {
+                "connection_count": figures.connections,
+                "persistent_session_count": figures.persistent_sessions,
+                "retained_count": figures.retained_messages,
+                "queued_count": figures.queued_messages,
+                "waiting_bytes": self._period.committer.waiting_bytes,
+            }
+        return found
+
+    # Settings and duty
+
+    def _follow_soon(self) -> None:
+        """Follow after the node's cycle, in which any error would end the node."""
+        self._loop.call_soon(self._follow)
+
+    def _follow(self) -> None:
+        """Open or close the ports, and begin or end to serve, as the cluster wants it now."""
+        is_on = self.is_on and not self._is_stopping
+        if is_on and self._ticker is None:
+            self._ticker = self._loop.call_later(TICK_S, self._tick)
+        if self._source != self._node.state.settings.source:
+            if self._source is not None:
+                self._troubles.forget_own_source()
+            self._source = self._node.state.settings.source
+        duty = self._node.serving.duty
+        for port in self._ports:
+            (port.open if is_on else port.close)()
+        is_serving = is_on and duty.is_serving
+        if self._period is not None and (not is_serving or self._period.must_begin_anew):
+            self._end_period(self._period)
+        outdated = self._logins.take_outdated()
+        if self._period is not None:
+            self._period.committer.epoch = duty.epoch
+            for name in outdated:
+                self._period.broker.drop_user(name)
+        elif is_serving:
+            self._begin_period(duty.epoch)
+        if not is_on:
+            for link in [link for link in self._links if link.connection is None]:
+                link.abort()
+        self._route_held()
+
+    def _tick(self) -> None:
+        self._ticker = None
+        self._follow()
+        if self._period is not None:
+            self._period.tick()
+            self._troubles.look(self._period.committer)
+
+    def _begin_period(self, epoch: int) -> None:
+        log.info("serving the broker epoch=%d", epoch)
+        self._period = Period(
+            self._node,
+            self._make_readings(),
+            epoch=epoch,
+            rights_of=self._rights_of,
+            counts=self._counts,
+            commit_counts=self._commit_counts,
+        )
+
+    def _end_period(self, period: Period) -> None:
+        log.info("no longer serving the broker")
+        self._period = None
+        task = asyncio.create_task(period.end(), name="broker end")
+        self._ending.add(task)
+        task.add_done_callback(self._ending.discard)
+
+    def _rights_of(self, name: str) -> Rights | None:
+        settings = self._node.state.settings
+        if name:
+            return rights_of(settings.users[name]) if name in settings.users else None
+        is_open = settings.broker.is_anonymous or not all(
+            port.options.is_login_required for port in self._ports
+        )
+        return ANONYMOUS if is_open else None
+
+    # Connections
+
+    def _accept(self, port: PortOptions, accepted: socket.socket, address: Any) -> None:
+        link = Link(self, port, address[0], accepted.getsockname()[0])
+        self._links.add(link)
+        link.begin(accepted)
+        self.strangers.add(link)
+
+    def route(self, link: Link) -> None:
+        if self._period is not None:
+            self._held.pop(link, None)
+            link.attach(self._period.broker)
+        elif self._serves_elsewhere(link) and (refusal := unavailable(bytes(link.first_bytes))) is not None:
+            self._held.pop(link, None)
+            self.arrivals.note_refusal(link.stranger, Reason.UNAVAILABLE, SERVES_ELSEWHERE)
+            link.write(refusal)
+            link.close()
+        elif self._held.setdefault(link, time.monotonic() + HOLD_S) <= time.monotonic():
+            del self._held[link]
+            link.close()
+
+    def _route_held(self, links: list[Link] | None = None) -> None:
+        links = list(reversed(self._held)) if links is None else links
+        is_slice_over = begin_slice()
+        while links and not is_slice_over():
+            if (link := links.pop()) in self._held:
+                self.route(link)
+        if links:
+            self._loop.call_soon(self._route_held, links)
+
+    def _serves_elsewhere(self, link: Link) -> bool:
+        settings = self._node.state.settings
+        return settings.serving.member_id not in (0, self._member_id) and link.local_host != settings.address
+
+    def check_login(self, link: Link, user: str | None, password: bytes | None) -> None:
+        answer = partial(self._answer_login, link)
+        if link.connection is not None and link.connection.client_id == self._source_client_id:
+            # Each message would be stored twice.
+            self._troubles.note_own_source()
+            answer(Denied.NOT_AUTHORIZED)
+        else:
+            link.login = Login(link.host, user, password, link.port.is_login_required, answer)
+            self._logins.check(link.login)
+
+    def _answer_login(self, link: Link, answer: Rights | Denied) -> None:
+        login, link.login = link.login, None
+        if isinstance(answer, Rights):
+            self.strangers.remove(link)
+        elif login is not None and link.connection is not None:
+            self._note_refused(login, link.connection.client_id, answer)
+        if link.connection is not None:
+            link.connection.login(answer)
+
+    def _note_refused(self, login: Login, client_id: str, denied: Denied) -> None:
+        # A name that is no user's may be a password in the wrong field.
+        user = login.user if login.user and login.user in self._node.state.settings.users else ""
+        if denied is Denied.BUSY:
+            detail = "too many logins wait for their check"
+        elif user:
+            detail = "the password is wrong" if login.password else "it sent no password"
+        else:
+            detail = "the cluster has no MQTT user of its name" if login.user else "it sent no user name"
+        self.arrivals.note_refusal(mqtt_sender(user, client_id, login.host), Reason.LOGIN, detail)
+
+    def forget(self, link: Link) -> None:
+        self._links.discard(link)
+        self._held.pop(link, None)
+        self.strangers.remove(link)

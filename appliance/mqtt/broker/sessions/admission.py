@@ -1,0 +1,108 @@
+"""Decides whether a client that has logged in gets a connection, and tells it the terms and the reasons."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from appliance.limits import BROKER_PACKET_BYTES_MAX
+from appliance.mqtt.broker.codec import encode
+from appliance.mqtt.broker.codec.packets import MQTT_5, Connect
+from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX, Refusal
+from appliance.mqtt.broker.sessions.message import INTERVAL_S_MAX
+from appliance.mqtt.broker.sessions.parts import Parts
+from appliance.mqtt.broker.sessions.receiver import TOPIC_ALIASES_MAX
+from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.mqtt.broker.sessions.session import Session, session_key
+from appliance.node.status.arrivals import Sender
+
+_REASONS: Final = {
+    Refusal.NOT_AUTHORIZED: Reason.NOT_AUTHORIZED,
+    Refusal.CLIENT_PACKET_SIZE: Reason.IMPLEMENTATION_SPECIFIC_ERROR,
+}
+
+
+def expiry_of(connect: Connect) -> int:
+    """Return for how many seconds a session outlives this connection."""
+    if connect.version == MQTT_5:
+        return connect.session_expiry_s
+    return 0 if connect.clean_start else INTERVAL_S_MAX
+
+
+def problem_of(connect: Connect) -> tuple[Reason, str] | None:
+    """Return why a CONNECT is refused whatever its login."""
+    if connect.authentication_method is not None:
+        return Reason.BAD_AUTHENTICATION_METHOD, "the broker knows no authentication method; use a password"
+    if len(connect.client_id.encode()) > CLIENT_ID_BYTES_MAX:
+        return (
+            Reason.CLIENT_IDENTIFIER_NOT_VALID,
+            f"the client id has more than {CLIENT_ID_BYTES_MAX:,} bytes",
+        )
+    return None
+
+
+def refusal_of(
+    parts: Parts, connect: Connect, rights: Rights, assigned_id: str | None, *, has_space: bool
+) -> Refusal | None:
+    """Return why a client is refused. has_space: whether one more connection fits, or this one replaces another."""
+    key = session_key(rights.user, connect.client_id)
+    if connect.will is not None and not rights.may_publish(connect.will.topic):
+        return Refusal.NOT_AUTHORIZED
+    if not fits(connect, connack(connect, assigned_id, is_resumed=False)):
+        return Refusal.CLIENT_PACKET_SIZE
+    if not has_space:
+        return Refusal.CONNECTIONS
+    if expiry_of(connect) and not parts.registry.fits(key):
+        return Refusal.SESSIONS
+    if connect.will is not None and not parts.wills.fits(key, connect.will):
+        return Refusal.WILLS
+    return None
+
+
+def refuse(parts: Parts, connect: Connect, refusal: Refusal, sender: Sender) -> bytes:
+    """Count a refusal, and return its CONNACK."""
+    topic = connect.will.topic if connect.will and refusal is Refusal.NOT_AUTHORIZED else ""
+    parts.counts.refuse(refusal, connect.client_id, topic, sender)
+    return refusing_connack(connect, _REASONS.get(refusal, Reason.QUOTA_EXCEEDED), refusal.text)
+
+
+def admit(parts: Parts, connect: Connect, rights: Rights) -> tuple[Session, bool]:
+    """Open the session and take the will of a client that has no other connection. Return whether it is resumed."""
+    expiry_s = expiry_of(connect)
+    session, is_resumed = parts.registry.open(
+        connect.client_id, rights, expiry_s, is_clean=connect.clean_start
+    )
+    if connect.will is not None:
+        connect.will.delay_s = min(connect.will.delay_s, expiry_s)
+    parts.wills.connect(session.key, rights.user, connect.will, connect.keepalive_s, is_resumed=is_resumed)
+    parts.counts.connects += 1
+    return session, is_resumed
+
+
+def connack(connect: Connect, assigned_id: str | None, *, is_resumed: bool) -> bytes:
+    return encode.connack(
+        connect.version,
+        session_present=is_resumed,
+        assigned_client_id=assigned_id,
+        topic_alias_max=TOPIC_ALIASES_MAX,
+        packet_bytes_max=BROKER_PACKET_BYTES_MAX,
+    )
+
+
+def refusing_connack(connect: Connect, reason: Reason, text: str) -> bytes:
+    return _first_fitting(
+        connect, *(encode.connack(connect.version, reason, text=each) for each in (text, ""))
+    )
+
+
+def disconnect(connect: Connect, reason: Reason, text: str) -> bytes:
+    return _first_fitting(connect, *(encode.disconnect(connect.version, reason, each) for each in (text, "")))
+
+
+def fits(connect: Connect, packet: bytes) -> bool:
+    """Return whether a client accepts a packet of this size."""
+    return connect.packet_bytes_max is None or len(packet) <= connect.packet_bytes_max
+
+
+def _first_fitting(connect: Connect, *packets: bytes) -> bytes:
+    return next((packet for packet in packets if fits(connect, packet)), b"")

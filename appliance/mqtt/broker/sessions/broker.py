@@ -1,0 +1,238 @@
+"""The broker of a node, from the moment at which the node begins to serve until it ends."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import Final
+
+from appliance import limits
+from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.commits.committer import Committer
+from appliance.mqtt.broker.sessions.connection import Connection
+from appliance.mqtt.broker.sessions.connections import Connections
+from appliance.mqtt.broker.sessions.counts import Counts, Figures, Refusal
+from appliance.mqtt.broker.sessions.interfaces import Link, Read, RightsOf
+from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.parts import Parts
+from appliance.mqtt.broker.sessions.restore import restore
+from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.mqtt.broker.sessions.scheduler import Task
+from appliance.state.broker.bounds import BrokerBounds
+from appliance.state.broker.table import BrokerTable
+from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
+
+EXPIRY_SWEEP_NS: Final = 10 * SECOND_NS
+"""The interval at which expired messages give their space back. None is sent after its time."""
+
+CONNECTIONS_PER_STEP: Final = 10
+
+
+class _Phase(Enum):
+    RESTORING = auto()
+    SERVING = auto()
+    STOPPING = auto()
+    STOPPED = auto()
+
+
+class Broker:
+    def __init__(
+        self,
+        clock: Clock,
+        committer: Committer,
+        *,
+        stored: BrokerTable | None,
+        read: Read,
+        wake: Callable[[], None],
+        counts: Counts,
+        rights_of: RightsOf = Rights,
+        bounds: BrokerBounds | None = None,
+        connections_max: int = limits.BROKER_CONNECTIONS_MAX,
+    ) -> None:
+        """Begin at the present content of `stored`. wake: asks for a call of `work`, in a later turn of the loop."""
+        stored = BrokerTable() if stored is None else stored
+        self.counts = counts
+        self._stored_figures = _figures_of(stored)
+        self._parts = Parts(
+            clock,
+            committer,
+            read=read,
+            wake=wake,
+            rights_of=rights_of,
+            counts=counts,
+            bounds=bounds or BrokerBounds(),
+            next_number=stored.next_number,
+        )
+        self._connections = Connections[Connection](connections_max, f"auto-{clock.wall_ns():x}-")
+        self._phase = _Phase.RESTORING
+        self._after_restore: list[Task] = []
+        self._running: set[str] = set()
+        """The names of the sweeps that have not ended."""
+
+        self._expired_ns = clock.monotonic_ns()
+        self._parts.scheduler.start(self._begin(restore(self._parts, stored.contents())))
+
+    @property
+    def is_done(self) -> bool:
+        """Whether it has stopped, and the committer has all its changes and readings."""
+        return self._phase is _Phase.STOPPED and self._parts.commits.is_empty
+
+    def open(self, link: Link, address: str = "") -> Connection:
+        connection = Connection(self._parts, self._connections, link, address)
+        if self._phase in (_Phase.STOPPING, _Phase.STOPPED):
+            connection.send_away(Reason.SERVER_MOVED, "")
+        return connection
+
+    def work(self) -> None:
+        """Do one slice of work."""
+        self._parts.scheduler.work()
+
+    def confirm(self) -> None:
+        """Note that the committer may have confirmed something."""
+        self._parts.commits.confirm()
+
+    def tick(self) -> None:
+        """Note that time has passed. Call it at least once per second."""
+        self._parts.commits.tick(is_stopping=self._phase in (_Phase.STOPPING, _Phase.STOPPED))
+        if self._phase is _Phase.SERVING:
+            self._start_once("connections", self._check_connections)
+            self._start_once("absent", self._sweep_absent)
+            now_ns = self._parts.clock.monotonic_ns()
+            if now_ns >= self._expired_ns + EXPIRY_SWEEP_NS:
+                self._expired_ns = now_ns
+                self._start_once("messages", self._expire_messages)
+
+    def publish(
+        self,
+        topic: str,
+        payload: bytes,
+        qos: int = 1,
+        retain: bool = False,
+        on_durable: Callable[[], None] | None = None,
+    ) -> None:
+        """Publish a message of the node itself, which holds no readings. If it is not stored, no callback comes."""
+        self._start_when_restored(self._publish(Message(topic, payload, qos, retain), on_durable))
+
+    def drop_user(self, user: str) -> None:
+        """Close the connections of a user that was changed or deleted, and apply its present rights to its sessions."""
+        dropped = [each for each in self._connections.all if each.rights and each.rights.user == user]
+        for connection in dropped:
+            connection.dismiss(Reason.ADMINISTRATIVE_ACTION, "the user was changed or deleted")
+        self._start_when_restored(self._review(user, dropped))
+
+    def stop(self) -> None:
+        """Handle the input that has come, and close all connections, without wills. Call `work` until `is_done`."""
+        if self._phase in (_Phase.RESTORING, _Phase.SERVING):
+            self._phase = _Phase.STOPPING
+            self.tick()
+            for connection in self._connections.all:
+                connection.send_away(Reason.SERVER_MOVED, "this node serves no longer; connect again")
+            self._finish_when_closed()
+
+    def figures(self) -> Figures:
+        if self._phase is _Phase.RESTORING:
+            return self._stored_figures
+        parts = self._parts
+        return Figures(
+            connections=len(self._connections.connected),
+            persistent_sessions=parts.registry.persistent_count,
+            subscriptions=parts.subscriptions.count,
+            retained_messages=len(parts.retained),
+            retained_bytes=parts.retained.size_bytes,
+            queued_messages=parts.queues.place_count,
+            queued_bytes=parts.queues.stored_bytes + parts.queues.volatile_bytes,
+        )
+
+    def _begin(self, restoring: Task) -> Task:
+        for _ in restoring:
+            yield
+            if self._phase is not _Phase.RESTORING:
+                return
+        if self._phase is _Phase.RESTORING:
+            self._phase = _Phase.SERVING
+            for task in self._after_restore:
+                self._parts.scheduler.start(task)
+            self._after_restore.clear()
+            self._connections.open_all()
+
+    def _start_when_restored(self, task: Task) -> None:
+        if self._phase is _Phase.RESTORING:
+            self._after_restore.append(task)
+        elif self._phase is _Phase.SERVING:
+            self._parts.scheduler.start(task)
+
+    def _start_once(self, name: str, sweep: Callable[[], Task]) -> None:
+        def run() -> Task:
+            try:
+                for _ in sweep():
+                    yield
+                    if self._phase is not _Phase.SERVING:
+                        return
+            finally:
+                self._running.discard(name)
+
+        if name not in self._running:
+            self._running.add(name)
+            self._parts.scheduler.start(run())
+
+    def _publish(self, message: Message, on_durable: Callable[[], None] | None) -> Task:
+        router = self._parts.router
+        is_storable = router.can_store(message.qos) and (
+            not message.retain or self._parts.retained.fits(message)
+        )
+        if on_durable is not None and is_storable:
+            router.route(message, has_readings=False, on_durable=lambda _: on_durable())
+        else:
+            if not router.can_store(message.qos):
+                self.counts.refuse(Refusal.NOT_STORED, "", message.topic)
+            router.route(message, has_readings=False)
+        yield
+
+    def _review(self, user: str, dropped: list[Connection]) -> Task:
+        for connection in dropped:
+            connection.end(Reason.ADMINISTRATIVE_ACTION, "the user was changed or deleted")
+            yield
+        yield from self._parts.registry.review(user, self._parts.rights_of)
+
+    def _check_connections(self) -> Task:
+        connections = self._connections.all
+        for count, connection in enumerate(list(connections), 1):
+            connection.check()
+            if not count % CONNECTIONS_PER_STEP or connection not in connections:
+                yield
+
+    def _sweep_absent(self, *, is_stopping: bool = False) -> Task:
+        yield from self._parts.wills.sweep(is_stopping=is_stopping)
+        yield from self._parts.registry.sweep(is_stopping=is_stopping)
+
+    def _expire_messages(self) -> Task:
+        yield from self._parts.retained.expire()
+        for session in list(self._parts.registry.sessions.values()):
+            if session.queue:
+                yield from self._parts.queues.expire(session)
+                yield
+
+    def _finish_when_closed(self) -> None:
+        if connection := next(iter(self._connections.all), None):
+            connection.when_closed(self._finish_when_closed)
+        else:
+            self._parts.scheduler.start(self._finish())
+
+    def _finish(self) -> Task:
+        yield from self._sweep_absent(is_stopping=True)
+        self._phase = _Phase.STOPPED
+        # The garbage collector would free all this much later, and in one turn.
+        yield from self._parts.registry.forget_all()
+        yield from self._parts.retained.forget_all()
+
+
+def _figures_of(stored: BrokerTable) -> Figures:
+    return Figures(
+        persistent_sessions=len(stored.sessions),
+        subscriptions=len(stored.sessions.subscriptions),
+        retained_messages=len(stored.retained),
+        retained_bytes=stored.retained.size_bytes,
+        queued_messages=len(stored.sessions.places),
+        queued_bytes=stored.sessions.queued_bytes,
+    )

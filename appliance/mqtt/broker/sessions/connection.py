@@ -1,0 +1,356 @@
+"""One connection, through its phases.
+
+Invariant: the calls of the server only note what happened. The work is done in the scheduler's steps, a packet in each.
+Packets that came before the end of the socket still count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from typing import Final
+
+from appliance.mqtt.broker.codec import encode
+from appliance.mqtt.broker.codec.packets import Connect
+from appliance.mqtt.broker.codec.reasons import PacketError, Reason
+from appliance.mqtt.broker.sessions import admission
+from appliance.mqtt.broker.sessions.connections import Connections
+from appliance.mqtt.broker.sessions.conversation import Conversation, Parting
+from appliance.mqtt.broker.sessions.counts import Refusal
+from appliance.mqtt.broker.sessions.input import Input
+from appliance.mqtt.broker.sessions.interfaces import Denied, Link
+from appliance.mqtt.broker.sessions.output import Output
+from appliance.mqtt.broker.sessions.parts import Parts
+from appliance.mqtt.broker.sessions.receiver import LimitReached
+from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.mqtt.broker.sessions.scheduler import advance
+from appliance.mqtt.broker.sessions.session import Place, session_key
+from appliance.mqtt.broker.topics import TOO_DEEP
+from appliance.node.status.arrivals import Sender, mqtt_sender
+from appliance.times.nanoseconds import SECOND_NS
+
+CONNECT_NS: Final = 10 * SECOND_NS
+LOGIN_NS: Final = 60 * SECOND_NS
+"""The time for the CONNECT to arrive, and for its login to be judged."""
+
+_LOGIN_REASONS: Final = {
+    Denied.BAD_LOGIN: Reason.BAD_USER_NAME_OR_PASSWORD,
+    Denied.NOT_AUTHORIZED: Reason.NOT_AUTHORIZED,
+}
+_PACKET_LIMITS: Final = {
+    Reason.PACKET_TOO_LARGE: Refusal.PACKET_SIZE,
+    Reason.QUOTA_EXCEEDED: Refusal.PACKET_ITEMS,
+}
+
+
+class Phase(Enum):
+    OPENED = auto()
+    """It waits for its CONNECT."""
+
+    LOGGING_IN = auto()
+    """The server judges the login."""
+
+    LOGGED_IN = auto()
+    """It waits until the broker is restored, and until the client's last connection has no input left."""
+
+    CONNECTED = auto()
+    DISMISSED = auto()
+    """Nothing passes any more, and its next step closes it."""
+
+    CLOSED = auto()
+
+
+class Connection:
+    __slots__ = (
+        "_address", "_connect", "_connections", "_conversation", "_ending", "_input", "_link", "_number", "_on_closed",
+        "_output", "_parts", "phase", "rights",
+    )  # fmt: skip
+
+    def __init__(self, parts: Parts, connections: Connections[Connection], link: Link, address: str) -> None:
+        self._address = address
+        self._parts = parts
+        self._connections = connections
+        self._link = link
+        self._input = Input(link, parts.clock)
+        self._output = Output(link)
+        self._connect = Connect(0, "")
+        self._number = 0
+        self._conversation: Conversation | None = None
+        self._ending: tuple[Parting, Reason | None, str] | None = None
+        """How it ends behind the input that it has, and what the client is told. No reason: the socket is gone."""
+
+        self._on_closed: list[Callable[[], None]] = []
+        self.phase = Phase.OPENED
+        self.rights: Rights | None = None
+        connections.all[self] = 0
+
+    @property
+    def client_id(self) -> str:
+        return self._connect.client_id
+
+    @property
+    def sender(self) -> Sender:
+        if self._conversation is not None and self._conversation.session.sender is not None:
+            return self._conversation.session.sender
+        return mqtt_sender(self.rights.user if self.rights else "", self.client_id, self._address)
+
+    @property
+    def can_receive(self) -> bool:
+        return self.phase is Phase.CONNECTED and not self._is_lost
+
+    # The server calls these.
+
+    def receive(self, data: bytes) -> None:
+        if self._ending is not None or self.phase is Phase.CLOSED:
+            return
+        self._input.feed(data)
+        if self.phase is Phase.CONNECTED:
+            self._input.hear()
+        self._count_input()
+        self._resume()
+        while largest := self._connections.largest_over_limit():
+            self._parts.counts.refuse(Refusal.INPUT_MEMORY, largest.client_id)
+            largest.dismiss(Reason.QUOTA_EXCEEDED, Refusal.INPUT_MEMORY.text)
+
+    def login(self, verdict: Rights | Denied) -> None:
+        if self.phase is not Phase.LOGGING_IN:
+            return
+        if isinstance(verdict, Rights):
+            self.rights = verdict
+            self.phase = Phase.LOGGED_IN
+            self._resume()
+            return
+        self._parts.counts.refuse(Refusal.LOGIN, self.client_id, self._connect.user or "")
+        reason = _LOGIN_REASONS.get(verdict)
+        self._close(
+            Parting.LOST, b"" if reason is None else encode.connack(self._input.decoder.version, reason)
+        )
+
+    def pause_writing(self) -> None:
+        self._output.is_paused = True
+
+    def resume_writing(self) -> None:
+        self._output.is_paused = False
+        self.wake()
+
+    def lost(self) -> None:
+        parting = Parting.LOST if self._ending is None else self._ending[0]
+        self._end_behind_input(parting, None, "")
+
+    # The broker calls these.
+
+    def wake(self) -> None:
+        self._parts.scheduler.add_output(self._write)
+
+    def proceed(self, place: Place) -> None:
+        assert self._conversation is not None
+        self._conversation.sender.proceed(place)
+        self.wake()
+
+    def end(self, reason: Reason, text: str, parting: Parting = Parting.LOST) -> None:
+        """Close the connection now, and tell the client why, if it has had its CONNACK."""
+        last = admission.disconnect(self._connect, reason, text) if self._conversation else b""
+        self._close(parting, last)
+
+    def dismiss(self, reason: Reason, text: str) -> None:
+        """Drop the input, and close the connection in its next step."""
+        if self.phase is not Phase.CLOSED:
+            self.phase = Phase.DISMISSED
+            self._connections.count_input(self, 0)
+            self._input.drop()
+            self._end_behind_input(Parting.LOST, reason, text)
+
+    def send_away(self, reason: Reason, text: str) -> None:
+        """Close the connection behind the input that it has, without a will."""
+        if self._ending is None:
+            self._end_behind_input(Parting.SENT_AWAY, reason, text)
+
+    def when_closed(self, callback: Callable[[], None]) -> None:
+        self._on_closed.append(callback)
+
+    def check(self) -> None:
+        """Close the connection if its time is up."""
+        if self._conversation is not None and self._conversation.receiver.wants_repeat:
+            self.send_away(Reason.SERVER_BUSY, Refusal.NOT_STORED.text)
+        if self.phase is Phase.CONNECTED:
+            allowed_ns = self._connect.keepalive_s * SECOND_NS * 3 // 2
+            if not self._input.is_reading and not self._output.is_clogged:
+                self._input.hear()
+        else:
+            allowed_ns = {Phase.OPENED: CONNECT_NS, Phase.LOGGING_IN: LOGIN_NS}.get(self.phase, 0)
+        if allowed_ns and self._input.is_silent_for(allowed_ns):
+            self._parts.counts.refuse(Refusal.TIMEOUT, self.client_id)
+            self.end(Reason.KEEP_ALIVE_TIMEOUT, Refusal.TIMEOUT.text)
+
+    # Input.
+
+    def _resume(self) -> None:
+        self._parts.scheduler.add_input(self._step)
+
+    def _step(self) -> bool:
+        try:
+            match self.phase:
+                case Phase.CONNECTED:
+                    return self._converse()
+                case Phase.OPENED:
+                    return self._take_connect()
+                case Phase.LOGGED_IN:
+                    return self._admit()
+                case _:
+                    return self._end_if_due()
+        except PacketError as error:
+            self._fail(error)
+            return False
+
+    def _take_connect(self) -> bool:
+        connect = self._input.decoder.next_packet()
+        if not isinstance(connect, Connect):
+            return self._await_input()
+        self._connect = connect
+        self._number = self._connections.next_number()
+        self._input.hear()
+        if problem := admission.problem_of(connect):
+            is_limit = problem[0] is Reason.CLIENT_IDENTIFIER_NOT_VALID
+            refusal, detail = (Refusal.CLIENT_ID_SIZE, "") if is_limit else (Refusal.PROTOCOL, problem[1])
+            self._parts.counts.refuse(refusal, self.client_id, detail, self.sender)
+            self._close(Parting.LOST, admission.refusing_connack(connect, *problem))
+            return False
+        self.phase = Phase.LOGGING_IN
+        password, connect.password = connect.password, None
+        self._link.check_login(connect.user, password)
+        return True
+
+    def _admit(self) -> bool:
+        parts, connections, connect, rights = self._parts, self._connections, self._connect, self.rights
+        assert rights is not None
+        if (self._ending is not None and self._ending[0] is Parting.SENT_AWAY) or connections.must_wait(
+            self._resume
+        ):
+            return self._end_if_due()
+        # An assigned id would make a new sender of each connection.
+        sender = self.sender
+        assigned_id = None if connect.client_id else connections.client_id_for(self._number)
+        connect.client_id = assigned_id or connect.client_id
+        previous = connections.connected.get(session_key(rights.user, connect.client_id))
+        if previous is not None and previous._number > self._number:
+            # The client gave up on this connection while it waited.
+            self._close(Parting.TAKEN_OVER, b"")
+            return False
+        if previous is not None and previous._ending is not None:
+            previous.when_closed(self._resume)
+            return False
+        has_space = previous is not None or not connections.is_full
+        if refusal := admission.refusal_of(parts, connect, rights, assigned_id, has_space=has_space):
+            self._close(Parting.LOST, admission.refuse(parts, connect, refusal, sender))
+            return False
+        if previous is not None:
+            previous.end(
+                Reason.SESSION_TAKEN_OVER, "another connection has this client id", Parting.TAKEN_OVER
+            )
+        session, is_resumed = admission.admit(parts, connect, rights)
+        session.sender = sender
+        parts.counts.arrivals.note_contact(sender)
+        session.client = connections.connected[session.key] = self
+        self._conversation = Conversation(parts, session, connect, self._output, self._answer)
+        self.phase = Phase.CONNECTED
+        self._input.hear()
+        self._answer(admission.connack(connect, assigned_id, is_resumed=is_resumed))
+        return True
+
+    def _converse(self) -> bool:
+        conversation = self._conversation
+        assert conversation is not None
+        if self._parts.commits.must_wait(conversation.own_count, self._resume):
+            return False
+        if conversation.task is not None:
+            if not advance(conversation.task):
+                conversation.task = None
+            return True
+        if self._output.is_clogged and self._ending is None:
+            return False
+        packet = self._input.decoder.next_packet()
+        if packet is None:
+            return self._await_input()
+        if parting := conversation.take(packet):
+            self._close(parting, b"")
+        return parting is None
+
+    def _await_input(self) -> bool:
+        self._count_input()
+        if self._ending is None:
+            self._input.read_on()
+        return self._end_if_due()
+
+    def _count_input(self) -> None:
+        alias_bytes = self._conversation.receiver.alias_bytes if self._conversation else 0
+        self._connections.count_input(self, self._input.decoder.buffered_bytes + alias_bytes)
+
+    # Output.
+
+    def _answer(self, packet: bytes) -> None:
+        if not self.can_receive:
+            return
+        if admission.fits(self._connect, packet):
+            self._output.add_answer(packet)
+            self.wake()
+        else:
+            self._parts.counts.refuse(Refusal.CLIENT_PACKET_SIZE, self.client_id)
+            self.dismiss(Reason.PACKET_TOO_LARGE, Refusal.CLIENT_PACKET_SIZE.text)
+
+    def _write(self) -> bool:
+        output = self._output
+        if output.is_paused or not self.can_receive:
+            return False
+        assert self._conversation is not None
+        has_more = self._conversation.sender.fill()
+        was_clogged = output.is_clogged
+        output.write()
+        if was_clogged and not output.is_clogged:
+            self._resume()
+        return has_more or output.size_bytes > 0
+
+    # The end.
+
+    @property
+    def _is_lost(self) -> bool:
+        return self._ending is not None and self._ending[1] is None
+
+    def _end_behind_input(self, parting: Parting, reason: Reason | None, text: str) -> None:
+        self._ending = (parting, reason, text)
+        self._resume()
+
+    def _end_if_due(self) -> bool:
+        if self._ending is not None:
+            parting, reason, text = self._ending
+            self.end(reason or Reason.UNSPECIFIED_ERROR, text, parting)
+        return False
+
+    def _fail(self, error: PacketError) -> None:
+        refusal = _PACKET_LIMITS.get(error.reason, Refusal.PROTOCOL)
+        if isinstance(error, LimitReached):
+            refusal = error.refusal
+        elif str(error).endswith(TOO_DEEP):
+            refusal = Refusal.TOPIC_LEVELS
+        detail = f"{error.topic}: {error}" if error.topic else str(error)
+        self._parts.counts.refuse(refusal, self.client_id, detail, self.sender)
+        if self.phase is Phase.OPENED:
+            self._close(Parting.LOST, encode.refused_connect(self._input.decoder.version, error))
+        else:
+            self.end(error.reason, str(error))
+
+    def _close(self, parting: Parting, last: bytes) -> None:
+        if self.phase is Phase.CLOSED:
+            return
+        self.phase = Phase.CLOSED
+        self._connections.remove(self)
+        self._input.drop()
+        if self._is_lost:
+            self._output.clear()
+        else:
+            self._output.close(last)
+        if conversation := self._conversation:
+            self._conversation = None
+            del self._connections.connected[conversation.session.key]
+            conversation.end(parting)
+        while self._on_closed:
+            self._on_closed.pop(0)()

@@ -1,0 +1,44 @@
+"""The interfaces through which the broker uses the server that runs it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from enum import Enum, auto
+from typing import Protocol
+
+from appliance.mqtt.broker.commits.readings import Row
+from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.rights import Rights
+
+
+class Link(Protocol):
+    """The socket of one connection."""
+
+    def write(self, data: bytes) -> None: ...
+
+    def close(self) -> None:
+        """Close the socket behind what was written."""
+
+    def abort(self) -> None: ...
+    def pause_reading(self) -> None: ...
+    def resume_reading(self) -> None: ...
+
+    def check_login(self, user: str | None, password: bytes | None) -> None:
+        """Call the connection's `login`, at once or later."""
+
+
+class Denied(Enum):
+    """The reason why a login failed."""
+
+    BAD_LOGIN = auto()
+    NOT_AUTHORIZED = auto()
+    BUSY = auto()
+    """The connection ends without a CONNACK, because some clients never try again after a refusal."""
+
+
+Read = Callable[[Message, Callable[[Sequence[Row] | None], None]], None]
+"""Finds the readings of a message, and passes them to its second argument: once, at once or later. It must answer also
+without a majority, because publishers wait for it."""
+
+RightsOf = Callable[[str], Rights | None]
+"""Returns the present rights of a user, or None if the user does not exist."""

@@ -1,0 +1,51 @@
+"""The parts of a broker that its connections share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from appliance.mqtt.broker.commits.committer import Committer
+from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
+from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.interfaces import Read, RightsOf
+from appliance.mqtt.broker.sessions.queues import Queues
+from appliance.mqtt.broker.sessions.registry import Registry
+from appliance.mqtt.broker.sessions.retained import Retained
+from appliance.mqtt.broker.sessions.router import Router
+from appliance.mqtt.broker.sessions.scheduler import Scheduler
+from appliance.mqtt.broker.sessions.session import Numbers
+from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
+from appliance.mqtt.broker.sessions.wills import Wills
+from appliance.state.broker.bounds import BrokerBounds
+from appliance.times.clock import Clock
+
+
+class Parts:
+    """Each part uses only those above it."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        committer: Committer,
+        *,
+        read: Read,
+        wake: Callable[[], None],
+        rights_of: RightsOf,
+        counts: Counts,
+        bounds: BrokerBounds,
+        next_number: int,
+    ) -> None:
+        numbers = Numbers(next_number)
+        self.clock = clock
+        self.counts = counts
+        self.rights_of = rights_of
+        self.scheduler = Scheduler(clock, wake)
+        self.commits = CommitQueue(committer, read, self.scheduler, clock)
+        self.queues = Queues(bounds, numbers, self.commits, self.scheduler, clock, counts)
+        self.retained = Retained(bounds, self.commits, clock)
+        self.subscriptions = Subscriptions(bounds, self.commits)
+        self.router = Router(self.subscriptions, self.retained, self.queues, self.commits, counts)
+        self.wills = Wills(bounds, self.router, self.commits, rights_of, clock, counts)
+        self.registry = Registry(
+            bounds, numbers, self.subscriptions, self.queues, self.commits, self.scheduler, clock
+        )

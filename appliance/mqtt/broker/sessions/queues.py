@@ -1,0 +1,205 @@
+"""The places of all sessions, and their limits.
+
+Invariant: stored places are counted as the durable state counts them, and are freed only behind the change that frees
+them there. So the state skips none. A full queue costs only its own subscriber.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
+from appliance.mqtt.broker.sessions.counts import Counts, Refusal
+from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
+from appliance.mqtt.broker.sessions.session import Delivery, Numbers, Place, Session
+from appliance.state.broker.bounds import BrokerBounds, place_bytes
+from appliance.times.clock import Clock
+from raftberry.internal.v1.broker_pb2 import BrokerChange
+
+VOLATILE_PLACE_BYTES: Final = 128
+VOLATILE_SHARE_MIN: Final = 8
+"""Volatile places may always take an eighth of the limit, so absent clients keep no message from connected ones."""
+
+PLACES_PER_STEP: Final = 200
+
+
+class Queues:
+    def __init__(
+        self,
+        bounds: BrokerBounds,
+        numbers: Numbers,
+        commits: CommitQueue,
+        scheduler: Scheduler,
+        clock: Clock,
+        counts: Counts,
+    ) -> None:
+        self._bounds = bounds
+        self._numbers = numbers
+        self._commits = commits
+        self._scheduler = scheduler
+        self._clock = clock
+        self._counts = counts
+        self._holders: dict[Session, None] = {}
+        """The sessions that have volatile bytes."""
+
+        self._is_shedding = False
+        self.place_count = 0
+        self.stored_bytes = 0
+        self.volatile_bytes = 0
+
+    def store(self, message: Message, targets: Iterable[tuple[Session, Place]]) -> list[BrokerChange]:
+        """Give numbers to the places of a message that fit the durable state. Return the change, if any."""
+        if self._commits.is_full:
+            return []
+        change = BrokerChange()
+        add = change.enqueue.places.add
+        for session, place in targets:
+            if session.place_count >= self._bounds.queued_max:
+                continue
+            if self.stored_bytes + _stored_bytes(place) > self._bounds.queued_bytes_max:
+                self._counts.refuse(Refusal.QUEUE_MEMORY, session.client_id, message.topic)
+                continue
+            place.number = self._numbers.take()
+            self.count_stored(session, place)
+            add(
+                number=place.number,
+                session=session.number,
+                qos=place.qos,
+                retain=place.retain,
+                subscription_identifiers=place.subscription_ids,
+            )
+        if not change.enqueue.places:
+            return []
+        message.write_to(change.enqueue.message, self._clock)
+        return [change]
+
+    def count_stored(self, session: Session, place: Place) -> None:
+        self.stored_bytes += _stored_bytes(place)
+        place.message.stored_count += 1
+        session.place_count += 1
+        self.place_count += 1
+
+    def count_volatile(self, session: Session, place: Place) -> None:
+        # The packet id of QoS 2 must outlive a move, or the client may take a later message for this one.
+        if place.qos == 2 and session.number:
+            place.qos = 1
+        session.place_count += 1
+        self.place_count += 1
+        self.hold(session, place)
+
+    def append(self, session: Session, place: Place) -> None:
+        """Put a place at the end of a queue. One that `store` gave no number needs a client, and space."""
+        if place.number:
+            if session.is_ended:
+                self.free(session, place)
+                return
+        elif session.place_count >= self._bounds.queued_max:
+            if place.qos or session.client is not None:
+                self._counts.refuse(Refusal.QUEUE, session.client_id, place.message.topic)
+            return
+        elif session.client is None or not session.client.can_receive:
+            return
+        else:
+            self.count_volatile(session, place)
+        session.queue.append(place)
+        if session.client is not None:
+            session.client.wake()
+
+    def finish(self, session: Session, place: Place) -> None:
+        """End a place that is in no queue, here and in the durable state."""
+        if place.packet_id:
+            del session.in_flight[place.packet_id]
+        if place.number:
+            self._commits.add(BrokerChange(dequeue=place.number))
+        self.free(session, place)
+
+    def free(self, session: Session, place: Place) -> None:
+        place.phase = Delivery.DONE
+        session.place_count -= 1
+        self.place_count -= 1
+        if place.number:
+            place.message.stored_count -= 1
+            self.stored_bytes -= _stored_bytes(place)
+        else:
+            self.let_go(session, place)
+
+    def hold(self, session: Session, place: Place) -> None:
+        """Count the memory of a place as volatile, until `let_go`."""
+        message = place.message
+        size_bytes = VOLATILE_PLACE_BYTES + 8 * len(place.subscription_ids)
+        self._holders[session] = None
+        session.volatile_bytes += size_bytes + message.size_bytes
+        self.volatile_bytes += size_bytes if message.volatile_count else size_bytes + message.size_bytes
+        message.volatile_count += 1
+        if not self._is_shedding and self._is_over_limit():
+            self._is_shedding = True
+            self._scheduler.start(self._shed())
+
+    def let_go(self, session: Session, place: Place) -> None:
+        message = place.message
+        size_bytes = VOLATILE_PLACE_BYTES + 8 * len(place.subscription_ids)
+        message.volatile_count -= 1
+        self.volatile_bytes -= size_bytes if message.volatile_count else size_bytes + message.size_bytes
+        session.volatile_bytes -= size_bytes + message.size_bytes
+        if not session.volatile_bytes:
+            del self._holders[session]
+
+    def remove(self, session: Session, is_unwanted: Callable[[Place], bool]) -> Task:
+        """Take places out of a queue at once. The task finishes them."""
+        unwanted = [place for place in session.queue if is_unwanted(place)]
+        if unwanted:
+            gone = set(unwanted)
+            session.queue = deque([place for place in session.queue if place not in gone])
+        return self._each(self.finish, session, unwanted)
+
+    def expire(self, session: Session) -> Task:
+        now_ns = self._clock.monotonic_ns()
+
+        def is_expired(place: Place) -> bool:
+            expires_ns = place.message.expires_ns
+            if expires_ns is None or expires_ns > now_ns:
+                return False
+            self._counts.refuse(Refusal.EXPIRED, session.client_id, place.message.topic)
+            return True
+
+        return self.remove(session, is_expired)
+
+    def clear(self, session: Session) -> Task:
+        """Take all places from a session that has ended. The task frees them."""
+        places = [*session.in_flight.values(), *session.queue]
+        session.in_flight.clear()
+        session.queue.clear()
+        return self._each(self.free, session, places)
+
+    def _each(self, end: Callable[[Session, Place], None], session: Session, places: list[Place]) -> Task:
+        for count, place in enumerate(places, 1):
+            end(session, place)
+            if not count % PLACES_PER_STEP:
+                yield
+
+    def _is_over_limit(self) -> bool:
+        bytes_max = self._bounds.queued_bytes_max
+        return self.volatile_bytes > max(bytes_max - self.stored_bytes, bytes_max // VOLATILE_SHARE_MIN)
+
+    def _shed(self) -> Task:
+        """Disconnect the subscribers for which the most waits, until the rest fits."""
+        while self._is_over_limit():
+            session = max(self._holders, key=lambda each: each.volatile_bytes)
+            if session.client is not None:
+                self._counts.refuse(Refusal.SLOW_SUBSCRIBER, session.client_id)
+                session.client.end(Reason.QUOTA_EXCEEDED, Refusal.SLOW_SUBSCRIBER.text)
+            for place in [each for each in session.in_flight.values() if not each.number]:
+                self.finish(session, place)
+            yield from self.remove(session, lambda place: not place.number)
+            yield
+        self._is_shedding = False
+
+
+def _stored_bytes(place: Place) -> int:
+    """Return the size that a place adds to the stored ones, which do not include it."""
+    message = place.message
+    return place_bytes(len(place.subscription_ids)) + (0 if message.stored_count else message.size_bytes)

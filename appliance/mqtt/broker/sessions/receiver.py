@@ -1,0 +1,144 @@
+"""Takes the messages of one connection, and acknowledges them.
+
+Invariant: acknowledgements are sent in the order of their packets, each when all that its packet caused is durable.
+After one that cannot be sent, none is: the connection ends when the broker can store again, and the client repeats.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from appliance.mqtt.broker.codec import encode
+from appliance.mqtt.broker.codec.packets import MQTT_5, Publish
+from appliance.mqtt.broker.codec.reasons import PacketError, Reason, protocol_error
+from appliance.mqtt.broker.sessions.counts import Refusal
+from appliance.mqtt.broker.sessions.message import Message, expiry_time
+from appliance.mqtt.broker.sessions.parts import Parts
+from appliance.mqtt.broker.sessions.session import Session
+from raftberry.internal.v1.broker_pb2 import BrokerChange
+
+TOPIC_ALIASES_MAX: Final = 100
+
+
+class LimitReached(PacketError):
+    """A limit ends a connection, because its version of MQTT cannot refuse a single message."""
+
+    def __init__(self, refusal: Refusal, topic: str) -> None:
+        super().__init__(Reason.QUOTA_EXCEEDED, topic)
+        self.refusal = refusal
+
+
+class Receiver:
+    __slots__ = (
+        "_aliases", "_answer", "_is_withholding", "_parts", "_session", "_unanswered_count",
+        "_version", "alias_bytes",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        parts: Parts,
+        session: Session,
+        version: int,
+        answer: Callable[[bytes], None],
+    ) -> None:
+        self._parts = parts
+        self._session = session
+        self._version = version
+        self._answer = answer
+        self._aliases: dict[int, str] = {}
+        self._unanswered_count = 0
+        self._is_withholding = False
+        self.alias_bytes = 0
+
+    @property
+    def wants_repeat(self) -> bool:
+        """Whether the connection should end now, so that the client repeats what was not acknowledged."""
+        return self._is_withholding and not self._unanswered_count and self._parts.router.can_store(2)
+
+    def publish(self, packet: Publish) -> None:
+        """Take a PUBLISH. Raises PacketError."""
+        parts, session, qos = self._parts, self._session, packet.qos
+        topic = self._topic_of(packet) if packet.topic_alias else packet.topic
+        message = Message(
+            topic, packet.payload, qos, packet.retain, packet.properties, expiry_time(packet.expiry_s, parts.clock),
+            packet.dup and qos == 1, session.sender,
+        )  # fmt: skip
+        parts.counts.received += 1
+        if qos == 2 and packet.packet_id in session.held_ids:
+            self._answer_when_durable(encode.pubrec(self._version, packet.packet_id))
+        elif not session.rights.may_publish(topic):
+            self._refuse(packet, topic, Refusal.NOT_AUTHORIZED, Reason.NOT_AUTHORIZED)
+        elif not qos:
+            parts.router.route(message, session)
+        elif packet.retain and not parts.retained.fits(message):
+            self._refuse(packet, topic, Refusal.RETAINED, Reason.QUOTA_EXCEEDED)
+        elif qos == 2 and not parts.registry.can_hold_id:
+            self._refuse(packet, topic, Refusal.PACKET_IDS, Reason.QUOTA_EXCEEDED)
+        elif self._is_withholding or not parts.router.can_store(qos):
+            parts.counts.refuse(Refusal.NOT_STORED, session.client_id, topic, session.sender)
+            self._is_withholding = True
+            if qos == 1:
+                parts.router.route(message, session, has_readings=False)
+        else:
+            self._unanswered_count += 1
+            changes = parts.registry.hold_id(session, packet.packet_id) if qos == 2 else ()
+            on_durable = partial(self._acknowledge, qos, packet.packet_id)
+            parts.router.route(message, session, changes=changes, on_durable=on_durable)
+
+    def release(self, packet_id: int) -> None:
+        """Take a PUBREL."""
+        changes = self._parts.registry.release_id(self._session, packet_id)
+        pubcomp = encode.pubcomp(self._version, packet_id)
+        if self._session.number:
+            # The client may use the id again after PUBCOMP. A node that still held it would drop that message.
+            self._answer_when_durable(pubcomp, *changes)
+        else:
+            self._answer_in_order(pubcomp)
+
+    def _topic_of(self, packet: Publish) -> str:
+        alias = packet.topic_alias
+        if alias > TOPIC_ALIASES_MAX:
+            raise PacketError(Reason.TOPIC_ALIAS_INVALID, f"a topic alias is above {TOPIC_ALIASES_MAX}")
+        if packet.topic:
+            self.alias_bytes += 4 * (len(packet.topic) - len(self._aliases.get(alias, "")))
+            self._aliases[alias] = packet.topic
+        elif alias not in self._aliases:
+            raise protocol_error("a topic alias was not given a topic")
+        return self._aliases[alias]
+
+    def _refuse(self, packet: Publish, topic: str, refusal: Refusal, reason: Reason) -> None:
+        if reason is Reason.QUOTA_EXCEEDED and self._version != MQTT_5:
+            raise LimitReached(refusal, topic)
+        self._parts.counts.refuse(refusal, self._session.client_id, topic, self._session.sender)
+        if packet.qos:
+            acknowledgement = encode.puback if packet.qos == 1 else encode.pubrec
+            self._answer_in_order(acknowledgement(self._version, packet.packet_id, reason))
+
+    def _acknowledge(self, qos: int, packet_id: int, had_subscribers: bool) -> None:
+        if qos == 2:
+            self._send_awaited(encode.pubrec(self._version, packet_id))
+        else:
+            reason = Reason.SUCCESS if had_subscribers else Reason.NO_MATCHING_SUBSCRIBERS
+            self._send_awaited(encode.puback(self._version, packet_id, reason))
+
+    def _answer_in_order(self, packet: bytes) -> None:
+        if self._unanswered_count or self._is_withholding:
+            self._answer_when_durable(packet)
+        else:
+            self._answer(packet)
+
+    def _answer_when_durable(self, packet: bytes, *changes: BrokerChange) -> None:
+        commits = self._parts.commits
+        if self._is_withholding or commits.is_full:
+            if changes:
+                commits.add(*changes)
+            self._is_withholding = True
+        else:
+            self._unanswered_count += 1
+            commits.add(*changes, on_durable=partial(self._send_awaited, packet))
+
+    def _send_awaited(self, packet: bytes) -> None:
+        self._unanswered_count -= 1
+        self._answer(packet)

@@ -1,0 +1,175 @@
+"""All sessions, from their beginning to their end."""
+
+from __future__ import annotations
+
+from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
+from appliance.mqtt.broker.sessions.interfaces import RightsOf
+from appliance.mqtt.broker.sessions.message import INTERVAL_S_MAX, time_of_leaving, wall_time
+from appliance.mqtt.broker.sessions.queues import Queues
+from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
+from appliance.mqtt.broker.sessions.session import Numbers, Replay, Session, session_key
+from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
+from appliance.mqtt.broker.sessions.wills import ABSENCE_NS
+from appliance.state.broker.bounds import BrokerBounds
+from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
+from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttPacketId, MqttSession
+
+
+class Registry:
+    def __init__(
+        self,
+        bounds: BrokerBounds,
+        numbers: Numbers,
+        subscriptions: Subscriptions,
+        queues: Queues,
+        commits: CommitQueue,
+        scheduler: Scheduler,
+        clock: Clock,
+    ) -> None:
+        self._bounds = bounds
+        self._numbers = numbers
+        self._subscriptions = subscriptions
+        self._queues = queues
+        self._commits = commits
+        self._scheduler = scheduler
+        self._clock = clock
+        self.sessions: dict[str, Session] = {}
+        self._expiring: dict[Session, bool] = {}
+        """The sessions without a client that expire, and whether it is stored since when."""
+
+        self._held_count = 0
+        self.persistent_count = 0
+
+    def fits(self, key: str) -> bool:
+        """Return whether a client may have a persistent session."""
+        old = self.sessions.get(key)
+        return self.persistent_count < self._bounds.sessions_max or (old is not None and old.number > 0)
+
+    def open(self, client_id: str, rights: Rights, expiry_s: int, *, is_clean: bool) -> tuple[Session, bool]:
+        """Return the session for a new connection, and whether it existed. It must have no other connection."""
+        session = self.sessions.get(session_key(rights.user, client_id))
+        if session is not None and (is_clean or self._is_expired(session)):
+            self.end(session)
+            session = None
+        is_resumed = session is not None
+        if session is None:
+            session = self._add(Session(client_id, rights, self._numbers.take() if expiry_s else 0))
+        session.rights = rights
+        self._expiring.pop(session, None)
+        self.set_expiry(session, expiry_s)
+        return session, is_resumed
+
+    def restore(self, stored: MqttSession, rights: Rights) -> Session:
+        session = self._add(Session(stored.client_id, rights, stored.number))
+        session.expiry_s = stored.expiry_seconds
+        session.left_ns = time_of_leaving(stored.disconnected_unix_nano, self._clock)
+        if session.expiry_s != INTERVAL_S_MAX:
+            self._expiring[session] = stored.disconnected_unix_nano != 0
+        return session
+
+    def set_expiry(self, session: Session, expiry_s: int) -> None:
+        session.expiry_s = expiry_s
+        if session.number:
+            self._store(session, 0)
+
+    def leave(self, session: Session) -> None:
+        """Note that the connection of a session has ended."""
+        session.client = None
+        session.left_ns = self._clock.monotonic_ns()
+        if not session.expiry_s:
+            self.end(session)
+            return
+        if session.expiry_s != INTERVAL_S_MAX:
+            self._expiring[session] = False
+        if session.volatile_bytes:
+            stale = self._queues.remove(session, lambda place: not place.qos and type(place) is not Replay)
+            self._scheduler.start(stale)
+
+    def end(self, session: Session) -> None:
+        if session.number:
+            self._commits.add(BrokerChange(end_session=session.number))
+        self._forget(session)
+
+    def forget_all(self) -> Task:
+        """Free the memory of all sessions. The durable state keeps them."""
+        while self.sessions:
+            self._forget(next(iter(self.sessions.values())))
+            yield
+
+    def _forget(self, session: Session) -> None:
+        session.is_ended = True
+        del self.sessions[session.key]
+        self._expiring.pop(session, None)
+        self._held_count -= len(session.held_ids)
+        self.persistent_count -= session.number > 0
+        if session.place_count:
+            self._scheduler.start(self._queues.clear(session))
+        if session.subscriptions:
+            self._scheduler.start(self._subscriptions.remove_unwanted(session))
+
+    @property
+    def can_hold_id(self) -> bool:
+        return self._held_count < self._bounds.held_ids_max
+
+    def hold_id(self, session: Session, packet_id: int) -> list[BrokerChange]:
+        """Note a new message with QoS 2 from a client. Return the change, if the session is persistent."""
+        session.held_ids.add(packet_id)
+        self._held_count += 1
+        if not session.number:
+            return []
+        return [BrokerChange(hold_id=MqttPacketId(session=session.number, packet_id=packet_id))]
+
+    def release_id(self, session: Session, packet_id: int) -> list[BrokerChange]:
+        if packet_id not in session.held_ids:
+            return []
+        session.held_ids.remove(packet_id)
+        self._held_count -= 1
+        if not session.number:
+            return []
+        return [BrokerChange(release_id=MqttPacketId(session=session.number, packet_id=packet_id))]
+
+    def review(self, user: str, rights_of: RightsOf) -> Task:
+        """Give the absent clients of a user its present rights. End their sessions if it was deleted."""
+        for session in [each for each in self.sessions.values() if each.rights.user == user]:
+            if session.client is None and not session.is_ended:
+                if rights := rights_of(user):
+                    session.rights = rights
+                else:
+                    self.end(session)
+            yield from self._subscriptions.remove_unwanted(session)
+            yield
+
+    def sweep(self, *, is_stopping: bool) -> Task:
+        """End the sessions that have expired, and store since when the others wait."""
+        for session in list(self._expiring):
+            if session not in self._expiring:
+                continue
+            if self._is_expired(session):
+                self.end(session)
+            elif not self._expiring[session] and (
+                is_stopping or self._clock.monotonic_ns() >= session.left_ns + ABSENCE_NS
+            ):
+                self._expiring[session] = True
+                self._store(session, wall_time(session.left_ns, self._clock))
+            yield
+
+    def _add(self, session: Session) -> Session:
+        self.sessions[session.key] = session
+        self.persistent_count += session.number > 0
+        return session
+
+    def _is_expired(self, session: Session) -> bool:
+        end_ns = session.left_ns + session.expiry_s * SECOND_NS
+        return session in self._expiring and self._clock.monotonic_ns() >= end_ns
+
+    def _store(self, session: Session, disconnected_unix_nano: int) -> None:
+        stored = MqttSession(
+            number=session.number,
+            client_id=session.client_id,
+            user=session.rights.user,
+            expiry_seconds=session.expiry_s,
+            disconnected_unix_nano=disconnected_unix_nano,
+        )
+        self._commits.add(BrokerChange(set_session=stored))

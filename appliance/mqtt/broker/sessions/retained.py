@@ -1,0 +1,117 @@
+"""The retained messages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec import Struct, structs
+
+from appliance.mqtt.broker.codec.packets import QOS_BITS
+from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
+from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.scheduler import Task
+from appliance.mqtt.broker.sessions.session import Place, Subscription
+from appliance.mqtt.broker.topics import RetainedTree, has_wildcard
+from appliance.state.broker.bounds import BrokerBounds
+from appliance.times.clock import Clock
+from raftberry.internal.v1.broker_pb2 import BrokerChange
+
+
+class _Slot(Struct, gc=False):
+    """The message of one topic. A search holds slots, so it keeps no replaced message in memory."""
+
+    message: Message | None
+    version: int
+
+
+class Retained:
+    def __init__(self, bounds: BrokerBounds, commits: CommitQueue, clock: Clock) -> None:
+        self._bounds = bounds
+        self._commits = commits
+        self._clock = clock
+        self._tree: RetainedTree[_Slot] = RetainedTree()
+        self._expiring: dict[str, None] = {}
+        self.size_bytes = 0
+        self.version = 0
+        """Rises with each message that is retained."""
+
+    def __len__(self) -> int:
+        return len(self._tree)
+
+    def fits(self, message: Message) -> bool:
+        if not message.payload:
+            return True
+        old = self._message_of(message.topic)
+        if old is None and len(self._tree) >= self._bounds.retained_max:
+            return False
+        size_bytes = self.size_bytes + message.size_bytes - (old.size_bytes if old else 0)
+        return size_bytes <= self._bounds.retained_bytes_max
+
+    def replace(self, message: Message) -> BrokerChange:
+        """Retain a message that fits. An empty one only deletes."""
+        if not message.payload:
+            return self.delete(message.topic)
+        self.put(message)
+        change = BrokerChange()
+        message.write_to(change.set_retained, self._clock)
+        return change
+
+    def put(self, message: Message) -> None:
+        self.version += 1
+        slot = self._tree.get(message.topic)
+        if slot is None:
+            slot = _Slot(None, 0)
+            self._tree.set(message.topic, slot)
+        self.size_bytes += message.size_bytes - (slot.message.size_bytes if slot.message else 0)
+        slot.message = message
+        slot.version = self.version
+        if message.expires_ns is not None:
+            self._expiring[message.topic] = None
+
+    def delete(self, topic: str) -> BrokerChange:
+        slot = self._tree.pop(topic)
+        if slot is not None and slot.message is not None:
+            self.size_bytes -= slot.message.size_bytes
+            slot.message = None
+        self._expiring.pop(topic, None)
+        return BrokerChange(delete_retained=topic)
+
+    def places(self, wanted: Sequence[tuple[str, Subscription, int]]) -> Iterator[Place | None]:
+        """Yield the places for new subscriptions, and None after each slice of a search.
+
+        Each subscription comes with its filter and the `version` at its beginning. It got later messages as they came.
+        """
+        for topic_filter, subscription, version in wanted:
+            is_search = has_wildcard(topic_filter)
+            for slots in self._tree.walk(topic_filter) if is_search else [[self._tree.get(topic_filter)]]:
+                for slot in slots:
+                    if slot is None or slot.version > version or (message := slot.message) is None:
+                        continue
+                    qos = min(message.qos, subscription.options & QOS_BITS)
+                    if qos == 2:
+                        # This place may be stored, with a message of its own.
+                        message = structs.replace(message, stored_count=0, volatile_count=0)
+                    if not message.is_expired(self._clock):
+                        yield Place(message, qos, True, subscription.ids)
+                if is_search:
+                    yield None
+
+    def expire(self) -> Task:
+        for topic in list(self._expiring):
+            message = self._message_of(topic)
+            if message is None or message.expires_ns is None:
+                self._expiring.pop(topic, None)
+            elif message.is_expired(self._clock):
+                self._commits.add(self.delete(topic))
+            yield
+
+    def forget_all(self) -> Task:
+        """Free the memory of all messages. The durable state keeps them."""
+        for slot in self._tree.values():
+            if slot.message is not None:
+                self.delete(slot.message.topic)
+            yield
+
+    def _message_of(self, topic: str) -> Message | None:
+        slot = self._tree.get(topic)
+        return slot.message if slot else None

@@ -1,0 +1,37 @@
+"""The topics that a client may use."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from appliance.mqtt.broker.topics import covers, split_shared
+
+_RESERVED: Final = re.compile(r"\$(SYS|share|CONTROL)(/|$)")
+"""Clients trust these topics to come from a broker, or to reach one."""
+
+_BRIDGE_STATE: Final = re.compile(r"\$SYS/broker/connection/[^/]+/state")
+"""A bridge of Mosquitto has its will here."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rights:
+    """A user and its filters. The name is empty without a login. No filters, None, allow all topics."""
+
+    user: str = ""
+    publish: Sequence[str] | None = None
+    subscribe: Sequence[str] | None = None
+
+    def may_publish(self, topic: str) -> bool:
+        if topic[0] == "$" and _RESERVED.match(topic) and not _BRIDGE_STATE.fullmatch(topic):
+            return False
+        return self.publish is None or any(covers(allowed, topic) for allowed in self.publish)
+
+    def may_receive(self, topic: str) -> bool:
+        return self.subscribe is None or any(covers(allowed, topic) for allowed in self.subscribe)
+
+    def may_subscribe(self, topic_filter: str) -> bool:
+        """Return whether one of the user's filters matches every topic that this filter matches."""
+        return self.may_receive(split_shared(topic_filter)[1])

@@ -1,0 +1,87 @@
+"""Does all that a message causes, in one step: its retained value, its places, and their entry in the log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
+from appliance.mqtt.broker.sessions.counts import Counts, Refusal
+from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.queues import Queues
+from appliance.mqtt.broker.sessions.retained import Retained
+from appliance.mqtt.broker.sessions.session import Place, Session
+from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
+from raftberry.internal.v1.broker_pb2 import BrokerChange
+
+DEFERRED_PLACES_MAX: Final = 100_000
+"""The places of messages with QoS 2 that wait for their entry."""
+
+
+class Router:
+    def __init__(
+        self,
+        subscriptions: Subscriptions,
+        retained: Retained,
+        queues: Queues,
+        commits: CommitQueue,
+        counts: Counts,
+    ) -> None:
+        self._subscriptions = subscriptions
+        self._retained = retained
+        self._queues = queues
+        self._commits = commits
+        self._counts = counts
+        self._deferred_count = 0
+
+    def can_store(self, qos: int) -> bool:
+        """Return whether `route` may be called with a callback."""
+        return not self._commits.is_full and (qos < 2 or self._deferred_count < DEFERRED_PLACES_MAX)
+
+    def route(
+        self,
+        message: Message,
+        publisher: Session | None = None,
+        *,
+        changes: Sequence[BrokerChange] = (),
+        has_readings: bool = True,
+        on_durable: Callable[[bool], None] | None = None,
+    ) -> None:
+        """Deliver a message and store it, in one entry with `changes`. `on_durable` learns whether it had subscribers.
+
+        A client's message with QoS 2 is delivered only then. Before, a move would make the client send it again.
+        """
+        if message.retain:
+            changes = [*changes, self._retain(message, publisher)]
+        targets = self._subscriptions.targets(message, publisher)
+        if message.qos and (persistent := [each for each in targets if each[0].number and each[1].qos]):
+            changes = [*changes, *self._queues.store(message, persistent)]
+        callback = None
+        if on_durable is not None and message.qos == 2 and publisher is not None:
+            self._deferred_count += len(targets)
+            callback = partial(self._deliver_deferred, targets, on_durable)
+        else:
+            self._deliver(targets)
+            if on_durable is not None:
+                callback = partial(on_durable, bool(targets))
+        if changes or has_readings or callback:
+            self._commits.add(*changes, message=message if has_readings else None, on_durable=callback)
+
+    def _retain(self, message: Message, publisher: Session | None) -> BrokerChange:
+        if self._retained.fits(message):
+            return self._retained.replace(message)
+        self._counts.refuse(Refusal.RETAINED, publisher.client_id if publisher else "", message.topic)
+        # The older value would pass for the newest.
+        return self._retained.delete(message.topic)
+
+    def _deliver(self, targets: list[tuple[Session, Place]]) -> None:
+        for session, place in targets:
+            self._queues.append(session, place)
+
+    def _deliver_deferred(
+        self, targets: list[tuple[Session, Place]], on_durable: Callable[[bool], None]
+    ) -> None:
+        self._deferred_count -= len(targets)
+        on_durable(bool(targets))
+        self._deliver(targets)

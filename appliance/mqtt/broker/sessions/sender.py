@@ -1,0 +1,226 @@
+"""Sends the queue of a session over one connection, and takes the client's acknowledgements.
+
+Invariant: for a persistent session, the packet id of QoS 2 is durable before its PUBLISH is sent, and the client's
+PUBREC before PUBREL. Neither that nor a full window holds up a message with QoS 0.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from typing import Final
+
+from appliance.mqtt.broker.codec import encode
+from appliance.mqtt.broker.codec.packets import Acknowledgement, Connect, PubAck, PubRec
+from appliance.mqtt.broker.codec.reasons import Reason, protocol_error
+from appliance.mqtt.broker.sessions.counts import Refusal
+from appliance.mqtt.broker.sessions.output import CHUNK_BYTES, Output
+from appliance.mqtt.broker.sessions.parts import Parts
+from appliance.mqtt.broker.sessions.session import Delivery, Place, Replay, Session
+from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttProgress
+
+WINDOW_MAX: Final = 1_000
+"""The most messages that wait for the acknowledgement of one client, unless it asks for fewer."""
+
+PACKET_ID_MAX: Final = 0xFFFF
+PLACES_PER_STEP: Final = 50
+
+
+class Sender:
+    __slots__ = (
+        "_behind_window", "_large", "_output", "_packet_bytes_max", "_parts", "_proceeding", "_session", "_version",
+        "_window", "_window_max",
+    )  # fmt: skip
+
+    def __init__(self, parts: Parts, session: Session, connect: Connect, output: Output) -> None:
+        self._parts = parts
+        self._session = session
+        self._output = output
+        self._version = connect.version
+        self._packet_bytes_max = connect.packet_bytes_max
+        self._window_max = min(connect.receive_max, WINDOW_MAX)
+        self._window: set[int] = set()
+        """The packet ids that are in flight on this connection."""
+
+        self._behind_window = deque(session.in_flight.values())
+        """The places that wait for space in the window. Those of the last connection come first."""
+
+        self._proceeding: deque[Place] = deque()
+        """The places in the window whose next packet is due."""
+
+        self._large: Place | None = None
+        """The place whose payload is being written, in several chunks."""
+
+    def fill(self) -> bool:
+        """Add some packets to the output. Return whether more may wait."""
+        if self._output.size_bytes:
+            if self._large is not None:
+                return True
+        else:
+            self._let_go()
+        queue = self._session.queue
+        for _ in range(PLACES_PER_STEP):
+            if self._output.size_bytes >= CHUNK_BYTES:
+                return True
+            if self._proceeding:
+                self._send(self._proceeding.popleft())
+            elif self._behind_window and len(self._window) < self._window_max:
+                self._enter_window(self._behind_window.popleft())
+            elif not queue:
+                return False
+            elif not isinstance(first := queue[0], Replay):
+                self._begin(queue.popleft())
+            elif self._behind_window:
+                return False
+            elif not self._replay(first):
+                return True
+        return True
+
+    def proceed(self, place: Place) -> None:
+        if place.packet_id in self._window:
+            self._proceeding.append(place)
+
+    def acknowledge(self, packet: Acknowledgement) -> None:
+        """Take a PUBACK, PUBREC or PUBCOMP. Raises PacketError."""
+        place = self._session.in_flight.get(packet.packet_id)
+        is_accepted = packet.reason < Reason.UNSPECIFIED_ERROR
+        if place is None:
+            # After a move, a client may know of a packet that the durable state does not have.
+            if isinstance(packet, PubRec) and is_accepted:
+                self._output.add_answer(encode.pubrel(self._version, packet.packet_id))
+        elif isinstance(packet, PubAck) != (place.qos == 1):
+            raise protocol_error("an acknowledgement does not fit the QoS of its message")
+        elif isinstance(packet, PubAck) or (isinstance(packet, PubRec) and not is_accepted):
+            self._finish(place)
+        elif isinstance(packet, PubRec):
+            self._release(place)
+        elif place.phase is Delivery.RELEASED:
+            self._finish(place)
+        else:
+            raise protocol_error("a PUBCOMP came before its PUBREL")
+
+    def close(self) -> None:
+        """Give the places that were not sent back to the session."""
+        self._let_go()
+        unsent = [place for place in self._behind_window if place.phase is Delivery.QUEUED]
+        self._session.queue.extendleft(reversed(unsent))
+
+    def _replay(self, replay: Replay) -> bool:
+        """Begin the next retained message. Return False at the end of a slice of the search."""
+        parts, session = self._parts, self._session
+        place = next(replay.places, replay)
+        if place is replay:
+            parts.queues.finish(session, session.queue.popleft())
+        elif place is not None:
+            if place.qos == 2 and session.number:
+                parts.commits.add(*parts.queues.store(place.message, [(session, place)]))
+            if not place.number:
+                parts.queues.count_volatile(session, place)
+            self._begin(place)
+        return place is not None
+
+    def _begin(self, place: Place) -> None:
+        if place.qos:
+            self._behind_window.append(place)
+        elif not self._is_dropped(place):
+            self._send_publish(place)
+            self._parts.queues.free(self._session, place)
+
+    def _enter_window(self, place: Place) -> None:
+        if place.phase is Delivery.QUEUED:
+            if self._is_dropped(place):
+                return
+            self._give_packet_id(place)
+        elif place.number and place.qos == 2 and place.phase in (Delivery.NUMBERED, Delivery.SENT):
+            # The client may have completed this message with another node. A commit proves that it has not.
+            self._store_phase(place, Delivery.STORING_ID, place.phase)
+        if place.phase is not Delivery.DONE:
+            self._window.add(place.packet_id)
+            self._send(place)
+
+    def _is_dropped(self, place: Place) -> bool:
+        """Finish a place that must not be sent any more, and return whether it was one."""
+        if place.message.is_expired(self._parts.clock):
+            self._count(Refusal.EXPIRED, place)
+            self._finish(place)
+        return place.phase is Delivery.DONE
+
+    def _give_packet_id(self, place: Place) -> None:
+        session = self._session
+        packet_id = session.last_packet_id % PACKET_ID_MAX + 1
+        while packet_id in session.in_flight:
+            packet_id = packet_id % PACKET_ID_MAX + 1
+        place.packet_id = session.last_packet_id = packet_id
+        session.in_flight[packet_id] = place
+        place.phase = Delivery.NUMBERED
+        if place.number and place.qos == 2:
+            self._store_phase(place, Delivery.STORING_ID, Delivery.NUMBERED)
+        elif place.number:
+            self._parts.commits.add(
+                BrokerChange(advance=MqttProgress(place=place.number, packet_id=packet_id))
+            )
+
+    def _release(self, place: Place) -> None:
+        if place.number and place.phase is Delivery.SENT:
+            self._store_phase(place, Delivery.STORING_RELEASE, Delivery.RELEASED)
+        elif place.phase in (Delivery.SENT, Delivery.RELEASED):
+            place.phase = Delivery.RELEASED
+            self._output.add_answer(encode.pubrel(self._version, place.packet_id))
+
+    def _store_phase(self, place: Place, meanwhile: Delivery, then: Delivery) -> None:
+        place.phase = meanwhile
+        is_released = then is Delivery.RELEASED
+        progress = MqttProgress(place=place.number, packet_id=place.packet_id, is_released=is_released)
+        on_durable = partial(_enter_phase, self._session, place, then)
+        self._parts.commits.add(BrokerChange(advance=progress), on_durable=on_durable)
+
+    def _send(self, place: Place) -> None:
+        if place.phase is Delivery.RELEASED:
+            self._output.add_answer(encode.pubrel(self._version, place.packet_id))
+        elif place.phase in (Delivery.NUMBERED, Delivery.SENT):
+            if self._send_publish(place):
+                place.phase = Delivery.SENT
+            else:
+                self._finish(place)
+
+    def _send_publish(self, place: Place) -> bool:
+        """Add a PUBLISH to the output. Return False if the client must not get it."""
+        parts, message = self._parts, place.message
+        if not self._session.rights.may_receive(message.topic):
+            self._count(Refusal.NOT_AUTHORIZED, place)
+            return False
+        header = encode.publish_header(
+            self._version, message.topic, len(message.payload), place.qos, place.retain, place.packet_id,
+            place.phase is Delivery.SENT, message.properties, message.remaining_s(parts.clock),
+            place.subscription_ids,
+        )  # fmt: skip
+        size_bytes = len(header) + len(message.payload)
+        if self._packet_bytes_max is not None and size_bytes > self._packet_bytes_max:
+            self._count(Refusal.CLIENT_PACKET_SIZE, place)
+            return False
+        self._output.add_message(header, message.payload)
+        parts.counts.sent += 1
+        if size_bytes > CHUNK_BYTES:
+            self._large = place
+            parts.queues.hold(self._session, place)
+        return True
+
+    def _finish(self, place: Place) -> None:
+        self._window.discard(place.packet_id)
+        self._parts.queues.finish(self._session, place)
+
+    def _let_go(self) -> None:
+        if self._large is not None:
+            self._parts.queues.let_go(self._session, self._large)
+            self._large = None
+
+    def _count(self, refusal: Refusal, place: Place) -> None:
+        self._parts.counts.refuse(refusal, self._session.client_id, place.message.topic)
+
+
+def _enter_phase(session: Session, place: Place, phase: Delivery) -> None:
+    """Let a place go on when its phase is durable. The session may have another connection by then, or none."""
+    if place.phase is not Delivery.DONE:
+        place.phase = phase
+        if session.client is not None:
+            session.client.proceed(place)

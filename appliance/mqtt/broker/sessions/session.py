@@ -1,0 +1,124 @@
+"""The state of one session, which may outlive its connections."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from enum import Enum, auto
+from typing import Protocol
+
+from msgspec import Struct
+
+from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.node.status.arrivals import Sender
+
+
+class Delivery(Enum):
+    """The phases of a place. Only one that is stored and has QoS 2 passes through the two that wait for the disk."""
+
+    QUEUED = auto()
+    STORING_ID = auto()
+    NUMBERED = auto()
+    """It has a packet id, and was not sent yet."""
+
+    SENT = auto()
+    STORING_RELEASE = auto()
+    RELEASED = auto()
+    """The client has sent PUBREC, so it gets PUBREL."""
+
+    DONE = auto()
+
+
+class Place(Struct, gc=False, eq=False):
+    """A message on its way to one session."""
+
+    message: Message
+    qos: int
+    retain: bool
+    subscription_ids: Sequence[int]
+    number: int = 0
+    """Its number in the durable state. 0: it is volatile, that is, in memory only."""
+
+    packet_id: int = 0
+    phase: Delivery = Delivery.QUEUED
+
+
+class Replay(Place, gc=True, kw_only=True):
+    """Stands in a queue for the retained messages of one SUBSCRIBE, which are looked up as the client takes them."""
+
+    places: Iterator[Place | None]
+    """None ends a slice of the search."""
+
+
+class Subscription(Struct, gc=False):
+    options: int
+    ids: tuple[int, ...]
+    """Its subscription identifier, if it has one."""
+
+
+class Client(Protocol):
+    """The connection of a session."""
+
+    @property
+    def can_receive(self) -> bool:
+        """False once it only waits for its turn to close."""
+
+    def wake(self) -> None:
+        """Send what is queued."""
+
+    def proceed(self, place: Place) -> None:
+        """Send the next packet of a place, whose phase has become durable."""
+
+    def end(self, reason: Reason, text: str) -> None: ...
+
+
+def session_key(user: str, client_id: str) -> str:
+    """Return the name of a client. Each user has its own client ids, and no string of MQTT holds a NUL."""
+    return f"{user}\0{client_id}"
+
+
+class Session:
+    __slots__ = (
+        "client", "client_id", "expiry_s", "held_ids", "in_flight", "is_ended", "key", "last_packet_id", "left_ns",
+        "number", "place_count", "queue", "rights", "sender", "subscriptions", "volatile_bytes",
+    )  # fmt: skip
+
+    def __init__(self, client_id: str, rights: Rights, number: int) -> None:
+        self.key = session_key(rights.user, client_id)
+        self.client_id = client_id
+        self.rights = rights
+        self.number = number
+        """Its number in the durable state. 0: it is not persistent."""
+
+        self.sender: Sender | None = None
+        """Its last client, for the record of arrivals."""
+
+        self.expiry_s = 0
+        self.client: Client | None = None
+        self.left_ns = 0
+        """The time at which its last connection ended."""
+
+        self.is_ended = False
+        self.subscriptions: dict[str, Subscription] = {}
+        self.queue: deque[Place] = deque()
+        """The places without a packet id."""
+
+        self.in_flight: dict[int, Place] = {}
+        self.last_packet_id = 0
+        self.place_count = 0
+        self.volatile_bytes = 0
+        self.held_ids: set[int] = set()
+        """The packet ids of the client's messages with QoS 2 that wait for their PUBREL."""
+
+
+class Numbers:
+    """The counter from which persistent sessions and stored places take their numbers."""
+
+    def __init__(self, first: int) -> None:
+        self._next = first
+
+    def take(self) -> int:
+        self._next += 1
+        return self._next - 1

@@ -1,0 +1,145 @@
+"""The subscriptions of all sessions, and the sessions that they choose for a message."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from appliance.mqtt.broker.codec.packets import NO_LOCAL, QOS_BITS, RETAIN_AS_PUBLISHED
+from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
+from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.scheduler import Task
+from appliance.mqtt.broker.sessions.session import Place, Session, Subscription
+from appliance.mqtt.broker.topics import SHARED_PREFIX, SubscriptionTree, has_wildcard
+from appliance.state.broker.bounds import BrokerBounds
+from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttSubscription
+
+WILDCARD_MAX: Final = 25_000
+"""The number of subscriptions with + or #. All of them may match one message, which is routed in one step."""
+
+SHARED_MAX: Final = 2_000
+"""The number of shared subscriptions. Each may give a message a place of its own."""
+
+BUSY_PLACES: Final = 100
+"""A member of a share for which so many messages wait gets more only if no other is free."""
+
+
+class Subscriptions:
+    def __init__(self, bounds: BrokerBounds, commits: CommitQueue) -> None:
+        self._bounds = bounds
+        self._commits = commits
+        self._tree: SubscriptionTree[Session, Subscription] = SubscriptionTree()
+        self._size_bytes = 0
+        self._wildcard_count = 0
+        self._shared_count = 0
+        self.count = 0
+
+    def subscribe(self, session: Session, topic_filter: str, subscription: Subscription) -> bool:
+        """Add or replace a subscription. Return False, and change nothing, at a limit."""
+        is_known = session.subscriptions.get(topic_filter) == subscription
+        if not self.put(session, topic_filter, subscription):
+            return False
+        if session.number and not is_known:
+            stored = MqttSubscription(
+                session=session.number,
+                filter=topic_filter,
+                options=subscription.options,
+                identifier=sum(subscription.ids),
+            )
+            self._commits.add(BrokerChange(subscribe=stored))
+        return True
+
+    def put(self, session: Session, topic_filter: str, subscription: Subscription) -> bool:
+        """Like `subscribe`, but in memory only."""
+        is_new = topic_filter not in session.subscriptions
+        if (is_new and not self._fits(topic_filter)) or not self._tree.add(
+            topic_filter, session, subscription
+        ):
+            return False
+        session.subscriptions[topic_filter] = subscription
+        if is_new:
+            self._count(topic_filter, 1)
+        return True
+
+    def unsubscribe(self, session: Session, topic_filter: str) -> bool:
+        """Remove a subscription, and return whether it existed."""
+        if session.subscriptions.pop(topic_filter, None) is None:
+            return False
+        self._tree.remove(topic_filter, session)
+        self._count(topic_filter, -1)
+        if session.number and not session.is_ended:
+            stored = MqttSubscription(session=session.number, filter=topic_filter)
+            self._commits.add(BrokerChange(unsubscribe=stored))
+        return True
+
+    def remove_unwanted(self, session: Session) -> Task:
+        """Remove the subscriptions that the user may not have, or all of a session that has ended."""
+        if session.rights.subscribe is None and not session.is_ended:
+            return
+        for topic_filter in list(session.subscriptions):
+            if session.is_ended or not session.rights.may_subscribe(topic_filter):
+                self.unsubscribe(session, topic_filter)
+            yield
+
+    def targets(self, message: Message, publisher: Session | None) -> list[tuple[Session, Place]]:
+        """Return a place for each session that has subscribed, and one for a member of each share."""
+        places: dict[Session, Place] = {}
+        shared: list[tuple[Session, Place]] = []
+        for groups in self._tree.match(message.topic):
+            for group, members in groups.items():
+                if group:
+                    if member := _next_member(members):
+                        shared.append((member, _place(message, members[member])))
+                    continue
+                for session, subscription in members.items():
+                    if session is publisher and subscription.options & NO_LOCAL:
+                        continue
+                    if (place := places.get(session)) is not None:
+                        _merge(place, subscription)
+                    elif not session.is_ended:
+                        places[session] = _place(message, subscription)
+        return [*places.items(), *shared]
+
+    def _fits(self, topic_filter: str) -> bool:
+        return (
+            self.count < self._bounds.subscriptions_max
+            and self._size_bytes + len(topic_filter.encode()) <= self._bounds.subscription_bytes_max
+            and (self._wildcard_count < WILDCARD_MAX or not has_wildcard(topic_filter))
+            and (self._shared_count < SHARED_MAX or not topic_filter.startswith(SHARED_PREFIX))
+        )
+
+    def _count(self, topic_filter: str, step: int) -> None:
+        self.count += step
+        self._size_bytes += step * len(topic_filter.encode())
+        self._wildcard_count += step * has_wildcard(topic_filter)
+        self._shared_count += step * topic_filter.startswith(SHARED_PREFIX)
+
+
+def _place(message: Message, subscription: Subscription) -> Place:
+    options = subscription.options
+    retain = message.retain and options & RETAIN_AS_PUBLISHED != 0
+    return Place(message, min(message.qos, options & QOS_BITS), retain, subscription.ids)
+
+
+def _merge(place: Place, subscription: Subscription) -> None:
+    """Let a place serve one more subscription of its session: it has the highest QoS, and all identifiers."""
+    options = subscription.options
+    if options & QOS_BITS > place.qos:
+        place.qos = min(place.message.qos, options & QOS_BITS)
+    if options & RETAIN_AS_PUBLISHED:
+        place.retain = place.message.retain
+    if isinstance(place.subscription_ids, list):
+        place.subscription_ids += subscription.ids
+    else:
+        place.subscription_ids = [*place.subscription_ids, *subscription.ids]
+
+
+def _next_member(members: dict[Session, Subscription]) -> Session | None:
+    """Return the member of a share whose turn it is, and move it to the end. Absent and slow ones are passed over."""
+    chosen = next((each for each in members if each.client and each.place_count < BUSY_PLACES), None) or min(
+        (each for each in members if not each.is_ended),
+        key=lambda each: (each.client is None, each.place_count),
+        default=None,
+    )
+    if chosen is not None:
+        members[chosen] = members.pop(chosen)
+    return chosen

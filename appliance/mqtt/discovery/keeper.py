@@ -1,0 +1,265 @@
+"""Takes the discovery messages of one broker, and stores what they say of series.
+
+Invariant: a message never waits for the cluster, and one that says what is stored writes nothing. Of several messages
+with one topic the last counts. Memory is bounded, whatever is published. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Iterable
+from functools import partial
+from typing import Final, Protocol
+
+from appliance import features, limits
+from appliance.devices.description import Layer
+from appliance.devices.discovered import discovery_operations, storable
+from appliance.devices.renames import following_operations
+from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, OutcomeUnknown, Overloaded
+from appliance.ingest.left_out import METADATA, LeftOut
+from appliance.ingest.series import Series
+from appliance.mqtt.discovery.configs import Config, UnreadableConfig, has_wildcard, is_discovery
+from appliance.mqtt.discovery.layers import describe_entity
+from appliance.mqtt.discovery.topics import DiscoveredTopics
+from appliance.mqtt.messages.reader import EXAMPLE_CHARACTERS_MAX, SOURCE
+from appliance.mqtt.messages.topics import Filters
+from appliance.names.spelling import kept_name
+from appliance.node.budget import Budget
+from appliance.node.interfaces import WritableNode
+from appliance.state.descriptions.discovery import Described
+from appliance.state.descriptions.table import DescriptionTable
+from raftberry.internal.v1.command_pb2 import Operation
+
+log = logging.getLogger(__name__)
+
+GATHER_S: Final = 0.5
+"""The time for which messages gather before they are stored, and the delay of a retry."""
+
+STORE_NS: Final = 4_000_000_000
+KEPT_BYTES_MAX: Final = 8 * limits.MIB
+"""The memory of the messages that wait, and as much for those with wildcards."""
+
+WILDCARDS_MAX: Final = 2_000
+TOPICS_PER_WILDCARD_MAX: Final = 8
+"""The number of topics, such as one for each gateway, that a state topic with wildcards describes."""
+
+REMOVED_SERIES_MAX: Final = 1_000
+"""The number of series of removed messages that are remembered, in case their device returns under another name."""
+
+_ENTRY_BYTES: Final = 200
+
+
+class State(Protocol):
+    def keeps_spelling(self, sensor: str, metric: str) -> bool: ...
+    @property
+    def feature_level(self) -> int: ...
+    @property
+    def descriptions(self) -> DescriptionTable: ...
+
+
+class DiscoveryNode(WritableNode, Protocol):
+    @property
+    def state(self) -> State: ...
+
+
+class _Payloads:
+    """The last payload of each topic, within KEPT_BYTES_MAX."""
+
+    def __init__(self) -> None:
+        self.by_topic: dict[str, bytes] = {}
+        self._size_bytes = 0
+
+    def put(self, topic: str, payload: bytes) -> bool:
+        """Keep a payload. Return False if it does not fit."""
+        self.pop(topic)
+        size_bytes = self._size_bytes + len(topic) + len(payload) + _ENTRY_BYTES
+        if size_bytes > KEPT_BYTES_MAX:
+            return False
+        self.by_topic[topic] = payload
+        self._size_bytes = size_bytes
+        return True
+
+    def pop(self, topic: str) -> bytes | None:
+        payload = self.by_topic.pop(topic, None)
+        if payload is not None:
+            self._size_bytes -= len(topic) + len(payload) + _ENTRY_BYTES
+        return payload
+
+
+class Discovery:
+    def __init__(self, node: DiscoveryNode, left_out: LeftOut) -> None:
+        self._node = node
+        self._left_out = left_out
+        self.topics = DiscoveredTopics()
+        self._waiting = _Payloads()
+        self._with_wildcards = _Payloads()
+        self._matched: dict[str, set[str]] = {}
+        """The topics that have had a message, by the state topic with wildcards that matches them."""
+
+        self._newly_matched: set[str] = set()
+        self._removed: dict[str, Described] = {}
+        self._removed_count = 0
+        self._changed = asyncio.Event()
+
+    def hear(self, topic: str, payload: bytes) -> None:
+        """Take any message of the broker, also a retained one."""
+        if is_discovery(topic):
+            self._hear_config(topic, payload)
+            return
+        for wildcard in self.topics.wildcards_for(topic):
+            if wildcard not in self._matched and len(self._matched) >= WILDCARDS_MAX:
+                continue
+            matched = self._matched.setdefault(wildcard, set())
+            if topic not in matched and len(matched) < TOPICS_PER_WILDCARD_MAX:
+                matched.add(topic)
+                self._newly_matched.add(wildcard)
+                self._changed.set()
+
+    async def run(self) -> None:
+        """Store the descriptions, until cancelled. They wait while a node has a version without them."""
+        while True:
+            await self._changed.wait()
+            await asyncio.sleep(GATHER_S)
+            if self._node.state.feature_level >= features.DESCRIPTIONS:
+                self._changed.clear()
+                await self.store_waiting()
+
+    async def store_waiting(self) -> None:
+        """Store what the messages so far say."""
+        with Budget() as budget:
+            await self._repeat_newly_matched(budget)
+            batch: list[tuple[str, Described]] = []
+            count = 0
+            for topic in list(self._waiting.by_topic):
+                payload = self._waiting.pop(topic)
+                described = None if payload is None else await self._storable(topic, payload, budget)
+                if described is not None:
+                    batch.append((topic, described))
+                    count += len(described) or 1
+                if count >= limits.DESCRIBED_PER_OPERATION_MAX:
+                    await self._store(batch)
+                    batch, count = [], 0
+                await budget.pause()
+            await self._store(batch)
+
+    def _hear_config(self, topic: str, payload: bytes) -> None:
+        try:
+            named = list(Config(payload).state_topics())
+        except UnreadableConfig as error:
+            # As in Home Assistant, the last message that could be read still counts.
+            self._count(topic, str(error))
+            return
+        before = self.topics.named_by(topic)
+        is_kept = self.topics.hear(topic, named)
+        for each in before:
+            if each in self._matched and not self.topics.has(each):
+                del self._matched[each]
+        self._with_wildcards.pop(topic)
+        if is_kept and any(map(has_wildcard, named)):
+            is_kept = self._with_wildcards.put(topic, payload)
+        if not self._waiting.put(topic, payload) or not is_kept:
+            self._count(topic, "it is past a limit")
+        self._changed.set()
+
+    async def _repeat_newly_matched(self, budget: Budget) -> None:
+        """Describe the entities again whose wildcards stand for more topics now."""
+        wildcards, self._newly_matched = self._newly_matched, set()
+        for topic in list(self._with_wildcards.by_topic) if wildcards else ():
+            payload = self._with_wildcards.by_topic.get(topic)
+            is_concerned = payload is not None and not wildcards.isdisjoint(self.topics.named_by(topic))
+            if is_concerned and not self._waiting.put(topic, payload or b""):
+                self._count(topic, "it is past a limit")
+            await budget.pause()
+
+    async def _storable(self, topic: str, payload: bytes, budget: Budget) -> Described | None:
+        """Return what a message says of series, or None if that cannot be stored."""
+        try:
+            return await self.describe(topic, payload, budget)
+        except InvalidArgument as error:
+            self._count(topic, error.message)
+        except Exception:
+            # A retained message would come again, and stop the broker on each node in turn.
+            log.exception("a discovery message cannot be read topic=%a", topic[:EXAMPLE_CHARACTERS_MAX])
+        return None
+
+    async def describe(self, topic: str, payload: bytes, budget: Budget) -> Described:
+        """Return what a message says of series. Raises UnreadableConfig, InvalidArgument."""
+        config = Config(payload)
+        state = self._node.state
+        topics_for = partial(self._topics_for, state.descriptions.discovery.of_topic(topic))
+        described: dict[Series, Layer] = {}
+        for platform, entity in config.entities(topic):
+            for spelled, layer, is_plain in describe_entity(
+                topic.split("/")[2], platform, entity, config.device, topics_for
+            ):
+                series = kept_name(state.keeps_spelling, *spelled)
+                if is_plain or series not in described:
+                    described[series] = layer
+                await budget.pause()
+            if len(described) > limits.DESCRIBED_PER_OPERATION_MAX:
+                break
+            await budget.pause()
+        return storable(topic, ((*series, layer) for series, layer in described.items()))
+
+    def _topics_for(self, stored: Iterable[Series], state_topic: str, is_object: bool) -> list[str]:
+        """Return the topics of a state topic. After a restart, only the stored series tell those of a wildcard."""
+        if not has_wildcard(state_topic):
+            return [state_topic]
+        # The topic of a single value ends with its metric, and that of an object is its sensor.
+        topics = (sensor if is_object else f"{sensor}/{metric}" for sensor, metric in stored)
+        earlier = filter(Filters([state_topic]).matching, dict.fromkeys(topics))
+        return list(dict.fromkeys([*earlier, *sorted(self._matched.get(state_topic, ()))]))[
+            :TOPICS_PER_WILDCARD_MAX
+        ]
+
+    async def _store(self, batch: list[tuple[str, Described]]) -> None:
+        # The fields go first: after a failure, the stored message still tells where they were.
+        for topic, described in batch:
+            await self._follow_rename(topic, described)
+        for operation in discovery_operations(self._node.state.descriptions, batch):
+            if reason := await self._write(operation):
+                self._count(operation.set_discovery.topics[-1].topic, reason)
+
+    async def _follow_rename(self, topic: str, described: Described) -> None:
+        """Move the owner's fields. Zigbee2MQTT may remove the messages of a device before it sends the new ones."""
+        table = self._node.state.descriptions
+        removed = self._removed.pop(topic, {})
+        self._removed_count -= len(removed)
+        before = table.discovery.of_topic(topic) or removed
+        if before and not described:
+            self._removed[topic] = before
+            self._removed_count += len(before)
+            while self._removed_count > REMOVED_SERIES_MAX:
+                self._removed_count -= len(self._removed.pop(next(iter(self._removed))))
+        for operation in following_operations(table.owner, before, described):
+            if reason := await self._write(operation):
+                log.warning(
+                    "the owner's fields do not follow a rename topic=%a reason=%a",
+                    topic[:EXAMPLE_CHARACTERS_MAX],
+                    reason,
+                )
+                return
+
+    async def _write(self, operation: Operation) -> str:
+        """Write an operation, however long that takes. Return why a part of it is not stored, or an empty text."""
+        while True:
+            try:
+                result = await self._node.write(operation, deadline_ns=time.monotonic_ns() + STORE_NS)
+            except InvalidArgument as error:
+                return error.message
+            except ConditionFailed as error:
+                return str(error)
+            except Overloaded as error:
+                if operation.HasField("set_owner_fields"):
+                    return str(error)
+                await asyncio.sleep(GATHER_S)
+            except (NotApplied, OutcomeUnknown):
+                await asyncio.sleep(GATHER_S)
+            else:
+                return "the cluster holds the most descriptions that it can" if result.skipped_count else ""
+
+    def _count(self, topic: str, reason: str) -> None:
+        example = f"{topic[:EXAMPLE_CHARACTERS_MAX]}: the discovery message is not used: {reason}"
+        self._left_out.add(SOURCE, METADATA, 1, example)

@@ -1,0 +1,245 @@
+"""Describes the series in which the states of a discovered entity are stored. Pure functions.
+
+Invariant: a field is set only if it holds for the stored value. Home Assistant shows the result of a template, but the
+series has the value of the message. So a template that computes gives no unit, no class and no words.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from appliance.devices.description import Kind, Layer
+from appliance.devices.facts import SeriesFacts
+from appliance.devices.known.entities import entity_row
+from appliance.devices.known.programs import describe_program
+from appliance.devices.known.table import RANK_DIAGNOSTIC, Row, table
+from appliance.devices.known.words import readable
+from appliance.ingest.series import Series
+from appliance.mqtt.discovery.configs import PREFIX, TEXT_CHARACTERS_MAX, Members
+from appliance.mqtt.discovery.templates import Shown, shown_by
+from appliance.mqtt.messages.reader import number_of, series_at
+from appliance.names.from_tags import sensor_name
+
+NAME_CHARACTERS_MAX: Final = 200
+
+_TEMPERATURE_UNITS: Final = {"C": "°C", "F": "°F"}
+_LITERAL_WORDS: Final = {"open": "open", "close": "closed", "closed": "closed"}
+"""Payloads that say what they mean, even where a message calls CLOSE the `payload_on` of a window."""
+
+_TEMPERATURE: Final = Row(device_class="temperature")
+_HUMIDITY: Final = Row(device_class="humidity", unit="%")
+
+
+class _Part(NamedTuple):
+    """A further value of an entity, such as the target of a thermostat: the keys of its topic and template."""
+
+    topic: str
+    template: str
+    row: Row
+
+
+def _state_part(stem: str, row: Row) -> _Part:
+    return _Part(f"{stem}_topic", f"{stem}_template", row)
+
+
+_THERMOSTAT: Final = (
+    _state_part("current_temperature", _TEMPERATURE),
+    _state_part("temperature_state", replace(_TEMPERATURE, name="Target", rank=11)),
+    _state_part("temperature_low_state", replace(_TEMPERATURE, name="Heating target", rank=11)),
+    _state_part("temperature_high_state", replace(_TEMPERATURE, name="Cooling target", rank=11)),
+    _state_part("mode_state", Row(name="Mode", kind=Kind.STATE, words=("off", ""), rank=12)),
+    _state_part("action", Row(name="Activity", kind=Kind.STATE, words=("off", ""), rank=13)),
+    _state_part("current_humidity", _HUMIDITY),
+    _state_part("fan_mode_state", Row(name="Fan mode", kind=Kind.STATE, words=("off", "on"), rank=45)),
+    _Part(
+        "preset_mode_state_topic", "preset_mode_value_template", Row(name="Preset", kind=Kind.STATE, rank=45)
+    ),
+)
+_PARTS: Final = {
+    "climate": _THERMOSTAT,
+    "water_heater": _THERMOSTAT,
+    "cover": (_state_part("position", Row(name="Position", unit="%", rank=25)),),
+    "light": (_Part("brightness_state_topic", "brightness_value_template", Row(name="Brightness", rank=45)),),
+    "fan": (_Part("percentage_state_topic", "percentage_value_template", Row(name="Speed", rank=25)),),
+    "humidifier": (
+        _state_part("current_humidity", _HUMIDITY),
+        _state_part("target_humidity_state", replace(_HUMIDITY, name="Target humidity", rank=21)),
+    ),
+}
+_ON_AND_OFF: Final = {
+    "cover": ((("state_open",), "open"), (("state_closed",), "closed")),
+    "valve": ((("state_open",), "open"), (("state_closed",), "closed")),
+    "lock": ((("state_locked",), "LOCKED"), (("state_unlocked",), "UNLOCKED")),
+    "device_tracker": ((("payload_home",), "home"), (("payload_not_home",), "not_home")),
+}
+_SWITCHED: Final = (("state_on", "payload_on"), "ON"), (("state_off", "payload_off"), "OFF")
+"""The keys and the default of the payload for 1, and those of the payload for 0."""
+
+TopicsFor = Callable[[str, bool], Iterable[str]]
+"""A function that returns the topics for which a state topic stands: itself, unless it has wildcards.
+
+Its second argument says whether their messages are JSON objects.
+"""
+
+
+class _Value(NamedTuple):
+    topic: str
+    shown: Shown
+    row: Row
+    name: str
+
+
+def describe_entity(
+    node: str, platform: str, entity: Members, device: Members, topics_for: TopicsFor
+) -> Iterator[tuple[Series, Layer, bool]]:
+    """Yield each series of an entity, its layer, and whether Home Assistant shows it as it is stored.
+
+    node: the level of the discovery topic after the platform. ESPHome puts the device's name there.
+    """
+    for value in _values(platform, entity, _own_name(entity, device)):
+        path = value.shown.path
+        for topic in topics_for(value.topic, bool(path) and isinstance(path[0], str)):
+            series = series_at(topic, path)
+            yield series, _layer(series, value, node, entity, device), value.shown.is_plain
+
+
+def _values(platform: str, entity: Members, name: str) -> Iterator[_Value]:
+    topic = entity.topic("state_topic")
+    if topic and platform not in ("climate", "water_heater", "button", "scene", "update"):
+        if platform == "light" and entity.text("schema") == "json":
+            yield _Value(
+                topic, Shown(("brightness",), True), _PARTS["light"][0].row, _joined(name, "Brightness")
+            )
+            shown: Shown | None = Shown(("state",), True)
+        else:
+            keys = "state_value_template", "state_template", "value_template"
+            shown = shown_by(next(filter(None, map(entity.text, keys)), ""))
+        if shown is not None:
+            yield _state(platform, entity, _Value(topic, shown, Row(), name))
+    for part in _PARTS.get(platform, ()):
+        topic = entity.topic(part.topic)
+        if platform == "cover" and _has_states_as_position(entity):
+            continue
+        if topic and (shown := shown_by(entity.text(part.template))):
+            row = table().completed(part.row)
+            if row.device_class == "temperature":
+                row = replace(row, unit=_TEMPERATURE_UNITS.get(entity.text("temperature_unit")))
+            elif platform == "cover" and entity.get("position_open") not in (None, 100):
+                row = replace(row, unit=None)
+            yield _Value(topic, shown, row, _joined(name, row.name or ""))
+
+
+def _has_states_as_position(entity: Members) -> bool:
+    """Return whether a cover's position is only its state, as that of a Z-Wave garage door that is 255 when open."""
+    is_beyond = (number_of(entity.get("state_open")) or 0) > (number_of(entity.get("position_open")) or 100)
+    return is_beyond and entity.topic("position_topic") == entity.topic("state_topic")
+
+
+def _state(platform: str, entity: Members, value: _Value) -> _Value:
+    """Return the value with the fields of the entity's classes, and with its words in the order of 0 and 1."""
+    unit = entity.text("unit_of_measurement")
+    row = entity_row(platform, entity.text("device_class"), entity.text("state_class"), unit)
+    if row.words is None:
+        return value._replace(row=row)
+    on, off = (
+        next((found for found in map(entity.get, keys) if found is not None), default)
+        for keys, default in _ON_AND_OFF.get(platform, _SWITCHED)
+    )
+    shown = value.shown
+    if shown.choice and {shown.choice.then, shown.choice.other} == {str(on), str(off)}:
+        matching = 1.0 if shown.choice.equal is None else number_of(shown.choice.equal)
+        other = 1 - matching if matching in (0, 1) else None
+        on, off = (matching, other) if shown.choice.then == str(on) else (other, matching)
+        shown = shown._replace(is_plain=other is not None)
+    return value._replace(shown=shown, row=replace(row, words=_words(row.words, off, on)))
+
+
+def _words(meanings: tuple[str, str], off: object, on: object) -> tuple[str, str]:
+    """Return the words for 0 and 1, from the meanings of two payloads. A number that neither is stored as gets none."""
+    words = {
+        number_of(payload): _LITERAL_WORDS.get(payload.strip().lower(), meaning)
+        if isinstance(payload, str)
+        else meaning
+        for payload, meaning in zip((off, on), meanings, strict=True)
+    }
+    return words.get(0, ""), words.get(1, "")
+
+
+def _layer(series: Series, value: _Value, node: str, entity: Members, device: Members) -> Layer:
+    """Return the layer of a series. It leaves to the well-known names what these know better."""
+    row = value.row
+    known = describe_program(SeriesFacts(*series))
+    is_minor = bool(entity.text("entity_category")) or entity.get("enabled_by_default") is False
+    hardware = _hardware_id(device)
+    known_id = _known_id(known, node, entity, device) if hardware else None
+    layer = Layer(
+        device=known_id or hardware,
+        hardware=hardware if known_id else None,
+        device_name=device.text("name") or None,
+        room=device.text("suggested_area") or None,
+    )
+    if not value.shown.is_plain:
+        if known is not None:
+            return layer
+        kind = row.kind if row.kind is Kind.METER or row.kind is Kind.STATE else None
+        return replace(layer, name=value.name or row.name, kind=kind, diagnostic=is_minor)
+    if entity.text("state_class") == "total" and known is not None and known.kind is Kind.METER:
+        row = replace(row, kind=Kind.METER)
+    is_minor |= "signal_strength" in (row.device_class, known and known.device_class)
+    rank = RANK_DIAGNOSTIC if is_minor and not row.diagnostic else row.rank
+    is_known = known is not None and known.rank is not None and bool(known.diagnostic) == is_minor
+    return replace(
+        layer,
+        name=value.name or (None if is_known else row.name),
+        unit=row.unit,
+        kind=row.kind,
+        device_class=row.device_class,
+        words=row.words,
+        rank=None if is_known else rank,
+        diagnostic=is_minor,
+    )
+
+
+def _hardware_id(device: Members) -> str | None:
+    """Return the id that the identifiers of a device give it."""
+    identifiers = device.get("identifiers") or device.get("connections")
+    for _ in range(2):
+        if isinstance(identifiers, list) and identifiers:
+            identifiers = identifiers[0 if device.get("identifiers") else -1]
+    if not isinstance(identifiers, str | int) or identifiers == "":
+        return None
+    return sensor_name(f"{PREFIX}{str(identifiers)[:TEXT_CHARACTERS_MAX]}")
+
+
+def _known_id(known: Layer | None, node: str, entity: Members, device: Members) -> str | None:
+    """Return the well-known id of the device. It stays, so that the device keeps what the owner gave it."""
+    if known is not None and known.device and _is_own_topic(known.device, node, entity):
+        # Zigbee2MQTT repeats each endpoint of a device below its topic.
+        parent = known.device.rpartition("/")[0]
+        is_endpoint = parent.startswith("zigbee2mqtt") and parent.partition("/")[2] == device.text("name")
+        return parent if is_endpoint and "/" in parent else known.device
+    return None
+
+
+def _is_own_topic(known_device: str, node: str, entity: Members) -> bool:
+    """Return whether the well-known device is one device. Others use ESPHome's form for many: `home/sensor/A/state`."""
+    topic = entity.topic("state_topic")
+    has_that_form = topic.startswith(f"{known_device}/") and topic.endswith("/state")
+    is_named_so = known_device.rpartition("/")[2] == node
+    return not has_that_form or is_named_so or entity.topic("availability_topic") == f"{known_device}/status"
+
+
+def _own_name(entity: Members, device: Members) -> str:
+    """Return the entity's name without that of its device, which older programs put before it."""
+    name = entity.text("name")[:NAME_CHARACTERS_MAX]
+    prefix = device.text("name")
+    if prefix and name.lower().startswith(prefix.lower()) and not name[len(prefix) :][:1].isalnum():
+        name = name[len(prefix) :].lstrip(" _-:")
+    return readable(name) if "_" in name or name.islower() else name
+
+
+def _joined(name: str, part: str) -> str:
+    return f"{name}: {part}" if name else part

@@ -1,0 +1,555 @@
+"""Parses MQTT messages into sensors, metrics, values and times. Pure functions.
+
+Invariants: the same topic and payload give the same names in every version. Each part of a message is a value, a
+time, a part of a name, empty, or counted as left out. A limit is checked before the work that it bounds, and one step
+takes a few milliseconds at most.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Callable, Generator, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from appliance.ingest import left_out
+from appliance.ingest.influx.reader import LineReader
+from appliance.ingest.influx.vocabulary import Vocabulary
+from appliance.ingest.readings import STRING, TYPE_MASK
+from appliance.ingest.series import Series
+from appliance.mqtt.messages import lenient_json
+from appliance.mqtt.messages.devices import device_of, is_domoticz, is_identifier, sender_of
+from appliance.mqtt.messages.payload_times import is_plausible, own_time, unit_ns
+from appliance.mqtt.messages.text_rules import (
+    TOO_LONG,
+    is_binary,
+    is_not_finite,
+    is_ordinary_key,
+    is_time,
+    names_something,
+    why_unfit,
+)
+from appliance.mqtt.messages.topics import COMMAND, Filters, is_log
+from appliance.names.from_tags import metric_name, sensor_name, switch_value
+
+SOURCE: Final = "mqtt"
+
+VALUES_MAX: Final = 200
+"""The most numbers in a message. As many texts are stored beside them."""
+
+PAYLOAD_BYTES_MAX: Final = 64 << 10
+PATH_CHARACTERS_MAX: Final = 4_096
+"""The longest topic, and the longest path of keys."""
+
+EXAMPLES_MAX: Final = 200
+EXAMPLE_CHARACTERS_MAX: Final = 120
+PARTS_PER_STEP: Final = 128
+VALUES_PER_STEP: Final = 8
+STEP_BYTES: Final = 1_024
+
+VALUE: Final = "value"
+"""The metric of a value whose topic names none."""
+
+IDENTIFIER: Final = "an identifier"
+IDENTIFIERS_MAX: Final = 8
+
+_TOO_MANY_TEXTS: Final = f"not stored: the message has more than {VALUES_MAX} texts"
+
+_NESTED: Final = (tuple, list)
+
+_CLOSE: Final = "close"
+"""The word of the first Shellys for `closed`."""
+
+_CODE: Final = re.compile(r"0\d++|\d++[eE]\d++", re.ASCII)
+"""Text that reads as a number, but is more likely hexadecimal or base64."""
+
+# No group is possessive: Python 3.11.2 matches such groups wrongly.
+_NUMBER: Final = re.compile(r"[+-]?(?:\d++(?:\.\d*+)?|\.\d++)(?:[eE][+-]?\d++)?", re.ASCII)
+_COLLECTD: Final = re.compile(r"(\d{10})(?:\.(\d{1,9}))?((?::[^:\s]++)+)", re.ASCII)
+"""The format of collectd: TIME:VALUE. Further values follow, each after a colon."""
+
+_LINE: Final = re.compile(r"(?!\d)(?:[^\s,=:\\]++|\\.)+(?:,(?:[^\s\\]++|\\.)+)? ++(?:[^\s,=\\]++|\\.)+=\S")
+"""The beginning of InfluxDB's line protocol. Text like `t=21 h=50` or `12:00 t=21` does not match."""
+
+_LINE_TIME: Final = re.compile(r" (\d{1,19})\Z", re.ASCII)
+
+Steps = Generator[None, None, None]
+Exists = Callable[[Series, bool], bool]
+"""Tells whether a series is stored already. The second argument says whether that of text is meant."""
+
+
+class MessageRefused(ValueError):
+    """A message that is set aside as a whole. The text says why."""
+
+
+class Value(NamedTuple):
+    """A reading. `time_ns` is None if the message names no usable time."""
+
+    series: Series
+    content: float | str
+    time_ns: int | None
+
+
+class Omission(NamedTuple):
+    """Parts of a message that are not stored, shown by the first. `reason` is one of ingest/left_out.py."""
+
+    reason: str
+    path: str
+    text: str
+    remark: str
+    part_count: int
+
+
+@dataclass(slots=True)
+class Found:
+    """The values of a message, the number of its other parts by reason, and the first EXAMPLES_MAX of these."""
+
+    values: list[Value] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)
+    omissions: list[Omission] = field(default_factory=list)
+    identifiers: list[tuple[str, str]] = field(default_factory=list)
+    """Paths and values that name the sender, and are no part of the sensor's name."""
+
+    def leave_out(self, reason: str, path: str, value: object, remark: str, count: int = 1) -> None:
+        self.counts[reason] += count
+        if len(self.omissions) < EXAMPLES_MAX:
+            text = repr(value).removesuffix(".0") if isinstance(value, float) else str(value)
+            self.omissions.append(Omission(reason, _example(path), _example(text), remark, count))
+
+
+class _Leaf(Struct):
+    """A value that is no list or object. `key` is the last key of its path.
+
+    `is_optional` says that it lies in a list of more than numbers. `number` is set once the value is read as one.
+    """
+
+    path: str
+    key: str
+    value: object
+    is_optional: bool
+    number: float = math.nan
+
+
+def read_message(topic: str, payload: bytes, now_ns: int, filters: Filters | None = None) -> Found:
+    """Parse a message at once, as if no series existed. Raise MessageRefused if it is set aside."""
+    reader = MessageReader(topic, payload, now_ns, filters or Filters(), lambda *_: False)
+    for _ in reader.read():
+        pass
+    return reader.found
+
+
+def series_at(topic: str, path: Sequence[str | int]) -> Series:
+    """Return the series of the value at a path of keys and indexes, in a message that names no device."""
+    if path and isinstance(path[0], str):
+        return sensor_name(topic), metric_name(".".join(map(str, path)) or VALUE)
+    sensor, metric = _split(topic)
+    return sensor_name(sensor), metric_name(".".join([metric, *map(str, path)]))
+
+
+def number_of(value: object) -> float | None:
+    """Return the number that is stored for a value of JSON, or None if none is."""
+    is_small_integer = type(value) is int and abs(value) < 1 << 63
+    return _number(_Leaf("", "", float(str(value)) if is_small_integer else value, is_optional=False))
+
+
+class MessageReader:
+    """Reads one message into `found`."""
+
+    def __init__(self, topic: str, payload: bytes, now_ns: int, filters: Filters, exists: Exists) -> None:
+        self._topic = topic
+        self._payload = payload
+        self._now_ns = now_ns
+        self._filters = filters
+        self._has_series = exists
+        self._other_content = ""
+        self._is_json = False
+        self._unusable_times: dict[str, str] = {}
+        self._texts: list[_Leaf] = []
+        self._optional_texts: list[_Leaf] = []
+        self.found = Found()
+
+    def read(self) -> Steps:
+        """Parse the message, a little in each step. Raises MessageRefused, and no other error."""
+        try:
+            yield from self._read()
+        except MessageRefused as error:
+            if not self._other_content:
+                raise
+            # Zigbee2MQTT's list of devices is past every limit, and no problem.
+            self.found = Found()
+            self.found.leave_out(left_out.METADATA, "", error, f"{self._other_content} is not stored")
+        except RecursionError:
+            raise MessageRefused("its values are nested too deeply") from None
+        except Exception as error:
+            # Unacknowledged, the message would come again, and stop each leader in turn.
+            raise MessageRefused(f"the parser failed with {type(error).__name__}") from error
+
+    def _pause(self) -> tuple[None, ...]:
+        """Return the end of a step, unless the message is so short that all of it is one."""
+        return (None,) if len(self._payload) > STEP_BYTES else ()
+
+    def _exists(self, series: Series, *, is_text: bool = False) -> bool:
+        return self._has_series(series, is_text)
+
+    def _read(self) -> Steps:
+        if not self._topic:
+            raise MessageRefused("its topic is not UTF-8")
+        if len(self._topic) > PATH_CHARACTERS_MAX:
+            raise MessageRefused(f"its topic has more than {PATH_CHARACTERS_MAX} characters")
+        self._other_content = self._filters.other_content(self._topic)
+        if len(self._payload) > PAYLOAD_BYTES_MAX:
+            raise MessageRefused(f"it has more than {PAYLOAD_BYTES_MAX} bytes")
+        text = _decoded(self._payload)
+        yield from self._pause()
+        if text.startswith(("{", "[", '"')):
+            yield from self._read_json(text)
+        elif match := _COLLECTD.fullmatch(text):
+            yield from self._read_collectd(match)
+        elif _LINE.match(text):
+            yield from self._read_lines(text)
+        elif text or self._has_text_series():
+            # An empty payload also clears a retained message, so it makes no series.
+            yield from self._read_plain(text)
+
+    def _read_json(self, text: str) -> Steps:
+        content: object = text
+        try:
+            content = yield from lenient_json.parse(text)
+            self._is_json = True
+        except ValueError:
+            if text.startswith("{"):
+                raise MessageRefused("it is not valid JSON") from None
+        yield from self._pause()
+        if isinstance(content, list) and '"' not in text and _are_words(content):
+            content, self._is_json = text, False
+        if isinstance(content, tuple):
+            yield from self._read_object(content)
+        else:
+            yield from self._read_plain(content)
+
+    def _read_collectd(self, match: re.Match[str]) -> Steps:
+        time_ns = int(match[1]) * 1_000_000_000 + int((match[2] or "0").ljust(9, "0"))
+        if not is_plausible(time_ns, self._now_ns):
+            self.found.leave_out(left_out.TEXT, "", match[0], "not stored: its time is not plausible")
+            return
+        parts = match[3][1:].split(":")
+        yield from self._read_plain(parts[0] if len(parts) == 1 else parts, time_ns)
+
+    def _read_plain(self, content: object, time_ns: int | None = None) -> Steps:
+        """Read a value or a list, whose metric is the last level of the topic."""
+        sensor, metric = _split(self._topic)
+        leaves = yield from self._numbers(metric, content)
+        yield from self._take(sensor_name(sensor), leaves, time_ns)
+
+    def _has_text_series(self) -> bool:
+        """Return whether the topic has a series of text for its single values."""
+        return self._exists(series_at(self._topic, ()), is_text=True)
+
+    def _read_object(self, members: lenient_json.Members) -> Steps:
+        content = dict(members)
+        time_ns, time_keys, self._unusable_times = own_time(content, self._now_ns)
+        device = device_of(self._topic, content)
+        if is_domoticz(self._topic, content):
+            if content.get("command", "udevice") != "udevice":
+                self._other_content = self._other_content or COMMAND
+            members = tuple(_with_domoticz_values(*member) for member in members)
+        yield from self._pause()
+        sensor = sensor_name(self._topic)
+        leaves = yield from self._numbers("", members, unwanted=self._without_series(sensor, time_keys))
+        if device is not None and (device.is_certain or not (yield from self._any_exists(sensor, leaves))):
+            sensor = sensor_name(f"{self._topic}/{device.name}")
+            self.found = Found()
+            leaves = yield from self._numbers("", members, unwanted={*time_keys, *device.keys})
+        yield from self._take(sensor, leaves, time_ns)
+
+    def _without_series(self, sensor: str, keys: list[str]) -> set[str]:
+        """Return the keys for which the sensor has no series."""
+        return {key for key in keys if not self._exists((sensor, key))}
+
+    def _any_exists(self, sensor: str, leaves: list[_Leaf]) -> Generator[None, None, bool]:
+        for leaf in leaves:
+            if self._exists((sensor, metric_name(leaf.path or VALUE))):
+                return True
+            yield
+        return False
+
+    def _numbers(
+        self, path: str, content: object, unwanted: set[str] | None = None
+    ) -> Generator[None, None, list[_Leaf]]:
+        """Return the leaves that hold numbers, and keep the others. Skip the paths that are `unwanted`.
+
+        Optional numbers never make a message too large: they are all left out if they do not all fit.
+        """
+        required: list[_Leaf] = []
+        optional: list[_Leaf] = []
+        optional_count = 0
+        self._texts = []
+        self._optional_texts = []
+        for leaf in _leaves(path, content):
+            if leaf is None:
+                yield
+                continue
+            if leaf.value is None or (unwanted and leaf.path in unwanted):
+                continue
+            if not is_ordinary_key(leaf.key):
+                self._note_sender(leaf)
+            number = _number(leaf)
+            if number is None:
+                self._note_text(leaf)
+                continue
+            leaf.number = number
+            if leaf.is_optional:
+                optional_count += 1
+                if optional_count <= VALUES_MAX:
+                    optional.append(leaf)
+            elif len(required) < VALUES_MAX:
+                required.append(leaf)
+            else:
+                raise MessageRefused(f"it has more than {VALUES_MAX} values")
+        if len(required) + optional_count <= VALUES_MAX:
+            return required + optional
+        remark = f"lists are not stored if the message then has more than {VALUES_MAX} values"
+        self.found.leave_out(left_out.REFUSED, optional[0].path, optional[0].value, remark, optional_count)
+        return required
+
+    def _note_sender(self, leaf: _Leaf) -> None:
+        """Keep a leaf that names the sender. One in a list names something else, such as a gateway."""
+        if leaf.is_optional or len(self.found.identifiers) >= IDENTIFIERS_MAX:
+            return
+        if sender := sender_of(leaf.key, leaf.value):
+            self.found.identifiers.append((leaf.path, sender))
+
+    def _note_text(self, leaf: _Leaf) -> None:
+        """Keep a leaf that may be stored as text. Texts never make a message too large."""
+        kept = self._optional_texts if leaf.is_optional else self._texts
+        if len(kept) < VALUES_MAX:
+            kept.append(leaf)
+        else:
+            self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
+
+    def _time_remark(self, leaf: _Leaf) -> str:
+        reason = self._unusable_times.get(leaf.path)
+        return f"the time is not used, {reason}" if reason else ""
+
+    def _take(self, sensor: str, leaves: list[_Leaf], time_ns: int | None) -> Steps:
+        """Make values of the leaves that hold numbers, and of the texts."""
+        numbers: dict[Series, Value] = {}
+        are_readings = not self._other_content and not self._unusable_times
+        for count, leaf in enumerate(leaves, start=1):
+            series = sensor, metric_name(leaf.path or VALUE)
+            is_ordinary = type(leaf.value) is float and leaf.path != VALUE and is_ordinary_key(leaf.key)
+            if (are_readings and is_ordinary) or self._is_reading(series, leaf):
+                is_code = (
+                    self._is_json and isinstance(leaf.value, str) and _CODE.fullmatch(leaf.value.strip())
+                )
+                if is_code and not self._exists(series):
+                    self._note_text(leaf)
+                else:
+                    self._keep(numbers, leaf, Value(series, leaf.number, time_ns))
+            if count % VALUES_PER_STEP == 0:
+                yield
+        texts: dict[Series, Value] = {}
+        for leaf in self._texts + self._optional_texts:
+            if len(texts) >= VALUES_MAX:
+                self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
+            elif remark := self._why_no_text(series := (sensor, metric_name(leaf.path or VALUE)), leaf):
+                self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, remark)
+            else:
+                self._keep(texts, leaf, Value(series, str(leaf.value), time_ns))
+            yield
+        self.found.values += [*numbers.values(), *texts.values()]
+
+    def _keep(self, taken: dict[Series, Value], leaf: _Leaf, value: Value) -> None:
+        """Of two values with one name, keep the last."""
+        if earlier := taken.get(value.series):
+            remark = "not stored: a later value has the same name"
+            self.found.leave_out(left_out.REFUSED, leaf.path, earlier.content, remark)
+        taken[value.series] = value
+
+    def _is_reading(self, series: Series, leaf: _Leaf) -> bool:
+        """Return whether a leaf that reads as a number is stored, and count it if not."""
+        if (remark := self._time_remark(leaf)) and not self._exists(series):
+            self.found.leave_out(left_out.METADATA, leaf.path, leaf.value, remark)
+            return False
+        return self._is_wanted(series, leaf.value, self._other_content or self._identifier(leaf))
+
+    def _why_no_text(self, series: Series, leaf: _Leaf) -> str:
+        """Return why a leaf that is no number is not stored as text, or an empty text if it is."""
+        text = leaf.value
+        if not isinstance(text, str) or is_not_finite(text):
+            return "not stored: it is no finite number"
+        if not self._is_json and is_binary(text):
+            return "not stored: it is no text"
+        if reason := why_unfit(text):
+            return f"not stored: {reason}"
+        if self._exists(series, is_text=True):
+            return ""
+        if remark := self._time_remark(leaf):
+            return remark
+        key = self._key_of(leaf)
+        other_content = self._other_content
+        if not other_content and not self._is_asked_for(key):
+            other_content = (
+                "a time" if is_time(key, text) else IDENTIFIER if names_something(key, text) else ""
+            )
+        return other_content and f"{other_content} is not stored, unless its series exists"
+
+    def _identifier(self, leaf: _Leaf) -> str:
+        """Return IDENTIFIER if the leaf is one that no filter asks for, else an empty text."""
+        value = leaf.value
+        if isinstance(value, bool) or (isinstance(value, str) and _switch(value) is not None):
+            return ""
+        key = self._key_of(leaf) if leaf.key else ""
+        return IDENTIFIER if is_identifier(key, value) and not self._is_asked_for(key) else ""
+
+    def _key_of(self, leaf: _Leaf) -> str:
+        """Return the key that says what a leaf is. An item of a list has the key of its list."""
+        if leaf.path == VALUE:
+            # Victron names the value in the topic, and sends {"value": ...}.
+            return self._topic.rpartition("/")[2]
+        return leaf.key or leaf.path.rstrip(".0123456789").rpartition(".")[2]
+
+    def _is_asked_for(self, key: str) -> bool:
+        """Return whether the key is the last level of the topic, and a filter spells it out."""
+        is_last_level = key == self._topic.rpartition("/")[2]
+        return is_last_level and self._filters.names_level(self._topic, self._topic.count("/"))
+
+    def _is_wanted(self, series: Series, value: object, other_content: str, *, is_text: bool = False) -> bool:
+        """Return whether a value is stored, and count it if not. A series that exists goes on, whatever it holds."""
+        if not other_content or self._exists(series, is_text=is_text):
+            return True
+        remark = f"{other_content} is not stored, unless its series exists"
+        self.found.leave_out(left_out.TEXT if is_text else left_out.METADATA, series[1], value, remark)
+        return False
+
+    def _read_lines(self, text: str) -> Steps:
+        """Read InfluxDB's line protocol. Series get the names that they get by HTTP."""
+        first_line = text.partition("\n")[0].rstrip()
+        stamp = _LINE_TIME.search(first_line[-20:])
+        may_be_sentence = not stamp and self._may_be_sentence(first_line)
+        if may_be_sentence and is_log(self._topic):
+            yield from self._read_plain(text)
+            return
+        reader = LineReader(text.encode(), unit_ns(len(stamp[1]) if stamp else 0), Vocabulary())
+        yield from reader.read()
+        readings = reader.take()
+        if not len(readings) and not reader.text_count:
+            yield from self._read_plain(text)
+            return
+        is_text = readings.fields & TYPE_MASK == STRING
+        if len(readings) - is_text.sum() > VALUES_MAX:
+            raise MessageRefused(f"it has more than {VALUES_MAX} values")
+        is_extra = is_text & (is_text.cumsum() > VALUES_MAX)
+        for series, time_ns, value in readings.select(~is_extra).rows():
+            content = value.decode() if isinstance(value, bytes) else value
+            if self._is_wanted(series, content, self._other_content, is_text=isinstance(content, str)):
+                own_ns = time_ns if is_plausible(time_ns, self._now_ns) else None
+                self.found.values.append(Value(series, content, own_ns))
+            yield
+        if is_extra.any():
+            self.found.leave_out(left_out.TEXT, "", first_line, _TOO_MANY_TEXTS, int(is_extra.sum()))
+        if reader.text_count:
+            line = reader.first_text.partition(b"\n")[0].decode(errors="replace")
+            self.found.leave_out(left_out.TEXT, "", line, f"not stored: {TOO_LONG}", reader.text_count)
+        if reader.first_unreadable:
+            unreadable, reason = reader.first_unreadable
+            line = unreadable.decode(errors="replace")
+            remark = f"a line is not stored: {reason}"
+            self.found.leave_out(left_out.UNREADABLE, "", line, remark, reader.unreadable_count)
+        if len(readings) == 1 and may_be_sentence:
+            yield from self._read_plain(text)
+
+    def _may_be_sentence(self, line: str) -> bool:
+        """Return whether a line without a time may be text, as `Error code=5` is."""
+        first_word = line.partition(" ")[0]
+        is_line = "," in first_word or "\\" in first_word or first_word in self._topic.split("/")
+        return not is_line and not self._other_content
+
+
+def _split(topic: str) -> tuple[str, str]:
+    """Return the sensor and the metric of a topic with a single value, not yet escaped."""
+    sensor, _, metric = topic.rpartition("/")
+    return (sensor, metric) if sensor and metric else (topic, VALUE)
+
+
+def _decoded(payload: bytes) -> str:
+    """Return the text without white space and zero bytes around it. Devices programmed in C may send a final zero."""
+    try:
+        text = payload.decode("utf-8-sig")
+    except UnicodeDecodeError:
+        text = payload.decode("latin-1")
+    return text.strip(" \t\r\n\0")
+
+
+def _are_words(items: list[object]) -> bool:
+    """Return whether a list without quotes is only words in brackets, as `[Unknown]` is."""
+    return bool(items) and all(
+        isinstance(item, str) and not _NUMBER.fullmatch(item) and not is_not_finite(item)
+        for item in items[:VALUES_MAX]
+    )
+
+
+def _example(text: str) -> str:
+    """Return the beginning of a text, without the lone surrogates that JSON allows and UTF-8 does not."""
+    return text[:EXAMPLE_CHARACTERS_MAX].encode(errors="backslashreplace").decode()
+
+
+def _with_domoticz_values(key: str, value: object) -> tuple[str, object]:
+    """Return a member of Domoticz's object, with `20.4;48;1` as a list."""
+    is_list = key == "svalue" and isinstance(value, str) and ";" in value
+    return key, str(value).split(";") if is_list else value
+
+
+def _leaves(path: str, content: object) -> Iterator[_Leaf | None]:
+    """Yield the leaves of parsed content in their order, and None after each step."""
+    pending = [iter([_Leaf(path, path, content, is_optional=False)])]
+    count = 0
+    while pending:
+        part = next(pending[-1], None)
+        if part is None:
+            pending.pop()
+        elif len(part.path) > PATH_CHARACTERS_MAX:
+            raise MessageRefused(f"a path of keys has more than {PATH_CHARACTERS_MAX} characters")
+        elif isinstance(part.value, _NESTED):
+            pending.append(_children(part, part.value))
+        else:
+            yield part
+        count += 1
+        if count % PARTS_PER_STEP == 0:
+            yield None
+
+
+def _children(parent: _Leaf, content: lenient_json.Members | list[object]) -> Iterator[_Leaf]:
+    """Yield the members of an object, or the items of a list, which count from 0 and have no key."""
+    prefix = f"{parent.path}." if parent.path else ""
+    if isinstance(content, tuple):
+        for key, inner in content:
+            yield _Leaf(prefix + key, key, inner, parent.is_optional)
+    else:
+        is_optional = parent.is_optional or not set(map(type, content)) <= {float, type(None)}
+        for index, inner in enumerate(content):
+            yield _Leaf(f"{prefix}{index}", "", inner, is_optional)
+
+
+def _number(leaf: _Leaf) -> float | None:
+    """Return the value as a number. None if it is text, or no finite number.
+
+    Words for on and off stay text in a list, where they are names or choices.
+    """
+    value = leaf.value
+    if isinstance(value, bool):
+        return float(value)
+    if isinstance(value, str):
+        text = value.strip()
+        if not _NUMBER.fullmatch(text):
+            return None if leaf.is_optional and not leaf.key else _switch(text)
+        value = float(text)
+    return value if isinstance(value, float) and math.isfinite(value) else None
+
+
+def _switch(text: str) -> float | None:
+    return 0.0 if text.strip().lower() == _CLOSE else switch_value(text)

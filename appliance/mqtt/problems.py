@@ -1,0 +1,172 @@
+"""The problems of MQTT in the status: messages set aside, silent filters, stale series and mixed sensors.
+
+Loop thread only.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from appliance.ingest.series import Series
+from appliance.mqtt.messages.topics import Filters
+from appliance.node.budget import Budget
+
+SHOWN_S: Final = 86_400.0
+"""The time for which the status names a topic after its last message was set aside."""
+
+TOPICS_SHOWN_MAX: Final = 3
+TOPIC_CHARACTERS_SHOWN_MAX: Final = 120
+SILENT_AFTER_S: Final = 60.0
+STALE_MAX: Final = 100
+
+_NO_VALUE: Final = frozenset(("", "unavailable", "unknown", "none", "null"))
+"""Words by which a device says that it has no value now."""
+
+WORD_CHARACTERS_SHOWN_MAX: Final = 40
+WATCHED_MAX: Final = 10_000
+
+TURNS_MAX: Final = 16
+"""The number of identifiers that are remembered for a key. A counter of messages takes longer to repeat."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Record:
+    count: int
+    reason: str
+    last_s: float
+
+
+class SetAsideTopics:
+    """The last topics from which a message was set aside."""
+
+    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic_s = monotonic_s
+        self._records: dict[str, _Record] = {}
+
+    def add(self, topic: str, reason: str) -> None:
+        shown = _shown(topic)
+        earlier = self._records.pop(shown, None)
+        self._records[shown] = _Record(earlier.count + 1 if earlier else 1, reason, self._monotonic_s())
+        if len(self._records) > TOPICS_SHOWN_MAX:
+            del self._records[next(iter(self._records))]
+
+    def describe(self) -> str:
+        """Return the problem for the node's status, or an empty text."""
+        parts = [
+            f"{record.count} from {topic} ({record.reason})"
+            for topic, record in reversed(self._records.items())
+            if self._monotonic_s() - record.last_s < SHOWN_S
+        ]
+        return f"mqtt: messages were set aside and not stored: {', '.join(parts)}" if parts else ""
+
+
+class SilentFilters:
+    """The filters from which no message has come, and of which no series is stored."""
+
+    def __init__(self, filters: Iterable[str], monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic_s = monotonic_s
+        self._silent = dict.fromkeys(filters)
+        self._reading_since_s: float | None = None
+
+    def hear(self, filters: Iterable[str]) -> None:
+        for each in filters:
+            self._silent.pop(each, None)
+
+    async def start(self, series_names: Iterator[Series]) -> None:
+        """Begin to wait for messages. A filter with stored series is right, however rarely its devices send."""
+        # The topic of a series is its sensor, or a part of it, or the sensor with the metric.
+        wider = {each if each.endswith("#") else f"{each}/#": each for each in self._silent}
+        filters = Filters(wider)
+        with Budget() as budget:
+            for sensor, metric in series_names:
+                if not self._silent:
+                    break
+                self.hear(wider[each] for each in filters.matching(f"{sensor}/{metric}"))
+                await budget.pause()
+        self._reading_since_s = self._monotonic_s()
+
+    def stop(self) -> None:
+        self._reading_since_s = None
+
+    def describe(self) -> str:
+        """Return the problem for the node's status, or an empty text."""
+        since_s = self._reading_since_s
+        if not self._silent or since_s is None or self._monotonic_s() - since_s < SILENT_AFTER_S:
+            return ""
+        filters = ", ".join(map(_shown, self._silent))
+        return f"mqtt: no message has come yet from the topics {filters}"
+
+
+class StaleSeries:
+    """The last series that got a word which the cluster cannot store before its upgrade, and no value since."""
+
+    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic_s = monotonic_s
+        self._words: dict[Series, tuple[str, float]] = {}
+
+    def add(self, series: Series, word: str) -> None:
+        if word.strip().lower() in _NO_VALUE:
+            return
+        self.remove(series)
+        self._words[series] = word[: WORD_CHARACTERS_SHOWN_MAX + 1], self._monotonic_s()
+        if len(self._words) > STALE_MAX:
+            del self._words[next(iter(self._words))]
+
+    def remove(self, series: Series) -> None:
+        self._words.pop(series, None)
+
+    def clear(self) -> None:
+        self._words.clear()
+
+    def describe(self) -> str:
+        """Return the problem for the node's status, or an empty text."""
+        parts = [
+            f"{_shown('/'.join(series))} got {_shown(word, WORD_CHARACTERS_SHOWN_MAX)}"
+            for series, (word, last_s) in reversed(self._words.items())
+            if self._monotonic_s() - last_s < SHOWN_S
+        ]
+        if len(parts) > TOPICS_SHOWN_MAX:
+            parts[TOPICS_SHOWN_MAX:] = [f"and {len(parts) - TOPICS_SHOWN_MAX} more"]
+        listed = ", ".join(parts)
+        return f"mqtt: the latest value is out of date, because text is not stored: {listed}" if parts else ""
+
+
+class MixedSensors:
+    """The last sensors in which an identifier came back after another one. A device that was replaced does not."""
+
+    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic_s = monotonic_s
+        self._recent: OrderedDict[int, tuple[int, ...]] = OrderedDict()
+        """Hashes of the last identifiers, by the hash of sensor and path."""
+
+        self._mixed: dict[str, tuple[str, float]] = {}
+
+    def hear(self, sensor: str, path: str, identifier: str) -> None:
+        index, own = hash((sensor, path)), hash(identifier)
+        recent = self._recent.pop(index, ())
+        if own in recent[1:]:
+            self._mixed.pop(sensor, None)
+            self._mixed[sensor] = _shown(path), self._monotonic_s()
+            if len(self._mixed) > TOPICS_SHOWN_MAX:
+                del self._mixed[next(iter(self._mixed))]
+        self._recent[index] = (own, *(each for each in recent if each != own))[:TURNS_MAX]
+        if len(self._recent) > WATCHED_MAX:
+            self._recent.popitem(last=False)
+
+    def describe(self) -> str:
+        """Return the problem for the node's status, or an empty text."""
+        parts = [
+            f"{_shown(sensor)} (by {path})"
+            for sensor, (path, last_s) in reversed(self._mixed.items())
+            if self._monotonic_s() - last_s < SHOWN_S
+        ]
+        return f"mqtt: several devices take turns in one sensor: {', '.join(parts)}" if parts else ""
+
+
+def _shown(text: str, characters_max: int = TOPIC_CHARACTERS_SHOWN_MAX) -> str:
+    """Return a text in quotes, short and without control characters."""
+    return repr(f"{text[:characters_max]}…" if len(text) > characters_max else text)

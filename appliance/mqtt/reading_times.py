@@ -1,0 +1,202 @@
+"""The time at which a value of a message is stored: the message's own, or that of its arrival.
+
+Invariant: a value never replaces a different one, and a message that is sent again counts once if it has a time, or
+if this leader received it before. Values whose own times do not go back keep their order. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from appliance.mqtt.messages.payload_times import is_plausible
+from appliance.mqtt.source.inbox import BATCH_MESSAGES_MAX, Arrival
+from appliance.tsdb.encoding.series_keys import SeriesKey
+
+SPACING_NS: Final = 1_000
+"""The least distance of two arrivals. Values of one series in one message take the nanoseconds between them."""
+
+SET_BACK_NS: Final = 1_000_000_000
+"""A clock that is behind the last arrival by more than this was set back."""
+
+REMEMBERED_MAX: Final = 10_000
+"""The number of arrival times that are kept. It is far below 65,535, after which the broker uses a message id again."""
+
+SERIES_REMEMBERED_MAX: Final = 10_000
+
+SAME_TIME_NS: Final = 2_000_000_000
+"""Messages with one time that arrive within this span are from that time. For later ones the time stands still."""
+
+UNDER_WAY_NS_MAX: Final = 60_000_000_000
+"""A message whose time is older than this is history, and may lie before an earlier message without a time."""
+
+
+class ArrivalTimes:
+    """The time at which each message was first received.
+
+    A message that is sent again keeps that time, so it counts once.
+    """
+
+    def __init__(self, monotonic_ns: Callable[[], int] = time.monotonic_ns) -> None:
+        self._monotonic_ns = monotonic_ns
+        self._known: OrderedDict[int, tuple[int, int]] = OrderedDict()
+        self._last_ns = 0
+
+    def time_of(self, arrival: Arrival, now_ns: int) -> int:
+        """Return the time of a message. Call it in the order of arrival."""
+        content = hash((arrival.topic, arrival.payload))
+        known = self._known.pop(arrival.mid, None)
+        if known is not None and arrival.is_repeated and known[0] == content:
+            time_ns = known[1]
+        else:
+            time_ns = now_ns - (self._monotonic_ns() - arrival.monotonic_ns)
+            if self._last_ns - time_ns <= SET_BACK_NS:
+                time_ns = max(time_ns, self._last_ns + SPACING_NS)
+            self._last_ns = time_ns
+        if arrival.qos:
+            self._known[arrival.mid] = content, time_ns
+            if len(self._known) > REMEMBERED_MAX:
+                self._known.popitem(last=False)
+        return time_ns
+
+
+class Reading(NamedTuple):
+    """A time and a value. The number of a text is its id."""
+
+    time_ns: int
+    number: float
+
+
+@dataclass(slots=True)
+class _History:
+    """The earlier messages of a series, as far as they decide the time of the next one."""
+
+    own: Reading | None = None
+    """The time and the value of the last message that named a time."""
+
+    is_interrupted: bool = False
+    """Whether a message without a time has come since."""
+
+    named_at_ns: int | None = None
+    """The arrival of the first message that named this time. None if an earlier leader received it."""
+
+    arrival_ns: int = 0
+    stored_ns: int = 0
+    """The time that the last value got."""
+
+    overtaken: range = range(0)
+    """Own times that would put a later message before a value that was stored at its arrival."""
+
+
+class OwnTimes:
+    """Decides whether the time that a message names can be used. A gateway may repeat one time with new values.
+
+    `newest` returns the newest reading of a series, and `number_at` its value at a time, or None if there is none.
+    Both include the values that are about to be stored.
+    """
+
+    def __init__(
+        self,
+        newest: Callable[[SeriesKey], Reading | None],
+        number_at: Callable[[SeriesKey, int], Awaitable[float | None]],
+    ) -> None:
+        self._newest = newest
+        self._number_at = number_at
+        self._histories: OrderedDict[SeriesKey, _History] = OrderedDict()
+
+    def time_without_own(self, series: SeriesKey, arrival_ns: int, *, is_repeated: bool) -> int:
+        """Return the time for a value whose message names none."""
+        history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
+        time_ns = arrival_ns
+        if history.own is not None and is_plausible(history.stored_ns, arrival_ns):
+            time_ns = max(arrival_ns, history.stored_ns + 1)
+        history.stored_ns = time_ns
+        history.is_interrupted = True
+        history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, time_ns + 1)
+        return time_ns
+
+    async def time_of(
+        self, series: SeriesKey, own: Reading, arrival_ns: int, *, is_repeated: bool
+    ) -> int | None:
+        """Return the time for a value, or None if it is stored already."""
+        history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
+        last, history.own = history.own, own
+        is_interrupted, history.is_interrupted = history.is_interrupted, False
+        if last == own and not is_interrupted:
+            return None
+        is_same_time = last is not None and last.time_ns == own.time_ns
+        if not is_same_time:
+            history.named_at_ns = arrival_ns
+        if own.time_ns in history.overtaken:
+            return self._at_arrival(series, history, arrival_ns)
+        if is_same_time:
+            return await self._after_same_time(series, history, arrival_ns)
+        history.stored_ns = own.time_ns
+        newest = self._newest(series)
+        if newest is None or own.time_ns > newest.time_ns:
+            return own.time_ns
+        stored = (
+            newest.number if own.time_ns == newest.time_ns else await self._number_at(series, own.time_ns)
+        )
+        if stored is None:
+            return own.time_ns
+        if is_repeated:
+            return await self._time_of_repeated(series, history, stored, arrival_ns)
+        history.named_at_ns = None
+        # After a change of leader, the time may be standing still while the value returns to its first.
+        may_be_back = last is None and own.number != newest.number
+        if stored == own.number and not may_be_back:
+            return None
+        return self._at_arrival(series, history, arrival_ns)
+
+    def _history_of(self, series: SeriesKey, arrival_ns: int, *, is_repeated: bool) -> _History:
+        """Return the history of a series. It begins anew if the broker starts again at an earlier message."""
+        history = self._histories.pop(series, None)
+        if history is None or (is_repeated and arrival_ns <= history.arrival_ns):
+            history = _History()
+        history.arrival_ns = arrival_ns
+        self._histories[series] = history
+        if len(self._histories) > SERIES_REMEMBERED_MAX:
+            self._histories.popitem(last=False)
+        return history
+
+    async def _after_same_time(self, series: SeriesKey, history: _History, arrival_ns: int) -> int | None:
+        """Return the time for a new value with the time of the message before."""
+        assert history.own is not None
+        if history.named_at_ns is not None and arrival_ns - history.named_at_ns <= SAME_TIME_NS:
+            history.stored_ns += 1
+            stored = await self._number_at(series, history.stored_ns)
+            if stored is None or stored == history.own.number:
+                return history.stored_ns
+        return self._at_arrival(series, history, arrival_ns)
+
+    async def _time_of_repeated(
+        self, series: SeriesKey, history: _History, stored: float | None, arrival_ns: int
+    ) -> int | None:
+        """Look for the value among those that share its time, of which `stored` is the first."""
+        assert history.own is not None
+        for _ in range(BATCH_MESSAGES_MAX):
+            if stored is None:
+                break
+            if stored == history.own.number:
+                return None
+            history.stored_ns += 1
+            stored = await self._number_at(series, history.stored_ns)
+        newest = self._newest(series)
+        if newest is not None and newest.time_ns < history.stored_ns:
+            return history.stored_ns
+        return self._at_arrival(series, history, arrival_ns)
+
+    def _at_arrival(self, series: SeriesKey, history: _History, arrival_ns: int) -> int:
+        """Return the time of arrival, or a later one if the device's clock is ahead."""
+        assert history.own is not None
+        newest = self._newest(series)
+        time_ns = arrival_ns
+        if newest is not None and is_plausible(newest.time_ns, arrival_ns):
+            time_ns = max(arrival_ns, newest.time_ns + 1)
+        history.stored_ns = time_ns
+        history.overtaken = range(history.own.time_ns, time_ns + 1)
+        return time_ns

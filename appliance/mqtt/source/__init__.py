@@ -1,0 +1,1 @@
+"""Reads a broker that the user already runs, the *source*."""

@@ -1,0 +1,166 @@
+"""Reads the user's MQTT broker on the leader: stores the readings of messages, then acknowledges these.
+
+Invariant: a message is acknowledged when its values are on disk on a majority. Values that can never be stored are
+counted instead. Only a leader that a majority has just confirmed connects, so that two nodes never compete for the
+one queue that the broker keeps. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from appliance.errors import RaftberryError
+from appliance.mqtt.converter import RecorderNode
+from appliance.mqtt.recorder import Recorder
+from appliance.mqtt.source.connection import Connection
+from appliance.node.status.arrivals import Reason, Sender, Way
+from appliance.times.retry_delay import RetryDelay
+
+log = logging.getLogger(__name__)
+
+LOOK_EVERY_S: Final = 0.25
+RETRY_S_MIN: Final = 1.0
+RETRY_S_MAX: Final = 30.0
+PROBLEM_AFTER_S: Final = 60.0
+
+LEAVE_S_MAX: Final = 5.0
+"""The time to end the connection in good order. It takes a commit and two round trips, unless something has failed."""
+
+
+class Subscriber:
+    """Reads one broker while this node is the leader."""
+
+    def __init__(
+        self,
+        node: RecorderNode,
+        recorder: Recorder,
+        *,
+        host: str,
+        connect: Callable[[], Connection],
+        is_leading: Callable[[], bool],
+        confirm: Callable[[], Awaitable[object]],
+    ) -> None:
+        """Take the connections to the node and to the broker.
+
+        `confirm` asks a majority whether this node leads, and raises RaftberryError if it does not.
+        """
+        self._node = node
+        self.recorder = recorder
+        self._host = host
+        self._sender = Sender(Way.SOURCE, address=host)
+        self._connect = connect
+        self._is_leading = is_leading
+        self._confirm = confirm
+        self._problem = ""
+        self._cut_since_s: float | None = None
+        self._storing: asyncio.Task[None] | None = None
+        self._is_finished = False
+        self.connection: Connection | None = None
+        self.message_count = 0
+
+    @property
+    def is_connected(self) -> bool:
+        connection = self.connection
+        return connection is not None and connection.connected.is_set() and not connection.ended.done()
+
+    def describe(self) -> str:
+        """Return the problem for the node's status.
+
+        Empty if there is none, or none for longer than PROBLEM_AFTER_S.
+        """
+        since_s = self._cut_since_s
+        if since_s is None or time.monotonic() - since_s < PROBLEM_AFTER_S:
+            return ""
+        return f"mqtt: {self._host}: {self._problem}; messages wait at the broker"
+
+    async def run(self) -> None:
+        """Connect whenever this node leads, until `finish`."""
+        delay_s = RetryDelay(RETRY_S_MIN, RETRY_S_MAX)
+        while not self._is_finished:
+            if not self._is_leading():
+                self.recorder.converter.forget()
+                self._cut_since_s = None
+                delay_s.reset()
+                await asyncio.sleep(LOOK_EVERY_S)
+                continue
+            if self._cut_since_s is None:
+                self._cut_since_s = time.monotonic()
+            try:
+                await self._confirm()
+                self._node.wall_ns()
+            except RaftberryError as error:
+                self._note_problem(error.message)
+            else:
+                # `confirm` succeeds on a follower too, because it asks the new leader.
+                if self._is_leading() and not self._is_finished and await self._read():
+                    delay_s.reset()
+            pause_s = delay_s.take()
+            await asyncio.sleep(pause_s if self._is_leading() else 0)
+
+    async def finish(self) -> None:
+        """Store the messages that were received, and read no more. Call it before the node stops."""
+        self._is_finished = True
+        if self.connection is None or self._storing is None:
+            return
+        self.connection.finish()
+        _, unfinished = await asyncio.wait([self._storing], timeout=LEAVE_S_MAX)
+        if unfinished:
+            log.warning("stopping before all MQTT messages are stored: those with QoS 0 may be lost")
+
+    async def _read(self) -> bool:
+        """Read until the connection ends or this node no longer leads. Return whether it was connected."""
+        connection = self.connection = self._connect()
+        storing = self._storing = asyncio.create_task(self._store_all(connection), name="mqtt")
+        was_connected = False
+        try:
+            while self._is_leading() and not storing.done():
+                await asyncio.wait([storing], timeout=LOOK_EVERY_S)
+                if connection.connected.is_set() and not was_connected:
+                    was_connected = True
+                    self._cut_since_s = None
+                    self._problem = ""
+                    self._node.arrivals.forget_refusal(self._sender, Reason.UNAVAILABLE)
+                    self._node.arrivals.note_contact(self._sender)
+                    log.info("reading from the MQTT broker host=%s", self._host)
+                    await self.recorder.converter.silent.start(
+                        self._node.state.series_names(include_text=True)
+                    )
+            self.recorder.converter.silent.stop()
+            if not storing.done():
+                await _hand_over(connection, storing)
+            elif error := storing.exception():
+                self._note_problem(str(error) or repr(error))
+                return False
+            elif not self._is_finished:
+                self._note_problem(connection.ended.result())
+        finally:
+            self.connection = None
+            connection.close()
+            storing.cancel()
+            await asyncio.wait([storing])
+        return was_connected
+
+    def _note_problem(self, problem: str) -> None:
+        """Log a problem once, not at each attempt."""
+        if problem != self._problem:
+            log.warning("no connection to the MQTT broker host=%s reason=%s", self._host, problem)
+        self._problem = problem
+        self._node.arrivals.note_refusal(self._sender, Reason.UNAVAILABLE, problem)
+
+    async def _store_all(self, connection: Connection) -> None:
+        while arrivals := await connection.take():
+            await self.recorder.record(arrivals)
+            self.message_count += len(arrivals)
+            connection.acknowledge(arrivals)
+
+
+async def _hand_over(connection: Connection, storing: asyncio.Task[None]) -> None:
+    """Leave the broker to the next leader. Store the messages with QoS 0 through it, however long that takes."""
+    connection.stop_receiving()
+    await asyncio.wait([connection.ended], timeout=LEAVE_S_MAX)
+    connection.close()
+    await asyncio.wait([storing])

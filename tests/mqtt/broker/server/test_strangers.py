@@ -1,0 +1,42 @@
+"""Connections without a login are bounded, at the cost of those who use the most."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from appliance.mqtt.broker.server.strangers import Strangers
+
+
+@dataclass(eq=False)
+class Stranger:
+    host: str
+    is_aborted: bool = False
+
+    def abort(self) -> None:
+        self.is_aborted = True
+
+
+def test_above_the_count_the_host_with_the_most_loses_its_oldest() -> None:
+    strangers = Strangers(count_max=3)
+    made = [Stranger(host) for host in "abbc"]
+    for each in made[:3]:
+        strangers.add(each)
+    assert not any(each.is_aborted for each in made)
+    strangers.add(made[3])
+    assert [each.is_aborted for each in made] == [False, True, False, False]
+    assert (len(strangers), strangers.dropped_count) == (3, 1)
+
+
+def test_above_the_bytes_the_largest_goes_and_a_login_frees_its_share() -> None:
+    strangers = Strangers(bytes_max=100)
+    logged_in, large, small = made = [Stranger("a") for _ in range(3)]
+    for each in made:
+        strangers.add(each)
+    strangers.count_bytes(logged_in, 100)
+    strangers.remove(logged_in)
+    strangers.count_bytes(logged_in, 1_000)
+    strangers.count_bytes(large, 90)
+    strangers.count_bytes(small, 10)
+    assert not any(each.is_aborted for each in made)
+    strangers.count_bytes(small, 1)
+    assert [each.is_aborted for each in made] == [False, True, False]

@@ -1,0 +1,143 @@
+"""Discovery messages name the topics from which a broker without filters stores text."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from appliance.ingest.left_out import LeftOut
+from appliance.mqtt.converter import Converter
+from appliance.mqtt.discovery import configs
+from appliance.mqtt.discovery import topics as discovery
+from appliance.mqtt.discovery.configs import Config, UnreadableConfig, is_discovery
+from appliance.mqtt.discovery.keeper import Discovery
+from appliance.mqtt.discovery.topics import DiscoveredTopics
+from appliance.mqtt.source.inbox import Arrival
+from appliance.node.budget import Budget
+from tests.mqtt.recording import FakeNode, recorder_for
+
+CONFIG = "homeassistant/sensor/a/config"
+
+
+def naming(*topics: str) -> bytes:
+    return json.dumps({f"x{number}_topic": topic for number, topic in enumerate(topics)}).encode()
+
+
+@pytest.mark.parametrize(
+    ("config", "named"),
+    [
+        ({"state_topic": "a", "command_topic": "b", "name": "c", "json_attributes_topic": "d"}, ["a", "d"]),
+        (
+            {"~": "x/y", "stat_t": "~/a", "cmd_t": "~/b", "mode_stat_t": "b/~", "val_tpl": "~"},
+            ["x/y/a", "b/x/y"],
+        ),
+        ({"set_position_topic": "a", "set_pos_t": "b", "image_topic": "c", "pos_t": "d"}, ["d"]),
+        (
+            {"stat_t": "a", "cmps": {"b": {"stat_t": "b"}, "c": {"~": "c", "stat_t": "~/c"}, "d": 1}},
+            ["a", "b", "c/c"],
+        ),
+        ({"~": "x", "components": {"b": {"state_topic": "~/b"}}}, ["x/b"]),
+        ({"automation_type": "trigger", "topic": "a", "payload": "single"}, ["a"]),
+        (
+            {"~": "x", "cmps": {"b": {"atype": "trigger", "t": "~/b"}, "c": {"p": "camera", "t": "c"}}},
+            ["x/b"],
+        ),
+        ({"name": "camera", "topic": "a"}, []),
+        ({"state_topic": 1, "stat_t": "", "components": []}, []),
+    ],
+)
+def test_long_and_short_keys_name_states_but_no_commands(config: object, named: list[str]) -> None:
+    assert list(Config(json.dumps(config).encode()).state_topics()) == named
+
+
+@pytest.mark.parametrize(
+    "payload", [b'["state_topic"]', b"{", b'{"stat_t":"\xff"}', b"[" * 100_000, b'{"a":1e999}']
+)
+def test_a_broken_message_is_unreadable(payload: bytes) -> None:
+    with pytest.raises(UnreadableConfig):
+        Config(payload)
+
+
+def test_only_the_config_topics_of_home_assistant_are_discovery() -> None:
+    topics = [
+        CONFIG,
+        "homeassistant/device/node/a/config",
+        "homeassistant/sensor/a/state",
+        "other/sensor/a/config",
+    ]
+    assert [is_discovery(topic) for topic in topics] == [True, True, False, False]
+
+
+def test_a_topic_is_named_until_its_last_message_is_removed() -> None:
+    found = DiscoveredTopics()
+    found.hear("first", ["lamp", "+/+/BTtoMQTT/A1", "meter/#"])
+    found.hear("second", ["lamp"])
+    topics = [
+        "lamp",
+        "home/gw/BTtoMQTT/A1",
+        "meter",
+        "meter/a/b",
+        "home/BTtoMQTT/A1",
+        "home/gw/BTtoMQTT/A1/x",
+    ]
+    assert [found.names(topic) for topic in topics] == [True] * 4 + [False] * 2
+    found.hear("first", [])
+    assert [topic for topic in topics if found.names(topic)] == ["lamp"]
+    found.hear("second", ["other"])
+    assert not found.names("lamp")
+
+
+def test_a_message_past_a_limit_names_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    found = DiscoveredTopics()
+    many = [str(number) for number in range(discovery.TOPICS_PER_MESSAGE_MAX + 1)]
+    shapes = ["+/" * count + "+" for count in range(discovery.SHAPES_MAX + 1)]
+    for topics in (many, shapes):
+        assert found.hear("a", topics[:-1])
+        assert not found.hear("a", topics)
+    assert list(Config(naming("0").ljust(configs.PAYLOAD_BYTES_MAX)).state_topics()) == ["0"]
+    with pytest.raises(UnreadableConfig):
+        Config(naming("0").ljust(configs.PAYLOAD_BYTES_MAX + 1))
+    assert not found.names("0")
+    monkeypatch.setattr(discovery, "SIZE_BYTES_MAX", 1_000)
+    assert [found.hear(name, ["0"]) for name in "abcd"] == [True, True, True, False]
+
+
+async def test_without_filters_text_needs_a_discovery_message_or_a_series_that_exists() -> None:
+    node, left_out = FakeNode(), LeftOut()
+    await recorder_for(node, left_out, ["#"]).record([Arrival(1, 1, "old/mode", b"cool")])
+
+    async def no_value(*_: object) -> None:
+        return None
+
+    converter = Converter(node, left_out, None, stored_value=no_value, discovery=Discovery(node, left_out))
+    messages = [("new/mode", b"heat"), (CONFIG, naming("new/mode")), ("new/mode", b"auto")]
+    messages += [("old/mode", b"heat"), ("other", b'{"mode":"heat","level":2}')]
+    with Budget() as budget:
+        rows = [row for each in messages for row in await converter.convert(Arrival(0, 0, *each), budget)]
+    assert [(series, value) for series, _, value in rows] == [
+        (("new", "mode"), b"auto"),
+        (("old", "mode"), b"heat"),
+        (("other", "level"), 2.0),
+    ]
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+async def test_without_filters_a_word_follows_the_numbers_of_its_name(is_stored: bool) -> None:
+    node, left_out = FakeNode(), LeftOut()
+    before = [("trv", b'{"system_mode":"off"}'), ("shelly/relay/0", b"on")]
+    after = [("trv", b'{"system_mode":"heat","preset":"eco"}'), ("shelly/relay/0", b"overpower")]
+    if is_stored:
+        await recorder_for(node, left_out, ["#"]).record([Arrival(0, 0, *each) for each in before])
+
+    async def no_value(*_: object) -> None:
+        return None
+
+    converter = Converter(node, left_out, None, stored_value=no_value, discovery=Discovery(node, left_out))
+    messages = after if is_stored else before + after
+    with Budget() as budget:
+        rows = [row for each in messages for row in await converter.convert(Arrival(0, 0, *each), budget)]
+    assert [(series, value) for series, _, value in rows if isinstance(value, bytes)] == [
+        (("trv", "system_mode"), b"heat"),
+        (("shelly/relay", "0"), b"overpower"),
+    ]

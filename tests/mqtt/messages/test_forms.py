@@ -1,0 +1,85 @@
+"""A message that is read by its form has the values that the parser finds."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from appliance.ingest.series import Series
+from appliance.mqtt.messages.forms import Forms
+from appliance.mqtt.messages.reader import MessageReader
+from appliance.mqtt.messages.topics import Filters
+
+NOW_NS = 1_800_000_000_000_000_000
+FILTERS = Filters(["#"])
+
+TOPICS = ["room/a", "room/7", "rtl_433/x/events", "domoticz/out", "room/id", "room/set", "a"]
+KEYS = ["t", "h", "t", "time", "ts", "id", "idx", "model", "channel", "nvalue", "version", "a 5 b", "value"]
+WORDS = ['"ON"', "true", "null", '"heat"', '"5"', '" 5 "', '"007"', "nan", "1e3"]
+NUMBERS = ["0", "-0", "7", "7", "21.5", "-3.25", "1799999999", "1799999999000", "999999999999999"]
+NUMBERS += ["1234567890123456", "007", "1.", "1e5"]
+OTHER_FORMS = ["@", " @ ", "[@,@]", '[@, "a"]', "@ @", "1799999999:@", "m a=1,b=2 @", "m a=@", "ON", "@ W"]
+OTHER_FORMS += [
+    '{"t":@,"ts":@}',
+    '{"time": @, "t":"ON"}',
+    '{"t":@,"h":{"ts":@}}',
+    '{"ts":@,"t":@,"time":"1799999999"}',
+]
+
+
+def random_form(rng: random.Random, depth: int = 0) -> str:
+    """Return a payload with @ in place of its numbers."""
+    if depth == 0 and rng.random() < 0.3:
+        return rng.choice(OTHER_FORMS)
+    if depth and rng.random() < 0.8:
+        return "@" if rng.random() < 0.8 else rng.choice(WORDS)
+    if depth and rng.random() < 0.5:
+        return f"[{random_form(rng, depth + 1)}, {random_form(rng, depth + 1)}]"
+    members = [f'"{rng.choice(KEYS)}":{random_form(rng, depth + 1)}' for _ in range(rng.randint(1, 3))]
+    return "{" + ",".join(members) + "}"
+
+
+def test_random_forms_give_what_the_parser_gives_while_series_come_and_go() -> None:
+    rng = random.Random(1)
+    missing: set[int] = set()
+
+    def exists(series: Series, _is_text: bool) -> bool:
+        if series[1] in ("time", "ts"):
+            return bool(missing)
+        return len(series[0] + series[1]) % 4 not in missing
+
+    forms = Forms(FILTERS, exists)
+    read_count = timed_count = 0
+    for _ in range(3_000):
+        topic, pieces = rng.choice(TOPICS), random_form(rng).split("@")
+        for _ in range(6):
+            missing = {rng.randrange(4)} if rng.random() < 0.2 else set()
+            payload = (pieces[0] + "".join(rng.choice(NUMBERS) + piece for piece in pieces[1:])).encode()
+            if (values := forms.read(topic, payload, NOW_NS)) is not None:
+                reader = MessageReader(topic, payload, NOW_NS, FILTERS, exists)
+                list(reader.read())
+                found = reader.found
+                assert (repr(found.values), found.counts, found.identifiers) == (repr(values), {}, []), (
+                    payload
+                )
+                read_count += 1
+                timed_count += values[0].time_ns is not None
+    assert read_count > 1_000
+    assert timed_count > 50
+
+
+@pytest.mark.parametrize("form", [b"%d", b'{"state":"ON","power":%d.5,"update":{"phases":[1, 2]}}'])
+def test_the_second_message_of_a_form_needs_no_parser(form: bytes) -> None:
+    forms = Forms(FILTERS, lambda *_: True)
+    assert forms.read("room/plug", form % 1, NOW_NS) is None
+    assert forms.read("room/plug", form % 2, NOW_NS)
+
+
+def test_a_form_with_a_time_needs_the_parser_only_if_the_time_is_not_plausible() -> None:
+    forms = Forms(FILTERS, lambda series, _: series[1] == "power")
+    read = [
+        forms.read("room/plug", b'{"power":7,"ts":%d}' % time_s, NOW_NS)
+        for time_s in (1_799_999_998, 1_799_999_999, 1_900_000_000)
+    ]
+    assert read == [None, [(("room/plug", "power"), 7.0, NOW_NS - 1_000_000_000)], None]

@@ -1,0 +1,139 @@
+"""The limits of a message, and its cost in CPU time and memory: long, deep, wide, repeated and nearly valid."""
+
+from __future__ import annotations
+
+import gc
+import json
+import time
+import tracemalloc
+from collections.abc import Callable
+from contextlib import suppress
+
+import pytest
+
+from appliance.mqtt.messages.reader import (
+    PATH_CHARACTERS_MAX,
+    PAYLOAD_BYTES_MAX,
+    VALUES_MAX,
+    MessageReader,
+    MessageRefused,
+    read_message,
+)
+from appliance.mqtt.messages.topics import Filters
+from tests.ingest.fake_node import NOW_NS
+
+SIZE = PAYLOAD_BYTES_MAX - 100
+STEP_S_MAX = 0.05
+
+
+def fields(count: int, pattern: str = "f{}=1") -> str:
+    return ",".join(map(pattern.format, range(count)))
+
+
+PAYLOADS: dict[str, Callable[[int], str]] = {
+    "digits and a letter": lambda size: "0" * size + "f",
+    "digits and a letter in JSON": lambda size: json.dumps({"raw": "0" * size + "ff"}),
+    "one long number": lambda size: '{"time":' + "1" * size + "}",
+    "a time with spaces": lambda size: json.dumps({"time": "2026-01-05" + " " * size + "x"}),
+    "a long key and a long list": lambda size: json.dumps({"k" * (size // 2): [1] * (size // 6)}),
+    "a long key and much text": lambda size: json.dumps({"k" * (size // 20): ["x"] * (size // 6)}),
+    "a key that needs escapes": lambda size: json.dumps({"*" * (size // 20): [1] * VALUES_MAX}),
+    "deep objects": lambda size: '{"a":' * (size // 6) + "1" + "}" * (size // 6),
+    "deep lists": lambda size: "[" * (size // 2) + "]" * (size // 2),
+    "many deep lists": lambda size: "[" + ("[" * 300 + "]" * 300 + ",") * (size // 601) + "1]",
+    "empty objects": lambda size: "[" + "{}," * (size // 3) + "1]",
+    "one key many times": lambda size: "{" + '"":"x",' * (size // 7) + '"model":"m","id":1,"mic":1}',
+    "bare words": lambda size: "[" + "x," * (size // 2) + "x]",
+    "open quotes": lambda size: '{"a' + '\\"' * (size // 2),
+    "punctuation": lambda size: "{" + ":" * size,
+    "collectd": lambda size: "1767607199" + ":1" * (size // 2),
+    "nearly collectd": lambda size: "1767607199" + ":1" * (size // 2) + " x",
+    "Domoticz": lambda size: json.dumps({"idx": 1, "svalue": "1;" * (size // 2)}),
+    "nearly a line": lambda size: "a" + ",b" * (size // 2),
+    "nearly a line with escapes": lambda size: "a\\," * (size // 6) + ", " + "b\\ " * (size // 6),
+    "many lines": lambda size: "a b=1\n" * (size // 6),
+    "broken lines": lambda size: "a b=1\n" + "a\n" * (size // 2),
+    "lines of text": lambda size: 'a b=""\n' * (size // 7),
+    "many fields": lambda size: "a " + fields(size // 9),
+    "a long tag and many fields": lambda size: "a,t=" + "*" * (size // 16) + " " + fields(size // 130),
+    "a tag that needs escapes": lambda size: "a,t=" + "*" * size + " f=1",
+    "a field that needs escapes": lambda size: "a b=1\na " + "*" * size + "=1",
+}
+TOPICS: dict[str, Callable[[int], str]] = {
+    "many levels": lambda size: "/" * (size // 16),
+    "levels that resemble commands": lambda size: "/set/a" * (size // 100) + "/x",
+    "escapes": lambda size: "*" * (size // 16),
+    "too long": lambda size: "*" * size,
+}
+SHAPES = {
+    **{name: lambda size, make=make: ("a/b", make(size)) for name, make in PAYLOADS.items()},
+    **{
+        f"topic: {name}": lambda size, make=make: (make(size), "{" + fields(VALUES_MAX, '"id{}":1') + "}")
+        for name, make in TOPICS.items()
+    },
+}
+
+
+def step_costs(topic: str, payload: str) -> list[float]:
+    """Return the CPU time of each step in seconds."""
+    reader = MessageReader(topic, payload.encode(), NOW_NS, Filters(["#"]), lambda _: False)
+    costs = []
+    gc.disable()
+    try:
+        last_s = time.thread_time()
+        with suppress(MessageRefused):
+            for _ in reader.read():
+                costs.append(time.thread_time() - last_s)
+                last_s = time.thread_time()
+        return [*costs, time.thread_time() - last_s]
+    finally:
+        gc.enable()
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_steps_are_short_and_the_cost_is_linear(shape: str) -> None:
+    large = [step_costs(*SHAPES[shape](SIZE)) for _ in range(2)]
+    small = step_costs(*SHAPES[shape](SIZE // 10))
+    assert min(map(max, large)) < STEP_S_MAX
+    assert min(map(sum, large)) < 40 * sum(small) + STEP_S_MAX
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_a_message_takes_little_memory(shape: str) -> None:
+    topic, payload = SHAPES[shape](SIZE)
+    tracemalloc.start()
+    try:
+        with suppress(MessageRefused):
+            read_message(topic, payload.encode(), NOW_NS)
+        assert tracemalloc.get_traced_memory()[1] < 8 << 20
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize(
+    ("make", "limit"),
+    [
+        (lambda count: ("a/b", "1".rjust(count)), PAYLOAD_BYTES_MAX),
+        (lambda count: ("a/b", json.dumps([1] * count)), VALUES_MAX),
+        (lambda count: ("a/b", "{" + fields(count, '"{}":1') + "}"), VALUES_MAX),
+        (lambda count: ("a/b", "a " + fields(count)), VALUES_MAX),
+        (lambda count: ("a/b", "a b=1\n" * count), VALUES_MAX),
+        (lambda count: ("t" * count, "1"), PATH_CHARACTERS_MAX),
+        (lambda count: ("a/b", json.dumps({"a": {"k" * (count - 2): 1}})), PATH_CHARACTERS_MAX),
+    ],
+)
+def test_a_message_is_refused_only_above_a_limit(make: Callable[[int], tuple[str, str]], limit: int) -> None:
+    for count in (limit - 1, limit):
+        topic, payload = make(count)
+        assert read_message(topic, payload.encode(), NOW_NS).values
+    topic, payload = make(limit + 1)
+    with pytest.raises(MessageRefused, match=f"more than {limit} "):
+        read_message(topic, payload.encode(), NOW_NS)
+
+
+@pytest.mark.parametrize(
+    ("topic", "payload", "reason"), [("", b"1", "UTF-8"), ("a", b"[" * 30_000, "too deeply")]
+)
+def test_a_message_that_cannot_be_read_is_refused(topic: str, payload: bytes, reason: str) -> None:
+    with pytest.raises(MessageRefused, match=reason):
+        read_message(topic, payload, NOW_NS)

@@ -1,0 +1,355 @@
+"""From messages to stored readings: their times, series that exist, and the problems for the status."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+
+from appliance import features
+from appliance.ingest import batch_builder, named_rows
+from appliance.ingest.left_out import LeftOut
+from appliance.mqtt.messages import lenient_json
+from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
+from appliance.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
+from appliance.mqtt.recorder import PENDING_VALUES_MAX
+from appliance.mqtt.source.inbox import Arrival
+from appliance.tsdb.encoding.series_keys import names_of
+from tests.ingest.fake_node import NOW_NS
+from tests.mqtt.recording import FakeNode, recorder_for
+
+SECOND_NS = 1_000_000_000
+YESTERDAY_NS = NOW_NS - 86_400 * SECOND_NS
+
+
+def message(topic: str, content: object, mid: int = 1) -> Arrival:
+    return Arrival(mid, 1, topic, (content if isinstance(content, str) else json.dumps(content)).encode())
+
+
+def power(watts: int, time_ns: int) -> Arrival:
+    return message("pump", {"power": watts, "last_seen": time_ns // 1_000_000})
+
+
+def earlier(arrival: Arrival, seconds: int, since: Arrival | None = None) -> Arrival:
+    return replace(arrival, monotonic_ns=(since or arrival).monotonic_ns - seconds * SECOND_NS)
+
+
+async def recorded(node: FakeNode, *arrivals: Arrival) -> LeftOut:
+    """Record one batch, as a leader that has seen no message before."""
+    left_out = LeftOut()
+    await recorder_for(node, left_out, ["#"]).record(arrivals)
+    return left_out
+
+
+@pytest.mark.parametrize("seen_ns", [YESTERDAY_NS, NOW_NS + 200 * SECOND_NS], ids=["behind", "ahead"])
+@pytest.mark.parametrize("how", ["one batch", "one leader", "a new leader for each"])
+async def test_a_time_that_stands_still_loses_no_changed_value(how: str, seen_ns: int) -> None:
+    node = FakeNode()
+    sent = [5, 900, 5, 7]
+    recorder = recorder_for(node, LeftOut(), ["#"])
+    if how == "one batch":
+        await recorder.record([power(watts, seen_ns) for watts in sent])
+    else:
+        for watts in sent:
+            await recorder.record([power(watts, seen_ns)])
+            if how != "one leader":
+                recorder.converter.forget()
+    readings = node.readings("pump", "power")
+    assert [value for _, value in readings] == sent
+    assert readings[0][0] == seen_ns
+
+
+async def test_a_value_that_comes_long_after_its_time_was_first_named_gets_its_arrival() -> None:
+    node = FakeNode()
+    await recorded(node, earlier(power(5, YESTERDAY_NS), 60), power(900, YESTERDAY_NS))
+    assert node.readings("pump", "power")[1][0] > NOW_NS - 30 * SECOND_NS
+
+
+@pytest.mark.parametrize("seen_ns", [YESTERDAY_NS, NOW_NS - 30 * SECOND_NS, NOW_NS + 200 * SECOND_NS])
+@pytest.mark.parametrize("pause_s", [0, 4])
+@pytest.mark.parametrize("seconds", [(0, 0, 2), (0, 0, 0, 1, 1, 2), (0, 1, 0, 2, 3)])
+async def test_a_repeated_time_keeps_the_order(seen_ns: int, pause_s: int, seconds: tuple[int, ...]) -> None:
+    node = FakeNode()
+    arrivals = [
+        earlier(power(index % 2, seen_ns + second * SECOND_NS), (len(seconds) - index) * pause_s)
+        for index, second in enumerate(seconds)
+    ]
+    if seconds[2] < seconds[1]:
+        arrivals[2] = replace(arrivals[2], payload=power(7, seen_ns).payload)
+    await recorded(node, *arrivals)
+    sent = [json.loads(arrival.payload)["power"] for arrival in arrivals]
+    assert [value for _, value in node.readings("pump", "power")] == sent
+
+
+@pytest.mark.parametrize("first_again", range(4))
+async def test_a_backlog_with_a_repeated_time_keeps_its_times_and_counts_once(first_again: int) -> None:
+    node = FakeNode()
+    later_ns = YESTERDAY_NS + SECOND_NS
+    arrivals = [*(power(watts, YESTERDAY_NS) for watts in (0, 1, 0)), power(1, later_ns)]
+    await recorded(node, *(earlier(arrival, 0, since=arrivals[0]) for arrival in arrivals))
+    await recorded(node, *(replace(arrival, is_repeated=True) for arrival in arrivals[first_again:]))
+    expected = [(YESTERDAY_NS, 0), (YESTERDAY_NS + 1, 1), (YESTERDAY_NS + 2, 0), (later_ns, 1)]
+    assert node.readings("pump", "power") == expected
+
+
+@pytest.mark.parametrize("ahead_s", [-10, 200])
+async def test_messages_with_and_without_a_time_keep_their_order(ahead_s: int) -> None:
+    node = FakeNode()
+    seen_ns = NOW_NS + ahead_s * SECOND_NS
+    await recorded(node, power(1, seen_ns), message("pump", {"power": 2}), power(3, seen_ns + SECOND_NS))
+    assert [value for _, value in node.readings("pump", "power")] == [1, 2, 3]
+
+
+async def test_a_message_is_no_repetition_after_one_without_a_time() -> None:
+    node = FakeNode()
+    await recorded(node, power(1, YESTERDAY_NS), message("pump", {"power": 2}), power(1, YESTERDAY_NS))
+    assert [value for _, value in node.readings("pump", "power")] == [1, 2, 1]
+
+
+async def test_a_message_that_repeats_time_and_value_counts_once() -> None:
+    node = FakeNode()
+    await recorded(node, *(power(watts, YESTERDAY_NS) for watts in (5, 5, 900, 900)))
+    assert [value for _, value in node.readings("pump", "power")] == [5, 900]
+
+
+async def test_messages_with_times_count_once_when_the_next_leader_gets_them_again() -> None:
+    node = FakeNode()
+    expected = [(YESTERDAY_NS + watts * SECOND_NS, watts) for watts in range(5)]
+    arrivals = [power(watts, time_ns) for time_ns, watts in expected]
+    await recorded(node, *arrivals)
+    await recorded(node, *(replace(arrival, is_repeated=True) for arrival in arrivals))
+    assert node.readings("pump", "power") == expected
+
+
+async def test_messages_out_of_order_keep_their_times() -> None:
+    node = FakeNode()
+    for watts in (3, 1, 2):
+        await recorded(node, power(watts, YESTERDAY_NS + watts * SECOND_NS))
+    assert node.readings("pump", "power") == [
+        (YESTERDAY_NS + watts * SECOND_NS, watts) for watts in (1, 2, 3)
+    ]
+
+
+async def test_lines_of_one_series_without_times_are_all_stored() -> None:
+    node = FakeNode()
+    await recorded(node, message("in", "air t=1\nair t=2"), message("in", "air t=3"))
+    assert [value for _, value in node.readings("air", "t")] == [1, 2, 3]
+
+
+@pytest.mark.parametrize(
+    ("topic", "content", "metric"),
+    [
+        ("lamp/set", {"level": 7}, "level"),
+        ("plug", {"id": 7}, "id"),
+        ("plug", {"timestamp": NOW_NS // SECOND_NS}, "timestamp"),
+        ("plug", {"ts": 12}, "ts"),
+        ("gas", {"meter": "izar", "id": "2124244d", "total_m3": 7}, "total_m3"),
+        ("attic", {"model": "BME280", "id": "x", "t": 7}, "t"),
+    ],
+)
+async def test_a_series_that_exists_goes_on(topic: str, content: dict[str, object], metric: str) -> None:
+    node = FakeNode()
+    await recorded(node, message(topic, content))
+    assert node.state.find_series(topic, metric) is None
+    await recorded(node, message("in", f"{topic} {metric}=1"))
+    await recorded(node, message(topic, content))
+    assert [value for _, value in node.readings(topic, metric)].count(content[metric]) == 1
+
+
+async def test_a_series_in_which_rtl_433_mixed_its_devices_does_not_go_on() -> None:
+    node = FakeNode()
+    await recorded(node, message("rtl_433/events", {"t": 1}))
+    await recorded(node, message("rtl_433/events", {"model": "X", "id": 11, "t": 2}))
+    assert node.state.series_count == 2
+    assert len(node.readings("rtl_433/events", "t")) == len(node.readings("rtl_433/events/X/11", "t")) == 1
+
+
+async def test_text_like_a_code_is_a_number_if_its_series_exists() -> None:
+    node = FakeNode()
+    await recorded(node, message("meter", {"total": "12"}))
+    await recorded(node, message("meter", {"total": "0013"}))
+    assert [value for _, value in node.readings("meter", "total")] == [12, 13]
+
+
+async def test_values_are_written_in_the_order_of_arrival() -> None:
+    node = FakeNode()
+    sent = [("a", 1), ("b", "heat"), ("b", 2), ("a", 0), ("b", "cool"), ("a", 1)]
+    await recorded(node, *(message(topic, {"x": value}) for topic, value in sent))
+    [operation] = node.operations
+    assert [(names_of(key)[0], value) for key, _, value in node.written(operation)] == sent
+    assert not operation.write_batch.origins
+
+
+async def test_texts_with_times_count_once_when_the_next_leader_gets_them_again() -> None:
+    node = FakeNode()
+    sent = [(0, "heat"), (0, "cool"), (1, "heat"), (2, "idle")]
+    arrivals = [message("valve", {"mode": mode, "ts": YESTERDAY_NS // SECOND_NS + at}) for at, mode in sent]
+    await recorded(node, *(earlier(arrival, 0, since=arrivals[0]) for arrival in arrivals))
+    await recorded(node, *(replace(arrival, is_repeated=True) for arrival in arrivals))
+    assert node.texts("valve", "mode") == [mode for _, mode in sent]
+
+
+async def test_numbers_and_text_each_leave_their_own_last_tenth() -> None:
+    node, left_out = FakeNode(), LeftOut()
+    recorder = recorder_for(node, left_out, ["#"], series_max=10)
+    for value in ("heat", 1):
+        await recorder.record([message("a", {f"m{number}": value for number in range(12)})])
+    assert (node.state.text_series_count, node.state.series_count) == (9, 9)
+    assert left_out.counts == {("mqtt", "text"): 3, ("mqtt", "refused"): 3}
+
+
+async def test_text_is_counted_until_the_cluster_can_store_it() -> None:
+    node = FakeNode(features.TEXT - 1)
+    left_out = await recorded(node, message("valve", {"mode": "heat", "t": 20}))
+    assert (node.state.series_count, left_out.counts) == (1, {("mqtt", "text"): 1})
+
+
+async def test_the_status_names_a_series_whose_last_value_was_a_word_that_is_not_stored() -> None:
+    recorder = recorder_for(FakeNode(features.TEXT - 1), LeftOut(), ["#"])
+
+    async def problem_after(*modes: str) -> str:
+        await recorder.record([message("valve", {"mode": mode, "name": "hall"}) for mode in modes])
+        return recorder.converter.stale.describe()
+
+    assert "'valve/mode' got 'heat'" in await problem_after("off", "heat")
+    assert not await problem_after("off", "unavailable", "Unknown", "", "nan")
+    assert "'valve/mode' got 'auto'" in await problem_after("auto")
+    recorder.converter.forget()
+    assert not recorder.converter.stale.describe()
+
+
+async def test_the_status_names_few_of_many_series_that_got_a_word() -> None:
+    recorder = recorder_for(FakeNode(features.TEXT - 1), LeftOut(), ["#"])
+    for word in ("on", "x\t" + "x" * 1_000):
+        await recorder.record([message(f"valve/{each}", word) for each in range(STALE_MAX + 1)])
+    problem = recorder.converter.stale.describe()
+    assert problem.endswith(f"and {STALE_MAX - 3} more")
+    assert problem.isprintable()
+    assert len(problem) < 700
+
+
+@pytest.mark.parametrize(
+    ("template", "ids", "expected"),
+    [
+        ('{"id":"%s","t":1}', "aba", "'in' (by 'id')"),
+        ('{"meter":{"SerialNumber":%s,"t":1}}', "1231", "'in' (by 'meter.SerialNumber')"),
+        ('{"id":"%s","t":1}', "aabb", ""),
+        ('{"id":"%s","t":1}', "abcdefghijklmnopqrstuvwxyza", ""),
+        ('{"id":"%s"}', "aba", ""),
+        ('{"model":"X","id":1%s,"t":1}', "121", ""),
+        ('{"gateways":[{"id":"%s"}],"t":1}', "aba", ""),
+    ],
+)
+async def test_the_status_names_a_sensor_in_which_devices_take_turns(
+    template: str, ids: str, expected: str
+) -> None:
+    recorder = recorder_for(FakeNode(), LeftOut(), ["#"])
+    await recorder.record([message("in", template % each) for each in ids])
+    assert recorder.converter.mixed.describe().partition("one sensor: ")[2] == expected
+
+
+async def test_a_large_batch_is_stored_in_parts() -> None:
+    node = FakeNode()
+    await recorded(node, *(message(f"d{each}", dict.fromkeys(map(str, range(200)), 1)) for each in range(12)))
+    assert node.state.series_count == 2_400
+    assert max(operation.write_batch.count for operation in node.operations) == PENDING_VALUES_MAX
+
+
+async def test_a_message_on_which_the_parser_fails_is_set_aside(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lenient_json, "parse", lambda _: 1 / 0)
+    node = FakeNode()
+    left_out = LeftOut()
+    recorder = recorder_for(node, left_out, ["#"])
+    await recorder.record([message("a/bad", {"x": 1}), message("a/good", "1")])
+    assert list(node.state.series_names()) == [("a", "good")]
+    assert left_out.counts == {("mqtt", "unreadable"): 1}
+    assert (
+        "1 from 'a/bad' (the parser failed with ZeroDivisionError)" in recorder.converter.set_aside.describe()
+    )
+
+
+def test_the_status_names_the_last_topics_that_were_set_aside_for_a_day() -> None:
+    now_s = 0.0
+    topics = SetAsideTopics(lambda: now_s)
+    for topic in ("first", "b", "c", "b", "\x1b" + "d" * 60_000):
+        topics.add(topic, "why")
+    now_s = SHOWN_S - 1
+    problem = topics.describe()
+    assert "2 from 'b' (why), 1 from 'c'" in problem
+    assert "first" not in problem
+    assert problem.isprintable()
+    assert len(problem) < 300
+    now_s = SHOWN_S
+    assert not topics.describe()
+
+
+async def test_the_status_names_filters_without_a_message_and_without_a_series() -> None:
+    now_s = 0.0
+    silent = SilentFilters(["typo/#", "heard/+", "door/+/state", "tele/+/SENSOR", "radio"], lambda: now_s)
+    await silent.start(iter([("door/back", "state"), ("tele/a/SENSOR", "t"), ("radio/X/11", "t")]))
+    silent.hear(["heard/+"])
+    assert not silent.describe()
+    now_s = SILENT_AFTER_S
+    assert silent.describe() == "mqtt: no message has come yet from the topics 'typo/#'"
+    silent.stop()
+    assert not silent.describe()
+
+
+def arrival_at(
+    monotonic_ns: int, mid: int = 1, payload: bytes = b"1", *, is_repeated: bool = False
+) -> Arrival:
+    return Arrival(mid, 1, "a/b", payload, is_repeated=is_repeated, monotonic_ns=monotonic_ns)
+
+
+def test_messages_of_one_batch_have_the_times_of_their_arrival() -> None:
+    times = ArrivalTimes(lambda: 10 * SECOND_NS)
+    found = [times.time_of(arrival_at(second * SECOND_NS), NOW_NS) for second in (3, 9)]
+    assert found == [NOW_NS - 7 * SECOND_NS, NOW_NS - SECOND_NS]
+
+
+def test_messages_of_one_moment_get_different_times_and_keep_them() -> None:
+    times = ArrivalTimes(lambda: 0)
+    first = [times.time_of(arrival_at(0, mid), NOW_NS) for mid in range(1, 51)]
+    assert first == sorted(set(first))
+    later_ns = NOW_NS + SECOND_NS
+    assert [times.time_of(arrival_at(0, mid, is_repeated=True), later_ns) for mid in range(1, 51)] == first
+    assert times.time_of(arrival_at(0, 1, b"2", is_repeated=True), later_ns) == later_ns
+
+
+@pytest.mark.parametrize("count", [REMEMBERED_MAX - 1, REMEMBERED_MAX, REMEMBERED_MAX + 1])
+def test_the_oldest_arrival_time_is_forgotten_above_the_limit(count: int) -> None:
+    times = ArrivalTimes(lambda: 0)
+    for mid in range(1, count + 1):
+        times.time_of(arrival_at(0, mid), NOW_NS)
+    again = times.time_of(arrival_at(0, is_repeated=True), NOW_NS + SECOND_NS)
+    assert again == (NOW_NS if count <= REMEMBERED_MAX else NOW_NS + SECOND_NS)
+
+
+async def test_an_empty_text_ends_the_one_before() -> None:
+    node = FakeNode()
+    payloads = ({"action": "single"}, {"action": ""})
+    await recorded(node, *(message("button", each) for each in payloads))
+    await recorded(node, *(message("a/action", each) for each in ("", "single", "")))
+    for sensor in ("button", "a"):
+        assert [text for _, text in node.readings(sensor, "action", is_text=True)] == ["single", ""]
+
+
+@pytest.mark.parametrize("names_max", [1, 3, 100])
+async def test_a_series_is_looked_up_once_while_the_cache_has_it(
+    monkeypatch: pytest.MonkeyPatch, names_max: int
+) -> None:
+    monkeypatch.setattr(named_rows, "NAMES_MAX", names_max)
+    lookups = Mock(wraps=batch_builder.SeriesLookup)
+    monkeypatch.setattr(batch_builder, "SeriesLookup", lookups)
+    node = FakeNode()
+    recorder = recorder_for(node, LeftOut(), ["#"])
+    for turn in range(5):
+        for topic in "ab":
+            await recorder.record([message(topic, {"x": turn, "y": ord(topic), "z": topic})])
+    for topic in "ab":
+        assert [value for _, value in node.readings(topic, "x")] == list(range(5))
+        assert {value for _, value in node.readings(topic, "y")} == {ord(topic)}
+        assert {value for _, value in node.readings(topic, "z", is_text=True)} == {topic}
+    assert lookups.call_count == (4 if names_max > 6 else 10)
