@@ -23,6 +23,7 @@ from appliance.mqtt.recorder import PENDING_VALUES_MAX, Recorder
 from appliance.mqtt.source.inbox import Arrival
 from appliance.node.budget import Budget
 from appliance.node.runtime import Node
+from appliance.node.status.status import Problem
 
 CLOCK_WAIT_NS: Final = 5_000_000_000
 """The time for which a message waits for this node's clock. Longer waits would hold up the publishers."""
@@ -81,7 +82,7 @@ class BrokerReadings:
         for start in range(0, len(rows), PENDING_VALUES_MAX):
             await recorder.store(list(rows[start : start + PENDING_VALUES_MAX]))
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         return self._converter.problems()
 
     def _wanted_topics(self) -> tuple[str, ...]:

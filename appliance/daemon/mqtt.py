@@ -25,6 +25,7 @@ from appliance.mqtt.source.connection import Connection
 from appliance.mqtt.source.subscriber import Subscriber
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
+from appliance.node.status.status import Problem
 from appliance.notify.mqtt import is_notification
 from appliance.state.settings.table import SettingsTable
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
@@ -115,7 +116,7 @@ class SourceReader:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        self._node.other_problem_lists.append(self._describe)
+        self._node.other_problems.append(self._describe)
         self._node.serving.listeners.append(self._changed.set)
         self._begin()
         following = asyncio.create_task(self._follow(), name="mqtt source")
@@ -169,10 +170,11 @@ class SourceReader:
             await asyncio.wait(self._tasks)
             self._tasks = []
 
-    def _describe(self) -> list[str]:
-        problems = [] if self._node.state.settings.source else [describe_settings(self._core)]
+    def _describe(self) -> list[Problem]:
+        problems = [] if self._node.state.settings.source else describe_settings(self._core)
         if self.subscriber is not None:
-            problems += (self.subscriber.describe(), *self.subscriber.recorder.converter.problems())
+            problems.append(Problem("source_not_reached", self.subscriber.describe(), stops_writes=True))
+            problems += self.subscriber.recorder.converter.problems()
         return problems
 
 
@@ -188,11 +190,11 @@ async def _stored_value(node: Node, key: SeriesKey, time_ns: int) -> float | str
     return values[0] if values else None
 
 
-def describe_settings(core: NodeCore) -> str:
+def describe_settings(core: NodeCore) -> list[Problem]:
     """Return the problem for the node's status if the leader lacks MQTT settings that another node has."""
     leader = core.engine.leader
     if leader is None:
-        return ""
+        return []
     settings = core.shared_settings
     hashes = {
         member: (settings.hash_of(member, URL), settings.hash_of(member, TOPICS)) for member in core.members
@@ -201,11 +203,13 @@ def describe_settings(core: NodeCore) -> str:
     url, topics = hashes.get(leader, (None, None))
     others = [member for member, own in hashes.items() if own[0] and own != (url, topics)]
     if url is None or not others:
-        return ""
+        return []
     names = ", ".join(sorted(map(core.contacts.name_of, others)))
     leader_name = core.leader_name()
     if url:
-        return (
+        text = (
             f"mqtt: the settings on {names} differ from those of the leader {leader_name}, which alone reads"
         )
-    return f"mqtt: a broker is set on {names}, but not on the leader {leader_name}: no message is stored"
+        return [Problem("source_settings_differ", text, node=leader_name)]
+    text = f"mqtt: a broker is set on {names}, but not on the leader {leader_name}: no message is stored"
+    return [Problem("source_not_on_leader", text, stops_writes=True, node=leader_name)]

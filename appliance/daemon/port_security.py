@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Final
@@ -19,7 +19,7 @@ from appliance.errors import ConfigurationError, StorageFailed
 from appliance.host.machine_id import MDNS_DOMAIN, host_name, primary_address
 from appliance.model import Member, MemberId, member_host
 from appliance.node.access.tokens import NO_FINGERPRINT
-from appliance.node.status.status import SecurityStatus
+from appliance.node.status.status import Problem, SecurityStatus
 from appliance.peers.authority import fetch_authority
 from appliance.peers.credentials import NotWhoItClaims, PeerCredentials
 from appliance.peers.wire import PeerAddress
@@ -145,12 +145,12 @@ class Trust:
         authority = self.keyring.authority
         end = self.keyring.not_after
         if not self.is_secured or authority is None or end is None:
-            return SecurityStatus(alarms=self._problems())
+            return SecurityStatus(problems=tuple(self._problems()))
         return SecurityStatus(
             secured=True,
             certificate_expires_unix_nano=_unix_nano(end),
             authority_fingerprint=authority.fingerprint.hex(),
-            alarms=self._problems(),
+            problems=tuple(self._problems()),
         )
 
     def authority_pem(self) -> bytes:
@@ -205,18 +205,18 @@ class Trust:
             self.keyring.set_authority(authority)
             log.info("took over the CA's key peer=%s", peer.name)
 
-    def _problems(self) -> tuple[str, ...]:
-        problems = []
+    def _problems(self) -> Iterator[Problem]:
         if self._config.is_reachable and not self.is_secured:
-            problems.append(
-                "insecure: this node listens beyond this machine without encryption (security.insecure)"
+            yield Problem(
+                "insecure",
+                "insecure: this node listens beyond this machine without encryption (security.insecure)",
             )
         if self._config.devices.address and not self.devices_address:
-            problems.append(
+            yield Problem(
+                "devices_port_closed",
                 f"devices: {self._config.devices.address} stays closed, because this cluster has no tokens yet: set "
-                "security.require_tokens, or open the cluster with `sudo raftberry invite`"
+                "security.require_tokens, or open the cluster with `sudo raftberry invite`",
             )
-        return tuple(problems)
 
 
 def host_names(config: Config) -> list[str]:

@@ -56,7 +56,7 @@ from appliance.node.options import NodeOptions
 from appliance.node.runtime import Node
 from appliance.node.standby import StandbyNode
 from appliance.node.status.report import REUSE
-from appliance.node.status.status import NodeStatus
+from appliance.node.status.status import NodeStatus, Problem, with_problems
 from appliance.peers.founding import Founder, Founding, FoundingDesk, decide_founding
 from appliance.peers.founding_exchange import found_cluster
 from appliance.peers.server import PeerServer
@@ -284,14 +284,14 @@ async def _found(life: Life, serving: Serving, own: Founder) -> Founding | None:
 
 def _standby_status(life: Life, role: Role, reason: str) -> NodeStatus:
     identity = life.serving.directory.identity if life.serving else None
-    return NodeStatus(
+    status = NodeStatus(
         name=life.config.node.name,
         role=role,
-        alarms=(reason,),
         member_id=hex_id(identity.member_id) if identity else "",
         cluster_id=hex_id(identity.cluster_id) if identity and identity.cluster_id else "",
         version=__version__,
     )
+    return with_problems(status, [Problem(role.value, reason, stops_writes=True)])
 
 
 async def _stand_by(life: Life, config: Config, status: NodeStatus) -> None:
@@ -422,7 +422,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         mqtt.running(),
         life.wired.storing(parts.node, ingest.tallies.left_out, config.data),
     ):
-        parts.node.other_problems.append(backups.describe)
+        parts.node.other_problems.append(lambda: [Problem("backup", backups.describe())])
         await client.start()
         await _run_until_stopped(life, serving, parts, mqtt)
     keeping.cancel()
@@ -433,7 +433,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
 
 async def _run_until_stopped(life: Life, serving: Serving, parts: Parts, mqtt: SourceReader) -> None:
     parts.node.start()
-    parts.node.other_problem_lists.append(parts.broker.problems)
+    parts.node.other_problems.append(parts.broker.problems)
     parts.node.before_hand_over.append(parts.broker.stop)
     parts.broker.start()
     await parts.links.start()

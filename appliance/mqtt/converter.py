@@ -39,6 +39,7 @@ from appliance.mqtt.source.inbox import Arrival
 from appliance.names.spelling import kept_name
 from appliance.node.budget import Budget
 from appliance.node.status.arrivals import Reason
+from appliance.node.status.status import Problem
 from appliance.state.retention.policies import Retention
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
 from appliance.tsdb.encoding.text_ids import text_id
@@ -136,10 +137,15 @@ class Converter:
         self.stale = StaleSeries()
         self.mixed = MixedSensors()
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         """Return the problems for the node's status."""
-        found = (each.describe() for each in (self.set_aside, self.silent, self.stale, self.mixed))
-        return [problem for problem in found if problem]
+        found = (
+            Problem("messages_set_aside", self.set_aside.describe()),
+            Problem("topics_silent", self.silent.describe()),
+            Problem("text_not_stored", self.stale.describe()),
+            Problem("sensors_mixed", self.mixed.describe()),
+        )
+        return [problem for problem in found if problem.text]
 
     def forget(self) -> None:
         """Forget the earlier messages, because another node reads the next ones."""

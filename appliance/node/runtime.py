@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
@@ -33,8 +33,8 @@ from appliance.node.status.events import EventSubscription
 from appliance.node.status.figures import Figures, figures
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.pace import Pace
-from appliance.node.status.report import report
-from appliance.node.status.status import NodeStatus, SecurityStatus, with_security
+from appliance.node.status.report import own_problems, report
+from appliance.node.status.status import NodeStatus, Problem, SecurityStatus, with_problems
 from appliance.node.turns import Turns
 from appliance.node.workers import ThreadWorkers
 from appliance.node.writes.outcome import Done
@@ -128,11 +128,8 @@ class Node:
         self.before_hand_over: list[Callable[[], Awaitable[None]]] = []
         """Work that an orderly stop awaits first, while this node still serves. Each limits its own time."""
 
-        self.other_problems: list[Callable[[], str]] = [core.heartbeats.problem, core.serving.problem]
-        """Functions of other parts of the process that return a problem for the status, or an empty text."""
-
-        self.other_problem_lists: list[Callable[[], list[str]]] = []
-        """The same for parts whose number of problems changes."""
+        self.other_problems: list[Callable[[], Iterable[Problem]]] = []
+        """Functions of other parts of the process that return their problems for the status."""
 
         self.other_fields: list[Callable[[NodeStatus], NodeStatus]] = []
         """Functions of other parts of the process that fill in their fields of the status."""
@@ -388,15 +385,16 @@ class Node:
     # client API: administration --------------------------------------------------------------------------
 
     def status(self) -> NodeStatus:
-        status = with_security(report(self._core, self, self.pace.per_second()), self._security())
-        asked = [ask() for ask in self.other_problems]
-        asked += (problem for ask in self.other_problem_lists for problem in ask())
-        found = tuple(filter(None, asked))
+        security = self._security()
+        status = report(self._core, self, self.pace.per_second())
         for fill_in in self.other_fields:
             status = fill_in(status)
+        others = (problem for ask in self.other_problems for problem in ask())
         return replace(
-            status,
-            alarms=(*status.alarms, *found),
+            with_problems(status, (*own_problems(self._core, self), *security.problems, *others)),
+            secured=security.secured,
+            certificate_expires_unix_nano=security.certificate_expires_unix_nano,
+            authority_fingerprint=security.authority_fingerprint,
             shared_address=self.serving.address,
             address_holder=self.serving.holder_name(),
         )

@@ -83,7 +83,7 @@ def test_the_port_is_closed_to_other_machines_without_tokens(
     identity = Identity(MemberId(1), "a", "", ClusterId(2), (), ())
     trust = Trust(config, Keyring(tmp_path), identity)
     assert trust.devices_address == (config.devices.address if is_open else "")
-    alarms = [alarm for alarm in trust.status().alarms if alarm.startswith("devices: ")]
+    alarms = [one.text for one in trust.status().problems if one.code == "devices_port_closed"]
     assert bool(alarms) is not is_open
 
 

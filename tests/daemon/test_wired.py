@@ -108,7 +108,9 @@ async def test_sensors_beyond_the_limit_are_named_in_the_status(fake: FakeSys) -
     assert one.problems() == []
     fake.bme280()
     await one.sample()
-    assert one.problems() == ["1 wired sensors are not read: a node reads at most 64"]
+    assert [problem.text for problem in one.problems()] == [
+        "1 wired sensors are not read: a node reads at most 64"
+    ]
 
 
 @dataclass
@@ -136,7 +138,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
 
 
 def node() -> Node:
-    lists: dict[str, Any] = {"other_fields": [], "other_problem_lists": [], "before_hand_over": []}
+    lists: dict[str, Any] = {"other_fields": [], "other_problems": [], "before_hand_over": []}
     return cast(Node, SimpleNamespace(wall_ns=FakeClock().wall_ns, **lists))
 
 
@@ -167,7 +169,7 @@ async def test_readings_wait_for_a_majority_and_an_overflow_is_told(
     assert cluster.stored == [2, 3, 4, 5]
     assert left_out.counts == {("wired", "overflow"): 1}
     assert "wired.overflow=1" in caplog.text
-    (problem,) = one.problems()
+    (problem,) = (each.text for each in one.problems())
     assert problem.startswith("1 wired readings were not stored: at most 3 wait")
     clock.now_ns += 86_400 * SECOND_NS
     assert one.problems() == []
@@ -195,7 +197,9 @@ async def test_a_damaged_carried_file_is_kept_and_named(cluster: Cluster, tmp_pa
     cluster.answers.put_nowait(None)
     async with one.storing(node(), LeftOut(), tmp_path):
         await until(one.problems)
-    assert one.problems()[0].startswith(f"only 2 wired readings from before the join were stored: {file}")
+    assert one.problems()[0].text.startswith(
+        f"only 2 wired readings from before the join were stored: {file}"
+    )
     assert file.exists()
 
 

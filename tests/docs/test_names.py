@@ -46,7 +46,7 @@ def test_keys_are_found_in_text_and_environment() -> None:
 
 
 PROBLEMS = [
-    ("appliance/node/status/report.py", "_problems"),
+    ("appliance/node/status/report.py", "own_problems"),
     ("appliance/node/status/origin_problems.py", "problems"),
     ("appliance/node/serving/keeper.py", "problem"),
     ("appliance/node/space.py", "refusal"),
@@ -87,7 +87,10 @@ def texts_of(path: Path, function: str) -> list[list[str]]:
             texts.append([str(part.value) for part in node.values if isinstance(part, ast.Constant)])
         elif isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in inner:
             texts.append([node.value])
-    sentences = [[part.strip(" :;,()")[:40] for part in text if len(part.strip()) >= 12] for text in texts]
+    sentences = [
+        [part.strip(" :;,()")[:40] for part in text if len(part.strip()) >= 12 and " " in part]
+        for text in texts
+    ]
     return [parts for parts in sentences if parts]
 
 

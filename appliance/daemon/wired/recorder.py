@@ -25,7 +25,7 @@ from appliance.ingest.left_out import REFUSED, LeftOut, Losses
 from appliance.ingest.named_rows import NamedRows
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, WIRED_SENSORS_MAX, WIRED_WAITING_MAX
 from appliance.node.runtime import Node
-from appliance.node.status.status import NodeStatus
+from appliance.node.status.status import NodeStatus, Problem
 from appliance.storage.files import remove
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -91,7 +91,7 @@ class WiredRecorder:
         self._node = node
         self._left_out = left_out
         node.other_fields.append(self.fill_in)
-        node.other_problem_lists.append(self.problems)
+        node.other_problems.append(self.problems)
         node.before_hand_over.append(self._finish)
         tasks = [
             _start(self._store_forever(node)),
@@ -109,14 +109,16 @@ class WiredRecorder:
         every_seconds = self._options.every_ns / SECOND_NS
         return replace(status, wired_sensors=self._sampler.statuses(), wired_every_seconds=every_seconds)
 
-    def problems(self) -> list[str]:
-        found = [self._carry_problem] if self._carry_problem else []
+    def problems(self) -> list[Problem]:
+        found = [Problem("wired_not_carried", self._carry_problem)] if self._carry_problem else []
         if self._sampler.unread_count:
             count = self._sampler.unread_count
-            found.append(f"{count} wired sensors are not read: a node reads at most {WIRED_SENSORS_MAX}")
+            text = f"{count} wired sensors are not read: a node reads at most {WIRED_SENSORS_MAX}"
+            found.append(Problem("wired_sensor_limit", text))
         if self._clock.monotonic_ns() - self._lost_ns < LOSS_SHOWN_NS:
             for reason, count in self._lost.counts.items():
-                found.append(f"{count} wired readings were not stored: {self._lost.examples[reason]}")
+                text = f"{count} wired readings were not stored: {self._lost.examples[reason]}"
+                found.append(Problem("wired_readings_lost", text))
         return found
 
     async def sample(self) -> None:

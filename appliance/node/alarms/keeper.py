@@ -6,10 +6,12 @@ when, and a new leader continues from there. An idle cluster without a problem w
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from appliance import limits
 from appliance.node.parts import NodeParts
+from appliance.node.status.status import Problem
 from appliance.state.alarms.operations import turn_alarms
 from appliance.state.alarms.texts import duration_text
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
@@ -53,22 +55,24 @@ class AlarmKeeper:
             self._proposed_at = node.log.last_index
             node.writes.propose_own([])
 
-    def problems(self) -> list[str]:
-        """Return a line for each alarm that misses series or readings."""
-        return (
-            list(self._node.state.alarms.pattern_warnings().values())
-            + [
+    def problems(self) -> Iterator[Problem]:
+        """Yield a problem for each alarm that misses series or readings."""
+        alarms = self._node.state.alarms
+        for warning in alarms.pattern_warnings().values():
+            yield Problem("alarm_matches_nothing", warning)
+        for name, series in sorted(alarms.ahead.items()):
+            yield Problem(
+                "alarm_ignores_readings",
                 f"alarm {name} ignores the readings of {'/'.join(series)}: they are dated more than "
-                f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes"
-                for name, series in sorted(self._node.state.alarms.ahead.items())
-            ]
-            + [
-                f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: "
-                f"there are {limits.ALARM_INSTANCES_MAX} watched series, the limit; set it with a narrower pattern"
-                for name, state in sorted(self._node.state.alarms.rules.items())
-                if state.left_out is not None
-            ]
-        )
+                f"{duration_text(FUTURE_AFTER_NS)} in the future; set the clock of the sensor or of the nodes",
+            )
+        for name, state in sorted(alarms.rules.items()):
+            if state.left_out is not None:
+                yield Problem(
+                    "alarm_series_limit",
+                    f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: "
+                    f"there are {limits.ALARM_INSTANCES_MAX} watched series, the limit; set it with a narrower pattern",
+                )
 
     def _has_majority(self) -> bool:
         """Return whether a majority was confirmed within an election timeout, and note when an outage ended.

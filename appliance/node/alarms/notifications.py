@@ -19,6 +19,7 @@ from appliance.node.alarms.interfaces import Delivery, Message, NotificationSend
 from appliance.node.alarms.notification_queue import TargetQueue
 from appliance.node.alarms.wording import Wordings
 from appliance.node.parts import NodeParts
+from appliance.node.status.status import Problem
 from appliance.node.writes.outcome import Outcome
 from appliance.state.alarms.operations import NotificationKey, close_notices, take_notices
 from appliance.state.alarms.rules import Target
@@ -120,8 +121,8 @@ class NotificationDelivery:
         for target, waiting in mine.items():
             self._send(target, waiting, now_ns)
 
-    def problems(self) -> list[str]:
-        """Return a line for each target that has not been reached for a long time. Only the leader knows them."""
+    def problems(self) -> list[Problem]:
+        """Return a problem for each target that has not been reached for a long time. Only the leader knows them."""
         if not self._node.engine.is_leader:
             return []
         oldest_ns: dict[str, int] = {}
@@ -130,8 +131,11 @@ class NotificationDelivery:
             waiting[notification.target] += 1
             oldest_ns.setdefault(notification.target, self._age_ns(event))
         return [
-            f"{target}: not reached for {age_ns // (60 * SECOND_NS)} min ({self._queues[target].failure}); "
-            f"{waiting[target]} messages about alarms wait"
+            Problem(
+                "target_not_reached",
+                f"{target}: not reached for {age_ns // (60 * SECOND_NS)} min ({self._queues[target].failure}); "
+                f"{waiting[target]} messages about alarms wait",
+            )
             for target, age_ns in sorted(oldest_ns.items())
             if age_ns >= UNREACHED_AFTER_NS and target in self._queues and self._queues[target].failure
         ]

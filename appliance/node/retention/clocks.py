@@ -16,6 +16,7 @@ from typing import Final
 
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import Member, MemberId
+from appliance.node.status.status import Problem
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import peer_pb2
@@ -120,15 +121,21 @@ class Clocks:
             if now - sample.heard_ns <= SAMPLE_AGE_MAX_NS
         }
 
-    def problems(self, own: MemberId, members: Mapping[MemberId, Member], *, is_leader: bool) -> list[str]:
-        """Return a line for each clock that is more than a minute off. A follower reports only its own."""
+    def problems(
+        self, own: MemberId, members: Mapping[MemberId, Member], *, is_leader: bool
+    ) -> list[Problem]:
+        """Return a problem for each clock that is more than a minute off. A follower reports only its own."""
         offsets = {own: -self._correction_ns}
         if is_leader:
             majority_ns = self._majority_ns(own, members) or 0
             offsets |= {member: offset_ns - majority_ns for member, offset_ns in self._fresh().items()}
         return [
-            f"the clock of {members[member].name} is {abs(offset_ns) // SECOND_NS:,} s "
-            f"{'ahead' if offset_ns > 0 else 'behind'}: set it (timedatectl)"
+            Problem(
+                "clock_off",
+                f"the clock of {members[member].name} is {abs(offset_ns) // SECOND_NS:,} s "
+                f"{'ahead' if offset_ns > 0 else 'behind'}: set it (timedatectl)",
+                node=members[member].name,
+            )
             for member, offset_ns in sorted(offsets.items())
             if abs(offset_ns) > AGREEMENT_NS and member in members
         ]

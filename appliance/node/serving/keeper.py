@@ -92,6 +92,10 @@ class ServingKeeper:
         name_of = self._node.contacts.name_of
         return {name_of(claim.member_id): claim.obstacle for claim in self._claims() if claim.obstacle}
 
+    def has_no_holder(self) -> bool:
+        """Return whether no node has held the address for longer than its move takes."""
+        return self._node.clock.monotonic_ns() - self._held_ns > 2 * SILENCE_NS
+
     def problem(self) -> str:
         """Return what is wrong with the shared address on this node, or an empty text."""
         if not self.address:
@@ -105,7 +109,7 @@ class ServingKeeper:
                 f"address: another machine ({lease.rival}) answers for {self.address}; unless it is a node that is "
                 "cut off, give it another address, or choose one with `sudo raftberry address set`"
             )
-        if now_ns - self._held_ns > 2 * SILENCE_NS:
+        if self.has_no_holder():
             return f"address: no node holds {self.address}; `raftberry address` says why"
         return ""
 

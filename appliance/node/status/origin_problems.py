@@ -7,6 +7,7 @@ from typing import Final
 from appliance import limits
 from appliance.names.from_tags import metric_name
 from appliance.names.origin_sets import unpack
+from appliance.node.status.status import Problem
 from appliance.times.nanoseconds import DAY_NS
 from appliance.tsdb.index.sources import CHANGING_ADVICE
 from appliance.tsdb.series.origins import Noticed, OriginTable
@@ -19,8 +20,8 @@ class OriginProblems:
         self._changing = _Recent()
         self._left_out = _Recent()
 
-    def problems(self, origins: OriginTable, now_ns: int) -> list[str]:
-        """Return a sentence for each kind of problem, with the series that had it last."""
+    def problems(self, origins: OriginTable, now_ns: int) -> list[Problem]:
+        """Return each kind of problem, with the series that had it last."""
         found = []
         series = origins.series_of(origins.last_changing)
         if self._changing.is_recent(origins.last_changing, now_ns) and series is not None:
@@ -28,14 +29,20 @@ class OriginProblems:
             keys = [key for key in unpack(series.packed_origins).changing_tags if not labels.get(key)]
             if keys:
                 found.append(
-                    f"the tag {metric_name(keys[0])} of series {series.name} keeps changing: {CHANGING_ADVICE}"
+                    Problem(
+                        "tag_changes",
+                        f"the tag {metric_name(keys[0])} of series {series.name} keeps changing: {CHANGING_ADVICE}",
+                    )
                 )
         series = origins.series_of(origins.last_left_out)
         is_recent = self._left_out.is_recent(origins.last_left_out, now_ns)
         if is_recent and series is not None and unpack(series.packed_origins).left_out:
             found.append(
-                f"series {series.name} has left out an origin: it keeps {limits.ORIGINS_MAX} of up to "
-                f"{limits.ORIGIN_BYTES_MAX} bytes; readings are stored ({origins.left_out_count} left out in all)"
+                Problem(
+                    "origin_left_out",
+                    f"series {series.name} has left out an origin: it keeps {limits.ORIGINS_MAX} of up to "
+                    f"{limits.ORIGIN_BYTES_MAX} bytes; readings are stored ({origins.left_out_count} left out in all)",
+                )
             )
         return found
 

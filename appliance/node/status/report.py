@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Protocol
 
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.model import MemberId, Role, hex_id
 from appliance.node.core import NodeCore
 from appliance.node.reads.watches import Watches
 from appliance.node.status.origin_problems import OriginProblems
-from appliance.node.status.status import NodeStatus, PeerStatus
+from appliance.node.status.status import NodeStatus, PeerStatus, Problem
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 
 REUSE = (
@@ -61,7 +62,6 @@ def report(core: NodeCore, running: Running, readings_per_second: float) -> Node
         commit_latency_us_max=max(latencies_us, default=0),
         boot_count=core.boot_count,
         uptime_seconds=(core.clock.monotonic_ns() - running.started_ns) // SECOND_NS,
-        alarms=_problems(core, running),
         has_quorum=running.has_quorum(),
         key_count=core.state.key_count,
         text_series_count=core.state.text_series_count,
@@ -103,54 +103,53 @@ def _match_index(core: NodeCore, *, is_self: bool, member_id: MemberId) -> int:
     return core.log.durable_index if is_self else core.engine.match_index(member_id)
 
 
-def _problems(core: NodeCore, running: Running) -> tuple[str, ...]:
-    problems: list[str] = []
+def own_problems(core: NodeCore, running: Running) -> Iterator[Problem]:
+    """Yield the problems that the node knows without the other parts of its process."""
+    house = core.housekeeping
     if core.is_removed:
-        problems.append(f"{core.quarantine_reason}; {REUSE}")
+        yield Problem("removed", f"{core.quarantine_reason}; {REUSE}", stops_writes=True)
     elif core.quarantine_reason:
-        problems.append(f"quarantined: {core.quarantine_reason}; {running.remedy()}")
+        yield Problem(
+            "quarantined", f"quarantined: {core.quarantine_reason}; {running.remedy()}", stops_writes=True
+        )
     elif not running.has_quorum():
-        problems.append(
-            "no majority has confirmed a leader within two election timeouts: writes wait or are refused"
-        )
-    if rival := core.superseding.problem():
-        problems.append(rival)
-    if core.verification.problem:
-        problems.append(core.verification.problem)
-    problems.extend(core.notifications.problems())
-    problems.extend(core.alarms.problems())
+        text = "no majority has confirmed a leader within two election timeouts: writes wait or are refused"
+        yield Problem("no_majority", text, stops_writes=True)
+    yield Problem("two_clusters", core.superseding.problem())
+    yield Problem("states_differ", core.verification.problem)
+    yield from core.notifications.problems()
+    yield from core.alarms.problems()
     if len(core.members) == 1:
-        problems.append("cluster of one: no copy elsewhere")
+        yield Problem("no_copy", "cluster of one: no copy elsewhere")
     for member_id, reason in sorted(core.acquaintances.refused.items()):
-        problems.append(f"{core.contacts.name_of(member_id)} is refused: {reason}")
+        name = core.contacts.name_of(member_id)
+        yield Problem("peer_refused", f"{name} is refused: {reason}", node=name)
     if not core.quarantine_reason:
-        problems.extend(_absences(core))
-    if obstacle := core.receiver.obstacle:
-        problems.append(obstacle)
-    if refusal := core.housekeeping.space.refusal():
-        problems.append(refusal)
-    if over := core.housekeeping.budget.problem():
-        problems.append(over)
-    problems.extend(
-        core.housekeeping.clocks.problems(core.me.member_id, core.members, is_leader=core.role is Role.LEADER)
-    )
-    if doubt := core.housekeeping.retention.doubt:
-        problems.append(
+        yield from _absences(core)
+    yield Problem("snapshot_failed", core.receiver.obstacle)
+    yield Problem("no_space", house.space.refusal() or house.no_room(), stops_writes=True)
+    yield Problem("over_write_budget", house.budget.problem())
+    if house.clocks.wall_ns() < CLOCK_EARLIEST_UNIX_NANO:
+        text = "this node's clock is not set: readings without a time are refused; set it (timedatectl)"
+        yield Problem("clock_not_set", text, stops_writes=True)
+    yield from house.clocks.problems(core.me.member_id, core.members, is_leader=core.role is Role.LEADER)
+    if doubt := house.retention.doubt:
+        yield Problem(
+            "retention_held",
             f"retention is held: {doubt}; nothing is dropped by age or rolled up until the clocks agree: set them "
-            "(timedatectl)"
+            "(timedatectl)",
         )
-    if refused := core.housekeeping.retention.refusals.problem():
-        problems.append(refused)
-    problems.extend(running.origin_problems.problems(core.state.origins, core.clock.monotonic_ns()))
-    return tuple(problems)
+    yield Problem("roll_up_refused", house.retention.refusals.problem())
+    yield from running.origin_problems.problems(core.state.origins, core.clock.monotonic_ns())
+    yield Problem("heartbeat_failed", core.heartbeats.problem())
+    yield Problem("shared_address", core.serving.problem(), stops_writes=core.serving.has_no_holder())
 
 
-def _absences(core: NodeCore) -> list[str]:
-    """Return a sentence for each member that is not connected, with the addresses at which this node looks for it."""
-    found = []
+def _absences(core: NodeCore) -> Iterator[Problem]:
+    """Yield a problem for each member that is not connected, with the addresses at which this node looks for it."""
     for member in sorted(core.members.values(), key=lambda member: member.name):
         if member.member_id != core.me.member_id and not core.engine.is_connected(member.member_id):
             contact = core.contacts.peers.get(member.member_id, member)
-            tried = [contact.peer_address, core.contacts.other_address(member.member_id)]
-            found.append(f"{member.name} is not connected; tried {' and '.join(filter(None, tried))}")
-    return found
+            tried = filter(None, [contact.peer_address, core.contacts.other_address(member.member_id)])
+            text = f"{member.name} is not connected; tried {' and '.join(tried)}"
+            yield Problem("not_connected", text, node=member.name)

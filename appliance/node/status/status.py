@@ -1,11 +1,28 @@
-"""The status of a node. The fields are those of raftberry.v1.GetStatusResponse, Peer and WiredSensor, by name."""
+"""The status of a node. It has the fields of raftberry.v1.GetStatusResponse, Peer and WiredSensor, by name."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from appliance.model import Role
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Something wrong with a node or the cluster. Logic reads every field but `text`, which is for people."""
+
+    code: str
+    """The kind, such as `no_space`. Nodes of different versions exchange it, so it never changes."""
+
+    text: str
+    """The sentence of `raftberry status`. A problem with an empty text does not exist at present."""
+
+    stops_writes: bool = False
+    """True if readings are refused, wait, or do not arrive, on at least one way into the node that reports it."""
+
+    node: str = ""
+    """The member that it concerns. Left empty, it becomes the node that reports it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +55,7 @@ class SecurityStatus:
     secured: bool = False
     certificate_expires_unix_nano: int = 0
     authority_fingerprint: str = ""
-    alarms: tuple[str, ...] = ()
+    problems: tuple[Problem, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +96,11 @@ class NodeStatus:
     boot_count: int = 0
     uptime_seconds: int = 0
     alarms: tuple[str, ...] = ()
+    """The texts of `problems`."""
+
+    problems: tuple[Problem, ...] | None = None
+    """None from a node of an earlier version, which sends only `alarms`."""
+
     has_quorum: bool = False
     key_count: int = 0
     text_series_count: int = 0
@@ -102,12 +124,7 @@ class NodeStatus:
     wired_every_seconds: float = 0.0
 
 
-def with_security(status: NodeStatus, security: SecurityStatus) -> NodeStatus:
-    """Return the status with the security of the node's ports."""
-    return replace(
-        status,
-        secured=security.secured,
-        certificate_expires_unix_nano=security.certificate_expires_unix_nano,
-        authority_fingerprint=security.authority_fingerprint,
-        alarms=(*status.alarms, *security.alarms),
-    )
+def with_problems(status: NodeStatus, problems: Iterable[Problem]) -> NodeStatus:
+    """Return the status with those of the problems that have a text."""
+    found = tuple(replace(one, node=one.node or status.name) for one in problems if one.text)
+    return replace(status, problems=found, alarms=tuple(one.text for one in found))

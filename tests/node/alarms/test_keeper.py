@@ -177,7 +177,7 @@ def test_a_receiver_that_is_down_shows_in_the_status_and_gets_everything_later(c
     read(calm_home, -5.0)
     calm_home.run_for(11 * MINUTE_MS)
     leader = calm_home.leader
-    assert [text for text in leader.core.notifications.problems() if "phone" in text] == [
+    assert [one.text for one in leader.core.notifications.problems() if "phone" in one.text] == [
         "phone: not reached for 11 min (connection refused); 1 messages about alarms wait"
     ]
     index = leader.core.state.position.index
@@ -223,7 +223,7 @@ def test_the_status_names_series_that_no_alarm_watches(
     submit(home, set_alarm(Rule("all", "*", "*", Condition.ABOVE, 1.0, 1.0)))
     read(home, 0.0, "one")
     read(home, 0.0, "two")
-    assert "does not watch two/t" in " ".join(home.leader.core.alarms.problems())
+    assert "does not watch two/t" in " ".join(one.text for one in home.leader.core.alarms.problems())
 
 
 @pytest.mark.slow

@@ -13,6 +13,7 @@ from appliance.node.retention.clocks import (
     SAMPLE_AGE_MAX_NS,
     Clocks,
 )
+from appliance.node.status.status import Problem
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import peer_pb2
@@ -130,7 +131,7 @@ def test_the_leader_names_each_clock_that_differs_from_the_majority(
         hear(clocks, time, number, offset_s)
     clocks.compare(OWN, MEMBERS)
     problems = clocks.problems(OWN, MEMBERS, is_leader=True)
-    assert [problem.partition(":")[0] for problem in problems] == wrong
+    assert [problem.text.partition(":")[0] for problem in problems] == wrong
 
 
 def test_a_follower_with_a_wrong_clock_stamps_with_the_majoritys_time_until_it_is_set() -> None:
@@ -151,7 +152,8 @@ def test_a_follower_with_a_wrong_clock_stamps_with_the_majoritys_time_until_it_i
                 core.me.member_id, core.members, is_leader=core.engine.is_leader
             )
             knows = core.engine.is_leader or machine is late
-            assert problems == [f"the clock of {name} is 86,400 s behind: set it (timedatectl)"] * knows
+            text = f"the clock of {name} is 86,400 s behind: set it (timedatectl)"
+            assert problems == [Problem("clock_off", text, node=name)] * knows
         wrong.behind_s = 0
         assert clocks.wall_ns() == right.wall_ns()
 

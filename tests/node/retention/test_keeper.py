@@ -17,7 +17,7 @@ from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
 from appliance.node.retention import keeper, roll_up_refusals, roll_ups
 from appliance.node.retention.keeper import ROLL_UP_DELAY_NS
 from appliance.node.status.origin_problems import OriginProblems
-from appliance.node.status.report import _problems
+from appliance.node.status.report import own_problems
 from appliance.node.upkeep import log_sizes
 from appliance.state.operations import (
     decode_columns,
@@ -349,8 +349,7 @@ def test_retention_is_held_and_says_so_while_a_clock_is_in_doubt() -> None:
         submit(made, leader, set_policy(Policy("*", "*", HOUR_NS)))
         made.run_for(5_000)
         assert times_of(leader, "t") == old
-        problems = _problems(leader.core, _Serving())
-        assert any("retention is held: this node's clock jumped" in problem for problem in problems)
+        assert alarms_of(leader, "retention is held: this node's clock jumped")
         clocks._jumped_ns = None
         made.run_for(5_000)
         assert times_of(leader, "t") == old[1:]
@@ -548,7 +547,7 @@ def minutes(made: Cluster, count: int) -> list[int]:
 
 
 def alarms_of(machine: Machine, word: str) -> list[str]:
-    return [problem for problem in _problems(machine.core, _Serving()) if word in problem]  # type: ignore[arg-type]
+    return [one.text for one in own_problems(machine.core, _Serving()) if word in one.text]  # type: ignore[arg-type]
 
 
 def test_a_roll_up_whose_name_is_too_long_is_not_tried_and_raises_an_alarm() -> None:

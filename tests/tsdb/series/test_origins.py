@@ -197,8 +197,8 @@ def test_the_status_names_a_changing_tag_for_a_day_after_its_last_change() -> No
     for now_ns, name in ((0, "B"), (2 * SHOWN_NS, "A")):
         node.apply(write_lines(node.state, *named(name)))
         (problem,) = problems.problems(node.state.origins, now_ns)
-        assert "the tag name of series sensor.hall/°C keeps changing" in problem
-        assert "tag host" in problem
+        assert "the tag name of series sensor.hall/°C keeps changing" in problem.text
+        assert "tag host" in problem.text
         assert problems.problems(node.state.origins, now_ns + SHOWN_NS) == []
 
 

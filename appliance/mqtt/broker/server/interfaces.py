@@ -7,6 +7,7 @@ from typing import Protocol
 
 from appliance.mqtt.broker.commits.readings import Row
 from appliance.mqtt.broker.sessions.message import Message
+from appliance.node.status.status import Problem
 
 
 class Readings(Protocol):
@@ -26,4 +27,4 @@ class Readings(Protocol):
     async def store(self, rows: Sequence[Row]) -> None:
         """Store readings that the broker's own operations can no longer carry."""
 
-    def problems(self) -> list[str]: ...
+    def problems(self) -> list[Problem]: ...

@@ -31,6 +31,7 @@ from appliance.mqtt.broker.sessions.refusal import unavailable
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.node.runtime import Node
 from appliance.node.status.arrivals import Reason, mqtt_sender
+from appliance.node.status.status import Problem
 from appliance.times.time_slice import begin_slice
 
 log = logging.getLogger(__name__)
@@ -112,9 +113,9 @@ class BrokerServer:
                 topic, payload, qos=1, retain=is_retained, on_durable=partial(done, "")
             )
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         """Return the problems for the node's status."""
-        found = [port.problem for port in self._ports if port.problem]
+        found = [Problem("broker_port_closed", port.problem) for port in self._ports if port.problem]
         if self._period is not None:
             found += (*self._troubles.problems(), *self._period.readings.problems())
         return found
@@ -128,7 +129,7 @@ class BrokerServer:
             "address": next((each.address for each in opened if each.tls is None), ""),
             "tls_address": next((each.address for each in opened if each.tls is not None), ""),
             "login_required": not is_anonymous and any(each.is_login_required for each in opened),
-            "problems": self.problems(),
+            "problems": [problem.text for problem in self.problems()],
             "connect_count": self._counts.connects,
             "received_count": self._counts.received,
             "sent_count": self._counts.sent,

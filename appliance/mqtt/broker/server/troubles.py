@@ -15,6 +15,7 @@ from typing import Final
 
 from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
 from appliance.mqtt.broker.sessions.counts import Counts, Refusal
+from appliance.node.status.status import Problem
 
 log = logging.getLogger(__name__)
 
@@ -56,8 +57,8 @@ class Troubles:
         self._dropped_count = 0
         self._old_source_end_s = -math.inf
         self._failing_since_s: float | None = None
-        self._shown: dict[object, tuple[str, float]] = {}
-        """The text of each problem, and the time at which it ends."""
+        self._shown: dict[object, tuple[Problem, float]] = {}
+        """Each problem, and the time at which it ends."""
 
     def look(self, committer: Committer) -> None:
         """Note what has happened since the last call."""
@@ -68,7 +69,7 @@ class Troubles:
         if dropped_count > self._dropped_count:
             self._dropped_count = dropped_count
             text = f"broker: {dropped_count} readings were lost, because too many waited for a majority or for space"
-            self._shown["dropped"] = text, now_s + SHOWN_S
+            self._shown["dropped"] = Problem("broker_readings_lost", text), now_s + SHOWN_S
         reason = "" if committer.is_idle else committer.problem if committer.epoch else "there is no majority"
         if not reason:
             self._failing_since_s = None
@@ -77,7 +78,7 @@ class Troubles:
             self._failing_since_s = now_s
         elif now_s - self._failing_since_s >= STUCK_S:
             text = f"broker: messages are delivered, but wait to be stored and acknowledged: {reason}"
-            self._shown["stuck"] = text, now_s + STUCK_S
+            self._shown["stuck"] = Problem("broker_not_storing", text, stops_writes=True), now_s + STUCK_S
 
     def note_own_source(self) -> None:
         if self._monotonic_s() < self._old_source_end_s:
@@ -86,21 +87,24 @@ class Troubles:
             "broker: the cluster tries to read its own broker, which would store all twice; remove [mqtt] from the "
             "configuration, or use `raftberry mqtt source delete`"
         )
-        self._shown["source"] = text, self._monotonic_s() + OWN_SOURCE_SHOWN_S
+        self._shown["source"] = (
+            Problem("source_is_own_broker", text),
+            self._monotonic_s() + OWN_SOURCE_SHOWN_S,
+        )
 
     def forget_own_source(self) -> None:
         self._shown.pop("source", None)
         self._old_source_end_s = self._monotonic_s() + OLD_SOURCE_S
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         now_s = self._monotonic_s()
-        return [text for text, end_s in self._shown.values() if now_s < end_s]
+        return [problem for problem, end_s in self._shown.values() if now_s < end_s]
 
     def _look_at(self, refusal: Refusal, count: int, now_s: float) -> None:
         example = ascii(self._counts.examples.get(refusal, ""))
         if count > self._seen[refusal] and refusal not in CLIENTS_OWN:
             text = f"broker: a limit was reached {count} times: {refusal.text}; last by {example}"
-            self._shown[refusal] = text, now_s + SHOWN_S
+            self._shown[refusal] = Problem("broker_limit", text), now_s + SHOWN_S
         self._seen[refusal] = count
         logged_count, logged_s = self._logged.get(refusal, (0, now_s - LOG_EVERY_S))
         if count > logged_count and now_s - logged_s >= LOG_EVERY_S:

@@ -1,0 +1,63 @@
+"""The problems in a node's status. A node that refuses readings has one that stops writes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from appliance.errors import NotApplied, Overloaded
+from appliance.model import MemberId
+from appliance.node.status.status import Problem
+from raftberry.internal.v1 import peer_pb2
+from tests.memory_node import MemoryNode, memory_cluster, memory_node
+
+
+def stopping(node: MemoryNode) -> list[str]:
+    return [problem.code for problem in node.status().problems or () if problem.stops_writes]
+
+
+async def test_a_problem_names_its_node_and_programs_get_its_text() -> None:
+    async with memory_cluster(3) as (node, *_):
+        node.other_problems.append(lambda: [Problem("hot", "it is hot"), Problem("cold", "")])
+        node.core.on_down(MemberId(3))
+        status = node.status()
+    absent = Problem("not_connected", "node-3 is not connected; tried node-3:7441", node="node-3")
+    assert status.problems == (absent, Problem("hot", "it is hot", node="node-1"))
+    assert status.alarms == (absent.text, "it is hot")
+
+
+async def test_a_lack_of_space_on_the_disk_or_in_the_quota_stops_writes() -> None:
+    async with memory_node() as node:
+        node.core.housekeeping.disk_has(1)
+        assert stopping(node) == ["no_space"]
+        node.core.housekeeping.disk_has(None)
+        assert stopping(node) == []
+        node.core.options = replace(node.core.options, store_bytes_max=1, is_quota_of_disk=False)
+        assert stopping(node) == ["no_space"]
+
+
+async def test_a_leader_with_space_says_that_the_others_have_none() -> None:
+    async with memory_cluster(3) as (node, *_):
+        for member in (2, 3):
+            node.core.housekeeping.members_with_space.heard(
+                MemberId(member), peer_pb2.ClockSample(no_room="full")
+            )
+        node.pass_time(1)
+        with pytest.raises(Overloaded):
+            await node.store("a", "b", {1: 1.0})
+        assert stopping(node) == ["no_space"]
+
+
+async def test_a_lost_majority_stops_writes() -> None:
+    async with memory_node() as node:
+        with node.without_majority():
+            assert stopping(node) == ["no_majority"]
+
+
+async def test_a_clock_that_is_not_set_stops_writes() -> None:
+    async with memory_node() as node:
+        node.clock.now_ns = 0
+        with pytest.raises(NotApplied):
+            node.wall_ns()
+        assert stopping(node) == ["clock_not_set"]
