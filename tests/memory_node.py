@@ -149,9 +149,9 @@ class MemoryNode(Node):
         with patch.multiple(
             self.core.engine, silence=lambda: NoLeader("no leader is known"), confirmed_ns=lambda: None
         ):
-            self._tell_serving()
+            self._tell_quorum()
             yield
-        self._tell_serving()
+        self._tell_quorum()
 
     @contextmanager
     def stalled_disk(self) -> Iterator[None]:
@@ -216,7 +216,7 @@ async def memory_cluster(
             node.start()
         for node in nodes:
             await until(partial(_is_ready, node, level))
-            node._tell_serving()
+            node._tell_quorum()
         yield nodes
     finally:
         for node in nodes:
@@ -236,4 +236,4 @@ async def memory_node(**options: Any) -> AsyncIterator[MemoryNode]:
 
 
 def _is_ready(node: MemoryNode, level: int) -> bool:
-    return node.is_serving() and bool(node.state.members()) and node.state.feature_level == level
+    return node.has_quorum() and bool(node.state.members()) and node.state.feature_level == level
