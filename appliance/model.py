@@ -177,3 +177,18 @@ class Verdict(Enum):
     APPLIED = "applied"
     DUPLICATE = "duplicate"
     REFUSED = "refused"
+
+
+@dataclass(frozen=True, slots=True)
+class Resources:
+    """The resources of a node's process and machine at one moment. A value that cannot be read is None."""
+
+    memory_bytes: int | None
+    written_bytes: int | None
+    """The bytes that the process has sent to disks since it started."""
+
+    disk_free_bytes: int | None
+    disk_size_bytes: int | None
+    cpu_seconds: float
+    load_1m: float | None
+    clock_synchronized: bool | None

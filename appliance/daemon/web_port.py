@@ -15,12 +15,12 @@ from appliance.config.load import Config
 from appliance.consensus import EventLog
 from appliance.daemon.mqtt import SourceReader
 from appliance.daemon.web_tls import WebTls
-from appliance.host.resources import Resources, read_resources
+from appliance.host.resources import read_resources
 from appliance.ingest.http.tokens import HttpAccess, authorization_of
 from appliance.ingest.influx.handler import Common, Writing
 from appliance.ingest.influx.responses import HEADERS
 from appliance.ingest.influx.routes import make_routes, plain_endpoints, refusal
-from appliance.model import MemberId
+from appliance.model import MemberId, Resources
 from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.source.subscriber import Subscriber
 from appliance.node.access.access import Access

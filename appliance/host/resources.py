@@ -7,26 +7,13 @@ statvfs(2) may wait for a disk.
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from appliance.host.kernel import is_clock_synchronized, load_1m
+from appliance.model import Resources
 
 PROC: Final = Path("/proc/self")
-
-
-@dataclass(frozen=True, slots=True)
-class Resources:
-    """The values at one moment. `written_bytes` counts what this process has sent to disks since it started."""
-
-    memory_bytes: int | None
-    written_bytes: int | None
-    disk_free_bytes: int | None
-    disk_size_bytes: int | None
-    cpu_seconds: float
-    load_1m: float | None
-    clock_synchronized: bool | None
 
 
 def read_resources(data: Path, *, proc: Path = PROC) -> Resources:

@@ -6,11 +6,11 @@ Every method is called on the loop thread and returns at once, unless it is asyn
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import asdict
+from dataclasses import fields
 from typing import Any, Protocol
 
 from appliance.devices.descriptions import DescribedState
-from appliance.model import Position
+from appliance.model import Position, Resources
 from appliance.node.access.access import Caller
 from appliance.node.access.logins import LoginNode, LoginState
 from appliance.node.interfaces import (
@@ -19,7 +19,7 @@ from appliance.node.interfaces import (
     WritableNode,
 )
 from appliance.node.status.figures import Figures
-from appliance.node.status.observing import Observer
+from appliance.node.status.observing import ObservedStatus, Observer
 from appliance.node.status.status import NodeStatus
 from appliance.state import SeriesInfo
 from appliance.state.alarms.table import AlarmTable
@@ -95,25 +95,6 @@ class Calls(Protocol):
     def refusal(self, error: Exception) -> tuple[int, bytes]: ...
 
 
-class Resources(Protocol):
-    """The fields of host.resources.Resources."""
-
-    @property
-    def memory_bytes(self) -> int | None: ...
-    @property
-    def written_bytes(self) -> int | None: ...
-    @property
-    def disk_free_bytes(self) -> int | None: ...
-    @property
-    def disk_size_bytes(self) -> int | None: ...
-    @property
-    def cpu_seconds(self) -> float: ...
-    @property
-    def load_1m(self) -> float | None: ...
-    @property
-    def clock_synchronized(self) -> bool | None: ...
-
-
 class Mqtt(Protocol):
     """The subscriber that reads the MQTT broker while this node leads."""
 
@@ -159,21 +140,11 @@ class ProcessInfo(Protocol):
         """Return the end of each certificate in use, in seconds since 1970, by its name. Empty without TLS."""
 
 
-def describe(status: NodeStatus, process_info: ProcessInfo) -> dict[str, Any]:
-    """Return a node as the page needs it: each field of its status, then `resources`, `certificates`, `broker`."""
-    found = {name: getattr(status, name) for name in NodeStatus.__slots__}
-    found["role"] = status.role.value
-    found["peers"] = [{name: getattr(peer, name) for name in type(peer).__slots__} for peer in status.peers]
-    found["wired_sensors"] = [asdict(sensor) for sensor in status.wired_sensors]
-    resources = process_info.resources()
-    found["resources"] = {name: getattr(resources, name) for name in _RESOURCES}
-    found["certificates"] = dict(process_info.certificates())
-    if process_info.broker is not None and process_info.broker.is_on:
-        found["broker"] = process_info.broker.describe()
-    return found
-
-
-_RESOURCES = (
-    "memory_bytes", "written_bytes", "disk_free_bytes", "disk_size_bytes", "cpu_seconds", "load_1m",
-    "clock_synchronized",
-)  # fmt: skip
+def describe(status: NodeStatus, process_info: ProcessInfo) -> ObservedStatus:
+    broker = process_info.broker
+    return ObservedStatus(
+        **{field.name: getattr(status, field.name) for field in fields(status)},
+        resources=process_info.resources(),
+        certificates=process_info.certificates(),
+        broker=broker.describe() if broker is not None and broker.is_on else None,
+    )

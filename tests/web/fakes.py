@@ -13,8 +13,7 @@ import numpy as np
 
 from appliance.consensus import EventLog
 from appliance.errors import PermissionDenied, RateLimited, Unauthenticated
-from appliance.host.resources import Resources
-from appliance.model import Position, Role, ValueType
+from appliance.model import Position, Resources, Role, ValueType
 from appliance.node.access.access import EVERYONE, Caller, Everyone
 from appliance.node.status.figures import Figures
 from appliance.node.status.histogram import COMMIT_BOUNDS_NS, Histogram

@@ -10,8 +10,6 @@ delays no other. `raftberry status` asks the peers in the same way, once. Loop t
 from __future__ import annotations
 
 import asyncio
-import json
-import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -19,13 +17,15 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Final, Protocol
 
+from msgspec import UNSET, DecodeError, Struct, UnsetType, json
+
 from appliance.consensus import ConsensusEvent, EventLog
 from appliance.errors import Overloaded
-from appliance.model import MemberId, hex_id
+from appliance.model import MemberId, Resources, hex_id
+from appliance.node.status.status import NodeStatus
 from appliance.times.clock import Clock
+from appliance.times.nanoseconds import MILLISECOND_NS
 from raftberry.internal.v1 import peer_pb2
-
-log = logging.getLogger(__name__)
 
 TICK_S: Final = 0.1
 STATUS_TICKS: Final = 10
@@ -53,30 +53,53 @@ TAKEN_MAX: Final = 32
 STATUS_BYTES_MAX: Final = 256 * 1024
 """The limit for a status or a batch of events from a peer. A larger one is not shown."""
 
+_UNREADABLE: Final = (DecodeError, UnicodeDecodeError, RecursionError)
+"""The errors of a peer's JSON that is broken, or that another version wrote in another form."""
 
-@dataclass(frozen=True)
-class Observation:
-    """A node's report at one moment. received_unix_nano - sent_unix_nano estimates how far its clock is off."""
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ObservedStatus(NodeStatus):
+    """A node's status as pages and peers get it. Fields that an earlier version does not send have their defaults."""
+
+    resources: Resources
+    certificates: Mapping[str, float]
+    """The end of each certificate in use, in seconds since 1970, by its name."""
+
+    broker: Mapping[str, bool | int | str | Sequence[str] | Mapping[str, int]] | None = None
+    """The state of the broker, for peers. None while it is off."""
+
+    past: Sequence[tuple[int, float, int]] | None = None
+    """Milliseconds ago, readings per second and commit latency in microseconds. Only a page's first status has it."""
+
+
+class ObservedEvent(Struct, omit_defaults=True):
+    """A consensus event. Times are milliseconds with a fraction, because JavaScript has no 64-bit integers."""
+
+    number: int
+    kind: str
+    term: int
+    index: int
+    time_ms: float
+    peer: str | UnsetType = UNSET
+    attributes: dict[str, bool | int | str] = {}
+    count: int = 1
+    """The number of events of its kind and peer that it stands for."""
+
+
+class Observation(Struct, frozen=True, dict=True):
+    """A node's report at one moment. received_ms - sent_ms estimates how far its clock is off."""
 
     node: str
-    sent_unix_nano: int
-    received_unix_nano: int
-    status: Mapping[str, Any] | None = None
-    events: Sequence[Mapping[str, Any]] = ()
+    sent_ms: float
+    received_ms: float
+    status: ObservedStatus | None = None
+    events: Sequence[ObservedEvent] = ()
     missed_count: int = 0
 
     @cached_property
     def as_json(self) -> bytes:
         """Return the observation as pages get it. It is encoded once for all of them."""
-        fields = {
-            "node": self.node,
-            "sent_ms": self.sent_unix_nano / 1e6,
-            "received_ms": self.received_unix_nano / 1e6,
-            "status": self.status,
-            "events": self.events,
-            "missed_count": self.missed_count,
-        }
-        return json.dumps(fields, separators=(",", ":")).encode()
+        return json.encode(self)
 
 
 class ObservingLinks(Protocol):
@@ -139,9 +162,10 @@ class _Inquiry:
         self.statuses: dict[str, Mapping[str, Any]] = {}
         self.is_complete = asyncio.Event()
 
-    def put(self, observation: Observation) -> None:
-        if observation.status is not None:
-            self.statuses[observation.node] = observation.status
+    def put(self, name: str, status: bytes) -> None:
+        """Keep a status with only the fields that its node sent. Their absence tells the node's version."""
+        with suppress(*_UNREADABLE):
+            self.statuses[name] = json.decode(status, type=dict[str, Any])
         if self._names <= self.statuses.keys():
             self.is_complete.set()
 
@@ -149,18 +173,18 @@ class _Inquiry:
 class Observing:
     """The exchange of observations.
 
-    `describe` returns this node's status, ready for JSON. `links` is None while this node has no peers. For `past`,
+    `describe` returns this node's status. `links` is None while this node has no peers. For `past`,
     see Pace.past().
     """
 
     def __init__(
         self,
         name: str,
-        describe: Callable[[], Mapping[str, Any]],
+        describe: Callable[[], ObservedStatus],
         events: EventLog,
         clock: Clock,
         links: ObservingLinks | None = None,
-        past: Callable[[], Sequence[Sequence[float]]] = list,
+        past: Callable[[], Sequence[tuple[int, float, int]]] = list,
     ) -> None:
         self._name = name
         self._describe = describe
@@ -218,12 +242,16 @@ class Observing:
     def on_frame(self, member: MemberId, frame: peer_pb2.Frame) -> None:
         if frame.WhichOneof("kind") == "observe":
             self._on_observe(member, wants_past=frame.observe.wants_past)
-        elif self._observers or self._inquiries:
-            observation = self._read(member, frame.observation)
-            if observation is not None:
-                self._tell(observation)
-                for inquiry in self._inquiries:
-                    inquiry.put(observation)
+            return
+        message = frame.observation
+        name = self._names().get(member)
+        if name is None or max(len(message.status), len(message.events)) > STATUS_BYTES_MAX:
+            return
+        for inquiry in self._inquiries:
+            inquiry.put(name, message.status)
+        if self._observers:
+            with suppress(*_UNREADABLE):
+                self._tell(self._read(name, message))
 
     def _on_observe(self, member: MemberId, *, wants_past: bool) -> None:
         now_ns = self._clock.monotonic_ns()
@@ -232,22 +260,18 @@ class Observing:
         self._leases_ns[member] = now_ns + LEASE_NS
         self._run()
 
-    def _read(self, member: MemberId, message: peer_pb2.Observation) -> Observation | None:
-        """Return a peer's observation. None: it can't be read, as a neighbouring version may send other contents."""
-        assert self._links is not None
-        name = self._links.peers().get(member)
-        if name is None or max(len(message.status), len(message.events)) > STATUS_BYTES_MAX:
-            return None
-        try:
-            status = json.loads(message.status) if message.status else None
-            events = json.loads(message.events) if message.events else []
-        except ValueError:
-            return None
-        if not isinstance(status, dict | None) or not isinstance(events, list):
-            return None
+    def _read(self, name: str, message: peer_pb2.Observation) -> Observation:
         return Observation(
-            name, message.sent_unix_nano, self._clock.wall_ns(), status, events, message.missed_count
+            name,
+            message.sent_unix_nano / MILLISECOND_NS,
+            self._clock.wall_ns() / MILLISECOND_NS,
+            json.decode(message.status, type=ObservedStatus) if message.status else None,
+            json.decode(message.events, type=list[ObservedEvent]) if message.events else (),
+            message.missed_count,
         )
+
+    def _names(self) -> Mapping[MemberId, str]:
+        return {} if self._links is None else self._links.peers()
 
     def _ask_peers(self, *, wants_past: bool = False) -> None:
         if self._links is None:
@@ -284,8 +308,7 @@ class Observing:
         missed_count = self._events.count - self._seen_count - len(kept)
         self._seen_count = self._events.count
         if kept or has_status:
-            observation = self._observation(kept, self._describe() if has_status else None)
-            observation = replace(observation, missed_count=missed_count)
+            observation = self._observation(kept, self._describe() if has_status else None, missed_count)
             self._tell(observation)
             self._send(observation, [member for member in self._leases_ns if member not in self._is_fresh])
         if self._is_fresh:
@@ -302,18 +325,18 @@ class Observing:
             return
         frame = self._links.frame()
         body = frame.observation
-        body.sent_unix_nano = observation.sent_unix_nano
+        body.sent_unix_nano = int(observation.sent_ms * MILLISECOND_NS)
         body.missed_count = observation.missed_count
         if observation.status is not None:
-            body.status = json.dumps(observation.status).encode()
+            body.status = json.encode(observation.status)
         if observation.events:
-            body.events = json.dumps(observation.events).encode()
+            body.events = json.encode(observation.events)
         for member in members:
             self._links.send(member, frame)
 
     def _first_word(self) -> Observation:
         """Return the first observation for a new page, with the past, so that its graphs are full at once."""
-        return self._observation(self._recent(), {**self._describe(), "past": self._past()})
+        return self._observation(self._recent(), replace(self._describe(), past=self._past()))
 
     def _recent(self) -> list[ConsensusEvent]:
         """Return the latest events, and the rare ones among those before, so that an election stays visible."""
@@ -323,33 +346,26 @@ class Observing:
         rare = [event for event in older if event.kind not in EVERYDAY]
         return [*rare[EVERYDAY_AT_FIRST - EVENTS_AT_FIRST :], *latest]
 
-    def _observation(self, events: Sequence[ConsensusEvent], status: Mapping[str, Any] | None) -> Observation:
-        now_ns = self._clock.wall_ns()
-        names = {} if self._links is None else self._links.peers()
-        if len(events) > max(EVENTS_PER_TICK_MAX, EVENTS_AT_FIRST if status else 0):
-            shown = [{**_event_object(event, names), "count": count} for event, count in _folded(events)]
-        else:
-            shown = [_event_object(event, names) for event in events]
-        return Observation(self._name, now_ns, now_ns, status, shown)
-
-
-def _event_object(event: ConsensusEvent, names: Mapping[MemberId, str]) -> dict[str, Any]:
-    """Return an event for the page.
-
-    Times are milliseconds with a fraction, because JavaScript has no 64-bit integers.
-    """
-    found: dict[str, Any] = {
-        "number": event.number,
-        "kind": event.kind,
-        "term": event.term,
-        "index": event.index,
-        "time_ms": event.wall_ns / 1e6,
-    }
-    if event.peer is not None:
-        found["peer"] = names.get(event.peer, hex_id(event.peer))
-    if event.attributes:
-        found["attributes"] = dict(event.attributes)
-    return found
+    def _observation(
+        self, events: Sequence[ConsensusEvent], status: ObservedStatus | None, missed_count: int = 0
+    ) -> Observation:
+        now_ms = self._clock.wall_ns() / MILLISECOND_NS
+        names = self._names()
+        is_flood = len(events) > max(EVENTS_PER_TICK_MAX, EVENTS_AT_FIRST if status else 0)
+        shown = [
+            ObservedEvent(
+                number=event.number,
+                kind=event.kind,
+                term=event.term,
+                index=event.index,
+                time_ms=event.wall_ns / MILLISECOND_NS,
+                peer=UNSET if event.peer is None else names.get(event.peer, hex_id(event.peer)),
+                attributes=dict(event.attributes),
+                count=count,
+            )
+            for event, count in (_folded(events) if is_flood else [(event, 1) for event in events])
+        ]
+        return Observation(self._name, now_ms, now_ms, status, shown, missed_count)
 
 
 def _folded(events: Sequence[ConsensusEvent]) -> list[tuple[ConsensusEvent, int]]:

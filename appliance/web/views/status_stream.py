@@ -8,16 +8,16 @@ Standard, section 9.2.
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import AsyncGenerator, Callable
-from dataclasses import replace
-from typing import Final
+from typing import Final, Generic, TypeVar
 
+from msgspec import Struct, json
+from msgspec.structs import replace
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
+from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from appliance.node.status.observing import Observer
+from appliance.node.status.observing import Observation, ObservedStatus, Observer
 from appliance.web.interfaces import Observing, ProcessInfo, WebNode, describe
 from appliance.web.logins.sessions import Sessions
 from appliance.web.views.parameters import whole
@@ -25,15 +25,28 @@ from appliance.web.views.parameters import whole
 KEEP_ALIVE_S: Final = 15.0
 RETRY_MS: Final = 1_000
 
+Data = TypeVar("Data")
 
-async def get_cluster(request: Request) -> Response:
-    """Answer GET /api/v1/cluster with this node's own status, for scripts and for a page before its first event."""
+
+class ClusterAnswer(Struct):
+    node: str
+    status: ObservedStatus
+
+
+class LiveHello(Struct):
+    """The first event of a stream."""
+
+    node: str
+
+
+async def get_cluster(request: Request) -> ClusterAnswer:
+    """Answer GET /api/v1/cluster with this node's own status."""
     node: WebNode = request.app.state.node
     process_info: ProcessInfo = request.app.state.process_info
-    return JSONResponse({"node": node.name, "status": describe(node.status(), process_info)})
+    return ClusterAnswer(node.name, describe(node.status(), process_info))
 
 
-async def get_live(request: Request) -> Response:
+async def get_live(request: Request) -> _EventStream[LiveHello | Observation]:
     """Answer GET /api/v1/live. The stream ends when its token does. Then the page shows the login.
 
     With ?paced=1, events wait for the next status. That is a tenth of the work, for pages that show no events.
@@ -44,8 +57,8 @@ async def get_live(request: Request) -> Response:
     return _EventStream(_lines(observer, request.app.state.node.name, lambda: sessions.still_allows(request)))
 
 
-class _EventStream(Response):
-    """A response that sends lines until they end or the page disconnects.
+class _EventStream(Response, Generic[Data]):
+    """A response that sends lines until they end or the page disconnects. `Data` is the type of its events' data.
 
     The one of Starlette would load the backend of anyio, which takes 6 MiB of memory.
     """
@@ -89,8 +102,7 @@ async def _lines(
     observer: Observer, name: str, is_allowed: Callable[[], bool]
 ) -> AsyncGenerator[bytes, None]:
     try:
-        hello = json.dumps({"node": name}, separators=(",", ":"))
-        yield f"retry: {RETRY_MS}\nevent: hello\ndata: {hello}\n\n".encode()
+        yield b"retry: %d\nevent: hello\ndata: %b\n\n" % (RETRY_MS, json.encode(LiveHello(name)))
         while is_allowed():
             try:
                 async with asyncio.timeout(KEEP_ALIVE_S):

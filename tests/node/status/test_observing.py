@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Mapping
+from dataclasses import replace
 
 import pytest
+from msgspec import json
 
 from appliance.consensus import EventLog
 from appliance.errors import Overloaded
-from appliance.model import MemberId
+from appliance.model import MemberId, Resources
 from appliance.node.status import observing as module
-from appliance.node.status.observing import Observation, Observer, Observing
+from appliance.node.status.observing import Observation, ObservedEvent, ObservedStatus, Observer, Observing
 from raftberry.internal.v1 import peer_pb2
 from tests.node.harness import FakeClock
 
 PEER = MemberId(2)
-PAST = [[5_000, 2.5, 900]]
+PAST = [(5_000, 2.5, 900)]
+STATUS = ObservedStatus(
+    name="node-1", term=3, resources=Resources(1, 2, 3, 4, 5.0, None, True), certificates={}
+)
 
 
 class Links:
@@ -44,7 +48,7 @@ class World:
         self.clock, self.links = FakeClock(), Links()
         self.events = EventLog(self.clock.wall_ns)
         self.observing = Observing(
-            "node-1", lambda: {"term": 3}, self.events, self.clock, self.links, lambda: PAST
+            "node-1", lambda: STATUS, self.events, self.clock, self.links, lambda: PAST
         )
 
     def observe_frame(self) -> None:
@@ -82,13 +86,9 @@ async def test_nothing_runs_while_no_page_is_open(world: World) -> None:
 async def test_a_page_is_told_status_and_recent_events_at_once_and_asks_the_peers(world: World) -> None:
     world.events.record("granted_vote", 3, 9, PEER, reason="why")
     observation = await first(world.observing.observe())
-    assert observation.status == {"term": 3, "past": PAST}
+    assert observation.status == replace(STATUS, past=PAST)
     (event,) = observation.events
-    assert (event["kind"], event["peer"], event["attributes"]) == (
-        "granted_vote",
-        "node-2",
-        {"reason": "why"},
-    )
+    assert (event.kind, event.peer, event.attributes) == ("granted_vote", "node-2", {"reason": "why"})
     assert world.links.kinds() == ["observe"]
     world.observing.close()
 
@@ -103,7 +103,7 @@ async def test_a_peer_gets_observations_until_its_lease_ends(world: World) -> No
     async with asyncio.timeout(60):
         await world.observing._task
     body = world.links.sent[0][1].observation
-    assert json.loads(body.status) == {"term": 3, "past": PAST}
+    assert json.decode(body.status, type=ObservedStatus) == replace(STATUS, past=PAST)
 
 
 async def test_a_second_page_has_the_past_of_the_peers_too(world: World) -> None:
@@ -114,25 +114,45 @@ async def test_a_second_page_has_the_past_of_the_peers_too(world: World) -> None
     sent_before = len(world.links.sent)
     world.observing.on_frame(PEER, frame)
     async with asyncio.timeout(60):
-        while not any(b"past" in frame.observation.status for _, frame in world.links.sent[sent_before:]):
+        while not any(b'"past":[' in frame.observation.status for _, frame in world.links.sent[sent_before:]):
             await asyncio.sleep(0.001)
     world.observing.close()
 
 
-async def test_a_peers_observation_is_shown_under_its_own_name(world: World) -> None:
+async def test_a_peers_observation_is_shown_under_its_own_name_whatever_its_version(world: World) -> None:
     observer = world.observing.observe()
     await first(observer)
-    world.observation_frame(sent_unix_nano=5, status=b'{"name":"node-9"}', events=b'[{"kind":"committed"}]')
+    status = {
+        "name": "node-9",
+        "alarms": ["hot"],
+        "resources": STATUS.resources,
+        "certificates": {},
+        "new": 1,
+    }
+    events = [ObservedEvent(1, "committed", 3, 9, 0.5)]
+    world.observation_frame(sent_unix_nano=5_000_000, status=json.encode(status), events=json.encode(events))
     observation = await first(observer)
     while observation.node == "node-1":
         observation = await first(observer)
-    assert (observation.node, observation.sent_unix_nano) == ("node-2", 5)
-    assert observation.events == [{"kind": "committed"}]
+    assert (observation.node, observation.sent_ms, observation.events) == ("node-2", 5, events)
+    assert observation.status == replace(STATUS, name="node-9", term=0, alarms=("hot",), problems=None)
     world.observing.close()
 
 
-@pytest.mark.parametrize("status", [b"{", b"[]", b"\xff", b"x" * (module.STATUS_BYTES_MAX + 1)])
-async def test_a_peers_status_that_is_not_an_object_is_ignored(world: World, status: bytes) -> None:
+@pytest.mark.parametrize(
+    "status",
+    [
+        b"{",
+        b"[]",
+        b"\xff",
+        b'{"name":"\xff"}',
+        b'{"name":1}',
+        b'{"a":' * 9_999,
+        b"x" * (module.STATUS_BYTES_MAX + 1),
+    ],
+    ids=len,
+)
+async def test_a_peers_status_that_cannot_be_read_is_ignored(world: World, status: bytes) -> None:
     observer = world.observing.observe()
     world.observation_frame(status=status)
     assert [observation.node for observation in observer._queue] == ["node-1"]
@@ -141,7 +161,9 @@ async def test_a_peers_status_that_is_not_an_object_is_ignored(world: World, sta
 
 async def test_an_observation_of_an_unknown_member_is_passed_over(world: World) -> None:
     observer = world.observing.observe()
-    world.observing.on_frame(MemberId(77), peer_pb2.Frame(observation=peer_pb2.Observation(status=b"{}")))
+    world.observing.on_frame(
+        MemberId(77), peer_pb2.Frame(observation=peer_pb2.Observation(status=json.encode(STATUS)))
+    )
     assert len(observer._queue) == 1
     world.observing.close()
 
@@ -151,7 +173,7 @@ async def test_a_slow_page_loses_the_oldest_and_is_told_how_many(world: World) -
     for number in range(module.QUEUE_MAX + 3):
         observer.put(Observation("node-1", number, number))
     assert observer.missed_count == 3
-    assert (await first(observer)).sent_unix_nano == 3
+    assert (await first(observer)).sent_ms == 3
 
 
 async def test_a_paced_page_gets_all_events_with_the_next_status() -> None:
@@ -162,7 +184,7 @@ async def test_a_paced_page_gets_all_events_with_the_next_status() -> None:
         observer.put(observation)
         await asyncio.sleep(0)
     assert not taking.done()
-    status = Observation("node-1", 0, 0, {"term": 3})
+    status = Observation("node-1", 0, 0, STATUS)
     observer.put(status)
     assert await taking == events
     assert await observer.take() == [status]
@@ -181,7 +203,7 @@ async def test_a_flood_of_events_is_folded_and_counted(world: World) -> None:
         world.events.record("matched", 3, number, PEER)
         world.events.record("committed", 3, number)
     observation = world.observing._observation(world.events.since(0), None)
-    folded = {event["kind"]: (event["index"], event["count"]) for event in observation.events}
+    folded = {event.kind: (event.index, event.count) for event in observation.events}
     # The log keeps 4,096 events, half of them of each kind.
     assert folded == {"matched": (2_999, 2_048), "committed": (2_999, 2_048)}
 

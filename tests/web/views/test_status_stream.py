@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncGenerator
+from typing import Any
 
 from starlette.types import Message
 
@@ -12,14 +13,15 @@ from appliance.consensus import EventLog
 from appliance.node.status.observing import QUEUE_MAX, Observation, Observer, Observing
 from appliance.web.views.status_stream import _EventStream, _lines
 from tests.node.harness import FakeClock
+from tests.node.status.test_observing import STATUS
 
 
 def observing() -> Observing:
     clock = FakeClock()
-    return Observing("node-1", lambda: {"term": 3}, EventLog(clock.wall_ns), clock)
+    return Observing("node-1", lambda: STATUS, EventLog(clock.wall_ns), clock)
 
 
-def parse(line: bytes) -> tuple[str, dict[str, object]]:
+def parse(line: bytes) -> tuple[str, dict[str, Any]]:
     """Return the event and its data. A stream may begin with its retry time."""
     fields = dict(each.split(": ", 1) for each in line.decode().strip().split("\n"))
     return fields["event"], json.loads(fields["data"])
@@ -35,7 +37,12 @@ async def test_a_page_gets_the_name_of_its_node_and_then_observations() -> None:
     lines = _lines(hub.observe(), "node-1", lambda: True)
     assert parse(await take(lines)) == ("hello", {"node": "node-1"})
     kind, said = parse(await take(lines))
-    assert (kind, said["node"], said["status"]) == ("observation", "node-1", {"term": 3, "past": []})
+    assert (kind, said["node"], said["status"]["term"], said["status"]["past"]) == (
+        "observation",
+        "node-1",
+        3,
+        [],
+    )
     hub.close()
     await lines.aclose()
 
@@ -72,7 +79,7 @@ async def test_the_stream_ends_with_the_node() -> None:
 
 async def test_the_stream_ends_when_the_page_is_gone() -> None:
     hub, sent, is_gone = observing(), [], asyncio.Event()
-    response = _EventStream(_lines(hub.observe(), "node-1", lambda: True))
+    response = _EventStream[None](_lines(hub.observe(), "node-1", lambda: True))
 
     async def receive() -> Message:
         await is_gone.wait()
