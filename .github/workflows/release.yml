@@ -24,7 +24,7 @@ jobs:
   build:
     needs: test
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     permissions:
       contents: read
       pages: read
@@ -35,14 +35,20 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The time of the sources' last commit is built into the executable.
+          # The time of the sources' last commit is built into the executable, and the check `upgrade` needs the releases.
           fetch-depth: 0
       - id: pages
         uses: actions/configure-pages@v5
+      # It runs the checks package, install and upgrade first.
       - run: script/release --install --tag "$GITHUB_REF_NAME" --url "$URL"
         env:
           URL: ${{ steps.pages.outputs.base_url }}
           RAFTBERRY_RELEASE_KEY: ${{ secrets.RAFTBERRY_RELEASE_KEY }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: checks
+          path: build/checks
       - uses: actions/upload-artifact@v4
         with:
           name: packages

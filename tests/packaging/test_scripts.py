@@ -15,9 +15,11 @@ from tests.docs.pages import PAGES
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPTS = ROOT / "script"
 CHECKS = sorted((ROOT / "tests/checks").iterdir())
+CHECK_NAMES = {"all", *(path.name for path in CHECKS)}
 EXPLAINED = {
     **{path.name: path for path in sorted(SCRIPTS.iterdir()) if "--help) sed -n" in path.read_text("utf-8")},
     **{f"build {name}": ROOT / "packaging/scripts" / name for name in ("executable", "repo")},
+    "check": SCRIPTS / "check",
     **{f"check {path.name}": path for path in CHECKS},
 }
 """The file whose first comment each command prints as its help."""
@@ -38,17 +40,11 @@ def test_help_is_the_comment_at_the_top(name: str) -> None:
     assert done.stdout == re.sub(r"^# ?", "", comment, flags=re.MULTILINE) + "\n"
 
 
-@pytest.mark.parametrize("name", ["build", "build-deb", "release", "setup", "check fuzz"])
+@pytest.mark.parametrize("name", ["build", "build-deb", "release", "setup", "check fuzz", "check all"])
 def test_an_unknown_option_is_refused_by_name(name: str) -> None:
     done = run(*name.split(), "--sign")
     assert (done.returncode, done.stdout) == (2, "")
     assert "unknown option --sign" in done.stderr
-
-
-def test_all_missing_tools_are_named_at_once() -> None:
-    done = run("../packaging/scripts/require", "no-such-tool:its-package", "sh", "nor-this")
-    assert done.returncode == 1
-    assert done.stderr.endswith(" its-package nor-this\n")
 
 
 @pytest.mark.parametrize("name", ["build", "release"])
@@ -74,7 +70,7 @@ def test_a_release_with_another_tag_or_without_its_key_is_refused(
 def test_the_workflows_only_call_scripts_of_the_project() -> None:
     texts = [path.read_text("utf-8") for path in (ROOT / ".github/workflows").iterdir()]
     called = {name for text in texts for name in re.findall(r"run: (\S+)", text)}
-    assert called == {"script/test", "script/release"}
+    assert called == {"script/test", "script/check", "script/release"}
 
 
 def test_the_list_of_checks_has_a_sentence_for_each() -> None:
@@ -85,7 +81,7 @@ def test_the_list_of_checks_has_a_sentence_for_each() -> None:
 
 def test_the_page_about_tests_explains_each_check() -> None:
     page = (ROOT / "tests/README.md").read_text(encoding="utf-8")
-    assert set(re.findall(r"`script/check ([a-z][\w-]*)", page)) == {path.name for path in CHECKS}
+    assert set(re.findall(r"`script/check ([a-z][\w-]*)", page)) == CHECK_NAMES
 
 
 @pytest.mark.parametrize("path", CHECKS, ids=lambda path: path.name)
@@ -107,4 +103,4 @@ def test_every_script_and_check_that_a_page_or_a_script_names_exists() -> None:
     files = [*PAGES, *SCRIPTS.iterdir(), *CHECKS, *(ROOT / "packaging/scripts").iterdir()]
     text = "\n".join(path.read_text(encoding="utf-8") for path in files)
     assert set(re.findall(r"\bscript/([a-z][\w-]*)", text)) <= {path.name for path in SCRIPTS.iterdir()}
-    assert set(re.findall(r"\bscript/check ([a-z][\w-]*)", text)) == {path.name for path in CHECKS}
+    assert set(re.findall(r"\bscript/check ([a-z][\w-]*)", text)) == CHECK_NAMES

@@ -14,10 +14,7 @@ install_python() {
 
 find_new_python() {
   command -v python3.14 && return
-  if ! command -v micromamba >/dev/null; then
-    echo "missing: Home Assistant needs python3.14; install it, or micromamba" >&2
-    return 1
-  fi
+  "$root/packaging/scripts/require" micromamba: || return
   micromamba create --quiet --yes --prefix "$build/python3.14" --channel conda-forge python=3.14 >&2
   echo "$build/python3.14/bin/python"
 }
