@@ -1,4 +1,4 @@
-"""What script/setup asks of apt and pip, in a copy of it whose apt serves two small packages."""
+"""What script/setup asks of apt, pip and npm, in a copy of it whose apt serves two small packages."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ case " $* " in
 esac
 """,
     ".venv/bin/python": 'echo "python $*" >> "$HOME/calls"',
+    "npm": 'echo "npm $*" >> "$HOME/calls"; mkdir -p node_modules',
     ".venv/bin/raftberry": "",
     "broker/usr/sbin/brokerd": 'echo "$1"; ls "$LD_LIBRARY_PATH"',
     "libbroker/usr/lib/libbroker.so.1": "",
@@ -31,7 +32,7 @@ esac
 def clone(tmp_path: Path) -> Path:
     for folder in ("script", "packaging", "proto", "generated"):
         (tmp_path / folder).mkdir()
-    for name in ("script/setup", "pyproject.toml", "packaging/build_hook.py"):
+    for name in ("script/setup", "pyproject.toml", "package-lock.json", "packaging/build_hook.py"):
         shutil.copy(ROOT / name, tmp_path / name)
     for name, text in TOOLS.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -53,14 +54,18 @@ def set_up(clone: Path, *options: str) -> list[str]:
     subprocess.run([clone / "script" / "setup", *options], env=environment, check=True, timeout=60)
     calls = (clone / "calls").read_text().splitlines()
     return [
-        call for call in calls if {"install", "download"} & set(call.split()) and "--simulate" not in call
+        call
+        for call in calls
+        if {"install", "download", "ci"} & set(call.split()) and "--simulate" not in call
     ]
 
 
 def test_each_level_includes_the_lower_ones(clone: Path) -> None:
     assert set_up(clone)[-1].endswith("--editable .")
     assert set_up(clone) == []
-    assert set_up(clone, "--dev")[-1].endswith("--editable .[test]")
+    pip, npm = set_up(clone, "--dev")[-2:]
+    assert pip.endswith("--editable .[test]")
+    assert npm.startswith("npm ci")
     assert set_up(clone, "--dev") == set_up(clone) == []
 
 

@@ -17,7 +17,17 @@ OURS = [
     for path in sorted(STATIC.rglob("*"))
     if path.suffix in {".js", ".css", ".html"} and path.parent.name != "vendor"
 ]
-SIZE_MAX = 600_000
+VENDORED = {
+    "htm.js": "htm/dist/htm.mjs",
+    "htm-LICENSE.txt": "htm/LICENSE",
+    "preact.js": "preact/dist/preact.mjs",
+    "preact-hooks.js": "preact/hooks/dist/hooks.mjs",
+    "preact-LICENSE.txt": "preact/LICENSE",
+    "uPlot.js": "uplot/dist/uPlot.esm.js",
+    "uPlot.css": "uplot/dist/uPlot.min.css",
+    "uPlot-LICENSE.txt": "uplot/LICENSE",
+}
+SIZE_MAX = 700_000
 
 
 def read(path: Path) -> str:
@@ -42,7 +52,7 @@ def test_a_page_names_no_other_host(path: Path) -> None:
 @pytest.mark.parametrize("path", OURS, ids=lambda path: path.name)
 def test_nothing_is_made_of_markup_in_strings(path: Path) -> None:
     assert not re.findall(
-        r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|\beval\(|new Function", read(path)
+        r"[iI]nnerHTML|outerHTML|insertAdjacentHTML|document\.write|\beval\(|new Function", read(path)
     )
 
 
@@ -60,20 +70,19 @@ def test_every_module_and_file_that_is_named_is_there() -> None:
         assert named <= files.keys(), path.name
 
 
-def test_the_page_asks_at_once_for_every_module_that_it_begins_with() -> None:
-    """Compare the links in index.html with the imports. A module without a link comes a round trip later."""
-    needed, rest = set[str](), ["app.js"]
-    while rest:
-        name = rest.pop()
-        imported = imports_of(STATIC / name, "from ") - needed
-        needed |= imported
-        rest += imported
-    linked = re.findall(r'<link rel="modulepreload" href="([^"]+)">', read(STATIC / "index.html"))
-    assert linked == sorted(needed)
+def test_the_page_asks_at_once_for_the_modules_of_home_and_for_no_other_page() -> None:
+    index = gzip.decompress(load_static()["index.html"].packed).decode()
+    linked = set(re.findall(r'<link rel="modulepreload" href="([^"]+)">', index))
+    assert {"home/home.js", "format.js", "vendor/preact.js", "vendor/preact-hooks.js"} <= linked
+    assert not {"chart/chart.js", "vendor/uPlot.js"} & linked
 
 
-def test_the_chart_library_comes_with_its_licence() -> None:
-    assert "MIT License" in gzip.decompress(load_static()["vendor/uPlot-LICENSE.txt"].packed).decode()
+@pytest.mark.parametrize("name", VENDORED)
+def test_a_library_is_the_one_that_package_json_names(name: str) -> None:
+    # A browser finds no module by the name of its package.
+    original = read(STATIC.parents[2] / "node_modules" / VENDORED[name]).replace('"preact"', '"./preact.js"')
+    assert read(STATIC / "vendor" / name) == original.split("//# sourceMappingURL")[0]
+    assert f"vendor/{name}" in load_static()
 
 
 def test_every_decision_of_consensus_is_explained() -> None:

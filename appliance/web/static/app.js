@@ -1,197 +1,123 @@
-// The shell: which page is shown, the theme, the login, the state of the connection.
+// The start of the dashboard: which page is shown, and for whom.
 
-import { h, setClass, setText } from "./dom.js";
-import { homePage } from "./home/home.js";
-import { icon } from "./icons.js";
-import { Live } from "./live.js";
-import { followLoginLink, loginPage } from "./login.js";
+import { Footer, Header } from "./frame.js";
+import * as home from "./home/home.js";
+import { live } from "./live.js";
+import { followLoginLink, LOGIN_LINK, LoginPage } from "./login.js";
 import { keepPlace, returnToPlace } from "./places.js";
-import { logOut, refreshSession, session } from "./session.js";
+import { refreshSession, session } from "./session.js";
+import { useAnswer } from "./ui/hooks.js";
+import { ErrorLine } from "./ui/parts.js";
+import { html, render, useLayoutEffect, useRef } from "./ui/preact.js";
+
+/** @typedef {[title: string, load: () => Promise<{ default?: unknown }>]} PageEntry */
 
 const REOPEN_EVERY_MS = 3000;
 const OTHERS_AFTER_MS = 5000;
 
-// The modules of Home come first. index.html names them, so that the browser asks for all of them at once.
-const OTHERS = {
-  sensors: async () => (await import("./home/sensors.js")).sensorsPage,
-  chart: async () => (await import("./chart/chart.js")).chartPage,
-  alarms: async () => (await import("./alarms/alarms.js")).alarmsPage,
-  connect: async () => (await import("./connect/connect.js")).connectPage,
-  settings: async () => (await import("./settings/settings.js")).settingsPage,
-  cluster: async () => (await import("./cluster/cluster.js")).clusterPage,
-  raft: async () => (await import("./raft/raft.js")).raftPage,
-};
-const PAGES = {
-  home: ["Home", homePage],
-  sensors: ["Sensors", loaded(OTHERS.sensors)],
-  chart: ["Chart", loaded(OTHERS.chart)],
-  alarms: ["Alarms", loaded(OTHERS.alarms)],
-  connect: ["Connect", loaded(OTHERS.connect)],
-  settings: ["Settings", loaded(OTHERS.settings)],
-  cluster: ["Cluster", loaded(OTHERS.cluster)],
-  raft: ["Raft", loaded(OTHERS.raft)],
-  login: ["Log in", (root) => root.append(loginPage())],
-};
-const MISSING = ["No such page", missingPage];
+/**
+ * The pages. Each is the default export of its module, and gets the `parameters` of its address. The modules of Home come
+ * first: the node names them in index.html, so that the browser asks for all of them at once.
+ * @type {Record<string, PageEntry>}
+ */
+const PAGES = /** @type {any} */ ({
+  home: ["Home", async () => home],
+  sensors: ["Sensors", () => import("./home/sensors.js")],
+  chart: ["Chart", () => import("./chart/chart.js")],
+  alarms: ["Alarms", () => import("./alarms/alarms.js")],
+  connect: ["Connect", () => import("./connect/connect.js")],
+  settings: ["Settings", () => import("./settings/settings.js")],
+  cluster: ["Cluster", () => import("./cluster/cluster.js")],
+  raft: ["Raft", () => import("./raft/raft.js")],
+  login: ["Log in", async () => ({ default: LoginPage })],
+});
+/** @type {PageEntry} */
+const MISSING = ["No such page", async () => ({ default: MissingPage })];
 
-const live = new Live();
-const main = document.getElementById("main");
-let leave = () => {};
-let shownFor = "";
-let shown = "";
+const MissingPage = () =>
+  html`<h1>No such page</h1>
+    <p>There is none at ${location.hash}; go <a href="#/home">home</a>.</p>`;
 
-function route() {
-  const [name, query] = location.hash.replace(/^#\/?/, "").split("?");
-  return [name || "home", new URLSearchParams(query)];
+/** @param {{ load: PageEntry[1], parameters: URLSearchParams }} props */
+function Page({ load, parameters }) {
+  const { answer: module, error } = useAnswer(load);
+  if (error) return html`<${ErrorLine} error="The node did not send this page. Reload it." />`;
+  if (module && !module.default) return html`<${OldPage} module=${module} parameters=${parameters} />`;
+  return module && html`<div><${module.default} parameters=${parameters} /></div>`;
 }
 
+/** @param {any} props */
+function OldPage({ module, parameters }) {
+  const root = useRef(null);
+  const page = module[Object.keys(module).find((name) => name.endsWith("Page")) ?? ""];
+  useLayoutEffect(() => page(root.current, live, parameters), []);
+  return html`<div ref=${root} />`;
+}
+
+let visitCount = 0;
+let shown = "";
+let isStarting = false;
+
+const isLocked = () => session.required && !session.name;
+
+/** Build the page of the address anew. */
 function show() {
+  const [given, query] = location.hash.replace(/^#\/?/, "").split("?");
   // "Skip to the content" is a hash too.
-  if (location.hash === "#main") return;
-  const [name, parameters] = route();
-  leave();
-  live.setPaced(name !== "raft");
-  const isLocked = session.required && !session.name;
-  document.getElementById("link").hidden = isLocked;
-  const [title, page] = isLocked ? PAGES.login : Object.hasOwn(PAGES, name) ? PAGES[name] : MISSING;
+  if (location.hash === "#main" && shown) return;
+  const name = given && location.hash !== "#main" ? given : "home";
+  const [title, load] = isLocked() ? PAGES.login : Object.hasOwn(PAGES, name) ? PAGES[name] : MISSING;
   document.title = `${title} · Raftberry`;
-  for (const link of document.querySelectorAll(".top nav a")) {
-    if (link.getAttribute("href") === `#/${name}`) link.setAttribute("aria-current", "page");
-    else link.removeAttribute("aria-current");
-  }
-  const root = h("div", {});
-  main.replaceChildren(root);
-  leave = page(root, live, parameters) ?? (() => {});
+  live.setPaced(name !== "raft");
+  visitCount += 1;
+  render(
+    html`<a class="skip" href="#main">Skip to the content</a>
+      <${Header} current=${name} onRepeat=${show} />
+      <main id="main" tabindex="-1"><${Page} key=${visitCount} load=${load} parameters=${new URLSearchParams(query)} /></main>
+      <${Footer} />`,
+    document.body,
+  );
   // A new page is announced; the first one is where the reader begins anyway.
-  if (shown && shown !== name) main.focus({ preventScroll: true });
+  if (shown && shown !== name) document.querySelector("main")?.focus({ preventScroll: true });
   shown = name;
 }
 
-// A page that begins when its modules are there, unless the reader has left it by then.
-function loaded(load) {
-  return (root, live, parameters) => {
-    let end = () => {};
-    let isLeft = false;
-    load().then(
-      (page) => {
-        if (!isLeft) end = page(root, live, parameters) ?? end;
-      },
-      () => root.append(h("p", { class: "error", role: "alert" }, "The node did not send this page. Reload it.")),
-    );
-    return () => {
-      isLeft = true;
-      end();
-    };
-  };
-}
-
-function missingPage(root) {
-  root.append(
-    h("h1", {}, "No such page"),
-    h("p", {}, `There is none at ${location.hash}; go `, h("a", { href: "#/home" }, "home"), "."),
-  );
-}
-
-async function start(isAfterLogin = false) {
-  const hadLink = await followLoginLink();
-  const before = shownFor;
-  await refreshSession();
-  // A change of the session has built the page already.
-  if (before === shownFor) showSession(hadLink || isAfterLogin);
-}
-
-// Builds the page anew if somebody else is logged in, because pages show their forms only to an owner.
-function showSession(isForced) {
-  const who = JSON.stringify(session);
-  if (who === shownFor && !isForced) return;
-  shownFor = who;
-  document.getElementById("logout").hidden = !session.name;
-  document.getElementById("login").hidden = session.role === "owner";
+/** Build the page for whoever is logged in now, because pages show their forms only to an owner. */
+function showSession() {
   show();
-  if (!session.required || session.name) live.open();
-  else live.close();
+  if (isLocked()) live.close();
+  else live.open();
 }
 
-function showState() {
-  const link = document.getElementById("link");
-  const words = {
-    open: [`connected to ${live.own}`, "pill good"],
-    lost: ["connection lost", "pill bad"],
-    connecting: ["connecting", "pill"],
-  };
-  const [text, look] =
-    live.state === "open" && live.isCutOff ? [`${live.own} does not answer`, "pill bad"] : words[live.state];
-  setText(link, text);
-  setClass(link, look);
+async function start() {
+  isStarting = true;
+  await followLoginLink();
+  await refreshSession();
+  isStarting = false;
+  showSession();
 }
 
 live.addEventListener("state", async () => {
-  showState();
   if (live.state !== "lost") return;
   // EventSource does not tell why; an ended session is one reason, and it would not try again by itself.
   await refreshSession();
   if (live.source?.readyState === EventSource.CLOSED) setTimeout(() => live.source && live.open(), 1000);
 });
-
-live.addEventListener("status", () => {
-  const status = live.nodes.get(live.own)?.status;
-  if (status)
-    setText(
-      document.getElementById("foot"),
-      `Raftberry ${status.version} · cluster ${status.cluster_id || "not founded yet"} · seen through ${live.own}`,
-    );
-});
-
-document.addEventListener("login", () => start(shown === "login"));
-document.addEventListener("session", () => showSession(false));
-document.getElementById("logout").addEventListener("click", logOut);
-
-const menu = document.getElementById("menu");
-for (const element of document.querySelectorAll("[data-icon]")) element.prepend(icon(element.dataset.icon));
-document.addEventListener("click", ({ target }) => {
-  // A link to the page that is shown builds it anew.
-  if (target.closest(".top a")?.hash === location.hash) show();
-  if (!menu.contains(target) || target.closest("a, #logout")) menu.open = false;
-});
-menu.addEventListener("keydown", ({ key }) => {
-  if (key !== "Escape") return;
-  menu.open = false;
-  menu.firstElementChild.focus();
-});
-
-const THEMES = ["auto", "light", "dark"];
-const dark = matchMedia("(prefers-color-scheme: dark)");
-let theme = localStorage.getItem("theme") ?? "auto";
-
-function applyTheme() {
-  const isDark = theme === "dark" || (theme === "auto" && dark.matches);
-  document.documentElement.dataset.theme = isDark ? "dark" : "light";
-  const button = document.getElementById("theme");
-  setText(button, { auto: "◐ Auto", light: "☀ Light", dark: "☾ Dark" }[theme]);
-  button.setAttribute("aria-label", `Colours: ${theme}. Press to change.`);
-  document.dispatchEvent(new Event("themechange"));
-}
-
-document.getElementById("theme").addEventListener("click", () => {
-  theme = THEMES[(THEMES.indexOf(theme) + 1) % THEMES.length];
-  localStorage.setItem("theme", theme);
-  applyTheme();
-});
-dark.addEventListener("change", applyTheme);
-addEventListener("hashchange", ({ oldURL }) => {
-  if (/^#\/?login=/.test(location.hash)) return start();
-  keepPlace(oldURL);
-  show();
-  if (oldURL) returnToPlace(main);
-});
-applyTheme();
-showState();
-setInterval(showState, 1000);
 // A node that lost its power closes no connection, and the cluster's name or address has moved to another node.
 setInterval(() => live.source && live.state === "open" && live.isCutOff && live.open(), REOPEN_EVERY_MS);
+
+document.addEventListener("login", start);
+document.addEventListener("session", () => isStarting || showSession());
+addEventListener("hashchange", ({ oldURL }) => {
+  if (LOGIN_LINK.test(location.hash)) return start();
+  keepPlace(oldURL);
+  show();
+  if (oldURL) returnToPlace(document.querySelector("main"));
+});
 start();
-// Whoever opens another page later does not wait for it, and gets it even if the node is away.
-setTimeout(
-  () => [...Object.values(OTHERS), () => import("./home/device.js")].forEach((load) => load().catch(() => {})),
-  OTHERS_AFTER_MS,
-);
+
+// A reader who opens another page later does not wait for it, and gets it even if the node is away.
+setTimeout(() => {
+  for (const [, load] of Object.values(PAGES)) load().catch(() => {});
+  import("./home/device.js").catch(() => {});
+}, OTHERS_AFTER_MS);

@@ -1,41 +1,87 @@
-// Calls a gRPC method of the node: call("AlarmService/SetAlarm", {...}). Messages are protobuf's JSON.
-// Requests may spell fields in either way. Answers spell them as the .proto files do, with 64-bit numbers as text.
+// The requests of the pages: `get` for the JSON of a view, and `call` for a gRPC method of the node.
 
 import { refreshSession } from "./session.js";
 
-// The node ends a call after 20 s. A node that lost its power ends nothing.
-const ANSWER_WITHIN_MS = 30_000;
+/** @import { Methods, Routes } from "#api" */
 
-// A refusal. `reason` is the node's error reason, and `field` the field of the request that is wrong, if any.
+// The node ends a call after 20 s. A node that lost its power ends nothing.
+const CALL_MS_MAX = 30_000;
+// Pages wait for one answer before they ask for the next, so a request that got lost has to end.
+const GET_MS_MAX = 120_000;
+
+/** The reads that wait for an answer. One that went to a node without power gets none, and no error either. @type {Set<AbortController>} */
+const underWay = new Set();
+const ASK_AGAIN = Symbol("ask again");
+
+/** A refusal. `reason` is the node's error reason, and `field` the field of the request that is wrong, if any. */
 export class CallError extends Error {
+  /** @param {string} message */
   constructor(message, { status = 0, reason = "", field = "" } = {}) {
     super(message);
-    Object.assign(this, { name: "CallError", status, reason, field });
+    this.status = status;
+    this.reason = reason;
+    this.field = field;
   }
 }
 
-// Return the answer, or an array of answers for a method that streams them. Throw a CallError.
-export async function call(method, body = {}) {
-  return post(`/api/v1/call/${method}`, body);
+/**
+ * Return the answer of a view. A parameter with a list is repeated, and one that is undefined is left out.
+ * @template {keyof Routes} P
+ * @param {P} path @param {Record<string, string | number | string[] | undefined>} parameters @returns {Promise<Routes[P]>}
+ */
+export async function get(path, parameters = {}) {
+  const pairs = Object.entries(parameters).flatMap(([name, value = []]) =>
+    [value].flat().map((each) => [name, `${each}`]),
+  );
+  const request = new AbortController();
+  // The timer also bounds the reading of the body.
+  setTimeout(() => request.abort(new Error("the node did not answer")), GET_MS_MAX);
+  underWay.add(request);
+  try {
+    const address = pairs.length ? `${path}?${new URLSearchParams(pairs)}` : path;
+    return await read(await fetch(address, { headers: { accept: "application/json" }, signal: request.signal }));
+  } catch (failure) {
+    if (request.signal.reason !== ASK_AGAIN) throw failure;
+    return get(path, parameters);
+  } finally {
+    underWay.delete(request);
+  }
 }
 
+export const getJson = (/** @type {any} */ path) => get(path);
+
+/** Send the waiting reads again, when the page has lost its node and has found one again. */
+export function askAgain() {
+  for (const request of underWay) request.abort(ASK_AGAIN);
+}
+
+/**
+ * Return the answer of a gRPC method, or an array of answers if it streams them. Messages are protobuf's JSON.
+ * @template {keyof Methods} M
+ * @param {M} method @param {Methods[M]["request"]} [request] @returns {Promise<Methods[M]["response"]>}
+ */
+export const call = (method, request) => post(`/api/v1/call/${method}`, request ?? {});
+
+/** @param {string} path @param {object} body */
 export async function post(path, body) {
-  let answer, found;
   try {
-    answer = await fetch(path, {
-      method: "POST",
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify(body),
-      signal: AbortSignal.timeout(ANSWER_WITHIN_MS),
-    });
-    found = await answer.text();
-  } catch {
+    const headers = { "content-type": "application/json" };
+    const signal = AbortSignal.timeout(CALL_MS_MAX);
+    return await read(await fetch(path, { method: "POST", headers, body: JSON.stringify(body), signal }));
+  } catch (failure) {
+    if (failure instanceof CallError) throw failure;
     throw new CallError("The node did not answer. A change may or may not have been made.", { reason: "NO_ANSWER" });
   }
-  if (answer.ok) return JSON.parse(found);
+}
+
+/** Return the JSON of an answer, or throw its refusal as a CallError. @param {Response} answer */
+async function read(answer) {
+  if (answer.ok) return answer.json();
   const isJson = answer.headers.get("content-type")?.startsWith("application/json");
-  const { error, reason, field } = isJson ? JSON.parse(found) : { error: found.trim() };
-  // The login may have ended. The page then hides its forms.
+  const { error, reason, field } = isJson
+    ? await answer.json()
+    : { error: (await answer.text()).trim(), reason: "", field: "" };
+  // The login may have ended. The page then hides its forms, or asks for a login.
   if (answer.status === 401) refreshSession();
   throw new CallError(error || `the node answered ${answer.status}`, { status: answer.status, reason, field });
 }

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Elements without markup in strings: what comes from sensors and nodes is text, never HTML.
 
 const SVG = "http://www.w3.org/2000/svg";

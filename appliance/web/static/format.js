@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Figures for people: numbers, dates and times by the browser's language and zone, units by the series.
 
 export const MISSING = "–";

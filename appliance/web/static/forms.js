@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The parts of forms: labelled fields, a form with its busy state and errors, dialogs, and values to copy.
 //
 // A field is { element, input, value, setError(text), check() }. Put its `element` into form().

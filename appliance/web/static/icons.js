@@ -1,7 +1,9 @@
 // Small pictures of strokes, in the colour of the text around them.
 
 import { s } from "./dom.js";
+import { html } from "./ui/preact.js";
 
+/** @type {(x: number, y: number, radius: number) => string} */
 const circle = (x, y, radius) =>
   `M${x - radius} ${y}a${radius} ${radius} 0 1 0 ${2 * radius} 0a${radius} ${radius} 0 1 0 ${-2 * radius} 0`;
 
@@ -27,5 +29,9 @@ const PATHS = {
   gauge: "M5 19a9 9 0 1 1 14 0zM12 14l4-5",
 };
 
-export const icon = (name) =>
+/** @param {{ name: keyof typeof PATHS }} props */
+export const Icon = ({ name }) =>
+  html`<svg class="icon" viewBox="0 0 24 24" aria-hidden="true"><path d=${PATHS[name]} /></svg>`;
+
+export const icon = (/** @type {keyof typeof PATHS} */ name) =>
   s("svg", { class: "icon", viewBox: "0 0 24 24", "aria-hidden": "true" }, s("path", { d: PATHS[name] }));

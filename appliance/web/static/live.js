@@ -1,7 +1,11 @@
+// @ts-nocheck
 // What all nodes say, kept for some minutes: statuses (one a second) and consensus events.
 //
 // Times of other nodes are moved by the least difference seen between their sending and our node's receiving, so that
 // an order of events across nodes means something even where clocks differ.
+
+import { askAgain } from "./call.js";
+import { useInterval, useListener, useRedraw } from "./ui/hooks.js";
 
 const KEPT_MS = 10 * 60 * 1000;
 const EVENTS_MAX = 20000;
@@ -10,13 +14,6 @@ const SWEEP_MS = 10000;
 export const EVERYDAY = new Set(["appended", "matched", "committed"]);
 const OFFSETS_KEPT = 20;
 const DELAY_MS_MAX = 250;
-
-// Pages wait for one answer before they ask for the next, so a request that got lost has to end.
-const ANSWER_MS_MAX = 120000;
-
-// The requests that wait for an answer. One that went to a node without power gets none, and no error either.
-const underWay = new Set();
-const ASK_AGAIN = Symbol("ask again");
 
 export const SILENT_MS = 3500;
 
@@ -83,7 +80,7 @@ export class Live extends EventTarget {
     this.close();
     this.source = new EventSource(`/api/v1/live?paced=${Number(this.isPaced)}`);
     this.source.addEventListener("hello", (event) => {
-      if (this.isCutOff) for (const request of underWay) request.abort(ASK_AGAIN);
+      if (this.isCutOff) askAgain();
       this.own = JSON.parse(event.data).node;
       if (this.state !== "open") this.opened_ms = Date.now();
       this.setState("open");
@@ -207,26 +204,12 @@ export class Live extends EventTarget {
   }
 }
 
-// Sends the request again when the page has lost its node meanwhile, and has found one again.
-async function get(path) {
-  const request = new AbortController();
-  // The timer also bounds the reading of the body.
-  setTimeout(() => request.abort(new Error("the node did not answer")), ANSWER_MS_MAX);
-  underWay.add(request);
-  try {
-    return await fetch(path, { headers: { accept: "application/json" }, signal: request.signal });
-  } catch (failure) {
-    if (request.signal.reason !== ASK_AGAIN) throw failure;
-    return get(path);
-  } finally {
-    underWay.delete(request);
-  }
-}
+export const live = new Live();
 
-export async function getJson(path) {
-  const answer = await get(path);
-  const body = await answer.json().catch(() => ({}));
-  if (answer.status === 401) document.dispatchEvent(new Event("login"));
-  if (!answer.ok) throw new Error(body.error ?? `the node answered ${answer.status}`);
-  return body;
+/** Return `live`, and render the component again at each status, and each second in case none comes. */
+export function useLive() {
+  const redraw = useRedraw();
+  useListener(live, "state status", redraw);
+  useInterval(redraw, 1000);
+  return live;
 }

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Series that are pinned to Home. An owner pins in the cluster, for all browsers. Other readers pin in their browser.
 
 import { call } from "./call.js";

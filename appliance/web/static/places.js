@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Back and Forward return to the place on a page that the reader left. A browser cannot: the page is empty at first.
 
 const PLACES_MAX = 50;

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // uPlot in our colours: sized by its box, redrawn when the theme changes.
 
 import uPlot from "./vendor/uPlot.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // A series on the pages: its key, the way to its chart, and whether it is silent.
 
 import * as format from "./format.js";

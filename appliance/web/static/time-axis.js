@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The words below a time axis, by the browser's language and zone; the day or year stands below where it begins.
 
 const looks = [

@@ -1,13 +1,16 @@
 """Serves the dashboard's files from the package, be it a wheel, a zip or the frozen executable.
 
 Invariant: only files that are below `static` when the node starts can be read, whatever path a request has. They are
-kept in memory (some 250 KB, compressed to a third), so nothing is read from a disk while the node runs.
+kept in memory (some 500 KB, compressed to a third), so nothing is read from a disk while the node runs.
 """
 
 from __future__ import annotations
 
 import gzip
 import hashlib
+import posixpath
+import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from importlib.resources import files
 from importlib.resources.abc import Traversable
@@ -25,6 +28,8 @@ TYPES: Final = {
     ".webmanifest": "application/manifest+json",
 }
 INDEX: Final = "index.html"
+ENTRY: Final = "app.js"
+_IMPORT: Final = re.compile(r'^(?:import|export|}) .*?from "(\.[^"]+)";$', re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,22 +43,36 @@ class StaticFile:
 
 def load_static() -> dict[str, StaticFile]:
     """Return the files below `static` by their path."""
-    return dict(_walk(files("appliance.web").joinpath("static"), ""))
+    contents = dict(_walk(files("appliance.web").joinpath("static"), ""))
+    # With these links a browser asks for all modules of the first page at once, and not in one round trip per import.
+    links = "".join(f'  <link rel="modulepreload" href="{path}">\n' for path in _imported(contents, ENTRY))
+    contents[INDEX] = contents[INDEX].replace(b"</head>", f"{links}</head>".encode())
+    return {
+        path: StaticFile(
+            gzip.compress(content, compresslevel=6, mtime=0),
+            TYPES[posixpath.splitext(path)[1]],
+            f'"{hashlib.sha256(content).hexdigest()[:16]}"',
+        )
+        for path, content in contents.items()
+    }
 
 
-def _walk(folder: Traversable, prefix: str) -> list[tuple[str, StaticFile]]:
-    found = []
-    for item in sorted(folder.iterdir(), key=lambda each: each.name):
+def _walk(folder: Traversable, prefix: str) -> Iterator[tuple[str, bytes]]:
+    for item in folder.iterdir():
         if item.is_dir():
-            found += _walk(item, f"{prefix}{item.name}/")
-            continue
-        content_type = TYPES.get(item.name[item.name.rfind(".") :])
-        if content_type is not None:
-            content = item.read_bytes()
-            tag = f'"{hashlib.sha256(content).hexdigest()[:16]}"'
-            packed = gzip.compress(content, compresslevel=6, mtime=0)
-            found.append((prefix + item.name, StaticFile(packed, content_type, tag)))
-    return found
+            yield from _walk(item, f"{prefix}{item.name}/")
+        elif posixpath.splitext(item.name)[1] in TYPES:
+            yield prefix + item.name, item.read_bytes()
+
+
+def _imported(contents: dict[str, bytes], module: str) -> list[str]:
+    """Return the modules that a module needs before it can run."""
+    found = [module]
+    for path in found:
+        for name in _IMPORT.findall(contents[path].decode()):
+            if (imported := posixpath.normpath(posixpath.join(posixpath.dirname(path), name))) not in found:
+                found.append(imported)
+    return found[1:]
 
 
 async def serve_static(request: Request) -> Response:

@@ -32,10 +32,11 @@ from playwright.sync_api import (
 )
 
 from tests.system.browser import alarms, chart, connect, home, login, questions, readings, settings, tokens
-from tests.system.browser.cluster import Dev, dev_cluster, raftberry
+from tests.system.browser.cluster import ROOT, Dev, dev_cluster, raftberry
 from tests.system.browser.house import write_house
 
 WAIT_MS: Final = 60_000
+AXE: Final = ROOT / "node_modules" / "axe-core" / "axe.min.js"
 ARGUMENTS: Final = [
     "--no-sandbox", "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
     "--disable-background-networking", "--disable-component-update", "--disable-sync",
@@ -115,8 +116,8 @@ def harm(pid: int, number: signal.Signals, line: Locator, text: str) -> None:
 
 
 class Tour:
-    def __init__(self, browser: Browser, dev: Dev, pictures: Path, axe: Path | None) -> None:
-        self.browser, self.dev, self.pictures, self.axe = browser, dev, pictures, axe
+    def __init__(self, browser: Browser, dev: Dev, pictures: Path) -> None:
+        self.browser, self.dev, self.pictures = browser, dev, pictures
         self.troubles: list[str] = []
         self._owner: StorageState | None = None
 
@@ -172,9 +173,7 @@ class Tour:
 
     def check_accessibility(self, page: Page, name: str) -> None:
         """Check axe-core's rules of WCAG 2.1 A and AA, contrast included."""
-        if self.axe is None:
-            return
-        page.evaluate(self.axe.read_text())
+        page.evaluate(AXE.read_text())
         found = page.evaluate("axe.run({runOnly: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa']})")
         for violation in found["violations"]:
             targets = [node["target"] for node in violation["nodes"]][:4]
@@ -425,7 +424,6 @@ class Tour:
 def main(build: Path) -> int:
     pictures = build / "screenshots"
     pictures.mkdir(parents=True, exist_ok=True)
-    axe = build / "axe.min.js"
     wanted = sys.argv[2:] or list(TOURS)
     if unknown := [name for name in wanted if name not in TOURS]:
         print(
@@ -438,9 +436,9 @@ def main(build: Path) -> int:
         troubles += tour_of_a_house(build, pictures)
     for name in HOUSE_TOURS:
         if name in wanted:
-            troubles += tour_as_owner(build / name, pictures, axe, HOUSE_TOURS[name])
+            troubles += tour_as_owner(build / name, pictures, HOUSE_TOURS[name])
     if set(wanted) - {"tokens", "questions", *HOUSE_TOURS}:
-        troubles += tour_without(build, pictures, axe, wanted)
+        troubles += tour_without(build, pictures, wanted)
     for trouble in troubles:
         print(f"TROUBLE {trouble}")
     print(f"{len(troubles)} troubles; pictures in {pictures}")
@@ -459,13 +457,13 @@ def tour_with_tokens(build: Path, pictures: Path) -> list[str]:
 def tour_of_a_house(build: Path, pictures: Path) -> list[str]:
     with dev_cluster(build / "house", series=()) as dev, sync_playwright() as playwright:
         browser = launch(playwright)
-        tour = Tour(browser, dev, pictures, axe=None)
+        tour = Tour(browser, dev, pictures)
         questions.ask_all(tour)
         browser.close()
         return tour.troubles
 
 
-def tour_as_owner(folder: Path, pictures: Path, axe: Path, visit: Callable[[Tour], None]) -> list[str]:
+def tour_as_owner(folder: Path, pictures: Path, visit: Callable[[Tour], None]) -> list[str]:
     shutil.rmtree(folder, ignore_errors=True)
     with (
         dev_cluster(folder, series=(), own_sensors=False, node_count=1) as dev,
@@ -473,20 +471,20 @@ def tour_as_owner(folder: Path, pictures: Path, axe: Path, visit: Callable[[Tour
     ):
         write_house(dev.web(1))
         browser = launch(playwright)
-        tour = Tour(browser, dev, pictures, axe if axe.exists() else None)
+        tour = Tour(browser, dev, pictures)
         tour.attempt(folder.name, partial(visit, tour))
         browser.close()
         return tour.troubles
 
 
 def launch(playwright: Playwright) -> Browser:
-    return playwright.chromium.launch(executable_path="/usr/bin/chromium", args=ARGUMENTS)
+    return playwright.chromium.launch(executable_path=shutil.which("chromium"), args=ARGUMENTS)
 
 
-def tour_without(build: Path, pictures: Path, axe: Path, wanted: list[str]) -> list[str]:
+def tour_without(build: Path, pictures: Path, wanted: list[str]) -> list[str]:
     with dev_cluster(build / "cluster") as dev, sync_playwright() as playwright:
         browser = launch(playwright)
-        tour = Tour(browser, dev, pictures, axe if axe.exists() else None)
+        tour = Tour(browser, dev, pictures)
         if "pages" in wanted:
             for look in LOOKS:
                 for visit in (

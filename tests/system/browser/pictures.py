@@ -42,7 +42,7 @@ CURVES_DRAWN: Final = """() => [...document.querySelectorAll(".curve")]
 def main(build: Path) -> int:
     with dev_cluster(build / "house", series=(), own_sensors=False) as dev, sync_playwright() as playwright:
         browser = launch(playwright)
-        tour = Tour(browser, dev, build, axe=None)
+        tour = Tour(browser, dev, build)
         furnish(tour)
         with tour.owner_page("#/home") as page:
             page.set_viewport_size({"width": 1200, "height": 900})

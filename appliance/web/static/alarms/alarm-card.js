@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The card of an alarm: its rule, the series that ring, and the buttons to edit, test, mute and delete it.
 
 import { editAlarm } from "./alarm-form.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The form that sets an alarm. It has every option of `raftberry alarm set`, and keeps what it does not change.
 
 import { call } from "../call.js";
@@ -6,7 +7,7 @@ import { Condition } from "./condition.js";
 import { h } from "../dom.js";
 import { checkName, exactField, folded, freeName, timeField } from "./fields.js";
 import { button, checkbox, dialog, FieldError, formDialog, ownerNotice, row, toast } from "../forms.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { isSet } from "./numbers.js";
 import { Preview } from "./preview.js";
 import { isPattern } from "./sentences.js";

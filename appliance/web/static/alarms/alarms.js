@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The page Alarms: all alarms, ringing or quiet, the targets that are told of them, and their history.
 
 import { AlarmCard } from "./alarm-card.js";
@@ -6,7 +7,7 @@ import { h, setText } from "../dom.js";
 import { button, ownerNotice, toast } from "../forms.js";
 import { History } from "./history.js";
 import { KeyedList } from "./keyed-list.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { stateOf } from "./sentences.js";
 import { isOwner } from "../session.js";
 import { TargetCard } from "./target-card.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The fields of an alarm's form that say when it rings.
 
 import * as format from "../format.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Fields for a number and for a length of time. Both give back exactly what they were given, until they are changed.
 
 import { h } from "../dom.js";

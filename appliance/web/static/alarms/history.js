@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The history of alarms: one line for each time that a series rang, with who was told.
 
 import { linkTo } from "./alarm-card.js";

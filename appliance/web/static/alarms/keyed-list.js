@@ -1,3 +1,4 @@
+// @ts-nocheck
 // A list whose items keep their elements from one refresh to the next, so that focus and presses are not lost.
 
 import { h } from "../dom.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Numbers and lengths of time as people type and read them. A number is understood or refused, never guessed.
 
 const DECIMAL_SIGN = new Intl.NumberFormat().formatToParts(0.5).some(({ value }) => value === ",") ? "," : ".";

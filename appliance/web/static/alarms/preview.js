@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The series that the alarm in a form would watch. The node finds them while the owner types.
 
 import { call } from "../call.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Alarms and their history in plain sentences. The messages are those of AlarmService/ListAlarms.
 
 import * as format from "../format.js";

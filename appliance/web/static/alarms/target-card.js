@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The card of a target: where it sends, whether that works, and the buttons to edit, test and delete it.
 
 import { call } from "../call.js";

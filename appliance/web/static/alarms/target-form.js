@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The form that sets a target, and its test message. The node never tells a target's URL, so a change replaces it whole.
 
 import { call } from "../call.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The kinds of target: the fields that an owner has at hand, and the URL that the node makes its messages from.
 // The node connects to the services named here. The page never does.
 //

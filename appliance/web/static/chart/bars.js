@@ -1,3 +1,4 @@
+// @ts-nocheck
 // A panel of bars: what the meters of one unit counted per hour, day or month. See lines.js for what a panel is.
 
 import { plainColour } from "../dom.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The words around a chart: its span, what the drawing means, and the limits of alarms.
 
 import * as format from "../format.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The figures of a series in a span: what its readings come to.
 
 import { barName } from "./bars.js";

@@ -1,9 +1,10 @@
+// @ts-nocheck
 // The page Chart: up to six series over any span. It asks the node for them, and hands the answers to its parts.
 
 import { caption, spanText, ZONE } from "./caption.js";
 import { breakable, h, setText } from "../dom.js";
 import { toast } from "../forms.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { lookOf, Panels, panelsOf } from "./panels.js";
 import { ownName, Picker, seriesLine } from "./picker.js";
 import { chartLink, keyOf } from "../series.js";

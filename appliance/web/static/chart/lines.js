@@ -1,3 +1,4 @@
+// @ts-nocheck
 // A panel of lines: the series of one unit.
 //
 // Every kind of panel is { shape, series, options, data, readAt }. A plot is made anew only when `shape` changes.

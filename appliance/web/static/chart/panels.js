@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The plots of a chart, one below the other on one time axis: one for each unit, and one for each timeline.
 // A tip above the plot tells the values under the pointer or the finger.
 

@@ -1,8 +1,9 @@
+// @ts-nocheck
 // A search field that finds series by their display names and their own names, and lets the reader pick one.
 
 import { breakable, h, setText } from "../dom.js";
 import * as format from "../format.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 
 const FOUND_MAX = 50;
 const TYPING_MS = 120;

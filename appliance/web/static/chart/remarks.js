@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Why a chart shows less than one would think. answers: of /api/v1/chart.
 
 export function remarksOn(answers) {

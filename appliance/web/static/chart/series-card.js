@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The card of a series below the chart: its names, its figures in the span, and what can be done with it.
 
 import { barName, barText } from "./bars.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The controls above a chart that choose its span.
 
 import { h } from "../dom.js";

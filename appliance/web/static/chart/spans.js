@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The spans that a chart can show: the last minutes to years, or a day, week, month or year of the calendar.
 
 const HOUR = 3600e3;

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The timeline of a state or a text: its panel, and the list of its changes. See lines.js for what a panel is.
 
 import { cssColour, h, plainColour, setText } from "../dom.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Fingers on a chart. One finger reads values, or drags the time axis. Two fingers zoom and pan.
 // A finger that moves up or down is left to the browser, which scrolls the page.
 

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The part of time that a chart shows, and how it shows meters and states. It lives in the page's address.
 
 import { barRange, fittingBars, PERIODS, periodAt, SPAN_OF_BARS } from "./spans.js";

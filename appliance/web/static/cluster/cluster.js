@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The cluster at a glance: what it is, what rings, each node, rates and latencies as they come.
 
 import { colourOf, h, setClass, setText } from "../dom.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // What is wrong with the nodes, in words.
 
 // The status of the node that knows most: the leader of the highest term if it is heard, else the one that serves the page.

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Chooses the address that a device gets. It is never a name in .local, which many devices cannot find.
 
 export function splitAddress(address) {

@@ -1,8 +1,9 @@
+// @ts-nocheck
 // The list of who wrote to the cluster, and of who was refused and why.
 
 import { breakable, h, setText } from "../dom.js";
 import { ago, count, described, describedText } from "../format.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { milliseconds, sentence, showing } from "./parts.js";
 
 const SHOWN_MAX = 12;

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Connect: choose what you own, and get the values for its form. It is also the first page of an empty cluster.
 
 import { call } from "../call.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Makes tokens and MQTT users, and switches the broker on.
 
 import { CallError, call } from "../call.js";

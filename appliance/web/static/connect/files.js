@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The commands that import a file.
 
 import { h } from "../dom.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The steps that connect one program: its login, the values for its form, and its first message.
 
 import { call } from "../call.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The small parts that Connect and Settings share.
 
 import { h } from "../dom.js";

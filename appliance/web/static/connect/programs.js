@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The programs that the page knows, and the values for the form or the file of each.
 //
 // way: how it comes in. rights: of its new MQTT user or token; an MQTT user without any may use all topics.

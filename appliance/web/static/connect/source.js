@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The form for the user's own broker, which the cluster reads.
 
 import { call } from "../call.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The sensors that each node found on its own pins, and the line of config.txt for each kind.
 
 import { breakable, h } from "../dom.js";

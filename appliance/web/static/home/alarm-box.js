@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The alarms that ring, on top of Home: what, since when, and a button that mutes.
 
 import { h, setClass, setText } from "../dom.js";

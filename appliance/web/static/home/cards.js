@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The card of a device, the tile of a pinned series, and the row of a value.
 
 import { breakable, h } from "../dom.js";

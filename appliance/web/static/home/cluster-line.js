@@ -1,3 +1,4 @@
+// @ts-nocheck
 // One sentence for the owner of the sensors: are my readings safe?
 
 import * as format from "../format.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The small curve beside a value: 24 hours, scaled to its own lowest and highest mean, with gaps.
 
 import { s } from "../dom.js";

@@ -1,6 +1,7 @@
+// @ts-nocheck
 // The curves of the rows in view: asked for when a row is seen, a few at a time, and again every five minutes.
 
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { firstOf, keyOf } from "../series.js";
 
 const AGAIN_MS = 5 * 60 * 1000;

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The dialog with all series of one device: main values, diagnostics and hidden ones, and the ways to change them.
 
 import { shapeOf, valueRow } from "./cards.js";
@@ -6,7 +7,7 @@ import { editDevice, editSeries } from "./edit.js";
 import * as format from "../format.js";
 import { button, dialog, ownerNotice } from "../forms.js";
 import { icon } from "../icons.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { SeriesRows } from "./series-rows.js";
 import { isOwner } from "../session.js";
 

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The owner's forms for a series and for a device.
 //
 // A form shows the values in force, and sends only those that were changed. A value that equals the automatic one is
@@ -6,7 +7,7 @@
 import { call } from "../call.js";
 import { breakable, h } from "../dom.js";
 import { button, checkbox, dialog, field, FieldError, formDialog, ownerNotice, row, select, toast } from "../forms.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { isPinned, mayPin, togglePin, unpinHere } from "../pins.js";
 import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The first page: what rings, whether the readings are safe, and a card for each device, by room.
 
 import { AlarmBox } from "./alarm-box.js";
@@ -5,7 +6,7 @@ import { deviceCard, pinnedTile, shapeOf } from "./cards.js";
 import { clusterLine } from "./cluster-line.js";
 import { h, setClass, setText } from "../dom.js";
 import * as format from "../format.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { pins } from "../pins.js";
 import { searchKeys } from "./search-keys.js";
 import { firstOf } from "../series.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // `/` goes to the search of a page, Escape empties it.
 
 const FIELDS = /^(INPUT|SELECT|TEXTAREA)$/;

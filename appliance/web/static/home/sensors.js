@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Every series with its newest value: searched, sorted by any column, each row the way to its chart.
 
 import { breakable, h, setText } from "../dom.js";
@@ -5,7 +6,7 @@ import { editSeries } from "./edit.js";
 import * as format from "../format.js";
 import { button } from "../forms.js";
 import { icon } from "../icons.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { searchKeys } from "./search-keys.js";
 import { chartLink, firstOf, keyOf } from "../series.js";
 import { SeriesRows } from "./series-rows.js";

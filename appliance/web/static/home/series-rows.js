@@ -1,3 +1,4 @@
+// @ts-nocheck
 // What every row of a series shows: its newest value, whether it is silent, and its last 24 hours.
 
 import { activity, bridged, drawCurve, known, makeCurve, rises } from "./curve.js";

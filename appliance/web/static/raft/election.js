@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Where an election stands at one moment, from the events of the seconds before it; and the four steps that show it.
 
 import { h, setClass, setText } from "../dom.js";

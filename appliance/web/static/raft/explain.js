@@ -1,3 +1,4 @@
+// @ts-nocheck
 // What each kind of event means, for who has never read the paper; and where it is read in full.
 //
 // Paper: Ongaro and Ousterhout, In Search of an Understandable Consensus Algorithm (extended version), 2014.

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // What each node was at one moment: its last status before it, moved on by the events since.
 
 import { SILENT_MS } from "../live.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The buttons below the picture: pause, step, go back, and the speed of time on the Raft page.
 
 import { h, setText } from "../dom.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Time on the Raft page: it follows the present, some tenths of a second behind, stops, goes back, runs slowly; and
 // waits at each step of an election, so that twenty milliseconds can be watched.
 

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The end of the log on each node: which entries it holds, and which are committed.
 
 import { h, setClass, setText } from "../dom.js";

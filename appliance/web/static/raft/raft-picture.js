@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The picture on the Raft page: the nodes, the links between them, and the messages on their way.
 
 import { colourOf, s, setClass, setText } from "../dom.js";

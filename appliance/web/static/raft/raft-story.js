@@ -1,3 +1,4 @@
+// @ts-nocheck
 // What happened, in words: the sentence above the picture, the explanation of one event, and the list of all.
 
 import { colourOf, h, setText } from "../dom.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Raft, live: the cluster's consensus as it happens, slowly enough to follow, with the last minutes to step back into.
 
 import { h } from "../dom.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Who may use the cluster: the logins of browsers, and the tokens of programs.
 
 import { call } from "../call.js";

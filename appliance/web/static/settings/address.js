@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The shared address: who holds it, and the forms that set and delete it.
 
 import { call } from "../call.js";

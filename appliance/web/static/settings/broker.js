@@ -1,3 +1,4 @@
+// @ts-nocheck
 // The cluster's MQTT broker, its users, and the user's own broker.
 
 import { call } from "../call.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // How long readings are kept: the policies, and how long the disk lasts.
 
 import { call } from "../call.js";
@@ -5,7 +6,7 @@ import { milliseconds, refusedAt, warning } from "../connect/parts.js";
 import { h } from "../dom.js";
 import { bytes, count, duration } from "../format.js";
 import { FieldError, checkbox, confirm, field, formDialog, select } from "../forms.js";
-import { getJson } from "../live.js";
+import { getJson } from "../call.js";
 import { actions, asking, item, items } from "./parts.js";
 
 const SECOND_NANO = 1_000_000_000n;

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // A section of Settings, which loads by itself, and the rows of its lists.
 
 import { card } from "../connect/parts.js";

@@ -1,3 +1,4 @@
+// @ts-nocheck
 // Settings: what an owner sets once, and the ways to Cluster and Raft.
 
 import { call } from "../call.js";

@@ -1,0 +1,94 @@
+// What stands around every page: the links to the pages, the state of the connection, the menu with the theme, the foot.
+
+import { Icon } from "./icons.js";
+import { useLive } from "./live.js";
+import { logOut } from "./login.js";
+import { isOwner, session } from "./session.js";
+import { useListener } from "./ui/hooks.js";
+import { html, useLayoutEffect, useRef, useState } from "./ui/preact.js";
+
+/** @type {Record<string, string>} */
+const THEMES = { auto: "◐ Auto", light: "☀ Light", dark: "☾ Dark" };
+const dark = matchMedia("(prefers-color-scheme: dark)");
+
+function ThemeButton() {
+  const [theme, setTheme] = useState(localStorage.getItem("theme") ?? "auto");
+  function apply() {
+    document.documentElement.dataset.theme = theme === "dark" || (theme === "auto" && dark.matches) ? "dark" : "light";
+    document.dispatchEvent(new Event("themechange"));
+  }
+  useLayoutEffect(apply, [theme]);
+  useListener(dark, "change", apply);
+  function next() {
+    const names = Object.keys(THEMES);
+    const chosen = names[(names.indexOf(theme) + 1) % names.length];
+    localStorage.setItem("theme", chosen);
+    setTheme(chosen);
+  }
+  const label = `Colours: ${theme}. Press to change.`;
+  return html`<button id="theme" type="button" class="quiet" aria-label=${label} onClick=${next}>${THEMES[theme]}</button>`;
+}
+
+function Connection() {
+  const live = useLive();
+  const [text, look] =
+    live.state === "open"
+      ? live.isCutOff
+        ? [`${live.own} does not answer`, "pill bad"]
+        : [`connected to ${live.own}`, "pill good"]
+      : live.state === "lost"
+        ? ["connection lost", "pill bad"]
+        : ["connecting", "pill"];
+  return html`<span id="link" class=${look} role="status" hidden=${session.required && !session.name}>${text}</span>`;
+}
+
+/** @param {{ current: string, onRepeat: () => void }} props `onRepeat`: the reader has chosen the page that is shown */
+export function Header({ current, onRepeat }) {
+  const menu = useRef(/** @type {HTMLDetailsElement | null} */ (null));
+  const closeMenu = () => menu.current?.removeAttribute("open");
+  useListener(document, "click", (/** @type {Event & { target: Element }} */ { target }) => {
+    if (target.closest(".top a")?.getAttribute("href") === location.hash) onRepeat();
+    if (!menu.current?.contains(target) || target.closest("a, #logout")) closeMenu();
+  });
+  /** @param {KeyboardEvent} event */
+  function onKey({ key }) {
+    if (key !== "Escape") return;
+    closeMenu();
+    menu.current?.querySelector("summary")?.focus();
+  }
+  const to = (/** @type {string} */ name) => ({ href: `#/${name}`, "aria-current": name === current ? "page" : null });
+  return html`<header class="top">
+    <a class="brand" href="#/home"><img src="icon.svg" alt="" width="26" height="26" /><span>Raftberry</span></a>
+    <nav aria-label="Pages">
+      <a ...${to("home")}><${Icon} name="home" />Home</a>
+      <a ...${to("chart")}><${Icon} name="chart" />Chart</a>
+      <a ...${to("alarms")}><${Icon} name="alarms" />Alarms</a>
+      <a ...${to("connect")}><${Icon} name="connect" />Connect</a>
+      <a ...${to("settings")}><${Icon} name="settings" />Settings</a>
+    </nav>
+    <div class="top-end">
+      <${Connection} />
+      <details id="menu" class="menu" ref=${menu} onKeyDown=${onKey}>
+        <summary><${Icon} name="more" />More</summary>
+        <div>
+          <nav aria-label="More pages">
+            <a ...${to("sensors")}>Sensors</a>
+            <a ...${to("cluster")}>Cluster</a>
+            <a ...${to("raft")}>Raft</a>
+            <a id="login" ...${to("login")} hidden=${isOwner()}>Log in</a>
+          </nav>
+          <${ThemeButton} />
+          <button id="logout" type="button" class="quiet" hidden=${!session.name} onClick=${logOut}>Log out</button>
+        </div>
+      </details>
+    </div>
+  </header>`;
+}
+
+export function Footer() {
+  const { nodes, own } = useLive();
+  const status = nodes.get(own)?.status;
+  const text =
+    status && `Raftberry ${status.version} · cluster ${status.cluster_id || "not founded yet"} · seen through ${own}`;
+  return html`<footer class="foot"><span id="foot">${text}</span></footer>`;
+}

@@ -1,0 +1,92 @@
+// Dialogs, which are sheets from the bottom on a phone. Back closes one, and so does leaving the page.
+
+import { Form } from "./forms.js";
+import { useId, useListener } from "./hooks.js";
+import { createContext, html, render, useContext, useLayoutEffect, useRef } from "./preact.js";
+
+/** @import { Children } from "./preact.js" */
+
+const Closing = createContext((/** @type {unknown} */ _result) => {});
+
+/** Return the function that closes the dialog of this component. Its argument is the result of `openDialog`. */
+export const useClose = () => useContext(Closing);
+
+/**
+ * Show content that has a `Dialog` or `FormDialog` in it. Resolve when that is closed: to undefined, unless it was closed
+ * with a result.
+ * @param {Children} content @returns {Promise<any>}
+ */
+export function openDialog(content) {
+  const root = document.body.appendChild(document.createElement("div"));
+  return new Promise((resolve) => {
+    /** @param {unknown} result */
+    function close(result) {
+      // The browser gives the focus back to the button that opened it.
+      root.querySelector("dialog")?.close();
+      render(null, root);
+      root.remove();
+      resolve(result);
+    }
+    render(html`<${Closing} value=${close}>${content}<//>`, root);
+  });
+}
+
+/** @param {{ title: Children, children: Children }} props */
+export function Dialog({ title, children }) {
+  const id = useId();
+  const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
+  const close = useClose();
+  const dismiss = () => close(undefined);
+  useListener(window, "hashchange", dismiss);
+  useLayoutEffect(() => {
+    element.current?.showModal();
+    catchBack();
+  }, []);
+  return html`<dialog class="sheet" aria-labelledby=${id} ref=${element} onClose=${dismiss}>
+    <div class="sheet-head">
+      <h2 id=${id} tabindex="-1" autofocus>${title}</h2>
+      <button type="button" class="quiet" aria-label="Close" onClick=${dismiss}>✕</button>
+    </div>
+    <div class="sheet-body">${children}</div>
+  </dialog>`;
+}
+
+/**
+ * Show a form in a dialog, which closes when `onSubmit` succeeds. Its result is what `onSubmit` returns, or else true.
+ * @param {{ title: Children } & Parameters<typeof Form>[0]} props
+ */
+export function FormDialog({ title, onSubmit, ...props }) {
+  const close = useClose();
+  const submit = async (/** @type {unknown} */ values) => close((await onSubmit(values)) ?? true);
+  return html`<${Dialog} title=${title}>
+    <${Form} ...${props} onSubmit=${submit} onCancel=${() => close(undefined)} />
+  <//>`;
+}
+
+/**
+ * Ask before a step that cannot be undone. Resolve to whether the reader agreed and `onConfirm` succeeded.
+ * @param {string} title @param {Children} text @param {{ action?: string, look?: string, onConfirm?: () => unknown }} options
+ */
+export async function confirm(title, text, { action = "Delete", look = "danger", onConfirm = () => {} } = {}) {
+  const question = html`<${FormDialog} title=${title} submit=${action} look=${look} onSubmit=${onConfirm}><p>${text}</p><//>`;
+  return (await openDialog(question)) !== undefined;
+}
+
+/** Add a step to the history, so that Back closes the dialog on top and stays on the page. */
+function catchBack() {
+  if (history.state === "dialog") return;
+  history.replaceState("below dialog", "");
+  history.pushState("dialog", "");
+  addEventListener("popstate", onBack);
+}
+
+/** @param {PopStateEvent} event */
+function onBack({ state }) {
+  if (state !== "below dialog") return;
+  history.replaceState(null, "");
+  const open = [...document.querySelectorAll("dialog")].filter((each) => each.open);
+  // The dialog was closed in another way, so the reader means the page before.
+  if (!open.length) return history.back();
+  open.pop()?.close();
+  if (open.length) catchBack();
+}
