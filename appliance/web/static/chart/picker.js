@@ -1,5 +1,6 @@
 // @ts-nocheck
 // A search field that finds series by their display names and their own names, and lets the reader pick one.
+// Replaced by SeriesPicker in ui/series-picker.js. This file goes with its last user.
 
 import { breakable, h, setText } from "../dom.js";
 import * as format from "../format.js";
