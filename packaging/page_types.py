@@ -10,10 +10,8 @@
 from __future__ import annotations
 
 import ast
-import importlib
 import inspect
 import json
-import pkgutil
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields, is_dataclass
 from enum import Enum
@@ -21,13 +19,11 @@ from itertools import pairwise
 from types import NoneType, UnionType
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
-from google.protobuf import descriptor_pool
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from msgspec import Struct, UnsetType, structs
 from starlette.responses import Response
 
-import raftberry.v1
-from appliance.api.page_methods import FOR_OWNERS, FOR_READERS
+from appliance.rpc.methods import PAGE_METHODS
 from appliance.web.app import VIEWS
 
 PACKAGE: Final = "raftberry.v1."
@@ -174,15 +170,12 @@ def _interface(name: str, members: Iterable[str]) -> str:
 
 
 def _method(method: str, requests: Messages, responses: Messages) -> str:
-    service, _, name = method.partition("/")
-    described = descriptor_pool.Default().FindServiceByName(PACKAGE + service).methods_by_name[name]
+    described = PAGE_METHODS[method].descriptor
     response = responses.type_of(described.output_type) + ("[]" if described.server_streaming else "")
     return f'"{method}": {{ request: {requests.type_of(described.input_type)}; response: {response} }};'
 
 
 def page_types() -> str:
-    for module in pkgutil.iter_modules(raftberry.v1.__path__, PACKAGE):
-        importlib.import_module(module.name)
     records = Records()
     returned = {path: get_type_hints(view.answer)["return"] for path, view in VIEWS.items()}
     routes = [
@@ -190,7 +183,7 @@ def page_types() -> str:
     ]
     requests = Messages(is_input=True)
     responses = Messages(is_input=False)
-    methods = [_method(method, requests, responses) for method in sorted(FOR_READERS | FOR_OWNERS)]
+    methods = [_method(method, requests, responses) for method in sorted(PAGE_METHODS)]
     parts = [
         "// Made by packaging/page_types.py. Do not edit.",
         _interface("Routes", routes),

@@ -1,13 +1,13 @@
 """Access control for every call on the client port: who the caller is, and whether it may call the method.
 
-Invariant: a method that is not named here is for operators only, so that a new method is closed by default. The
+Invariant: a method that rpc/methods.py does not open is for operators only, so that a new method is closed. The
 caller is identified, or refused, before the request's body is read, because gRPC asks for the handler first. The
 services check with `present_caller` which series and keys a caller may touch. Loop thread.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
@@ -17,46 +17,12 @@ import grpc
 from appliance.api.calls import Context, Handler, Handlers, abort
 from appliance.errors import RaftberryError
 from appliance.node.access.access import EVERYONE, Access, Caller, token_of
+from appliance.rpc.methods import METHODS, Token
 from raftberry.internal.v1 import command_pb2
 
 AUTHORIZATION_KEY: Final = "authorization"
 
-WITH_ANY_TOKEN: Final = frozenset(
-    {
-        # The services check the series and keys of these calls against the token's scopes.
-        "/raftberry.v1.ReadingService/Write",
-        "/raftberry.v1.ReadingService/StreamWrite",
-        "/raftberry.v1.ReadingService/GetLatest",
-        "/raftberry.v1.ReadingService/Query",
-        "/raftberry.v1.ReadingService/Watch",
-        "/raftberry.v1.ReadingService/ListSeries",
-        "/raftberry.v1.ReadingService/SetSeries",
-        "/raftberry.v1.ReadingService/GetProducer",
-        "/raftberry.v1.DeviceService/ListDescriptions",
-        "/raftberry.v1.DeviceService/ListDevices",
-        "/raftberry.v1.KeyValueService/Put",
-        "/raftberry.v1.KeyValueService/Get",
-        "/raftberry.v1.KeyValueService/Delete",
-        "/raftberry.v1.KeyValueService/List",
-        "/raftberry.v1.KeyValueService/Watch",
-        "/raftberry.v1.AlarmService/ListAlarms",
-        "/api.v1.KeyValueService/Set",
-        "/api.v1.KeyValueService/Get",
-        # These show names and figures of nodes, and no measured data.
-        "/raftberry.v1.AddressService/GetAddress",
-        "/raftberry.v1.ClusterService/GetStatus",
-        "/raftberry.v1.ClusterService/ListMembers",
-        "/raftberry.v1.ClusterService/WatchEvents",
-    }
-)
-
-WITHOUT_TOKEN: Final = frozenset(
-    {
-        # A joining machine proves inside the call that it has an invite; see docs/security.md.
-        "/raftberry.v1.JoinService/GetAuthority",
-        "/raftberry.v1.JoinService/Join",
-    }
-)
+_TOKENS: Final = {method.path: method.token for method in METHODS}
 
 _CALLER: ContextVar[Caller] = ContextVar("caller", default=EVERYONE)
 
@@ -89,27 +55,20 @@ class GatedHandlers(grpc.GenericRpcHandler):
     If `access` is None, as on the local socket, every caller may do everything.
     """
 
-    def __init__(self, services: Mapping[str, Handlers], access: Access | None) -> None:
+    def __init__(self, handlers: Handlers, access: Access | None) -> None:
+        self._handlers = handlers
         self._access = access
-        self._handlers: dict[str, Handler] = {
-            f"/{service}/{method}": handler
-            for service, handlers in services.items()
-            for method, handler in handlers.items()
-        }
-
-    @property
-    def methods(self) -> Iterable[str]:
-        return self._handlers.keys()
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         """Return the handler of a call. gRPC calls this in the call's own context, before it reads the request."""
         method: Any = handler_call_details.method
         handler = self._handlers.get(method)
-        if handler is None or self._access is None or method in WITHOUT_TOKEN:
+        token = _TOKENS.get(method, Token.OPERATOR)
+        if handler is None or self._access is None or token is Token.NONE:
             return handler
         try:
             caller = self._access.authorize(_authorization(handler_call_details))
-            if method not in WITH_ANY_TOKEN:
+            if token is not Token.ANY:
                 caller.check_operator(method.removeprefix("/"))
         except RaftberryError as error:
             return _refusal(error)

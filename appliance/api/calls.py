@@ -12,9 +12,12 @@ import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import Any, Final, NoReturn, TypeAlias
+from inspect import isasyncgenfunction
+from typing import Any, ClassVar, Final, NoReturn, TypeAlias
 
 import grpc
+from google.protobuf import message_factory
+from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from google.protobuf.message import DecodeError, Message
 
 from appliance.api import failures
@@ -37,6 +40,29 @@ RESPONSE_NS: Final = 500_000_000
 Context: TypeAlias = Call
 Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any] | Immediate | ImmediateStream"
 Handlers = dict[str, Handler]
+"""Handlers by the paths of their methods, `/package.Service/Method`."""
+
+
+class Service:
+    """A gRPC service. It has a method for each of its descriptor's, with the same name. One instance serves all calls.
+
+    A method that streams its responses either yields them, or writes them to the context.
+    """
+
+    descriptor: ClassVar[ServiceDescriptor]
+
+    def handlers(self) -> Handlers:
+        return {
+            f"/{self.descriptor.full_name}/{one.name}": self.handler(one) for one in self.descriptor.methods
+        }
+
+    def handler(self, method: MethodDescriptor) -> Handler:
+        """Return the handler of a method. A service overrides this for a method that needs another kind."""
+        behaviour = getattr(self, method.name)
+        request = message_factory.GetMessageClass(method.input_type)
+        if not method.server_streaming:
+            return unary(behaviour, request)
+        return (server_stream if isasyncgenfunction(behaviour) else message_stream)(behaviour, request)
 
 
 def deadline_ns(context: Context) -> int:
@@ -76,13 +102,12 @@ def _status(error: BaseException) -> tuple[grpc.StatusCode, str, tuple[tuple[str
     return failures.code_of(error), status.message, ((failures.DETAILS_KEY, status.SerializeToString()),)
 
 
-def unary(behaviour: Callable[[Any, Context], Awaitable[Message]], request: type[Message] | None) -> Handler:
-    """Return a unary handler. If `request` is None, `behaviour` gets the raw bytes."""
-    parse = _parser(request) if request else None
+def unary(behaviour: Callable[[Any, Context], Awaitable[Message]], request: type[Message]) -> Handler:
+    parse = _parser(request)
 
     async def call(raw: bytes, context: Context) -> Message:
         try:
-            return await behaviour(parse(raw) if parse else raw, context)
+            return await behaviour(parse(raw), context)
         except CallOver:
             raise
         except Exception as error:  # noqa: BLE001 the top of a call (style rule 11)

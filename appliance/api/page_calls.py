@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Final, NoReturn, TypeVar
 
-from google.protobuf import descriptor_pool, json_format, message_factory
+from google.protobuf import json_format
 from google.protobuf.message import Message
 from google.rpc import error_details_pb2, status_pb2
 from grpc import StatusCode
@@ -20,13 +20,11 @@ from grpc import StatusCode
 from appliance.api import failures
 from appliance.api.access import calling_as
 from appliance.api.calls import Handlers
-from appliance.api.page_methods import FOR_OWNERS, FOR_READERS
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied
 from appliance.limits import KIB, PAGE_ANSWER_BYTES_MAX
 from appliance.node.access.access import Caller
 from appliance.rpc import CallOver
-
-PACKAGE: Final = "raftberry.v1"
+from appliance.rpc.methods import PAGE_METHODS, Page
 
 DEADLINE_S: Final = 20.0
 """The time limit of a call. The test of an alarm target waits for another server."""
@@ -51,25 +49,23 @@ Result = TypeVar("Result")
 
 
 class PageCalls:
-    """The methods of page_methods.py, on the handlers of these services."""
+    """The methods that pages may call, on these handlers."""
 
-    for_readers = FOR_READERS
-    for_owners = FOR_OWNERS
+    for_readers = frozenset(name for name, one in PAGE_METHODS.items() if one.page is Page.READER)
+    for_owners = frozenset(PAGE_METHODS) - for_readers
 
-    def __init__(self, services: Mapping[str, Handlers]) -> None:
-        self._services = services
+    def __init__(self, handlers: Handlers) -> None:
+        self._handlers = handlers
 
     async def call(self, method: str, body: bytes, caller: Caller) -> tuple[int, bytes]:
         """Run SERVICE/METHOD, and return HTTP status and JSON. A stream of answers becomes an array."""
-        service, _, name = f"{PACKAGE}.{method}".partition("/")
-        handler: Any = self._services.get(service, {}).get(name)
+        called = PAGE_METHODS[method]
+        handler: Any = self._handlers.get(called.path)
         context = _PageContext()
         try:
             if handler is None:
                 raise ConditionFailed("this node takes no part in a cluster now; see `raftberry status`")
-            described = descriptor_pool.Default().FindServiceByName(service).methods_by_name[name]
-            request = message_factory.GetMessageClass(described.input_type)()
-            raw = await _converted(len(body), lambda: _encode(body, request))
+            raw = await _converted(len(body), lambda: _encode(body, called.request()))
             with calling_as(caller):
                 last = await (handler.unary_unary or handler.unary_stream)(raw, context)
             if last is not None:
@@ -78,11 +74,10 @@ class PageCalls:
             return self.refusal(error)
         except _Aborted as aborted:
             return _refusal(aborted.code, aborted.status)
-        response = message_factory.GetMessageClass(described.output_type)
 
         def as_json() -> bytes:
-            answers = [_json_of(response.FromString(one)) for one in context.answers]
-            return (f"[{','.join(answers)}]" if described.server_streaming else answers[0]).encode()
+            answers = [_json_of(called.response.FromString(one)) for one in context.answers]
+            return (f"[{','.join(answers)}]" if called.descriptor.server_streaming else answers[0]).encode()
 
         return 200, await _converted(context.size, as_json)
 

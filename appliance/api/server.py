@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
-from functools import cached_property
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +20,7 @@ from appliance import limits
 from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
 from appliance.api.call_counts import Tally, counter_of
-from appliance.api.calls import Handlers, log
+from appliance.api.calls import Service, log
 from appliance.api.interfaces import ApiNode
 from appliance.api.services import cluster, devices, key_value, mqtt, policy, reading, sample, tokens
 from appliance.api.write.arrivals import note_end
@@ -46,7 +45,7 @@ IDLE_MS: Final = 300_000
 UNIX_PREFIX: Final = "unix:"
 SOCKET_MODE: Final = 0o660
 
-GATED_SERVICES: Final = (reading.SERVICE, key_value.SERVICE)
+GATED_SERVICES: Final = (reading.ReadingService, key_value.KeyValueService)
 """The services whose health is SERVING only if a commit or a ReadIndex round succeeded within two election
 timeouts."""
 
@@ -88,7 +87,7 @@ class ClientServer:
         access: Access | None = None,
         fingerprint: bytes = NO_FINGERPRINT,
         inviter: tokens.Inviter | None = None,
-        extras: Mapping[str, Handlers] | None = None,
+        extras: Iterable[Service] = (),
         ask_peers: cluster.AskPeers | None = None,
         describe_broker: mqtt.DescribeBroker = lambda: None,
     ) -> None:
@@ -96,11 +95,23 @@ class ClientServer:
 
         `fingerprint` is that of the cluster's CA. `extras` are services in addition to those of every port.
         """
-        self._fingerprint = fingerprint
-        self._inviter = inviter
-        self._extras = extras or {}
-        self._ask_peers = ask_peers
-        self._describe_broker = describe_broker
+        self._services = (
+            reading.ReadingService(node),
+            key_value.KeyValueService(node),
+            cluster.ClusterService(node, ask_peers),
+            cluster.MaintenanceService(node),
+            alarms.AlarmService(node),
+            devices.DeviceService(node),
+            policy.PolicyService(node),
+            mqtt.MqttService(node, describe_broker, ask_peers),
+            tokens.AccessService(node, fingerprint, inviter),
+            sample.KeyValueService(node),
+            sample.RaftService(node),
+            *extras,
+        )
+        self.handlers = {path: one for service in self._services for path, one in service.handlers().items()}
+        """The handlers of all services by their paths, without the check of the caller."""
+
         self._node = node
         self._access = access
         self._address = address
@@ -147,28 +158,9 @@ class ClientServer:
             Path(self._address.removeprefix(UNIX_PREFIX)).unlink(missing_ok=True)
         log.info("client port closed address=%s port=%d", self._address, self.port)
 
-    @cached_property
-    def services(self) -> Mapping[str, Handlers]:
-        """The handlers of each service, without the check of the caller."""
-        return {
-            reading.SERVICE: reading.ReadingService(self._node).handlers(),
-            key_value.SERVICE: key_value.KeyValueService(self._node).handlers(),
-            cluster.CLUSTER: cluster.ClusterService(self._node, self._ask_peers).handlers(),
-            cluster.MAINTENANCE: cluster.MaintenanceService(self._node).handlers(),
-            alarms.SERVICE: alarms.AlarmService(self._node).handlers(),
-            devices.SERVICE: devices.DeviceService(self._node).handlers(),
-            policy.SERVICE: policy.PolicyService(self._node).handlers(),
-            mqtt.SERVICE: mqtt.MqttService(self._node, self._describe_broker, self._ask_peers).handlers(),
-            tokens.SERVICE: tokens.AccessService(self._node, self._fingerprint, self._inviter).handlers(),
-            sample.KEY_VALUE: sample.KeyValueService(self._node).handlers(),
-            sample.RAFT: sample.RaftService(self._node).handlers(),
-            **self._extras,
-        }
-
     def _new_server(self) -> Server:
-        services = self.services
-        gate = GatedHandlers(services, self._access)
-        count = counter_of(self.tally, gate.methods)
+        gate = GatedHandlers(self.handlers, self._access)
+        count = counter_of(self.tally, self.handlers)
 
         def on_end(call: Call) -> None:
             count(call)
@@ -176,7 +168,11 @@ class ClientServer:
 
         server = Server((gate,), options=_OPTIONS, on_end=on_end)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, server)
-        names = (*services, health.SERVICE_NAME, reflection.SERVICE_NAME)
+        names = (
+            *(one.descriptor.full_name for one in self._services),
+            health.SERVICE_NAME,
+            reflection.SERVICE_NAME,
+        )
         reflection_pb2_grpc.add_ServerReflectionServicer_to_server(
             reflection.aio.ReflectionServicer(names), server
         )
@@ -201,7 +197,7 @@ class ClientServer:
             else health_pb2.HealthCheckResponse.NOT_SERVING
         )
         for service in GATED_SERVICES:
-            await self._health.set(service, status)
+            await self._health.set(service.descriptor.full_name, status)
 
 
 def _bind_socket(server: Server, path: Path) -> int:

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from appliance import limits
 from appliance.cli.common import note
 from appliance.client.connection import Connection
-from appliance.client.methods import LIST_POLICIES
 from appliance.errors import RaftberryError
 from appliance.names.roll_ups import CalendarWidth, Width
+from appliance.rpc.methods import LIST_POLICIES
 from appliance.state.retention.policies import Policy, PolicyTable, RollUp
 from appliance.times.calendar_windows import ZoneOffsets, parse_step
 from raftberry.v1 import policy_pb2, reading_pb2

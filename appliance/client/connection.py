@@ -15,9 +15,9 @@ import grpc
 from appliance import errors, limits
 from appliance.client import failures
 from appliance.client.credentials import NO_CREDENTIALS, ClientCredentials
-from appliance.client.methods import Method, Request, Response
 from appliance.client.reasons import reason_of
 from appliance.rpc.channels import Option, connect_timeout
+from appliance.rpc.methods import Method, Request, Response
 
 Result = TypeVar("Result")
 

@@ -18,7 +18,7 @@ import grpc
 from appliance import errors, limits
 from appliance.client import failures
 from appliance.client.connection import Connection
-from appliance.client.methods import STREAM_WRITE, WATCH
+from appliance.rpc.methods import STREAM_WRITE, WATCH
 from raftberry.v1 import reading_pb2
 
 EVENT_TIMEOUT_S: Final = 30.0

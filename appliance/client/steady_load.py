@@ -19,9 +19,9 @@ import grpc
 from appliance.client.connection import CONNECT_TIMEOUT_S
 from appliance.client.credentials import NO_CREDENTIALS, ClientCredentials
 from appliance.client.failures import NotServed, Unfinished
-from appliance.client.methods import GET_STATUS, STREAM_WRITE, WRITE
 from appliance.errors import RaftberryError
 from appliance.rpc.channels import Option, connect_timeout
+from appliance.rpc.methods import GET_STATUS, STREAM_WRITE, WRITE
 from raftberry.v1 import cluster_pb2, reading_pb2
 
 ATTEMPT_S: Final = 0.5

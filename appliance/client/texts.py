@@ -11,8 +11,8 @@ from typing import Final
 
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed
-from appliance.client.methods import GET_STATUS
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE, ValueType
+from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import cluster_pb2, reading_pb2
 
 ASKS_MAX: Final = 15

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 from appliance import errors
 from appliance.client import failures
 from appliance.client.connection import Connection, may_try_elsewhere
-from appliance.client.methods import GET_STATUS, WATCH, WATCH_KEYS, Method
+from appliance.rpc.methods import GET_STATUS, WATCH, WATCH_KEYS, Method
 from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import cluster_pb2, key_value_pb2, reading_pb2
 

@@ -20,7 +20,7 @@ import grpc
 from appliance import errors, limits
 from appliance.client import failures
 from appliance.client.connection import Connection, may_try_elsewhere
-from appliance.client.methods import STREAM_WRITE
+from appliance.rpc.methods import STREAM_WRITE
 from appliance.times.retry_delay import RetryDelay
 from raftberry.v1 import reading_pb2
 

@@ -21,6 +21,7 @@ from functools import partial
 from pathlib import Path
 
 from appliance import __version__
+from appliance.api.calls import Service
 from appliance.api.credentials import Credentials, server_credentials
 from appliance.api.server import UNIX_PREFIX, ClientServer
 from appliance.api.services import join, local, logins
@@ -335,14 +336,14 @@ def _local_server(
     ask_peers: AskPeers | None = None,
 ) -> ClientServer:
     """Return the server of the local socket, for root and the service's group. An owner's page calls its handlers."""
-    services = {local.SERVICE: local.LocalService(life, node).handlers()}
+    services: list[Service] = [local.LocalService(life, node)]
     if admission is not None:
-        services[join.SERVICE] = join.JoinService(admission).handlers()
+        services.append(join.JoinService(admission))
     if isinstance(node, Node):
         assert life.serving is not None
-        services |= address_service(config, node)
+        services.append(address_service(config, node))
         dashboard = partial(find_dashboard, life.serving, node)
-        services[logins.SERVICE] = logins.LoginService(Logins(node, system_clock), dashboard).handlers()
+        services.append(logins.LoginService(Logins(node, system_clock), dashboard))
     fingerprint = life.serving.trust.fingerprint if life.serving else NO_FINGERPRINT
     return ClientServer(
         node,
@@ -381,7 +382,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         access=access,
         fingerprint=trust.fingerprint,
         inviter=admission,
-        extras={join.SERVICE: join.JoinService(admission).handlers(), **address_service(config, parts.node)},
+        extras=(join.JoinService(admission), address_service(config, parts.node)),
         # The Observing is made below, because it needs this server's tally.
         ask_peers=lambda names, timeout_s: observing.peer_statuses(names, timeout_s),  # noqa: PLW0108
         describe_broker=parts.broker.describe,
@@ -402,7 +403,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
     local_server = _local_server(life, config, parts.node, admission, observing.peer_statuses)
     async with (
         _local_socket(config, local_server),
-        open_web(config, parts.node, process_info, access, observing, trust.web_tls(), local_server.services),
+        open_web(config, parts.node, process_info, access, observing, trust.web_tls(), local_server.handlers),
         open_devices(
             trust.devices_address,
             parts.node,

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from appliance.api.calls import Handlers
 from appliance.api.services import address
 from appliance.config.load import Config
 from appliance.daemon.port_security import Trust
@@ -84,9 +83,8 @@ def follow_address(node: Node, trust: Trust) -> None:
     node.serving.listeners.append(on_change)
 
 
-def address_service(config: Config, node: Node) -> dict[str, Handlers]:
-    """Return the gRPC service of the shared address, by its name."""
-    return {address.SERVICE: address.AddressService(node, partial(_ask, config)).handlers()}
+def address_service(config: Config, node: Node) -> address.AddressService:
+    return address.AddressService(node, partial(_ask, config))
 
 
 async def _ask(config: Config, wanted: str, count: int) -> Reply:

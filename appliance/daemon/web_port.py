@@ -118,7 +118,7 @@ async def open_web(
     access: Access,
     observing: Observing | None = None,
     tls: WebTls | None = None,
-    services: Mapping[str, Handlers] | None = None,
+    services: Handlers | None = None,
 ) -> AsyncIterator[None]:
     """Serve the web port while the body runs. Raises ConfigurationError if it cannot be opened.
 

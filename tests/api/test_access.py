@@ -15,13 +15,13 @@ from grpc import aio
 
 from api.v1 import key_value_pb2 as sample_pb2
 from api.v1 import raft_pb2
-from appliance.api.access import WITH_ANY_TOKEN, WITHOUT_TOKEN
 from appliance.api.server import ClientServer
 from appliance.api.services import key_value
 from appliance.api.watch_messages import WatchMessages
 from appliance.model import Position, ValueType
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
+from appliance.rpc.methods import METHODS, Token
 from appliance.state import EntryEffects, KeyEvent, KeyEventKind, KeyRecord, SeriesInfo, SeriesLatest
 from appliance.state.access import TokenRecord, token_message
 from appliance.state.written import run_of
@@ -108,30 +108,30 @@ def write(sensor: str) -> reading_pb2.WriteRequest:
     return reading_pb2.WriteRequest(readings=[readings])
 
 
-def methods() -> list[str]:
+def methods(*but: Token) -> list[str]:
+    """Return the methods of the fixture's port, but for those that need one of these tokens."""
     return [
-        f"/{service.full_name}/{method.name}"
+        path
         for file in (access_pb2, cluster_pb2, device_pb2, key_value_pb2, reading_pb2, sample_pb2, raft_pb2)
         for service in file.DESCRIPTOR.services_by_name.values()
-        for method in service.methods
+        for path in (f"/{service.full_name}/{method.name}" for method in service.methods)
+        if not any(one.path == path and one.token in but for one in METHODS)
     ]
 
 
 @pytest.mark.parametrize("method", methods())
 async def test_no_method_answers_without_a_token(client: Client, method: str) -> None:
-    if method not in WITHOUT_TOKEN:
-        for token in ("", "guessed"):
-            code = await client.code(token, method.removeprefix("/"), reading_pb2.WriteRequest())
-            assert code is grpc.StatusCode.UNAUTHENTICATED
+    for token in ("", "guessed"):
+        code = await client.code(token, method.removeprefix("/"), reading_pb2.WriteRequest())
+        assert code is grpc.StatusCode.UNAUTHENTICATED
     assert client.node.operations == []
 
 
-@pytest.mark.parametrize("method", [method for method in methods() if method not in WITH_ANY_TOKEN])
+@pytest.mark.parametrize("method", methods(Token.ANY))
 async def test_a_method_that_is_not_named_needs_the_operators_right(client: Client, method: str) -> None:
-    if method not in WITHOUT_TOKEN:
-        for token in ("writer", "reader"):
-            code = await client.code(token, method.removeprefix("/"), reading_pb2.WriteRequest())
-            assert code is grpc.StatusCode.PERMISSION_DENIED
+    for token in ("writer", "reader"):
+        code = await client.code(token, method.removeprefix("/"), reading_pb2.WriteRequest())
+        assert code is grpc.StatusCode.PERMISSION_DENIED
     assert client.node.operations == []
 
 

@@ -16,7 +16,7 @@ import grpc
 import pytest
 
 from appliance.cli.main import COMMANDS, cli, run
-from appliance.client import methods
+from appliance.rpc import methods
 from raftberry.v1 import policy_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode, abort
@@ -297,7 +297,7 @@ def test_every_method_is_a_read_or_may_change_something() -> None:
         *("CreateInvite", "Open", "StartJoin", "SetPolicy", "DeletePolicy"),
         *("SetAlarm", "DeleteAlarm", "MuteAlarm", "TestAlarmTarget", "SetAlarmTarget", "DeleteAlarmTarget"),
         *("SetBroker", "SetMqttUsers", "DeleteMqttUser", "SetMqttSource", "DeleteMqttSource"),
-        *("SetAddress", "DeleteAddress"),
+        *("SetAddress", "DeleteAddress", "Set", "Checkpoint", "Join"),
         *("SetDescription", "SetDevice", "CreateLogin", "EndLogin"),
     }
 

@@ -11,8 +11,8 @@ import pytest
 
 from appliance import limits
 from appliance.client import connection
-from appliance.client.methods import PUT
 from appliance.errors import InvalidArgument
+from appliance.rpc.methods import PUT
 from raftberry.v1 import key_value_pb2
 from tests.cli.conftest import Raftberry
 from tests.cli.fake_server import FakeNode, abort

@@ -8,23 +8,19 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import pytest
-from google.protobuf import descriptor_pool, json_format
+from google.protobuf import json_format
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from appliance.api import page_calls
 from appliance.api.page_calls import PageCalls
 from appliance.api.server import ClientServer
 from appliance.node.access.access import EVERYONE
+from appliance.rpc.methods import PAGE_METHODS
 from tests.api.fake_node import FakeNode
 from tests.fuzz.mutation import damaged, examples, messages
 
-SERVICES: Final = ClientServer(FakeNode(), "").services
-METHODS: Final = sorted(
-    method
-    for method in PageCalls.for_owners | PageCalls.for_readers
-    if f"{page_calls.PACKAGE}.{method.partition('/')[0]}" in SERVICES
-)
+SERVICES: Final = ClientServer(FakeNode(), "").handlers
+METHODS: Final = sorted(name for name, one in PAGE_METHODS.items() if one.path in SERVICES)
 
 _SCALARS: Final = st.one_of(
     st.none(),
@@ -57,7 +53,7 @@ def objects_for(descriptor: Any) -> st.SearchStrategy[object]:
 
 @pytest.mark.parametrize("method", METHODS)
 def test_a_call_is_answered_or_refused_with_a_reason(runner: asyncio.Runner, method: str) -> None:
-    described = descriptor_pool.Default().FindMethodByName(f"{page_calls.PACKAGE}.{method.replace('/', '.')}")
+    described = PAGE_METHODS[method].descriptor
     valid = messages(described.input_type).map(lambda message: json_format.MessageToJson(message).encode())
     mistyped = objects_for(described.input_type).map(lambda found: json.dumps(found).encode())
 

@@ -14,8 +14,7 @@ import httpx
 import pytest
 
 from appliance import limits
-from appliance.api.access import WITH_ANY_TOKEN
-from appliance.api.page_methods import FOR_OWNERS, FOR_READERS
+from appliance.rpc.methods import PAGE_METHODS, Page, Token
 from appliance.web.app import make_app
 from appliance.web.logins.sessions import COOKIE
 from raftberry.v1 import login_pb2, reading_pb2, reading_pb2_grpc
@@ -24,6 +23,8 @@ from tests.process.support.nodes import ROOT
 from tests.process.support.secured import SecuredNode
 from tests.web.fakes import FakeNode, FakeProcessInfo, TokenAccess, make_observing
 
+FOR_READERS: Final = {name for name, one in PAGE_METHODS.items() if one.page is Page.READER}
+FOR_OWNERS: Final = PAGE_METHODS.keys() - FOR_READERS
 OWNER_ROUTES: Final = [("GET", "/api/v1/backup"), *(("POST", CALL + method) for method in sorted(FOR_OWNERS))]
 ALL_RIGHTS: Final = {"operator": True, **{kind: ["*"] for kind in ("read", "write", "key_read", "key_write")}}
 
@@ -132,7 +133,7 @@ def test_readers_may_call_what_only_reads(house: House) -> None:
             status = page.post(CALL + method, json={}).status_code
             assert status == (200 if who in readers or not house.has_tokens else 401), (who, method)
     assert house.commit_index() == before
-    assert {f"/raftberry.v1.{method}" for method in FOR_READERS} <= WITH_ANY_TOKEN
+    assert {PAGE_METHODS[name].token for name in FOR_READERS} == {Token.ANY}
 
 
 def test_no_other_method_is_offered_even_to_an_owner(house: House) -> None:

@@ -11,7 +11,7 @@ from appliance.api.access import present_caller
 from appliance.api.alarms.listing import AlarmListing, alarm_message
 from appliance.api.alarms.messages import rule_from
 from appliance.api.alarms.preview import preview_of
-from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.interfaces import ApiNode
 from appliance.api.spelled_globs import stored_globs
 from appliance.names.spelling import kept_name
@@ -21,25 +21,16 @@ from appliance.state.alarms.operations import delete_alarm, mute_alarm, set_alar
 from appliance.state.alarms.rules import Rule, rule_message, rule_of
 from raftberry.v1 import alarm_pb2, reading_pb2
 
-SERVICE: Final = alarm_pb2.DESCRIPTOR.services_by_name["AlarmService"].full_name
 _UNNAMED: Final = "preview"
 
 
-class AlarmService:
-    """The calls about alarms. One instance serves all calls. Invalid alarms are refused where the change is applied."""
+class AlarmService(Service):
+    """The calls about alarms. Invalid alarms are refused where the change is applied."""
+
+    descriptor = alarm_pb2.DESCRIPTOR.services_by_name["AlarmService"]
 
     def __init__(self, node: ApiNode) -> None:
         self._node = node
-
-    def handlers(self) -> Handlers:
-        return {
-            "SetAlarm": unary(self.SetAlarm, alarm_pb2.SetAlarmRequest),
-            "PreviewAlarm": unary(self.PreviewAlarm, alarm_pb2.PreviewAlarmRequest),
-            "ListAlarms": unary(self.ListAlarms, alarm_pb2.ListAlarmsRequest),
-            "DeleteAlarm": unary(self.DeleteAlarm, alarm_pb2.DeleteAlarmRequest),
-            "MuteAlarm": unary(self.MuteAlarm, alarm_pb2.MuteAlarmRequest),
-            "TestAlarmTarget": unary(self.TestAlarmTarget, alarm_pb2.TestAlarmTargetRequest),
-        }
 
     async def SetAlarm(
         self, request: alarm_pb2.SetAlarmRequest, context: Context

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.errors import ConditionFailed, NotFound
 from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.runtime import Node
@@ -21,26 +21,19 @@ from appliance.state.settings.values import check_address
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import address_pb2, reading_pb2
 
-SERVICE: Final = address_pb2.DESCRIPTOR.services_by_name["AddressService"].full_name
-
 QUESTIONS: Final = 5
 """The number of questions by ARP, of 300 ms each. A device that saves power on Wi-Fi misses some."""
 
 HOLDER_WITHIN_NS: Final = 4 * SECOND_NS
 
 
-class AddressService:
+class AddressService(Service):
+    descriptor = address_pb2.DESCRIPTOR.services_by_name["AddressService"]
+
     def __init__(self, node: Node, ask: Callable[[str, int], Awaitable[Reply]]) -> None:
         """Serve the calls. ask: asks the network for an address, up to a number of times."""
         self._node = node
         self._ask = ask
-
-    def handlers(self) -> Handlers:
-        return {
-            "GetAddress": unary(self.GetAddress, address_pb2.GetAddressRequest),
-            "SetAddress": unary(self.SetAddress, address_pb2.SetAddressRequest),
-            "DeleteAddress": unary(self.DeleteAddress, address_pb2.DeleteAddressRequest),
-        }
 
     async def GetAddress(
         self, request: address_pb2.GetAddressRequest, context: Context

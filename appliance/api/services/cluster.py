@@ -11,17 +11,17 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapp
 from typing import Any, Final
 
 from google.protobuf import json_format
+from google.protobuf.descriptor import MethodDescriptor
 
 from appliance.api import convert, validate
 from appliance.api.access import present_caller
 from appliance.api.calls import (
     Context,
-    Handlers,
+    Handler,
+    Service,
     answer_by_ns,
     deadline_ns,
     live_stream,
-    server_stream,
-    unary,
 )
 from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument, NoLeader, PermissionDenied
@@ -35,9 +35,6 @@ from appliance.state.membership import (
     find_member,
 )
 from raftberry.v1 import cluster_pb2, maintenance_pb2
-
-CLUSTER: Final = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].full_name
-MAINTENANCE: Final = maintenance_pb2.DESCRIPTOR.services_by_name["MaintenanceService"].full_name
 
 EVENTS_PER_MESSAGE_MAX: Final = 512
 """The most events in one message: some 100 KB."""
@@ -78,26 +75,20 @@ def _peers_wait_s(context: Context) -> float:
     return min(PEERS_WAIT_S_MAX, (deadline_ns(context) - time.monotonic_ns()) / 2e9)
 
 
-class ClusterService:
-    """A service for operators. One instance serves all calls."""
+class ClusterService(Service):
+    """A service for operators."""
+
+    descriptor = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"]
 
     def __init__(self, node: ApiNode, ask_peers: AskPeers | None = None) -> None:
         """ask_peers is None for a node that has no connections to peers."""
         self._node = node
         self._ask_peers = ask_peers
 
-    def handlers(self) -> Handlers:
-        return {
-            "GetStatus": unary(self.GetStatus, cluster_pb2.GetStatusRequest),
-            "ListMembers": unary(self.ListMembers, cluster_pb2.ListMembersRequest),
-            "TransferLeadership": unary(self.TransferLeadership, cluster_pb2.TransferLeadershipRequest),
-            "AddMember": unary(self.AddMember, cluster_pb2.AddMemberRequest),
-            "RemoveMember": unary(self.RemoveMember, cluster_pb2.RemoveMemberRequest),
-            "PromoteMember": unary(self.PromoteMember, cluster_pb2.PromoteMemberRequest),
-            "UpdateMember": unary(self.UpdateMember, cluster_pb2.UpdateMemberRequest),
-            "WatchEvents": live_stream(self.WatchEvents, cluster_pb2.WatchEventsRequest),
-            "ListArrivals": unary(self.ListArrivals, cluster_pb2.ListArrivalsRequest),
-        }
+    def handler(self, method: MethodDescriptor) -> Handler:
+        if method.name == "WatchEvents":
+            return live_stream(self.WatchEvents, cluster_pb2.WatchEventsRequest)
+        return super().handler(method)
 
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: Context
@@ -225,18 +216,13 @@ class ClusterService:
             await subscription.aclose()
 
 
-class MaintenanceService:
-    """A service for operators. One instance serves all calls."""
+class MaintenanceService(Service):
+    """A service for operators."""
+
+    descriptor = maintenance_pb2.DESCRIPTOR.services_by_name["MaintenanceService"]
 
     def __init__(self, node: ApiNode) -> None:
         self._node = node
-
-    def handlers(self) -> Handlers:
-        return {
-            "Checkpoint": unary(self.Checkpoint, maintenance_pb2.CheckpointRequest),
-            "Verify": unary(self.Verify, maintenance_pb2.VerifyRequest),
-            "Backup": server_stream(self.Backup, maintenance_pb2.BackupRequest),
-        }
 
     async def Checkpoint(
         self, request: maintenance_pb2.CheckpointRequest, context: Context

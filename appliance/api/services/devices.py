@@ -16,7 +16,7 @@ from typing import Final
 from appliance import limits
 from appliance.api import validate
 from appliance.api.access import present_caller
-from appliance.api.calls import Context, Handlers, deadline_ns, server_stream, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.interfaces import ApiNode
 from appliance.api.services.device_edits import (
     DEVICE_FIELDS,
@@ -44,27 +44,19 @@ from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SetOwnerFields
 from raftberry.v1 import device_pb2, reading_pb2
 
-SERVICE: Final = device_pb2.DESCRIPTOR.services_by_name["DeviceService"].full_name
-
 SERIES_PER_OPERATION: Final = limits.DESCRIBED_PER_OPERATION_MAX // 2
 """Each series may bring a device."""
 
 SORTED_PER_TURN: Final = 2_000
 
 
-class DeviceService:
+class DeviceService(Service):
+    descriptor = device_pb2.DESCRIPTOR.services_by_name["DeviceService"]
+
     def __init__(self, node: ApiNode) -> None:
         self._node = node
         self._changing = asyncio.Lock()
         """Held during a change, so that one entry never holds the operations of many."""
-
-    def handlers(self) -> Handlers:
-        return {
-            "ListDescriptions": server_stream(self.ListDescriptions, device_pb2.ListDescriptionsRequest),
-            "ListDevices": server_stream(self.ListDevices, device_pb2.ListDevicesRequest),
-            "SetDescription": unary(self.SetDescription, device_pb2.SetDescriptionRequest),
-            "SetDevice": unary(self.SetDevice, device_pb2.SetDeviceRequest),
-        }
 
     async def ListDescriptions(
         self, request: device_pb2.ListDescriptionsRequest, context: Context

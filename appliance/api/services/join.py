@@ -9,12 +9,10 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from appliance.api import validate
-from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.errors import InvalidArgument
 from appliance.model import ClusterId, Configuration, MemberId, hex_id
 from raftberry.v1 import cluster_pb2, join_pb2
-
-SERVICE: Final = join_pb2.DESCRIPTOR.services_by_name["JoinService"].full_name
 
 REQUEST_BYTES_MAX: Final = 4_096
 """The limit of a certificate request. One for a P-256 key has some 200 bytes."""
@@ -51,17 +49,13 @@ class Admission(Protocol):
     async def admit(self, applicant: Applicant, *, deadline_ns: int) -> Welcome: ...
 
 
-class JoinService:
-    """The calls of a machine that joins. One instance serves all calls."""
+class JoinService(Service):
+    """The calls of a machine that joins."""
+
+    descriptor = join_pb2.DESCRIPTOR.services_by_name["JoinService"]
 
     def __init__(self, admission: Admission) -> None:
         self._admission = admission
-
-    def handlers(self) -> Handlers:
-        return {
-            "GetAuthority": unary(self.GetAuthority, join_pb2.GetAuthorityRequest),
-            "Join": unary(self.Join, join_pb2.JoinRequest),
-        }
 
     async def GetAuthority(
         self, request: join_pb2.GetAuthorityRequest, context: Context

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Sequence
 
 from appliance.api import convert, validate
 from appliance.api.access import present_caller, with_token
-from appliance.api.calls import Context, Handlers, deadline_ns, message_stream, server_stream, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.columns import grouped
 from appliance.api.interfaces import ApiNode, AppliedEffects
 from appliance.api.slices import ITEMS_PER_MESSAGE
@@ -19,24 +19,15 @@ from appliance.node.reads.scan import capture
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import key_value_pb2
 
-SERVICE = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"].full_name
 
+class KeyValueService(Service):
+    """The calls about keys."""
 
-class KeyValueService:
-    """The calls about keys. One instance serves all calls."""
+    descriptor = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"]
 
     def __init__(self, node: ApiNode) -> None:
         self._node = node
         self._fan_out = FanOut()
-
-    def handlers(self) -> Handlers:
-        return {
-            "Put": unary(self.Put, key_value_pb2.PutRequest),
-            "Get": unary(self.Get, key_value_pb2.GetRequest),
-            "Delete": unary(self.Delete, key_value_pb2.DeleteRequest),
-            "List": server_stream(self.List, key_value_pb2.ListRequest),
-            "Watch": message_stream(self.Watch, key_value_pb2.KeyValueServiceWatchRequest),
-        }
 
     async def Put(self, request: key_value_pb2.PutRequest, context: Context) -> key_value_pb2.PutResponse:
         operation = command_pb2.Operation(

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Protocol
 
 from appliance.api import validate
-from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.alarms.heartbeats import check_interval
@@ -16,8 +16,6 @@ from appliance.state.alarms.operations import delete_alarm_target, set_alarm_tar
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.urls import check_url, guess_kind, shown
 from raftberry.v1 import local_pb2, reading_pb2
-
-SERVICE: Final = local_pb2.DESCRIPTOR.services_by_name["LocalService"].full_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,21 +45,14 @@ class LocalDesk(Protocol):
     def join_progress(self) -> JoinProgress: ...
 
 
-class LocalService:
-    """The calls of the machine's owner. One instance serves all calls."""
+class LocalService(Service):
+    """The calls of the machine's owner."""
+
+    descriptor = local_pb2.DESCRIPTOR.services_by_name["LocalService"]
 
     def __init__(self, desk: LocalDesk, node: ApiNode) -> None:
         self._desk = desk
         self._node = node
-
-    def handlers(self) -> Handlers:
-        return {
-            "Open": unary(self.Open, local_pb2.OpenRequest),
-            "StartJoin": unary(self.StartJoin, local_pb2.StartJoinRequest),
-            "GetJoin": unary(self.GetJoin, local_pb2.GetJoinRequest),
-            "SetAlarmTarget": unary(self.SetAlarmTarget, local_pb2.SetAlarmTargetRequest),
-            "DeleteAlarmTarget": unary(self.DeleteAlarmTarget, local_pb2.DeleteAlarmTargetRequest),
-        }
 
     async def Open(self, request: local_pb2.OpenRequest, context: Context) -> local_pb2.OpenResponse:
         host, was_open = await self._desk.open_door(request.host)

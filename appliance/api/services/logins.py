@@ -6,34 +6,25 @@ Invariant: no port with tokens serves it. The local socket does, and an owner's 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 from appliance.api import validate
-from appliance.api.calls import Context, Handlers, unary
+from appliance.api.calls import Context, Service
 from appliance.node.access.logins import Logins
 from appliance.state.logins import Login
 from raftberry.v1 import login_pb2
-
-SERVICE: Final = login_pb2.DESCRIPTOR.services_by_name["LoginService"].full_name
 
 FindDashboard = Callable[[str], login_pb2.GetDashboardResponse]
 """A function from a host, or an empty text, to the place of the dashboard. It raises InvalidArgument."""
 
 
-class LoginService:
-    """The calls about logins. One instance serves all calls."""
+class LoginService(Service):
+    """The calls about logins."""
+
+    descriptor = login_pb2.DESCRIPTOR.services_by_name["LoginService"]
 
     def __init__(self, logins: Logins, find_dashboard: FindDashboard) -> None:
         self._logins = logins
         self._find_dashboard = find_dashboard
-
-    def handlers(self) -> Handlers:
-        return {
-            "GetDashboard": unary(self.GetDashboard, login_pb2.GetDashboardRequest),
-            "CreateLogin": unary(self.CreateLogin, login_pb2.CreateLoginRequest),
-            "ListLogins": unary(self.ListLogins, login_pb2.ListLoginsRequest),
-            "EndLogin": unary(self.EndLogin, login_pb2.EndLoginRequest),
-        }
 
     async def GetDashboard(
         self, request: login_pb2.GetDashboardRequest, context: Context

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from appliance import limits
-from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.interfaces import ApiNode
 from appliance.api.services.cluster import AskPeers
 from appliance.errors import InvalidArgument, NotFound
@@ -26,33 +26,21 @@ from appliance.util.mqtt_address import check_topics, parse_broker, without_logi
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import mqtt_pb2, reading_pb2
 
-SERVICE: Final = mqtt_pb2.DESCRIPTOR.services_by_name["MqttService"].full_name
-
 ASK_PEER_S: Final = 1.0
 
 DescribeBroker = Callable[[], Mapping[str, Any] | None]
 """Returns the fields of BrokerStatus for this node, or None if it has no broker."""
 
 
-class MqttService:
-    """The calls about MQTT. One instance serves all calls."""
+class MqttService(Service):
+    """The calls about MQTT."""
+
+    descriptor = mqtt_pb2.DESCRIPTOR.services_by_name["MqttService"]
 
     def __init__(self, node: ApiNode, describe: DescribeBroker, ask_peers: AskPeers | None) -> None:
         self._node = node
         self._describe = describe
         self._ask_peers = ask_peers
-
-    def handlers(self) -> Handlers:
-        return {
-            "SetBroker": unary(self.SetBroker, mqtt_pb2.SetBrokerRequest),
-            "GetBroker": unary(self.GetBroker, mqtt_pb2.GetBrokerRequest),
-            "SetMqttUsers": unary(self.SetMqttUsers, mqtt_pb2.SetMqttUsersRequest),
-            "ListMqttUsers": unary(self.ListMqttUsers, mqtt_pb2.ListMqttUsersRequest),
-            "DeleteMqttUser": unary(self.DeleteMqttUser, mqtt_pb2.DeleteMqttUserRequest),
-            "SetMqttSource": unary(self.SetMqttSource, mqtt_pb2.SetMqttSourceRequest),
-            "GetMqttSource": unary(self.GetMqttSource, mqtt_pb2.GetMqttSourceRequest),
-            "DeleteMqttSource": unary(self.DeleteMqttSource, mqtt_pb2.DeleteMqttSourceRequest),
-        }
 
     async def SetBroker(
         self, request: mqtt_pb2.SetBrokerRequest, context: Context

@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 from itertools import product
-from typing import Final
 
 from appliance.api import validate
-from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.interfaces import ApiNode
 from appliance.api.spelled_globs import stored_globs
 from appliance.errors import InvalidArgument
@@ -23,24 +22,16 @@ from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets, find_zone
 from raftberry.v1 import policy_pb2, reading_pb2
 
-SERVICE: Final = policy_pb2.DESCRIPTOR.services_by_name["PolicyService"].full_name
 
-
-class PolicyService:
-    """The calls about policies. One instance serves all calls. Invalid policies are refused where the change is
+class PolicyService(Service):
+    """The calls about policies. Invalid policies are refused where the change is
     applied.
     """
 
+    descriptor = policy_pb2.DESCRIPTOR.services_by_name["PolicyService"]
+
     def __init__(self, node: ApiNode) -> None:
         self._node = node
-
-    def handlers(self) -> Handlers:
-        return {
-            "SetPolicy": unary(self.SetPolicy, policy_pb2.SetPolicyRequest),
-            "GetPolicyForecast": unary(self.GetPolicyForecast, policy_pb2.GetPolicyForecastRequest),
-            "ListPolicies": unary(self.ListPolicies, policy_pb2.ListPoliciesRequest),
-            "DeletePolicy": unary(self.DeletePolicy, policy_pb2.DeletePolicyRequest),
-        }
 
     async def SetPolicy(
         self, request: policy_pb2.SetPolicyRequest, context: Context

@@ -10,18 +10,18 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from functools import partial
 
+from google.protobuf.descriptor import MethodDescriptor
+
 from appliance.api import convert, validate
 from appliance.api.access import present_caller, with_token
 from appliance.api.calls import (
     Context,
-    Handlers,
+    Handler,
+    Service,
     deadline_ns,
     fail,
     immediate,
     immediate_stream,
-    message_stream,
-    server_stream,
-    unary,
 )
 from appliance.api.columns import grouped
 from appliance.api.interfaces import ApiNode
@@ -48,11 +48,11 @@ from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from raftberry.internal.v1 import command_pb2, wire_pb2
 from raftberry.v1 import reading_pb2
 
-SERVICE = reading_pb2.DESCRIPTOR.services_by_name["ReadingService"].full_name
 
+class ReadingService(Service):
+    """The calls about readings."""
 
-class ReadingService:
-    """The calls about readings. One instance serves all calls."""
+    descriptor = reading_pb2.DESCRIPTOR.services_by_name["ReadingService"]
 
     def __init__(self, node: ApiNode) -> None:
         self._node = node
@@ -60,19 +60,12 @@ class ReadingService:
         self._fan_out = FanOut()
         self._watch_messages = WatchMessages()
 
-    def handlers(self) -> Handlers:
-        return {
-            "Write": immediate(self.begin_write, _write_response),
-            "StreamWrite": immediate_stream(self.begin_stream_write),
-            "GetLatest": server_stream(self.GetLatest, reading_pb2.GetLatestRequest),
-            "Query": server_stream(self.Query, reading_pb2.QueryRequest),
-            "Watch": message_stream(self.Watch, reading_pb2.WatchRequest),
-            "ListSeries": server_stream(self.ListSeries, reading_pb2.ListSeriesRequest),
-            "SetSeries": unary(self.SetSeries, reading_pb2.SetSeriesRequest),
-            "DeleteSeries": unary(self.DeleteSeries, reading_pb2.DeleteSeriesRequest),
-            "DeleteReadings": unary(self.DeleteReadings, reading_pb2.DeleteReadingsRequest),
-            "GetProducer": unary(self.GetProducer, reading_pb2.GetProducerRequest),
-        }
+    def handler(self, method: MethodDescriptor) -> Handler:
+        if method.name == "Write":
+            return immediate(self.begin_write, _write_response)
+        if method.name == "StreamWrite":
+            return immediate_stream(self.begin_stream_write)
+        return super().handler(method)
 
     def begin_write(self, raw: bytes, context: Context, tell: Done) -> None:
         caller = present_caller()

@@ -10,7 +10,7 @@ from typing import Final
 
 from api.v1 import key_value_pb2, raft_pb2
 from appliance.api.access import present_caller
-from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, NotApplied
 from appliance.model import Member
@@ -18,24 +18,17 @@ from appliance.state.membership import RemoveMember
 from appliance.state.operations import put_key
 from raftberry.v1 import reading_pb2
 
-KEY_VALUE: Final = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"].full_name
-RAFT: Final = raft_pb2.DESCRIPTOR.services_by_name["RaftService"].full_name
-
 VALUE_KEY: Final = "api.v1/value"
 _VALUE_BYTES: Final = 4
 
 
-class KeyValueService:
+class KeyValueService(Service):
     """The sample's key-value pair: one uint32, 0 before the first Set."""
+
+    descriptor = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"]
 
     def __init__(self, node: ApiNode) -> None:
         self._node = node
-
-    def handlers(self) -> Handlers:
-        return {
-            "Set": unary(self.Set, key_value_pb2.SetValueRequest),
-            "Get": unary(self.Get, key_value_pb2.GetValueRequest),
-        }
 
     async def Set(
         self, request: key_value_pb2.SetValueRequest, context: Context
@@ -65,17 +58,13 @@ class KeyValueService:
         return key_value_pb2.GetValueResponse(value=int.from_bytes(record.value, "little"))
 
 
-class RaftService:
+class RaftService(Service):
     """The sample's membership calls. A member's number is its id here; it never comes back once it was removed."""
+
+    descriptor = raft_pb2.DESCRIPTOR.services_by_name["RaftService"]
 
     def __init__(self, node: ApiNode) -> None:
         self._node = node
-
-    def handlers(self) -> Handlers:
-        return {
-            "Add": unary(self.Add, raft_pb2.NodeRequest),
-            "Remove": unary(self.Remove, raft_pb2.NodeRequest),
-        }
 
     async def Add(self, request: raft_pb2.NodeRequest, context: Context) -> raft_pb2.NodeResponse:
         member = self._member(request.id)

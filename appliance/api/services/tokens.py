@@ -13,16 +13,13 @@ from typing import Final, Protocol
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.calls import Context, Handlers, deadline_ns, unary
+from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token
 from appliance.state.access import TokenRecord, token_message
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import access_pb2, reading_pb2
-
-SERVICE: Final = access_pb2.DESCRIPTOR.services_by_name["AccessService"].full_name
-
 
 INVITE_TTL_S: Final = 3_600
 
@@ -37,24 +34,18 @@ class Inviter(Protocol):
         """
 
 
-class AccessService:
-    """The calls about tokens. One instance serves all calls.
+class AccessService(Service):
+    """The calls about tokens.
 
     `fingerprint` is that of the cluster's CA, or zeros if there is none.
     """
+
+    descriptor = access_pb2.DESCRIPTOR.services_by_name["AccessService"]
 
     def __init__(self, node: ApiNode, fingerprint: bytes, inviter: Inviter | None = None) -> None:
         self._node = node
         self._fingerprint = fingerprint
         self._inviter = inviter
-
-    def handlers(self) -> Handlers:
-        return {
-            "CreateToken": unary(self.CreateToken, access_pb2.CreateTokenRequest),
-            "ListTokens": unary(self.ListTokens, access_pb2.ListTokensRequest),
-            "RevokeToken": unary(self.RevokeToken, access_pb2.RevokeTokenRequest),
-            "CreateInvite": unary(self.CreateInvite, access_pb2.CreateInviteRequest),
-        }
 
     async def CreateToken(
         self, request: access_pb2.CreateTokenRequest, context: Context

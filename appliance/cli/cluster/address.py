@@ -6,7 +6,7 @@ import click
 
 from appliance.cli.common import connect, connection_options, given, note, output_option
 from appliance.cli.output import emit_one
-from appliance.client.methods import DELETE_ADDRESS, GET_ADDRESS, SET_ADDRESS
+from appliance.rpc.methods import DELETE_ADDRESS, GET_ADDRESS, SET_ADDRESS
 from appliance.util.units import Duration
 from raftberry.v1 import address_pb2
 

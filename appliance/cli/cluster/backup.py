@@ -13,7 +13,6 @@ import click
 
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import emit_one
-from appliance.client.methods import BACKUP
 from appliance.config.load import load
 from appliance.host.machine_id import machine_id
 from appliance.host.whole_file import whole_file
@@ -21,6 +20,7 @@ from appliance.model import hex_id
 from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.recovery.restoring import NewNode, restore
 from appliance.peers.founding import derive_cluster_id
+from appliance.rpc.methods import BACKUP
 from appliance.state.alarms.urls import shown
 from appliance.times.clock import system_random
 from appliance.times.text import Instant

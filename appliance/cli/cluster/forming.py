@@ -19,12 +19,12 @@ from appliance.cli.common import (
 from appliance.cli.main import EXIT_OK
 from appliance.client.connection import Connection
 from appliance.client.failures import Unreachable
-from appliance.client.methods import CREATE_INVITE, GET_JOIN, GET_STATUS, OPEN, START_JOIN
 from appliance.config.load import DEFAULT_PORTS
 from appliance.host import discovery
 from appliance.host.machine_id import primary_address
 from appliance.limits import INVITE_TTL_S_MAX
 from appliance.node.access.tokens import parse_invite
+from appliance.rpc.methods import CREATE_INVITE, GET_JOIN, GET_STATUS, OPEN, START_JOIN
 from appliance.util.addresses import split_address
 from appliance.util.units import Duration
 from raftberry.v1 import access_pb2, cluster_pb2, local_pb2

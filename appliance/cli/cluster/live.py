@@ -24,7 +24,7 @@ from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
 from appliance.cli.output import Row, reading_rows
 from appliance.cli.tables import human_size, readable, render_table
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_LATEST
+from appliance.rpc.methods import GET_LATEST
 from appliance.util.units import Duration
 from raftberry.v1 import reading_pb2
 

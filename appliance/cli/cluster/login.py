@@ -14,9 +14,9 @@ from appliance.cli.output import Row, emit
 from appliance.cli.qr_code import qr_lines
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX
-from appliance.client.methods import CREATE_LOGIN, END_LOGIN, GET_DASHBOARD, LIST_LOGINS
 from appliance.errors import PermissionDenied
 from appliance.names.globs import check_name
+from appliance.rpc.methods import CREATE_LOGIN, END_LOGIN, GET_DASHBOARD, LIST_LOGINS
 from appliance.times.text import Instant
 from appliance.util.units import Duration
 from raftberry.v1 import login_pb2

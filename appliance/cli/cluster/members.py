@@ -9,7 +9,7 @@ import click
 from appliance import errors
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit, emit_one
-from appliance.client.methods import (
+from appliance.rpc.methods import (
     ADD_MEMBER,
     GET_STATUS,
     LIST_MEMBERS,

@@ -12,7 +12,7 @@ from appliance.cli.common import DurationType, connect, connection_options, give
 from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
 from appliance.cli.output import emit, emit_one
 from appliance.client.failures import no_node_answers
-from appliance.client.methods import TRANSFER_LEADERSHIP
+from appliance.rpc.methods import TRANSFER_LEADERSHIP
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2
 

@@ -19,7 +19,7 @@ from appliance.cli.cluster.silent_nodes import nodes_behind
 from appliance.cli.common import connect
 from appliance.cli.output import Row
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_STATUS
+from appliance.rpc.methods import GET_STATUS
 from appliance.times.text import Instant
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2

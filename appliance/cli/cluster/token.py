@@ -13,9 +13,9 @@ from appliance.cli.common import DurationType, connect, connection_options, note
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.series_globs import matching, split_globs
 from appliance.client.connection import Connection
-from appliance.client.methods import CREATE_TOKEN, GET_AUTHORITY, LIST_TOKENS, REVOKE_TOKEN
 from appliance.errors import RaftberryError
 from appliance.names.globs import matcher
+from appliance.rpc.methods import CREATE_TOKEN, GET_AUTHORITY, LIST_TOKENS, REVOKE_TOKEN
 from appliance.times.iso import TIME_UNIX_NANO_MAX
 from appliance.times.text import Instant
 from appliance.util.units import Duration

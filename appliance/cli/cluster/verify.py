@@ -12,7 +12,7 @@ from appliance.cli.common import DurationType, connect, connection_options, note
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import emit
 from appliance.client.connection import Connection
-from appliance.client.methods import VERIFY
+from appliance.rpc.methods import VERIFY
 from appliance.util.units import Duration
 from raftberry.v1 import maintenance_pb2
 

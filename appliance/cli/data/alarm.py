@@ -16,11 +16,11 @@ from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.tables import Text
 from appliance.client.connection import Connection
-from appliance.client.methods import DELETE_ALARM, LIST_ALARMS, MUTE_ALARM, PREVIEW_ALARM, SET_ALARM
 from appliance.client.texts import require_text
 from appliance.errors import PermissionDenied
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.names.globs import other_splits
+from appliance.rpc.methods import DELETE_ALARM, LIST_ALARMS, MUTE_ALARM, PREVIEW_ALARM, SET_ALARM
 from appliance.times.text import Instant
 from appliance.util.quoting import quoted
 from appliance.util.units import Duration, format_duration

@@ -10,8 +10,8 @@ import click
 from appliance.cli.common import connect, connection_options, output_option
 from appliance.cli.output import Row, emit
 from appliance.client.failures import NotServed
-from appliance.client.methods import LIST_ALARMS
 from appliance.limits import ALARM_EVENTS_MAX
+from appliance.rpc.methods import LIST_ALARMS
 from appliance.times.text import Instant
 from appliance.util.units import Duration
 from raftberry.v1 import alarm_pb2

@@ -13,7 +13,7 @@ import click
 from appliance.cli.common import DurationType, connect, connection_options, note, output_option
 from appliance.cli.main import EXIT_ERROR
 from appliance.cli.output import Row, emit, emit_one
-from appliance.client.methods import (
+from appliance.rpc.methods import (
     DELETE_ALARM_TARGET,
     LIST_ALARMS,
     SET_ALARM_TARGET,

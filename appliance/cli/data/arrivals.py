@@ -8,7 +8,7 @@ import click
 
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit
-from appliance.client.methods import LIST_ARRIVALS
+from appliance.rpc.methods import LIST_ARRIVALS
 from appliance.times.text import Instant
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2

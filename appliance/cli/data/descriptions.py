@@ -9,7 +9,7 @@ import click
 
 from appliance.cli.common import CONSISTENCIES
 from appliance.client.connection import Connection
-from appliance.client.methods import LIST_DESCRIPTIONS
+from appliance.rpc.methods import LIST_DESCRIPTIONS
 from raftberry.v1 import device_pb2
 
 Command = TypeVar("Command", bound=Callable[..., object])

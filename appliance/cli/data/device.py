@@ -9,7 +9,7 @@ import click
 from appliance.cli.common import CONSISTENCIES, connect, connection_options, consistency_option, output_option
 from appliance.cli.data.descriptions import reset_fields, reset_option, search_option
 from appliance.cli.output import Row, emit, emit_one
-from appliance.client.methods import LIST_DEVICES, SET_DEVICE
+from appliance.rpc.methods import LIST_DEVICES, SET_DEVICE
 from appliance.util.units import Duration
 from raftberry.v1 import device_pb2
 

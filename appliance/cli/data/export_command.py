@@ -18,10 +18,10 @@ from appliance.cli.data.text_option import text_option
 from appliance.cli.tables import without_controls
 from appliance.cli.time_options import TimeType, zone_option
 from appliance.client.connection import Connection
-from appliance.client.methods import QUERY
 from appliance.client.texts import require_text
 from appliance.errors import NotFound
 from appliance.host.whole_file import whole_file
+from appliance.rpc.methods import QUERY
 from appliance.times.text import format_time
 from appliance.tools.export.csv_style import EXACT_STYLE, SHORT_STYLE, spreadsheet_style
 from appliance.tools.export.rows import Written, write_plain_rows, write_series_rows

@@ -29,9 +29,9 @@ from appliance.cli.common import (
     whole_seconds,
 )
 from appliance.cli.output import Row, emit, emit_forever, emit_one
-from appliance.client.methods import DELETE, GET, LIST, PUT
 from appliance.client.watcher import watch_keys
 from appliance.errors import NotFound
+from appliance.rpc.methods import DELETE, GET, LIST, PUT
 from appliance.util.units import Duration
 from raftberry.v1 import key_value_pb2
 

@@ -20,14 +20,14 @@ from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.time_options import present_zone, zone_option
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed, Unanswered
-from appliance.client.methods import (
+from appliance.errors import Overloaded, RaftberryError
+from appliance.names.roll_ups import ROLL_UP_FIGURES
+from appliance.rpc.methods import (
     DELETE_POLICY,
     GET_POLICY_FORECAST,
     LIST_POLICIES,
     SET_POLICY,
 )
-from appliance.errors import Overloaded, RaftberryError
-from appliance.names.roll_ups import ROLL_UP_FIGURES
 from appliance.times.calendar_windows import parse_step
 from appliance.util.units import Duration, format_duration
 from raftberry.v1 import policy_pb2

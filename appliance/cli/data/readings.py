@@ -31,12 +31,12 @@ from appliance.cli.time_options import StepType, TimeType, zone_option
 from appliance.cli.values import parse_value
 from appliance.client.connection import Connection
 from appliance.client.failures import NotServed
-from appliance.client.methods import GET_LATEST, LIST_SERIES, QUERY, WRITE
 from appliance.client.texts import require_text
 from appliance.client.watcher import watch_readings
 from appliance.errors import InvalidArgument, NotFound
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.model import ValueType
+from appliance.rpc.methods import GET_LATEST, LIST_SERIES, QUERY, WRITE
 from appliance.times.calendar_windows import Step
 from appliance.times.iso import TIME_UNIX_NANO_MIN
 from appliance.times.text import format_time

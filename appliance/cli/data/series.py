@@ -21,10 +21,10 @@ from appliance.cli.data.text_option import text_option
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType
-from appliance.client.methods import DELETE_READINGS, DELETE_SERIES, LIST_SERIES
 from appliance.client.texts import require_text
 from appliance.errors import NotFound
 from appliance.model import FLOAT_TYPE, INTEGER_TYPE, TEXT_TYPE
+from appliance.rpc.methods import DELETE_READINGS, DELETE_SERIES, LIST_SERIES
 from appliance.times.text import Instant
 from appliance.util.text_cells import TYPE_COLUMN
 from appliance.util.units import Duration

@@ -10,9 +10,9 @@ from appliance.cli.common import CONSISTENCIES, connect, connection_options, con
 from appliance.cli.data.descriptions import reset_fields, reset_option, search_option
 from appliance.cli.output import Row, emit, emit_one
 from appliance.client.connection import Connection
-from appliance.client.methods import LIST_DESCRIPTIONS, SET_DESCRIPTION, SET_SERIES
 from appliance.errors import ConditionFailed, NotFound
 from appliance.names.globs import is_pattern
+from appliance.rpc.methods import LIST_DESCRIPTIONS, SET_DESCRIPTION, SET_SERIES
 from appliance.util.units import Duration
 from raftberry.v1 import device_pb2, reading_pb2
 

@@ -7,8 +7,8 @@ from typing import Final
 import click
 
 from appliance.client.connection import Connection
-from appliance.client.methods import LIST_SERIES
 from appliance.errors import NotFound
+from appliance.rpc.methods import LIST_SERIES
 from raftberry.v1 import reading_pb2
 
 text_option: Final = click.option(

@@ -20,9 +20,9 @@ from appliance.cli.common import CONSISTENCIES, DurationType, connect, connectio
 from appliance.cli.output import Row, emit
 from appliance.client.connection import Connection
 from appliance.client.measure import Measured, measure_calls, measure_stream, measure_watch
-from appliance.client.methods import DELETE_SERIES, GET_LATEST, GET_STATUS, QUERY, WRITE
 from appliance.errors import NoLeader, RaftberryError
 from appliance.host.disk import sync_latencies_s
+from appliance.rpc.methods import DELETE_SERIES, GET_LATEST, GET_STATUS, QUERY, WRITE
 from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2, reading_pb2
 

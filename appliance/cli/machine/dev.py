@@ -14,9 +14,9 @@ import click
 
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX
-from appliance.client.methods import CREATE_LOGIN
 from appliance.config.load import SOCKET_NAME
 from appliance.errors import RaftberryError
+from appliance.rpc.methods import CREATE_LOGIN
 from appliance.tools.supervisor import (
     PORTS_PER_NODE,
     NodePlan,

@@ -29,13 +29,13 @@ from appliance.cli.machine.doctor_scope import OF_DATA_DIRECTORY, Scope, scope_o
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import Row, emit
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_STATUS, LIST_MEMBERS
 from appliance.config.load import CONFIGURATION_DIRECTORY, DEFAULT_PORTS, SECTIONS, Config, load
 from appliance.errors import ConfigurationError, RaftberryError
 from appliance.host.checkup import Finding, Harm, check_certificate, check_machine, check_port
 from appliance.host.machine_id import primary_address
 from appliance.host.shared_name import find_foreign
 from appliance.node.access.tokens import INVITE_PREFIX, TOKEN_PREFIX
+from appliance.rpc.methods import GET_STATUS, LIST_MEMBERS
 from appliance.util.addresses import split_address
 from appliance.util.mqtt_address import without_login
 from appliance.util.units import Duration

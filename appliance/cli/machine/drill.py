@@ -37,10 +37,10 @@ from appliance.cli.machine.version import installed_version
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import emit
 from appliance.client.connection import Connection
-from appliance.client.methods import DELETE_SERIES, QUERY, TRANSFER_LEADERSHIP
 from appliance.client.steady_load import SteadyLoad
 from appliance.errors import NotFound, RaftberryError
 from appliance.host.machine_id import describe_machine
+from appliance.rpc.methods import DELETE_SERIES, QUERY, TRANSFER_LEADERSHIP
 from appliance.tools.drill.cluster import DrillCluster
 from appliance.tools.drill.existing_cluster import ExistingCluster
 from appliance.tools.drill.faults import FAULTS, TRANSFER, Cluster, Faults, Timing

@@ -10,7 +10,7 @@ import click
 from appliance.cli.common import connect, connection_options, given, note, output_option
 from appliance.cli.output import Row, emit_one
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_BROKER, SET_BROKER
+from appliance.rpc.methods import GET_BROKER, SET_BROKER
 from appliance.util.addresses import is_loopback, split_address
 from appliance.util.units import Duration
 from raftberry.v1 import mqtt_pb2

@@ -16,13 +16,13 @@ import click
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import Row, emit_forever
 from appliance.cli.questions import ask_password
-from appliance.client.methods import GET_MQTT_SOURCE
 from appliance.config.load import load
 from appliance.errors import ConfigurationError, NotApplied, RaftberryError
 from appliance.mqtt.messages.reader import MessageRefused, read_message
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.source.connection import Connection
 from appliance.mqtt.source.inbox import Arrival
+from appliance.rpc.methods import GET_MQTT_SOURCE
 from appliance.times.text import Instant
 from appliance.util.mqtt_address import Broker, check_topics, parse_broker
 from appliance.util.units import Duration

@@ -11,7 +11,7 @@ from appliance.cli.common import connect, connection_options, note, output_optio
 from appliance.cli.mqtt.broker import refuse_options_before
 from appliance.cli.output import emit_one
 from appliance.client.connection import Connection
-from appliance.client.methods import DELETE_MQTT_SOURCE, GET_MQTT_SOURCE, SET_MQTT_SOURCE
+from appliance.rpc.methods import DELETE_MQTT_SOURCE, GET_MQTT_SOURCE, SET_MQTT_SOURCE
 from appliance.util.units import Duration
 from raftberry.v1 import mqtt_pb2
 

@@ -14,8 +14,8 @@ from appliance.cli.mqtt.password_file import read_password_file
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import ask_password
 from appliance.client.connection import Connection
-from appliance.client.methods import DELETE_MQTT_USER, LIST_MQTT_USERS, SET_MQTT_USERS
 from appliance.errors import ConditionFailed, NotFound
+from appliance.rpc.methods import DELETE_MQTT_USER, LIST_MQTT_USERS, SET_MQTT_USERS
 from appliance.util.units import Duration
 from raftberry.v1 import mqtt_pb2
 

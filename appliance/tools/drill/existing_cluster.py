@@ -6,8 +6,8 @@ Invariant: no method here changes a node. A drill changes such a cluster only th
 from __future__ import annotations
 
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_STATUS
 from appliance.errors import NoLeader, RaftberryError
+from appliance.rpc.methods import GET_STATUS
 from appliance.tools.drill.faults import Links
 from raftberry.v1 import cluster_pb2
 

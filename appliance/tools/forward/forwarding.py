@@ -18,8 +18,8 @@ from msgspec.structs import replace
 
 from appliance import errors
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_STATUS, LIST_SERIES, QUERY
 from appliance.names.roll_ups import is_roll_up
+from appliance.rpc.methods import GET_STATUS, LIST_SERIES, QUERY
 from appliance.times.nanoseconds import HOUR_NS
 from appliance.tools.forward.delivery import Delivery
 from appliance.tools.forward.leader_check import OffDuty

@@ -11,7 +11,7 @@ from typing import Final
 
 from appliance import errors
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_STATUS
+from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import cluster_pb2
 
 LOOK_INTERVAL_S: Final = 5.0

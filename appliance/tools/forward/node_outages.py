@@ -8,7 +8,7 @@ from typing import Final
 
 from appliance import errors
 from appliance.client.connection import Connection, may_try_elsewhere
-from appliance.client.methods import GET_STATUS
+from appliance.rpc.methods import GET_STATUS
 from raftberry.v1 import cluster_pb2
 
 PAUSE_S: Final = 1.0

@@ -14,7 +14,7 @@ import msgspec
 
 from appliance import errors, limits
 from appliance.client.connection import Connection
-from appliance.client.methods import DELETE, GET, LIST, PUT
+from appliance.rpc.methods import DELETE, GET, LIST, PUT
 from appliance.times.nanoseconds import HOUR_NS
 from raftberry.v1 import key_value_pb2
 

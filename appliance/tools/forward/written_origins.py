@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.client.connection import Connection
-from appliance.client.methods import LIST_SERIES
 from appliance.names.origins import FieldType, Origin
+from appliance.rpc.methods import LIST_SERIES
 from raftberry.v1 import reading_pb2
 
 KEPT_FOR_EACH_S: Final = 50.0

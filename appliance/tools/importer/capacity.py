@@ -12,9 +12,9 @@ from typing import Final
 import numpy as np
 
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_STATUS
 from appliance.errors import PermissionDenied
 from appliance.limits import MIB, SERIES_MAX
+from appliance.rpc.methods import GET_STATUS
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.refusal import FileRefused
 from appliance.tsdb.encoding.chunks import pack_chunk

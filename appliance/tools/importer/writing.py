@@ -19,12 +19,12 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.client.connection import Connection
-from appliance.client.methods import GET_PRODUCER, LIST_SERIES, QUERY, SET_SERIES
 from appliance.client.texts import stores_text
 from appliance.client.writer import Batch, ResumingWriter
 from appliance.errors import PermissionDenied
 from appliance.model import ValueType
 from appliance.names.spelling import composed, is_same_unit
+from appliance.rpc.methods import GET_PRODUCER, LIST_SERIES, QUERY, SET_SERIES
 from appliance.tools.importer.capacity import check_capacity
 from appliance.tools.importer.collected import Collected, CollectedSeries
 from appliance.tools.importer.readings import Readings

@@ -10,7 +10,7 @@ import pytest
 from grpc import aio
 
 from appliance import features, limits
-from appliance.api.services.devices import SERIES_PER_OPERATION, SERVICE
+from appliance.api.services.devices import SERIES_PER_OPERATION
 from appliance.errors import NoLeader
 from appliance.state import OperationResult
 from appliance.state.operations import set_series
@@ -21,6 +21,7 @@ from tests.api.harness import Api
 from tests.api.test_access import Client, client  # noqa: F401 a fixture
 from tests.tsdb.index.test_search import Store
 
+SERVICE = "raftberry.v1.DeviceService"
 HOUSE = (
     "temperature,sensor=zigbee2mqtt/Hall value=1",
     "humidity,sensor=zigbee2mqtt/Hall value=1",

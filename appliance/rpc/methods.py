@@ -1,0 +1,174 @@
+"""The gRPC methods for clients, with their types and who may call them. The generated stubs have no annotations.
+
+Invariant: a method is for operators only, and closed to pages, unless its line here says otherwise. This also holds
+for a method without a line.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final, Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from api.v1 import key_value_pb2 as sample
+from raftberry.v1 import access_pb2 as access
+from raftberry.v1 import address_pb2 as address
+from raftberry.v1 import alarm_pb2 as alarm
+from raftberry.v1 import cluster_pb2 as cluster
+from raftberry.v1 import device_pb2 as device
+from raftberry.v1 import join_pb2 as join
+from raftberry.v1 import key_value_pb2 as key_value
+from raftberry.v1 import local_pb2 as local
+from raftberry.v1 import login_pb2 as login
+from raftberry.v1 import maintenance_pb2 as maintenance
+from raftberry.v1 import mqtt_pb2 as mqtt
+from raftberry.v1 import policy_pb2 as policy
+from raftberry.v1 import reading_pb2 as reading
+
+Request = TypeVar("Request", bound=Message)
+Response = TypeVar("Response", bound=Message)
+
+_READS: Final = ("Get", "List", "Preview", "Query", "Watch", "Verify", "Backup")
+"""Prefixes of the names of methods that only read."""
+
+
+class Token(Enum):
+    """The token that a method needs on the client port."""
+
+    NONE = auto()
+    ANY = auto()
+    OPERATOR = auto()
+
+
+class Page(Enum):
+    """The pages of the dashboard that may call a method."""
+
+    NONE = auto()
+    OWNER = auto()
+    READER = auto()
+    """Those of every caller that may see the dashboard. The handler checks the caller's scopes, as it does for gRPC."""
+
+
+class Method(Generic[Request, Response]):
+    """The method that has this request and this response in their .proto file."""
+
+    def __init__(
+        self,
+        request: type[Request],
+        response: type[Response],
+        token: Token = Token.OPERATOR,
+        page: Page = Page.NONE,
+    ) -> None:
+        (service,) = request.DESCRIPTOR.file.services_by_name.values()
+        (self.descriptor,) = (one for one in service.methods if one.input_type is request.DESCRIPTOR)
+        assert self.descriptor.output_type is response.DESCRIPTOR
+        self.request = request
+        self.response = response
+        self.token = token
+        self.page = page
+        self.name = f"{service.name}/{self.descriptor.name}"
+        self.path = f"/{service.full_name}/{self.descriptor.name}"
+
+    @property
+    def is_read(self) -> bool:
+        """True if the method changes nothing, even if the call fails."""
+        return self.descriptor.name.startswith(_READS)
+
+
+# The services check the series and keys of a call with any token against its scopes.
+WRITE = Method(reading.WriteRequest, reading.WriteResponse, Token.ANY)
+STREAM_WRITE = Method(reading.StreamWriteRequest, reading.StreamWriteResponse, Token.ANY)
+GET_LATEST = Method(reading.GetLatestRequest, reading.GetLatestResponse, Token.ANY, page=Page.READER)
+QUERY = Method(reading.QueryRequest, reading.QueryResponse, Token.ANY)
+WATCH = Method(reading.WatchRequest, reading.WatchResponse, Token.ANY)
+LIST_SERIES = Method(reading.ListSeriesRequest, reading.ListSeriesResponse, Token.ANY, page=Page.READER)
+SET_SERIES = Method(reading.SetSeriesRequest, reading.SetSeriesResponse, Token.ANY, page=Page.OWNER)
+DELETE_SERIES = Method(reading.DeleteSeriesRequest, reading.DeleteSeriesResponse, page=Page.OWNER)
+DELETE_READINGS = Method(reading.DeleteReadingsRequest, reading.DeleteReadingsResponse)
+GET_PRODUCER = Method(reading.GetProducerRequest, reading.GetProducerResponse, Token.ANY)
+
+LIST_DESCRIPTIONS = Method(
+    device.ListDescriptionsRequest, device.ListDescriptionsResponse, Token.ANY, page=Page.READER
+)
+LIST_DEVICES = Method(device.ListDevicesRequest, device.ListDevicesResponse, Token.ANY, page=Page.READER)
+SET_DESCRIPTION = Method(device.SetDescriptionRequest, device.SetDescriptionResponse, page=Page.OWNER)
+SET_DEVICE = Method(device.SetDeviceRequest, device.SetDeviceResponse, page=Page.OWNER)
+
+PUT = Method(key_value.PutRequest, key_value.PutResponse, Token.ANY)
+GET = Method(key_value.GetRequest, key_value.GetResponse, Token.ANY)
+DELETE = Method(key_value.DeleteRequest, key_value.DeleteResponse, Token.ANY)
+LIST = Method(key_value.ListRequest, key_value.ListResponse, Token.ANY)
+WATCH_KEYS = Method(key_value.KeyValueServiceWatchRequest, key_value.KeyValueServiceWatchResponse, Token.ANY)
+
+SET_ALARM = Method(alarm.SetAlarmRequest, alarm.SetAlarmResponse, page=Page.OWNER)
+PREVIEW_ALARM = Method(alarm.PreviewAlarmRequest, alarm.PreviewAlarmResponse, page=Page.OWNER)
+LIST_ALARMS = Method(alarm.ListAlarmsRequest, alarm.ListAlarmsResponse, Token.ANY, page=Page.READER)
+DELETE_ALARM = Method(alarm.DeleteAlarmRequest, alarm.DeleteAlarmResponse, page=Page.OWNER)
+MUTE_ALARM = Method(alarm.MuteAlarmRequest, alarm.MuteAlarmResponse, page=Page.OWNER)
+TEST_ALARM_TARGET = Method(alarm.TestAlarmTargetRequest, alarm.TestAlarmTargetResponse, page=Page.OWNER)
+
+SET_POLICY = Method(policy.SetPolicyRequest, policy.SetPolicyResponse, page=Page.OWNER)
+GET_POLICY_FORECAST = Method(
+    policy.GetPolicyForecastRequest, policy.GetPolicyForecastResponse, page=Page.OWNER
+)
+LIST_POLICIES = Method(policy.ListPoliciesRequest, policy.ListPoliciesResponse, page=Page.OWNER)
+DELETE_POLICY = Method(policy.DeletePolicyRequest, policy.DeletePolicyResponse, page=Page.OWNER)
+
+SET_BROKER = Method(mqtt.SetBrokerRequest, mqtt.SetBrokerResponse, page=Page.OWNER)
+GET_BROKER = Method(mqtt.GetBrokerRequest, mqtt.GetBrokerResponse, page=Page.OWNER)
+SET_MQTT_USERS = Method(mqtt.SetMqttUsersRequest, mqtt.SetMqttUsersResponse, page=Page.OWNER)
+LIST_MQTT_USERS = Method(mqtt.ListMqttUsersRequest, mqtt.ListMqttUsersResponse, page=Page.OWNER)
+DELETE_MQTT_USER = Method(mqtt.DeleteMqttUserRequest, mqtt.DeleteMqttUserResponse, page=Page.OWNER)
+SET_MQTT_SOURCE = Method(mqtt.SetMqttSourceRequest, mqtt.SetMqttSourceResponse, page=Page.OWNER)
+GET_MQTT_SOURCE = Method(mqtt.GetMqttSourceRequest, mqtt.GetMqttSourceResponse, page=Page.OWNER)
+DELETE_MQTT_SOURCE = Method(mqtt.DeleteMqttSourceRequest, mqtt.DeleteMqttSourceResponse, page=Page.OWNER)
+
+# Those that take any token show names and figures of nodes, and no measured data.
+GET_STATUS = Method(cluster.GetStatusRequest, cluster.GetStatusResponse, Token.ANY, page=Page.READER)
+LIST_MEMBERS = Method(cluster.ListMembersRequest, cluster.ListMembersResponse, Token.ANY, page=Page.READER)
+TRANSFER_LEADERSHIP = Method(cluster.TransferLeadershipRequest, cluster.TransferLeadershipResponse)
+ADD_MEMBER = Method(cluster.AddMemberRequest, cluster.AddMemberResponse)
+REMOVE_MEMBER = Method(cluster.RemoveMemberRequest, cluster.RemoveMemberResponse)
+PROMOTE_MEMBER = Method(cluster.PromoteMemberRequest, cluster.PromoteMemberResponse)
+UPDATE_MEMBER = Method(cluster.UpdateMemberRequest, cluster.UpdateMemberResponse)
+WATCH_EVENTS = Method(cluster.WatchEventsRequest, cluster.WatchEventsResponse, Token.ANY)
+LIST_ARRIVALS = Method(cluster.ListArrivalsRequest, cluster.ListArrivalsResponse, page=Page.OWNER)
+
+GET_ADDRESS = Method(address.GetAddressRequest, address.GetAddressResponse, Token.ANY, page=Page.READER)
+SET_ADDRESS = Method(address.SetAddressRequest, address.SetAddressResponse, page=Page.OWNER)
+DELETE_ADDRESS = Method(address.DeleteAddressRequest, address.DeleteAddressResponse, page=Page.OWNER)
+
+CHECKPOINT = Method(maintenance.CheckpointRequest, maintenance.CheckpointResponse)
+VERIFY = Method(maintenance.VerifyRequest, maintenance.VerifyResponse)
+BACKUP = Method(maintenance.BackupRequest, maintenance.BackupResponse)
+
+CREATE_TOKEN = Method(access.CreateTokenRequest, access.CreateTokenResponse, page=Page.OWNER)
+LIST_TOKENS = Method(access.ListTokensRequest, access.ListTokensResponse, page=Page.OWNER)
+REVOKE_TOKEN = Method(access.RevokeTokenRequest, access.RevokeTokenResponse, page=Page.OWNER)
+CREATE_INVITE = Method(access.CreateInviteRequest, access.CreateInviteResponse, page=Page.OWNER)
+
+# A joining machine proves inside the call that it has an invite; see docs/security.md.
+GET_AUTHORITY = Method(join.GetAuthorityRequest, join.GetAuthorityResponse, Token.NONE)
+JOIN = Method(join.JoinRequest, join.JoinResponse, Token.NONE)
+
+# Only the local socket serves LocalService and LoginService. No page may make a login.
+OPEN = Method(local.OpenRequest, local.OpenResponse, page=Page.OWNER)
+START_JOIN = Method(local.StartJoinRequest, local.StartJoinResponse)
+GET_JOIN = Method(local.GetJoinRequest, local.GetJoinResponse)
+SET_ALARM_TARGET = Method(local.SetAlarmTargetRequest, local.SetAlarmTargetResponse, page=Page.OWNER)
+DELETE_ALARM_TARGET = Method(local.DeleteAlarmTargetRequest, local.DeleteAlarmTargetResponse, page=Page.OWNER)
+
+GET_DASHBOARD = Method(login.GetDashboardRequest, login.GetDashboardResponse, page=Page.OWNER)
+CREATE_LOGIN = Method(login.CreateLoginRequest, login.CreateLoginResponse)
+LIST_LOGINS = Method(login.ListLoginsRequest, login.ListLoginsResponse, page=Page.OWNER)
+END_LOGIN = Method(login.EndLoginRequest, login.EndLoginResponse, page=Page.OWNER)
+
+SET_SAMPLE = Method(sample.SetValueRequest, sample.SetValueResponse, Token.ANY)
+GET_SAMPLE = Method(sample.GetValueRequest, sample.GetValueResponse, Token.ANY)
+
+METHODS: Final = tuple(one for one in globals().values() if isinstance(one, Method))
+"""All methods above."""
+
+PAGE_METHODS: Final = {one.name: one for one in METHODS if one.page is not Page.NONE}
+"""The methods that pages may call, by SERVICE/METHOD."""
