@@ -33,7 +33,6 @@ from appliance.daemon.assembly import Parts, Serving, addresses_of, assemble, en
 from appliance.daemon.backup_folder import BackupFolder
 from appliance.daemon.backups import taking_backups
 from appliance.daemon.dashboard_link import find_dashboard
-from appliance.daemon.devices_port import open_devices
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.joining import Intent, complete, read_intent, save_wired_readings
 from appliance.daemon.lifecycle import Life
@@ -41,7 +40,7 @@ from appliance.daemon.mqtt import SourceReader
 from appliance.daemon.port_security import Trust, socket_path
 from appliance.daemon.shared_address import address_service
 from appliance.daemon.systemd import Reload, ailment_of, beating, describe
-from appliance.daemon.web_port import NodeProcessInfo, make_observing, open_web
+from appliance.daemon.web_port import make_observing, open_web
 from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, RaftberryError, WrittenByNewer
 from appliance.host.journald import configure_logging
 from appliance.host.machine_id import machine_id
@@ -64,6 +63,8 @@ from appliance.peers.server import PeerServer
 from appliance.security.keyring import Keyring
 from appliance.storage.directory import DataDirectory
 from appliance.times.clock import system_clock, system_random
+from appliance.web.devices_port import open_devices
+from appliance.web.interfaces import ProcessInfo
 
 log = logging.getLogger(__name__)
 
@@ -308,8 +309,8 @@ async def _stand_by(life: Life, config: Config, status: NodeStatus) -> None:
     client = ClientServer(node, settled.client.address, credentials=_client_credentials(trust), access=access)
     async with _local_socket(config, _local_server(life, config, node)):
         try:
-            process_info = NodeProcessInfo(
-                settled,
+            process_info = ProcessInfo(
+                settled.data,
                 client.tally,
                 trust.certificate_ends if trust else dict,
                 trust.authority_pem if trust else bytes,
@@ -389,8 +390,14 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
     )
     ingest = parts.ingest
     mqtt = SourceReader(config.mqtt, core, parts.node, ingest.tallies.left_out)
-    process_info = NodeProcessInfo(
-        config, client.tally, trust.certificate_ends, trust.authority_pem, ingest, mqtt, parts.broker
+    process_info = ProcessInfo(
+        config.data,
+        client.tally,
+        trust.certificate_ends,
+        trust.authority_pem,
+        ingest,
+        lambda: mqtt.subscriber,
+        parts.broker,
     )
     observing = make_observing(core, parts.node, parts.links, process_info)
     parts.upcalls.on_observing = observing.on_frame

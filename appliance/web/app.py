@@ -7,7 +7,8 @@ check the token themselves.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+import ssl
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -15,17 +16,27 @@ from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
-from starlette.routing import BaseRoute, Route
-from starlette.types import ASGIApp
+from starlette.routing import Route
 
+from appliance.api.calls import Handlers
+from appliance.api.page_calls import PageCalls
 from appliance.errors import RaftberryError
+from appliance.ingest.http.tokens import HttpAccess, authorization_of
+from appliance.ingest.influx.handler import Writing
+from appliance.ingest.influx.responses import HEADERS
+from appliance.ingest.influx.routes import make_routes, plain_endpoints
+from appliance.node.access.access import Access
 from appliance.node.access.logins import Logins
 from appliance.node.budget import Budget
+from appliance.node.status.observing import Observing
+from appliance.query.influxql.handler import Queries
 from appliance.times.clock import system_clock
-from appliance.web.interfaces import Access, Calls, Observing, ProcessInfo, WebNode
+from appliance.web.interfaces import ProcessInfo, WebNode
 from appliance.web.logins.routes import delete_session, get_session, post_session
 from appliance.web.logins.sessions import Sessions
-from appliance.web.server.gate import Gate, Refuse, error_response
+from appliance.web.server.gate import Gate, error_response
+from appliance.web.server.plain_posts import PlainPosts
+from appliance.web.server.port import WebServer
 from appliance.web.server.responses import JsonResponse
 from appliance.web.views.alarms import Alarms, get_alarms, post_mute
 from appliance.web.views.backup import get_backup
@@ -35,13 +46,13 @@ from appliance.web.views.chart import get_chart
 from appliance.web.views.curves import Curves, get_curves
 from appliance.web.views.health import healthz, readyz
 from appliance.web.views.home import get_description, get_device, get_home
-from appliance.web.views.metrics import exposition
+from appliance.web.views.metrics import get_metrics
 from appliance.web.views.names import Names
 from appliance.web.views.read_slots import ReadSlots
 from appliance.web.views.readings import get_readings
 from appliance.web.views.series import list_series
 from appliance.web.views.series_sorting import Orders
-from appliance.web.views.static_files import load_static, serve_static
+from appliance.web.views.static_files import get_authority, load_static, serve_static
 from appliance.web.views.status_stream import get_cluster, get_live
 
 CALL_PATH: Final = "/api/v1/call/"
@@ -76,33 +87,36 @@ VIEWS: Final = {
 """The addresses from which the pages read. packaging/page_types.py makes their types from the return annotations."""
 
 
-def make_app(
+def make_web_server(
+    address: str,
     node: WebNode,
-    observing: Observing,
     process_info: ProcessInfo,
     access: Access,
+    observing: Observing,
+    services: Mapping[str, Handlers],
     *,
-    is_any_host_allowed: bool = False,
-    others: Sequence[BaseRoute] = (),
-    refuse: Refuse | None = None,
-    calls: Calls | None = None,
-) -> ASGIApp:
-    """Return the application with all routes of the web port.
+    tls: Callable[[str], ssl.SSLContext] | None = None,
+    is_insecure: bool = False,
+) -> WebServer:
+    """Return the server of the web port with all its routes.
 
-    `is_any_host_allowed` is for a port that is reached by public names, which needs --insecure. `others` are routes
-    of other packages. They check the token themselves, and `refuse` formats refusals for them. `calls` are the
-    gRPC methods for pages.
+    `services` are the gRPC handlers that pages call. `is_insecure` lets public names reach a node without tokens.
     """
+    writing = Writing(node, access, process_info.ingest)
+    queries = Queries(node, HttpAccess(access, "read"), authorization_of, HEADERS)
+    request_counts = process_info.ingest.tallies.requests
+    influx_routes = make_routes(writing, request_counts, queries.respond)
     app = Starlette(
         routes=[
-            *others,
+            *influx_routes,
+            Route("/ca.pem", get_authority),
             Route("/healthz", healthz),
             Route("/readyz", readyz),
-            _route("/metrics", View(_metrics, "metrics")),
+            _route("/metrics", View(get_metrics, "metrics")),
             *(_route(path, view) for path, view in VIEWS.items()),
             Route("/api/v1/session", post_session, methods=["POST"]),
             Route("/api/v1/session", delete_session, methods=["DELETE"]),
-            *([Route(f"{CALL_PATH}{{service}}/{{method}}", post_call, methods=["POST"])] if calls else []),
+            Route(CALL_PATH + "{service}/{method}", post_call, methods=["POST"]),
             Route("/api/v1/backup", get_backup),
             Route("/api/v1/alarms/mute", post_mute, methods=["POST"]),
             _route("/api/v1/readings", View(get_readings)),
@@ -115,7 +129,7 @@ def make_app(
     app.state.node = node
     app.state.observing = observing
     app.state.process_info = process_info
-    app.state.calls = calls
+    app.state.calls = PageCalls(services)
     sessions = Sessions(access, Logins(node, system_clock))
     app.state.sessions = sessions
     app.state.names = Names(node)
@@ -126,17 +140,18 @@ def make_app(
     app.state.curves = Curves(node, app.state.charts)
     app.state.alarms = Alarms(node)
     open_paths = {"/api/v1/session", "/api/v1/backup", "/api/v1/readings", "/api/v1/alarms/mute"}
-    other_paths = [route.path_regex for route in others if isinstance(route, Route)]
+    influx_paths = [route.path_regex for route in influx_routes if isinstance(route, Route)]
 
     def allows(request: Request) -> bool:
         path = request.scope["path"]
         if path in open_paths or path.startswith(CALL_PATH) or not path.startswith(("/api/", "/metrics")):
             return True
-        return any(pattern.match(path) for pattern in other_paths) or sessions.allows(request)
+        return any(pattern.match(path) for pattern in influx_paths) or sessions.allows(request)
 
-    return Gate(
-        app, allows=allows, is_any_host_allowed=is_any_host_allowed or access.is_required, refuse=refuse
-    )
+    is_any_host_allowed = is_insecure or access.is_required
+    gate = Gate(app, allows=allows, is_any_host_allowed=is_any_host_allowed)
+    posts = PlainPosts(plain_endpoints(writing, request_counts), is_any_host_allowed=is_any_host_allowed)
+    return WebServer(gate, address, posts=posts, tls=tls, arrivals=node.arrivals)
 
 
 def _route(path: str, view: View) -> Route:
@@ -157,12 +172,6 @@ def _route(path: str, view: View) -> Route:
             return await budget.run(in_turn(request), request.receive)
 
     return Route(path, within_budget if view.has_budget else in_turn)
-
-
-async def _metrics(request: Request) -> Response:
-    state = request.app.state
-    body, content_type = exposition(state.node, state.process_info, request.headers.get("accept", ""))
-    return Response(body, headers={"content-type": content_type, "cache-control": "no-store"})
 
 
 async def _http_error(request: Request, error: Exception) -> Response:

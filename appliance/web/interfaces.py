@@ -1,143 +1,49 @@
-"""The interfaces through which the web port uses the node and other parts of the process.
-
-Every method is called on the loop thread and returns at once, unless it is async.
-"""
+"""The node, and the facts about its process that the node itself does not have. Loop thread only."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import fields
-from typing import Any, Protocol
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, fields
+from pathlib import Path
 
-from appliance.devices.descriptions import DescribedState
-from appliance.model import Position, Resources
-from appliance.node.access.access import Caller
-from appliance.node.access.logins import LoginNode, LoginState
-from appliance.node.interfaces import (
-    Authorizer,
-    ReadableNode,
-    WritableNode,
-)
-from appliance.node.status.figures import Figures
-from appliance.node.status.observing import ObservedStatus, Observer
+from appliance.host.resources import read_resources
+from appliance.ingest.influx.handler import Common
+from appliance.model import Resources
+from appliance.mqtt.broker.server.server import BrokerServer
+from appliance.mqtt.source.subscriber import Subscriber
+from appliance.node.runtime import Node
+from appliance.node.standby import StandbyNode
+from appliance.node.status.observing import ObservedStatus
 from appliance.node.status.status import NodeStatus
-from appliance.state import SeriesInfo
-from appliance.state.alarms.table import AlarmTable
-from appliance.state.retention.policies import Retention
-from appliance.tsdb.series.row import Series
+
+WebNode = Node | StandbyNode
 
 
-class State(DescribedState, LoginState, Protocol):
-    @property
-    def alarms(self) -> AlarmTable: ...
-    @property
-    def retention(self) -> Retention: ...
-    @property
-    def position(self) -> Position: ...
-    @property
-    def series_version(self) -> tuple[int, int]: ...
-    def find_series(self, sensor: str, metric: str, *, is_text: bool = False) -> Series | None: ...
-    def series_names(self, *, include_text: bool = False) -> Iterator[tuple[str, str]]: ...
-    def series(self, sensor: str, metric: str, *, include_text: bool = False) -> Iterable[SeriesInfo]: ...
+@dataclass(frozen=True, slots=True)
+class ProcessInfo:
+    """The parts of the process about which the web port reports."""
 
+    data_directory: Path
+    call_counts: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    """The numbers of calls at the client port by method and code, since the start."""
 
-class WebNode(ReadableNode, WritableNode, LoginNode, Protocol):
-    """The node, whether or not it serves."""
+    certificates: Callable[[], Mapping[str, float]] = dict
+    """Returns the end of each certificate in use, in seconds since 1970, by its name."""
 
-    @property
-    def name(self) -> str: ...
-    @property
-    def state(self) -> State: ...
-    def status(self) -> NodeStatus: ...
-    def figures(self) -> Figures: ...
-    def elapsed_ns(self) -> int:
-        """Return the time of the replicated state, which decides when a mute ends."""
+    authority_pem: Callable[[], bytes] = bytes
+    """Returns the certificate of the cluster's CA, which is public. Empty without TLS."""
 
+    ingest: Common = field(default_factory=Common)
+    """The shared state of the ports that accept readings by HTTP."""
 
-class Observing(Protocol):
-    """The status and events of all nodes. `observe` raises Overloaded if there are too many observers."""
+    subscriber: Callable[[], Subscriber | None] = lambda: None
+    """Returns the reader of the user's MQTT broker, if one is configured."""
 
-    def observe(self, *, is_paced: bool = False) -> Observer: ...
-    def close(self) -> None: ...
+    broker: BrokerServer | None = None
+    """None while this node stands by."""
 
-
-class Access(Authorizer, Protocol):
-    """Decides which tokens may read from the web port. Health needs no token."""
-
-    @property
-    def is_required(self) -> bool:
-        """Whether a token is needed. If the cluster has no tokens, every client of the port may read."""
-
-    def reader(self, token: str) -> str:
-        """Return the name of the token's owner, if the token may read status and readings. Call it for each request.
-
-        Raise Unauthenticated or PermissionDenied with the reason, or RateLimited.
-        """
-
-    def is_reader(self, token: str) -> bool:
-        """Return whether the token may read.
-
-        This does not count as a request, so it suits answers that are still open.
-        """
-
-    def is_operator(self, token: str) -> bool:
-        """Return whether the token has the operator's right. This does not count as a request."""
-
-
-class Calls(Protocol):
-    """The gRPC methods that pages may call, each named SERVICE/METHOD. Answers are an HTTP status and JSON."""
-
-    @property
-    def for_readers(self) -> frozenset[str]: ...
-    @property
-    def for_owners(self) -> frozenset[str]: ...
-    async def call(self, method: str, body: bytes, caller: Caller) -> tuple[int, bytes]: ...
-    def refusal(self, error: Exception) -> tuple[int, bytes]: ...
-
-
-class Mqtt(Protocol):
-    """The subscriber that reads the MQTT broker while this node leads."""
-
-    message_count: int
-
-    @property
-    def is_connected(self) -> bool: ...
-
-
-class Broker(Protocol):
-    """The cluster's MQTT broker on this node."""
-
-    @property
-    def is_on(self) -> bool: ...
-
-    def describe(self) -> Mapping[str, Any]:
-        """Return its state and its figures, ready for JSON."""
-
-
-class ProcessInfo(Protocol):
-    """Facts from other packages of floor 6. daemon/web_port.py passes them in."""
-
-    def resources(self) -> Resources: ...
-
-    def request_counts(self) -> Mapping[tuple[str, str], int]:
-        """Return the numbers of calls at the client port by (method, code), since the start.
-
-        Writes by HTTP are in it by (path, status).
-        """
-
-    def left_out_counts(self) -> Mapping[tuple[str, str], int]:
-        """Return how many received values and lines were not stored, by (source, reason), since the start."""
-
-    @property
-    def mqtt(self) -> Mqtt | None:
-        """The subscriber. None if no broker is configured."""
-
-    @property
-    def broker(self) -> Broker | None:
-        """The broker. None while this node stands by."""
-
-    def certificates(self) -> Mapping[str, float]:
-        """Return the end of each certificate in use, in seconds since 1970, by its name. Empty without TLS."""
+    def resources(self) -> Resources:
+        return read_resources(self.data_directory)
 
 
 def describe(status: NodeStatus, process_info: ProcessInfo) -> ObservedStatus:

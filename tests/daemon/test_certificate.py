@@ -4,22 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import httpx
-import pytest
-
 from appliance.config.load import load
 from appliance.daemon.port_security import Trust, host_names
-from appliance.daemon.web_port import NodeProcessInfo, open_web
 from appliance.model import ClusterId, MemberId
-from appliance.node.access.access import Access
 from appliance.security.keyring import Keyring
 from appliance.security.profile import host_names as names_in
 from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
-from tests.ingest.fake_node import FakeNode
-from tests.process.support.nodes import free_port
-from tests.web.fakes import FakeNode as WebNode
-from tests.web.fakes import make_observing
 
 IDENTITY = Identity(MemberId(1), "pi-1", "", ClusterId(2), (), ())
 
@@ -44,20 +35,3 @@ def test_a_certificate_without_the_shared_name_is_renewed(tmp_path: Path) -> Non
     added = set(names_in(keyring.certificate)) - set(old)
     assert added == {"raftberry-cluster", "raftberry-cluster.local"}
     assert keyring.authority.pem == authority
-
-
-@pytest.mark.parametrize(("pem", "status"), [(b"-----BEGIN CERTIFICATE-----\n", 200), (b"", 404)])
-async def test_the_ca_certificate_is_public(pem: bytes, status: int) -> None:
-    address = f"127.0.0.1:{free_port()}"
-    config = load(path=Path("/dev/null"), environment={}, flags={"web.address": address})
-    node = FakeNode()
-    access = Access(lambda: node.state.access, system_clock, is_token_required=True)
-    process_info = NodeProcessInfo(config, {}, dict, lambda: pem)
-    async with (
-        open_web(config, node, process_info, access, make_observing(WebNode())),  # type: ignore[arg-type]
-        httpx.AsyncClient(base_url=f"http://{address}", trust_env=False) as http,
-    ):
-        answer = await http.get("/ca.pem")
-        assert (await http.get("/api/v1/series")).status_code == 401
-    assert answer.status_code == status
-    assert answer.content == pem or "not encrypted" in answer.text

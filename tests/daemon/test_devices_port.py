@@ -10,7 +10,6 @@ import httpx
 import pytest
 
 from appliance.config.load import Config, load
-from appliance.daemon.devices_port import open_devices
 from appliance.daemon.port_security import Trust
 from appliance.errors import ConfigurationError
 from appliance.ingest.influx.handler import Common
@@ -19,6 +18,7 @@ from appliance.node.access.access import Access
 from appliance.security.keyring import Keyring
 from appliance.storage.identity import Identity
 from appliance.times.clock import system_clock
+from appliance.web.devices_port import open_devices
 from tests.ingest.fake_node import FakeNode
 from tests.process.support.nodes import free_port
 

@@ -15,13 +15,11 @@ import pytest
 
 from appliance import limits
 from appliance.rpc.methods import PAGE_METHODS, Page, Token
-from appliance.web.app import make_app
 from appliance.web.logins.sessions import COOKIE
 from raftberry.v1 import login_pb2, reading_pb2, reading_pb2_grpc
 from tests.process.support.logins import CALL, call, log_in, new_link, page_of
 from tests.process.support.nodes import ROOT
 from tests.process.support.secured import SecuredNode
-from tests.web.fakes import FakeNode, FakeProcessInfo, TokenAccess, make_observing
 
 FOR_READERS: Final = {name for name, one in PAGE_METHODS.items() if one.page is Page.READER}
 FOR_OWNERS: Final = PAGE_METHODS.keys() - FOR_READERS
@@ -146,15 +144,6 @@ def test_no_other_method_is_offered_even_to_an_owner(house: House) -> None:
     assert {"LoginService/CreateLogin", "LocalService/StartJoin"} <= closed
     for method in closed:
         assert house.owner.post(CALL + method, json={}).status_code == 404, method
-
-
-def test_every_route_that_takes_a_change_is_known() -> None:
-    """A new one needs a decision about who may use it, and a place in OWNER_ROUTES."""
-    node = FakeNode()
-    app = make_app(node, make_observing(node), FakeProcessInfo(), TokenAccess())
-    routes = app._app.routes  # type: ignore[attr-defined]
-    changing = {route.path for route in routes if route.methods - {"GET", "HEAD"}}
-    assert changing == {"/api/v1/session", "/api/v1/alarms/mute"}
 
 
 def test_the_client_port_has_no_logins_for_any_token(house: House) -> None:

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import itertools
-from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import httpx
 import pytest
 
-from appliance.ingest.influx.routes import make_routes
-from appliance.web.views.authority import authority_route
-from tests.ingest.influx.server import Server
+from tests.memory_node import memory_node
 from tests.process.support.nodes import Cluster, Node
-from tests.web.fakes import client
+from tests.web.web_port import routes_of
 
 SPAN = "start=1700000000000&end=1700000100000"
 ONE = "sensor=kitchen&metric=energy_total"
@@ -38,6 +35,7 @@ REQUESTS: dict[str, list[tuple[str, str, int]]] = {
     "/api/v1/description": [("GET", "/api/v1/description?s=kitchen%0Aenergy_total", 200)],
     "/api/v1/curves": [("GET", "/api/v1/curves?s=kitchen%0Aenergy_total", 200)],
     "/api/v1/alarms": [("GET", "/api/v1/alarms", 200)],
+    "/api/v1/call/{service}/{method}": [("POST", "/api/v1/call/ClusterService/GetStatus", 403)],
     "/api/v1/backup": [("GET", "/api/v1/backup", 403)],
     "/api/v1/alarms/mute": [("POST", "/api/v1/alarms/mute", 415)],
     "/api/v1/series": [
@@ -107,10 +105,9 @@ def write_readings(http: httpx.Client) -> None:
     assert http.post("/write?precision=s", content="\n".join(lines)).status_code == 204
 
 
-def test_the_requests_cover_every_route() -> None:
-    gate: Any = client()._transport.app  # type: ignore[attr-defined]
-    routes = [*gate._app.routes, *make_routes(Server().writing, Counter()), authority_route(bytes)]
-    assert {route.path for route in routes} == set(REQUESTS)
+async def test_the_requests_cover_every_route() -> None:
+    async with memory_node() as node:
+        assert {route.path for route in routes_of(node)} == set(REQUESTS)
 
 
 def test_every_route_answers_with_nothing_stored_and_with_readings(http: httpx.Client) -> None:

@@ -22,13 +22,8 @@ CHUNKED = b"POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding
 
 @asynccontextmanager
 async def serving(app: ASGIApp) -> AsyncIterator[WebServer]:
-    web = WebServer(app, "127.0.0.1:0")
-    await web.start()
-    try:
-        async with asyncio.timeout(60):
-            yield web
-    finally:
-        await web.stop()
+    async with WebServer(app, "127.0.0.1:0") as web, asyncio.timeout(60):
+        yield web
 
 
 async def measure(scope: Scope, receive: Receive, send: Send) -> None:

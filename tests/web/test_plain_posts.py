@@ -12,7 +12,7 @@ import h11
 import pytest
 from starlette.responses import Response
 
-from appliance.ingest.influx.routes import make_app, plain_endpoints, refusal
+from appliance.ingest.influx.routes import make_app, plain_endpoints
 from appliance.web.server import port as server
 from appliance.web.server.gate import Gate
 from appliance.web.server.plain_posts import BODY_BYTES_MAX, Endpoint, PlainPosts, PostHead
@@ -34,16 +34,11 @@ async def port(endpoints: dict[str, Endpoint] | None = None) -> AsyncIterator[se
     ingest = Server(is_token_required=True)
     ingest.add_token("good", write=("a",))
     requests = ingest.tallies.requests
-    gate = Gate(
-        make_app(ingest.writing, requests), allows=lambda _: True, is_any_host_allowed=False, refuse=refusal
-    )
+    gate = Gate(make_app(ingest.writing, requests), is_any_host_allowed=False)
     plain = plain_endpoints(ingest.writing, requests) if endpoints is None else endpoints
-    web = server.WebServer(gate, "127.0.0.1:0", posts=PlainPosts(plain, is_any_host_allowed=False))
-    await web.start()
-    try:
+    posts = PlainPosts(plain, is_any_host_allowed=False)
+    async with server.WebServer(gate, "127.0.0.1:0", posts=posts) as web:
         yield web
-    finally:
-        await web.stop()
 
 
 async def send(web: server.WebServer, *pieces: bytes) -> Streams:

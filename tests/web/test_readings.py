@@ -6,23 +6,20 @@ import asyncio
 import csv
 import io
 import math
-from collections.abc import AsyncIterator, Sequence
-from types import SimpleNamespace
-from typing import cast
+from unittest.mock import Mock
 
 import pytest
 
 from appliance.errors import ClientStalled, Overloaded
-from appliance.model import ValueType
-from appliance.node.access.access import Access
-from appliance.node.access.tokens import hash_token
-from appliance.state.access import AccessTable, TokenRecord
-from appliance.tsdb.query.spec import QueryChunk, QuerySpec
-from appliance.web.app import make_app
-from appliance.web.server.port import WebServer
-from tests.node.harness import FakeClock
-from tests.state.fakes import Cluster, write
-from tests.web.fakes import Chunks, FakeProcessInfo, OpenAccess, StateNode, client, make_observing
+from appliance.node.reads.scan import RunningScan
+from tests.web.test_plain_posts import send
+from tests.web.web_port import (
+    add_token,
+    client,
+    spy_on_queries,
+    store,
+    web_server,
+)
 
 PATH = "/api/v1/readings"
 NOON = 1_767_607_200_000_000_000
@@ -31,26 +28,15 @@ NOON = 1_767_607_200_000_000_000
 MINUTE = 60_000_000_000
 
 
-def stored() -> StateNode:
-    cluster = Cluster()
-    cluster.apply(
-        write([NOON, NOON + MINUTE + 5], [21.5, math.nan], "kitchen", "temperature"),
-        write([NOON], [2**60 + 1], "attic", "steps", value_type=ValueType.INTEGER),
-        write([NOON], [math.inf], "=1+1", 'a,"b'),
-    )
-    return StateNode(cluster)
+@pytest.fixture
+async def stored(node) -> None:
+    await node.store("kitchen", "temperature", {NOON: 21.5, NOON + MINUTE + 5: math.nan})
+    await node.store("attic", "steps", {NOON: 2**60 + 1})
+    await node.store("=1+1", 'a,"b', {NOON: math.inf})
 
 
-def access(*read: str) -> Access:
-    record = TokenRecord("anna", hash_token("secret-1"), read=read)
-    table = cast(AccessTable, SimpleNamespace(by_hash={record.hash: record}))
-    return Access(lambda: table, FakeClock(), is_token_required=True)
-
-
-async def test_csv_has_times_with_nine_decimals_and_names_that_stay_text() -> None:
-    node = stored()
-    async with client(node) as http:
-        answer = await http.get(PATH)
+async def test_csv_has_times_with_nine_decimals_and_names_that_stay_text(http, stored) -> None:
+    answer = await http.get(PATH)
     assert answer.headers["content-type"] == "text/csv; charset=utf-8"
     rows = list(csv.reader(io.StringIO(answer.text)))
     assert rows[0] == ["time", "sensor", "metric", "value"]
@@ -60,13 +46,11 @@ async def test_csv_has_times_with_nine_decimals_and_names_that_stay_text() -> No
         ["2026-01-05T10:00:00.000000000Z", "kitchen", "temperature", "21.5"],
         ["2026-01-05T10:01:00.000000005Z", "kitchen", "temperature", "nan"],
     ]
-    assert all(result.is_closed for result in node.results)
 
 
-async def test_json_has_the_same_rows_and_null_for_non_finite_values() -> None:
-    async with client(stored()) as http:
-        found = (await http.get(PATH, params={"format": "json"})).json()
-        nothing = (await http.get(PATH, params={"format": "json", "sensor": "cellar"})).json()
+async def test_json_has_the_same_rows_and_null_for_non_finite_values(http, stored) -> None:
+    found = (await http.get(PATH, params={"format": "json"})).json()
+    nothing = (await http.get(PATH, params={"format": "json", "sensor": "cellar"})).json()
     assert nothing == []
     assert {(row["sensor"], row["value"]) for row in found} == {
         ("=1+1", None), ("attic", 2**60 + 1), ("kitchen", 21.5), ("kitchen", None),
@@ -74,19 +58,15 @@ async def test_json_has_the_same_rows_and_null_for_non_finite_values() -> None:
 
 
 @pytest.mark.parametrize("count", [999, 1_000, 1_001, 9_000])
-async def test_many_readings_come_whole(count: int) -> None:
-    cluster = Cluster()
-    cluster.apply(write([NOON + n for n in range(count)], [float(n) for n in range(count)]))
-    async with client(StateNode(cluster)) as http:
-        found = (await http.get(PATH, params={"format": "json"})).json()
+async def test_many_readings_come_whole(node, http, count: int) -> None:
+    await node.store("s", "m", {NOON + n: float(n) for n in range(count)})
+    found = (await http.get(PATH, params={"format": "json"})).json()
     assert [row["value"] for row in found] == list(range(count))
 
 
-async def test_the_earliest_possible_time_is_formatted() -> None:
-    cluster = Cluster()
-    cluster.apply(write([-(2**63)], [1.0]))
-    async with client(StateNode(cluster)) as http:
-        assert "1677-09-21T00:12:43.145224192Z,s,m,1.0\n" in (await http.get(PATH)).text
+async def test_the_earliest_possible_time_is_formatted(node, http) -> None:
+    await node.store("s", "m", {-(2**63): 1.0})
+    assert "1677-09-21T00:12:43.145224192Z,s,m,1.0\n" in (await http.get(PATH)).text
 
 
 @pytest.mark.parametrize(
@@ -101,18 +81,18 @@ async def test_the_earliest_possible_time_is_formatted() -> None:
         ("start=", None),
     ],
 )
-async def test_times_are_read_as_people_and_programs_write_them(query: str, start: int | None) -> None:
-    node = stored()
-    async with client(node) as http:
-        assert (await http.get(f"{PATH}?{query}")).status_code == 200
-    assert node.specs[-1].start == start
+async def test_times_are_read_as_people_and_programs_write_them(
+    http, node, query: str, start: int | None
+) -> None:
+    specs = spy_on_queries(node)
+    assert (await http.get(f"{PATH}?{query}")).status_code == 200
+    assert specs[-1].start == start
 
 
-async def test_windows_are_those_of_the_query_command() -> None:
-    async with client(stored()) as http:
-        asked = {"sensor": "kitchen", "aggregate": "count"}
-        minutes = await http.get(PATH, params={**asked, "step": "5m"})
-        days = await http.get(PATH, params={**asked, "step": "1d", "timezone": "Europe/Rome"})
+async def test_windows_are_those_of_the_query_command(http, stored) -> None:
+    asked = {"sensor": "kitchen", "aggregate": "count"}
+    minutes = await http.get(PATH, params={**asked, "step": "5m"})
+    days = await http.get(PATH, params={**asked, "step": "1d", "timezone": "Europe/Rome"})
     assert minutes.text.splitlines()[1] == "2026-01-05T10:00:00.000000000Z,kitchen,temperature,1"
     assert days.text.splitlines()[1].startswith("2026-01-04T23:00:00.000000000Z,")
 
@@ -133,74 +113,77 @@ async def test_windows_are_those_of_the_query_command() -> None:
         ("sensor=[ab", "sensor: '[' is never closed"),
     ],
 )
-async def test_an_invalid_request_names_its_parameter(query: str, error: str) -> None:
-    async with client(stored()) as http:
-        answer = await http.get(f"{PATH}?{query}")
+async def test_an_invalid_request_names_its_parameter(http, query: str, error: str) -> None:
+    answer = await http.get(f"{PATH}?{query}")
     assert answer.status_code == 400
     assert answer.json()["error"].startswith(error)
 
 
-async def test_a_token_sees_its_own_series_and_no_others() -> None:
-    async with client(stored(), access("kitchen")) as http:  # type: ignore[arg-type]
+async def test_a_token_sees_its_own_series_and_no_others(node, stored) -> None:
+    await add_token(node, "anna", read=("kitchen",))
+    async with client(node, needs_token=True) as http:
         assert (await http.get(PATH)).status_code == 401
-        http.headers["authorization"] = "Bearer secret-1"
+        http.headers["authorization"] = "Bearer secret-anna"
         found = (await http.get(PATH, params={"format": "json"})).json()
         refused = await http.get(PATH, params={"sensor": "attic", "metric": "steps"})
     assert {row["sensor"] for row in found} == {"kitchen"}
     assert refused.status_code == 403
 
 
-async def test_the_dashboard_downloads_with_its_cookie() -> None:
-    async with client(stored(), access("*")) as http:  # type: ignore[arg-type]
-        await http.post("/api/v1/session", json={"token": "secret-1"})
+async def test_the_dashboard_downloads_with_its_cookie(node) -> None:
+    await add_token(node, "anna")
+    async with client(node, needs_token=True) as http:
+        await http.post("/api/v1/session", json={"token": "secret-anna"})
         assert (await http.get(PATH)).status_code == 200
 
 
-class Breaking(Chunks):
-    """A query that fails after its first readings, or before them."""
-
-    async def __aiter__(self) -> AsyncIterator[Sequence[QueryChunk]]:
-        if self._chunks:
-            yield self._chunks
-        raise ClientStalled("stalled") if self._chunks else Overloaded("too many queries")
-
-
-class BreakingNode(StateNode):
-    async def query(self, spec: QuerySpec) -> Chunks:
-        found = await super().query(spec)
-        self.results.append(Breaking(found._chunks))
-        return self.results[-1]
-
-
-async def test_an_error_before_the_first_byte_has_a_status() -> None:
-    node = BreakingNode(Cluster())
-    async with client(node) as http:
-        assert (await http.get(PATH)).status_code == 429
-    assert node.results[-1].is_closed
+async def test_an_error_before_the_first_byte_has_a_status(http, monkeypatch) -> None:
+    monkeypatch.setattr(RunningScan, "_next_batch", Mock(side_effect=Overloaded("too many queries")))
+    assert (await http.get(PATH)).status_code == 429
 
 
 @pytest.mark.parametrize(("version", "status"), [("1.1", b"200"), ("1.0", b"505")])
-async def test_an_answer_that_breaks_off_has_no_end(version: str, status: bytes) -> None:
-    node = BreakingNode(stored().cluster)
-    web = WebServer(make_app(node, make_observing(node), FakeProcessInfo(), OpenAccess()), "127.0.0.1:0")
-    await web.start()
-    async with asyncio.timeout(60):
-        reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
-        writer.write(f"GET {PATH} HTTP/{version}\r\nhost: 127.0.0.1\r\n\r\n".encode())
+async def test_an_answer_that_breaks_off_has_no_end(
+    node, stored, monkeypatch, version: str, status: bytes
+) -> None:
+    async def breaking(scan: RunningScan):
+        yield await anext(scan._batches())
+        raise ClientStalled("stalled")
+
+    monkeypatch.setattr(RunningScan, "__aiter__", breaking)
+    async with web_server(node) as web, asyncio.timeout(60):
+        reader, _ = await send(web, f"GET {PATH} HTTP/{version}\r\nhost: 127.0.0.1\r\n\r\n".encode())
         answer = await reader.read()
-        writer.close()
-    await web.stop()
     assert answer.split()[1] == status
     assert not answer.endswith(b"0\r\n\r\n")
-    if version == "1.1":
-        assert b"transfer-encoding: chunked" in answer.lower()
-        assert node.results[-1].is_closed
+    assert version == "1.0" or b"transfer-encoding: chunked" in answer.lower()
+
+
+@pytest.mark.parametrize(
+    "url", ["/api/v1/readings", "/api/v1/chart?sensor=a&metric=x&start=1700000000000&end=1700000100000"]
+)
+async def test_a_read_ends_when_its_client_leaves(node, url: str) -> None:
+    has_begun = asyncio.Event()
+    has_ended = asyncio.Event()
+
+    async def endless(_: object) -> None:
+        has_begun.set()
+        try:
+            await asyncio.Future()
+        finally:
+            has_ended.set()
+
+    node.query = endless
+    async with web_server(node) as web, asyncio.timeout(60):
+        _, writer = await send(web, f"GET {url} HTTP/1.1\r\nhost: pi\r\n\r\n".encode())
+        await has_begun.wait()
+        writer.close()
+        await has_ended.wait()
 
 
 @pytest.mark.parametrize("asked", ["Tu\u0308r", "T\u00fcr", "Tu\u0308*", "T\u00fc*"])
-async def test_a_name_is_found_in_either_spelling(asked: str) -> None:
-    cluster = Cluster()
-    cluster.apply(write([NOON], [1.5], "T\u00fcr", "open"), write([NOON], [2.5], "kitchen", "open"))
-    async with client(StateNode(cluster)) as http:
-        answer = await http.get(PATH, params={"sensor": asked})
+async def test_a_name_is_found_in_either_spelling(http, node, asked: str) -> None:
+    await store(node, ("T\u00fcr", "open"), {1: 1.5})
+    await store(node, ("kitchen", "open"), {1: 2.5})
+    answer = await http.get(PATH, params={"sensor": asked})
     assert [row["sensor"] for row in csv.DictReader(io.StringIO(answer.text))] == ["T\u00fcr"]

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from appliance.web.views.static_files import load_static
-from tests.web.fakes import client
 
 STATIC = Path(__file__).resolve().parents[2] / "appliance" / "web" / "static"
 OURS = [
@@ -105,11 +104,10 @@ def test_the_dashboards_files_are_small() -> None:
     assert sum(path.stat().st_size for path in STATIC.rglob("*") if path.is_file()) < SIZE_MAX
 
 
-async def test_a_file_that_is_known_already_is_not_sent_again() -> None:
-    async with client() as http:
-        first = await http.get("/app.js")
-        assert first.headers["content-encoding"] == "gzip"
-        again = await http.get("/app.js", headers={"if-none-match": first.headers["etag"]})
-        plain = await http.get("/app.js", headers={"accept-encoding": "identity"})
+async def test_a_file_that_is_known_already_is_not_sent_again(http) -> None:
+    first = await http.get("/app.js")
+    assert first.headers["content-encoding"] == "gzip"
+    again = await http.get("/app.js", headers={"if-none-match": first.headers["etag"]})
+    plain = await http.get("/app.js", headers={"accept-encoding": "identity"})
     assert (again.status_code, again.content) == (304, b"")
     assert plain.text == first.text == read(STATIC / "app.js")

@@ -18,10 +18,9 @@ from typing import Final
 from starlette.requests import Request
 
 from appliance.errors import InvalidArgument, PermissionDenied, Unauthenticated
-from appliance.node.access.access import EVERYONE, Caller
+from appliance.node.access.access import EVERYONE, Access, Caller
 from appliance.node.access.logins import VIEWER, Logins
 from appliance.state.logins import Login
-from appliance.web.interfaces import Access
 from appliance.web.server.origins import require_own_origin
 
 COOKIE: Final = "raftberry_session"

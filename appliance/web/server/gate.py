@@ -23,6 +23,7 @@ from appliance.errors import (
     RaftberryError,
     Unauthenticated,
 )
+from appliance.ingest.influx.routes import refusal as influx_refusal
 from appliance.node.budget import OverBudget
 from appliance.web.logins.sessions import TOKEN_NEEDED
 from appliance.web.server.origins import is_own_host, origin_of
@@ -50,20 +51,12 @@ URL_TOO_LONG: Final = (
     f"a URL has at most {URL_BYTES_MAX} bytes here: send a long query by POST (in Grafana: HTTP method)"
 )
 
-Refuse = Callable[[str, int, str], Response | None]
-"""A function from path, status and message to a refusal in the format of that path. None: plain text will do."""
-
 
 class Gate:
     """Wraps all routes. It refuses requests, adds headers, and turns errors into answers."""
 
     def __init__(
-        self,
-        app: ASGIApp,
-        *,
-        allows: Callable[[Request], bool],
-        is_any_host_allowed: bool,
-        refuse: Refuse | None = None,
+        self, app: ASGIApp, *, allows: Callable[[Request], bool] = lambda _: True, is_any_host_allowed: bool
     ) -> None:
         """Wrap `app`. `allows` returns whether a request has the token that its path needs.
 
@@ -71,7 +64,6 @@ class Gate:
         """
         self._app = app
         self._allows = allows
-        self._refuse = refuse
         self._is_any_host_allowed = is_any_host_allowed
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -105,8 +97,7 @@ class Gate:
         path = request.scope["path"]
         if objection := self._objection(request, path):
             status, message = objection
-            formatted = self._refuse(path, status, message) if self._refuse else None
-            return formatted or PlainTextResponse(f"{message}\n", status)
+            return influx_refusal(path, status, message) or PlainTextResponse(f"{message}\n", status)
         return None if self._allows(request) else error_response(Unauthenticated(TOKEN_NEEDED))
 
     def _objection(self, request: Request, path: str) -> tuple[int, str] | None:

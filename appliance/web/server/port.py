@@ -15,7 +15,7 @@ import socket
 import ssl
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final, Self, cast
 
 from starlette.types import ASGIApp
 from uvicorn import Config
@@ -51,7 +51,7 @@ STOP_S: Final = 2.0
 
 
 class WebServer:
-    """Serves `app` at `address`, which is HOST:PORT. Port 0 means any free port."""
+    """Serves `app` at `address`, which is HOST:PORT, within `async with`. Port 0 means any free port."""
 
     def __init__(
         self,
@@ -71,6 +71,7 @@ class WebServer:
         `connections_max` of 0 means CONNECTIONS_MAX. `posts` answers plain requests in place of `app`.
         `arrivals` is told of clients whose encryption fails.
         """
+        self.app = app
         self._address, self._tls, self._option = address, tls, option
         self._arrivals = arrivals or Arrivals()
         self._name = option.partition(".")[0]
@@ -101,6 +102,13 @@ class WebServer:
         """The tasks of connections whose TLS handshake is not complete."""
 
         self.port = 0
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
 
     async def start(self) -> None:
         """Open the port and serve it. Raise ConfigurationError if it cannot be opened."""

@@ -9,9 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing
-from typing import Final, Protocol
+from typing import Final
 
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
@@ -19,6 +18,7 @@ from starlette.types import Message, Receive, Scope, Send
 
 from appliance.errors import RaftberryError
 from appliance.limits import STREAM_STALL_S_MAX
+from appliance.node.reads.scan import RunningScan
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.web.logins.sessions import require_owner
 from raftberry.v1 import reading_pb2
@@ -26,11 +26,6 @@ from raftberry.v1 import reading_pb2
 log = logging.getLogger(__name__)
 
 BARRIER_NS: Final = 10 * SECOND_NS
-
-
-class Backup(Protocol):
-    def __aiter__(self) -> AsyncIterator[Sequence[bytes]]: ...
-    async def aclose(self) -> None: ...
 
 
 async def get_backup(request: Request) -> Response:
@@ -45,7 +40,7 @@ async def get_backup(request: Request) -> Response:
 
 
 class _Download(StreamingResponse):
-    def __init__(self, backup: Backup, file_name: str) -> None:
+    def __init__(self, backup: RunningScan[bytes], file_name: str) -> None:
         headers = {"content-disposition": f'attachment; filename="{file_name}"', "cache-control": "no-store"}
         pieces = (piece async for batch in backup for piece in batch)
         super().__init__(pieces, headers=headers, media_type="application/octet-stream")

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from appliance.web.interfaces import Broker
+from appliance.mqtt.broker.server.server import BrokerServer
 
 _GAUGES: Final = (
     ("serving", "1 while this node serves the MQTT broker.", "serving"),
@@ -27,7 +27,7 @@ _COUNTERS: Final = (
 )
 
 
-def broker_metrics(broker: Broker) -> Iterator[Metric]:
+def broker_metrics(broker: BrokerServer) -> Iterator[Metric]:
     found: Mapping[str, Any] = broker.describe()
     for name, text, key in _GAUGES:
         yield GaugeMetricFamily(f"raftberry_broker_{name}", text, value=float(found.get(key, 0)))

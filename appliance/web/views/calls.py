@@ -8,16 +8,16 @@ from __future__ import annotations
 from starlette.requests import Request
 from starlette.responses import Response
 
+from appliance.api.page_calls import PageCalls
 from appliance.errors import NotApplied, NotFound
 from appliance.limits import PAGE_REQUEST_BYTES_MAX
 from appliance.node.access.access import EVERYONE, Caller
-from appliance.web.interfaces import Calls
 from appliance.web.logins.sessions import Sessions, read_body, require_owner
 from appliance.web.server.origins import require_own_origin
 
 
 async def post_call(request: Request) -> Response:
-    calls: Calls = request.app.state.calls
+    calls: PageCalls = request.app.state.calls
     method = "{service}/{method}".format_map(request.path_params)
     try:
         caller = _caller(request, calls, method)
@@ -31,7 +31,7 @@ async def post_call(request: Request) -> Response:
     return Response(answer, status, {"cache-control": "no-store"}, "application/json")
 
 
-def _caller(request: Request, calls: Calls, method: str) -> Caller:
+def _caller(request: Request, calls: PageCalls, method: str) -> Caller:
     """Return the rights with which the method runs. Raise NotApplied if the request may not call it."""
     if method in calls.for_owners:
         require_owner(request)

@@ -23,7 +23,8 @@ from numpy.typing import NDArray
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.names.roll_ups import rolled_from
-from appliance.web.interfaces import State, WebNode
+from appliance.state import StateMachine
+from appliance.web.interfaces import WebNode
 from appliance.web.views.names import Indexes, Name, Names, SortedNames
 from appliance.web.views.sliced import AT_ONCE, in_order, slices
 
@@ -236,7 +237,9 @@ def _lines(texts: Sequence[str]) -> Iterator[str]:
     return chain.from_iterable(text.split("\n") for text in texts)
 
 
-def _entries(names: SortedNames, state: State, earlier: Catalog | None) -> Iterator[tuple[str, int] | None]:
+def _entries(
+    names: SortedNames, state: StateMachine, earlier: Catalog | None
+) -> Iterator[tuple[str, int] | None]:
     """Yield the label and the grade of each name. An earlier catalog gives those of the names that it has.
 
     None stands for a name that only the earlier catalog has, so that it counts for the turn.
@@ -265,7 +268,7 @@ def _entries(names: SortedNames, state: State, earlier: Catalog | None) -> Itera
         yield label, grade if metric == name[1] else Shelf.ROLL_UP << _SHELF_SHIFT
 
 
-async def _catalog(names: SortedNames, state: State, earlier: Catalog | None = None) -> Catalog:
+async def _catalog(names: SortedNames, state: StateMachine, earlier: Catalog | None = None) -> Catalog:
     labels: list[str] = []
     lines: list[str] = []
     graded = array("H")

@@ -21,8 +21,8 @@ from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.names.roll_ups import rolled_from
+from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
-from appliance.web.interfaces import State
 from appliance.web.views.alarms import Alarms, RingingAlarm
 from appliance.web.views.catalog import Cards, Catalog, Catalogs, Shelf, shelf_of
 from appliance.web.views.curves import AHEAD_NS, Curves
@@ -183,7 +183,7 @@ async def get_description(request: Request) -> DescriptionAnswer:
         raise InvalidArgument("s", "names one series, as SENSOR%0AMETRIC")
     name = names[0][0], rolled_from(names[0][1])[0]
     catalog = await request.app.state.catalogs.at_once()
-    state: State = request.app.state.node.state
+    state: StateMachine = request.app.state.node.state
     descriptions = Descriptions(state)
     return DescriptionAnswer(
         series=DescribedSeries(**described(descriptions.describe(*name))),
@@ -197,7 +197,7 @@ async def get_description(request: Request) -> DescriptionAnswer:
 class _Page:
     """The sources of one answer."""
 
-    state: State
+    state: StateMachine
     catalog: Catalog
     alarms: Alarms
     curves: Curves

@@ -19,11 +19,14 @@ from prometheus_client.core import (
 )
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
+from starlette.requests import Request
+from starlette.responses import Response
 
 from appliance.model import Role
+from appliance.mqtt.source.subscriber import Subscriber
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.web.interfaces import Mqtt, ProcessInfo, WebNode
+from appliance.web.interfaces import ProcessInfo, WebNode
 from appliance.web.views.broker_metrics import broker_metrics
 from appliance.web.views.process_metrics import PROCESS_METRICS
 
@@ -51,17 +54,13 @@ _GAUGES: Final = (
 _ELECTION_EVENTS: Final = {"started": "became_candidate", "won": "became_leader"}
 
 
-def exposition(node: WebNode, process_info: ProcessInfo, accept: str) -> tuple[bytes, str]:
-    """Return the body and the content type, in the format that the header `accept` asks for."""
-    encode, content_type = choose_encoder(accept)
-    return encode(registry_of(node, process_info)), content_type
-
-
-def registry_of(node: WebNode, process_info: ProcessInfo) -> CollectorRegistry:
+async def get_metrics(request: Request) -> Response:
+    """Answer GET /metrics, in the format that the header `accept` asks for."""
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(NodeCollector(node, process_info))
+    registry.register(NodeCollector(request.app.state.node, request.app.state.process_info))
     registry.register(PROCESS_METRICS)
-    return registry
+    encode, content_type = choose_encoder(request.headers.get("accept", ""))
+    return Response(encode(registry), headers={"content-type": content_type, "cache-control": "no-store"})
 
 
 class NodeCollector(Collector):
@@ -84,10 +83,11 @@ class NodeCollector(Collector):
         yield _histogram(figures)
         yield from _turns(figures)
         yield from self._resources()
-        yield _requests(self._process_info.request_counts())
-        yield _left_out(self._process_info.left_out_counts())
-        if self._process_info.mqtt is not None:
-            yield from _mqtt(self._process_info.mqtt)
+        tallies = self._process_info.ingest.tallies
+        yield _requests({**self._process_info.call_counts, **tallies.requests})
+        yield _left_out(tallies.left_out.counts)
+        if subscriber := self._process_info.subscriber():
+            yield from _mqtt(subscriber)
         if self._process_info.broker is not None and self._process_info.broker.is_on:
             yield from broker_metrics(self._process_info.broker)
         yield _certificates(self._process_info.certificates())
@@ -303,7 +303,7 @@ def _left_out(counts: Mapping[tuple[str, str], int]) -> Metric:
     return family
 
 
-def _mqtt(mqtt: Mqtt) -> Iterator[Metric]:
+def _mqtt(mqtt: Subscriber) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "raftberry_mqtt_connected",
         "1 while this node reads the MQTT broker: the leader does.",

@@ -20,8 +20,9 @@ from typing import Any, Final
 import numpy as np
 
 from appliance.names.roll_ups import is_roll_up
+from appliance.state import StateMachine
 from appliance.tsdb.series.row import Series
-from appliance.web.interfaces import State, WebNode
+from appliance.web.interfaces import WebNode
 from appliance.web.views.catalog import Catalogs
 from appliance.web.views.names import Name, Names, Selection
 from appliance.web.views.sliced import in_order
@@ -48,7 +49,7 @@ class Sorted:
     end_s: float
 
 
-def _value(state: State, name: Name) -> float | None:
+def _value(state: StateMachine, name: Name) -> float | None:
     series = state.find_series(*name)
     if series is None or series.value_type is None:
         return None
@@ -58,22 +59,22 @@ def _value(state: State, name: Name) -> float | None:
     return None if math.isnan(value) or (texts and texts.last_time > series.last_time) else value
 
 
-def _time(state: State, name: Name) -> int | None:
+def _time(state: StateMachine, name: Name) -> int | None:
     return max((one.last_time for one in _both(state, name) if one.value_type is not None), default=None)
 
 
-def _reading_count(state: State, name: Name) -> int | None:
+def _reading_count(state: StateMachine, name: Name) -> int | None:
     both = _both(state, name)
     return sum(one.reading_count for one in both) if both else None
 
 
-def _both(state: State, name: Name) -> list[Series]:
+def _both(state: StateMachine, name: Name) -> list[Series]:
     """Return the series of numbers and that of text, as far as the name has them."""
     found = state.find_series(*name), state.find_series(*name, is_text=True)
     return [one for one in found if one is not None]
 
 
-COLUMNS: Final[Mapping[str, Callable[[State, Name], Any]]] = {
+COLUMNS: Final[Mapping[str, Callable[[StateMachine, Name], Any]]] = {
     "sensor": lambda _, name: name[0],
     "metric": lambda _, name: name[1],
     "value": _value,

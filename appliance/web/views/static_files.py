@@ -1,4 +1,4 @@
-"""Serves the dashboard's files from the package, be it a wheel, a zip or the frozen executable.
+"""Serves the dashboard's files from the package, be it a wheel, a zip or the frozen executable, and /ca.pem.
 
 Invariant: only files that are below `static` when the node starts can be read, whatever path a request has. They are
 kept in memory (some 500 KB, compressed to a third), so nothing is read from a disk while the node runs.
@@ -12,6 +12,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 from importlib.resources import files
 from importlib.resources.abc import Traversable
 from typing import Final
@@ -41,6 +42,7 @@ class StaticFile:
     tag: str
 
 
+@cache
 def load_static() -> dict[str, StaticFile]:
     """Return the files below `static` by their path."""
     contents = dict(_walk(files("appliance.web").joinpath("static"), ""))
@@ -94,3 +96,10 @@ async def serve_static(request: Request) -> Response:
     else:
         body = gzip.decompress(body)
     return Response(body, headers={**headers, "content-type": found.content_type})
+
+
+async def get_authority(request: Request) -> Response:
+    """Answer GET /ca.pem with the certificate of the cluster's CA, by which programs check the nodes."""
+    if pem := request.app.state.process_info.authority_pem():
+        return Response(pem, media_type="application/x-x509-ca-cert")
+    return PlainTextResponse("this node is not encrypted, and has no certificate to check\n", 404)

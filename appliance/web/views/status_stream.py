@@ -17,8 +17,8 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from appliance.node.status.observing import Observation, ObservedStatus, Observer
-from appliance.web.interfaces import Observing, ProcessInfo, WebNode, describe
+from appliance.node.status.observing import Observation, ObservedStatus, Observer, Observing
+from appliance.web.interfaces import ProcessInfo, WebNode, describe
 from appliance.web.logins.sessions import Sessions
 from appliance.web.views.parameters import whole
 

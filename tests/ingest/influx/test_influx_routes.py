@@ -7,7 +7,7 @@ from collections import Counter
 import httpx
 import pytest
 
-from appliance.ingest.influx.routes import make_app, refusal
+from appliance.ingest.influx.routes import make_app
 from appliance.web.server.gate import URL_BYTES_MAX, Gate
 from tests.ingest.influx.server import Server
 
@@ -111,7 +111,7 @@ async def test_a_password_that_is_not_ascii_is_no_token() -> None:
 )
 async def test_a_refusal_is_json_with_the_reason(method: str, url: str, status: int, word: str) -> None:
     app = make_app(Server(is_token_required=True).writing, Counter())
-    gate = Gate(app, allows=lambda _: True, is_any_host_allowed=False, refuse=refusal)
+    gate = Gate(app, is_any_host_allowed=False)
     async with httpx.AsyncClient(transport=httpx.ASGITransport(gate), base_url="http://pi") as http:
         answer = await http.request(method, url)
     assert answer.status_code == status

@@ -9,8 +9,11 @@ import httpx
 import pytest
 
 from appliance.web.views.bars import BARS_MAX
-from tests.state.fakes import Cluster, write
-from tests.web.fakes import MS, StateNode, client
+from tests.memory_node import memory_node
+from tests.web.web_port import (
+    client,
+    store,
+)
 
 HOUR_MS = 3_600_000
 
@@ -20,19 +23,10 @@ def ms(text: str) -> int:
 
 
 async def ask(readings: dict[int, float], start: int, end: int, per: str, zone: str = "") -> httpx.Response:
-    node = Cluster()
-    node.apply(
-        write([at * MS for at in readings], list(map(float, readings.values())), "meter", "energy_kwh_total")
-    )
-    asked = {
-        "sensor": "meter",
-        "metric": "energy_kwh_total",
-        "start": start,
-        "end": end,
-        "per": per,
-        "timezone": zone,
-    }
-    async with client(StateNode(node)) as http:
+    meter = {"sensor": "meter", "metric": "energy_kwh_total"}
+    async with memory_node() as node, client(node) as http:
+        await store(node, tuple(meter.values()), readings)
+        asked = {**meter, "start": start, "end": end, "per": per, "timezone": zone}
         return await http.get("/api/v1/chart", params=asked)
 
 

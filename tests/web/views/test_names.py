@@ -11,7 +11,9 @@ from appliance.devices.descriptions import Descriptions
 from appliance.web.views.catalog import Catalogs, shelf_of
 from appliance.web.views.names import SEARCHED_TEXTS, Name, Names
 from appliance.web.views.sliced import AT_ONCE
-from tests.web.fakes import FakeNode, FakeState
+from tests.web.web_port import (
+    store_each,
+)
 
 
 def random_names(count: int) -> list[Name]:
@@ -25,14 +27,14 @@ def random_names(count: int) -> list[Name]:
 
 
 @pytest.mark.parametrize("count", [0, 1, AT_ONCE - 1, AT_ONCE, AT_ONCE + 1, SEARCHED_TEXTS * AT_ONCE + 1])
-async def test_names_are_sorted_grouped_and_found(count: int) -> None:
-    state = FakeState()
-    state.names = random_names(count)
-    node = FakeNode(state=state)
-    names = Names(node)  # type: ignore[arg-type]
-    catalog = await Catalogs(node, names).complete()  # type: ignore[arg-type]
-    descriptions = Descriptions(state)  # type: ignore[arg-type]
-    described = {name: descriptions.describe(name[0], name[1].partition("@")[0]) for name in state.names}
+async def test_names_are_sorted_grouped_and_found(node, count: int) -> None:
+    stored = random_names(count)
+    if stored:
+        await store_each(node, stored)
+    names = Names(node)
+    catalog = await Catalogs(node, names).complete()
+    descriptions = Descriptions(node.state)
+    described = {name: descriptions.describe(name[0], name[1].partition("@")[0]) for name in stored}
     for text in ("", " ", "b", "SS t", "a/ °c", "nothing"):
         words = text.casefold().split()
         wanted = sorted(

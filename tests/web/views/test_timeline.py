@@ -11,29 +11,16 @@ from typing import Any
 import pytest
 
 from appliance.web.views import timeline
-from tests.state.fakes import Cluster, write
-from tests.state.test_texts import cluster, write_texts
-from tests.web.fakes import MS, StateNode, client
+from tests.web.web_port import (
+    get,
+    store,
+)
 
 DOOR = ("zigbee2mqtt/Door", "contact")
 
 
-def stored(values: dict[int, Any], name: tuple[str, str] = DOOR, node: Cluster | None = None) -> Cluster:
-    """Return a state with numbers and texts, by their times in milliseconds."""
-    node = node or cluster()
-    numbers = {at * MS: float(value) for at, value in values.items() if not isinstance(value, str)}
-    texts = [(at * MS, value) for at, value in values.items() if isinstance(value, str)]
-    if numbers:
-        node.apply(write(list(numbers), list(numbers.values()), *name))
-    if texts:
-        node.apply(write_texts(node, texts, *name))
-    return node
-
-
-async def chart(node: Cluster, start_ms: int, end_ms: int, name: tuple[str, str] = DOOR) -> dict[str, Any]:
-    asked = {"sensor": name[0], "metric": name[1], "start": str(start_ms), "end": str(end_ms)}
-    async with client(StateNode(node)) as http:
-        return (await http.get("/api/v1/chart", params=asked)).json()
+async def chart(http, start_ms: int, end_ms: int, name: tuple[str, str] = DOOR) -> dict[str, Any]:
+    return await get(http, "chart", sensor=name[0], metric=name[1], start=start_ms, end=end_ms)
 
 
 def value_of(state: dict[str, Any]) -> object:
@@ -48,18 +35,19 @@ def durations_of(found: dict[str, Any]) -> dict[object, float]:
     return {value_of(state): state["duration_ms"] for state in found["states"]}
 
 
-async def test_a_timeline_begins_with_the_value_that_held_before_the_span() -> None:
-    node = stored(dict(enumerate("zabbccb", 1)))
-    found = (await chart(node, 3, 7))["timeline"]
+async def test_a_timeline_begins_with_the_value_that_held_before_the_span(node, http) -> None:
+    await store(node, DOOR, dict(enumerate("zabbccb", 1)))
+    found = (await chart(http, 3, 7))["timeline"]
     assert (changes_of(found), found["is_open"]) == ([(5, "c"), (3, "b")], True)
-    assert not (await chart(node, 0, 7))["timeline"]["is_open"]
-    later = (await chart(node, 100, 200))["timeline"]
+    assert not (await chart(http, 0, 7))["timeline"]["is_open"]
+    later = (await chart(http, 100, 200))["timeline"]
     assert (changes_of(later), durations_of(later)) == ([(7, "b")], {"b": 100})
-    assert (await chart(node, 0, 1))["timeline"]["states"] == []
+    assert (await chart(http, 0, 1))["timeline"]["states"] == []
 
 
-async def test_a_door_has_its_words_and_the_time_in_each_state() -> None:
-    answer = await chart(stored({0: 1, 10: 0, 12: 0, 15: 1, 50: 0, 52: 1}), 5, 100)
+async def test_a_door_has_its_words_and_the_time_in_each_state(node, http) -> None:
+    await store(node, DOOR, {0: 1, 10: 0, 12: 0, 15: 1, 50: 0, 52: 1})
+    answer = await chart(http, 5, 100)
     assert (answer["kind"], answer["words"]) == ("state", ["open", "closed"])
     assert answer["timeline"]["states"] == [
         {"value": 1, "duration_ms": 88, "count": 3},
@@ -67,16 +55,18 @@ async def test_a_door_has_its_words_and_the_time_in_each_state() -> None:
     ]
 
 
-async def test_a_measurement_has_a_timeline_only_for_its_text_which_the_next_number_ends() -> None:
+async def test_a_measurement_has_a_timeline_only_for_its_text_which_the_next_number_ends(node, http) -> None:
     name = ("hall", "temperature")
-    assert "timeline" not in await chart(stored({0: 20, 10: 21}, name), 0, 50, name)
-    node = stored({0: 20, 10: "unavailable", 15: 21, 16: 22, 30: "unavailable", 32: 22}, name)
-    assert durations_of((await chart(node, 0, 50, name))["timeline"]) == {"value": 43, "unavailable": 7}
+    await store(node, name, {0: 20, 15: 21})
+    assert "timeline" not in await chart(http, 0, 50, name)
+    await store(node, name, {10: "unavailable", 16: 22, 30: "unavailable", 32: 22})
+    assert durations_of((await chart(http, 0, 50, name))["timeline"]) == {"value": 43, "unavailable": 7}
 
 
-async def test_of_a_number_and_a_text_at_one_time_the_text_counts() -> None:
-    node = stored({10: "jammed"}, node=stored({0: 1, 10: 1, 20: 1, 25: math.nan, 26: math.nan}))
-    assert changes_of((await chart(node, 0, 30))["timeline"]) == [
+async def test_of_a_number_and_a_text_at_one_time_the_text_counts(node, http) -> None:
+    await store(node, DOOR, {0: 1, 10: 1, 20: 1, 25: math.nan, 26: math.nan})
+    await store(node, DOOR, {10: "jammed"})
+    assert changes_of((await chart(http, 0, 30))["timeline"]) == [
         (25, "nan"),
         (20, 1),
         (10, "jammed"),
@@ -84,20 +74,21 @@ async def test_of_a_number_and_a_text_at_one_time_the_text_counts() -> None:
     ]
 
 
-async def test_no_state_holds_in_the_future() -> None:
+async def test_no_state_holds_in_the_future(node, http) -> None:
     later_ms = int(time.time() * 1_000) + 86_400_000
-    node = stored({0: 1})
-    assert (await chart(node, 0, later_ms))["timeline"]["end_ms"] <= time.time() * 1_000
-    assert (await chart(node, later_ms, later_ms + 1))["timeline"]["states"] == []
+    await store(node, DOOR, {0: 1})
+    assert (await chart(http, 0, later_ms))["timeline"]["end_ms"] <= time.time() * 1_000
+    assert (await chart(http, later_ms, later_ms + 1))["timeline"]["states"] == []
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_durations_are_those_of_a_count_by_milliseconds(seed: int) -> None:
+async def test_durations_are_those_of_a_count_by_milliseconds(node, http, seed: int) -> None:
     chance = random.Random(seed)
     choices = [0, 1, "heat", "cool"]
     values = dict(enumerate(chance.choices(choices, [30, 60, 1, 1], k=20_000)))
     start, end = chance.randrange(500), chance.randrange(19_000, 20_000)
-    found = (await chart(stored(values), start, end))["timeline"]
+    await store(node, DOOR, values)
+    found = (await chart(http, start, end))["timeline"]
     assert durations_of(found) == Counter(values[at] for at in range(start, end))
     assert found["change_count"] == 1 + sum(values[at] != values[at - 1] for at in range(start + 1, end))
     assert len(found["changes"]) == timeline.CHANGES_MAX
@@ -105,9 +96,12 @@ async def test_durations_are_those_of_a_count_by_milliseconds(seed: int) -> None
     assert sum(found["stretches"]["counts"]) == found["change_count"]
 
 
-async def test_a_rare_state_stays_visible_among_too_many_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_rare_state_stays_visible_among_too_many_changes(
+    node, http, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(timeline, "STRETCHES_MAX", 4)
-    found = (await chart(stored({0: 1, 1: 0, 2: 1, 3: 0, 4: 1, 900: 0, 901: 1}), 0, 1_000))["timeline"]
+    await store(node, DOOR, {0: 1, 1: 0, 2: 1, 3: 0, 4: 1, 900: 0, 901: 1})
+    found = (await chart(http, 0, 1_000))["timeline"]
     assert found["stretches"] == {
         "begins_ms": [0, 4, 900, 901],
         "states": [1, 0, 1, 0],
@@ -117,20 +111,25 @@ async def test_a_rare_state_stays_visible_among_too_many_changes(monkeypatch: py
 
 @pytest.mark.parametrize("values", ["abcd", (0, 1, 0, 1)])
 @pytest.mark.parametrize(("count", "is_cut"), [(2, False), (3, False), (4, True)])
-async def test_a_long_timeline_is_cut_and_says_so(monkeypatch, values, count: int, is_cut: bool) -> None:
+async def test_a_long_timeline_is_cut_and_says_so(
+    node, http, monkeypatch, values, count: int, is_cut: bool
+) -> None:
     monkeypatch.setattr(timeline, "KEPT_MAX", 3)
-    found = (await chart(stored(dict(enumerate(values[:count], 1))), 0, 100))["timeline"]
+    await store(node, DOOR, dict(enumerate(values[:count], 1)))
+    found = (await chart(http, 0, 100))["timeline"]
     assert (len(found["changes"]), found["is_cut"]) == (min(count, 3), is_cut)
 
 
 @pytest.mark.parametrize(("limit", "is_cut"), [(100, True), (20_000, False)])
-async def test_too_many_equal_numbers_are_cut_too(monkeypatch, limit: int, is_cut: bool) -> None:
+async def test_too_many_equal_numbers_are_cut_too(node, http, monkeypatch, limit: int, is_cut: bool) -> None:
     monkeypatch.setattr(timeline, "NUMBERS_MAX", limit)
-    found = (await chart(stored(dict.fromkeys(range(20_000), 1)), 0, 20_000))["timeline"]
+    await store(node, DOOR, dict.fromkeys(range(20_000), 1))
+    found = (await chart(http, 0, 20_000))["timeline"]
     assert (found["is_cut"], durations_of(found)[1] < 20_000) == (is_cut, is_cut)
 
 
-async def test_too_many_different_texts_become_one_other(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_too_many_different_texts_become_one_other(node, http, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(timeline, "CHANGES_MAX", 2)
-    found = (await chart(stored(dict(enumerate("abcde"))), 0, 5))["timeline"]
+    await store(node, DOOR, dict(enumerate("abcde")))
+    found = (await chart(http, 0, 5))["timeline"]
     assert durations_of(found) == {"text": 3, "d": 1, "e": 1}

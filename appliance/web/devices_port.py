@@ -1,7 +1,4 @@
-"""The port for boards that cannot do TLS 1.3. It accepts unencrypted writes, with tokens that allow nothing else.
-
-Called by serve.py; loop thread.
-"""
+"""The port for boards that cannot do TLS 1.3. It takes unencrypted writes, with tokens that allow nothing else."""
 
 from __future__ import annotations
 
@@ -13,7 +10,7 @@ from typing import Final
 from appliance.ingest.http.gathering import Gathering
 from appliance.ingest.http.write_only import WriteOnlyAccess
 from appliance.ingest.influx.handler import Common, Writing
-from appliance.ingest.influx.routes import make_app, plain_endpoints, refusal
+from appliance.ingest.influx.routes import make_app, plain_endpoints
 from appliance.ingest.interfaces import IngestNode
 from appliance.node.interfaces import Authorizer
 from appliance.web.server.gate import Gate
@@ -37,13 +34,11 @@ async def open_devices(
         return
     writing = Writing(node, WriteOnlyAccess(access), common, Gathering(asyncio.get_running_loop()))
     app = make_app(writing, common.tallies.requests)
-    gate = Gate(app, allows=lambda _: True, is_any_host_allowed=is_any_host_allowed, refuse=refusal)
+    gate = Gate(app, is_any_host_allowed=is_any_host_allowed)
     posts = PlainPosts(
         plain_endpoints(writing, common.tallies.requests), is_any_host_allowed=is_any_host_allowed
     )
-    server = WebServer(gate, address, posts=posts, option="devices.address", connections_max=CONNECTIONS_MAX)
-    await server.start()
-    try:
+    async with WebServer(
+        gate, address, posts=posts, option="devices.address", connections_max=CONNECTIONS_MAX
+    ):
         yield
-    finally:
-        await server.stop()
