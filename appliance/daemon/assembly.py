@@ -211,7 +211,8 @@ def node_options(config: Config) -> NodeOptions:
         disk_quota_bytes=disk_quota_bytes,
         when_full=config.storage.when_full,
         disk_free_bytes_min=config.storage.disk_free_min_bytes,
-        write_budget_bytes=config.storage.write_budget_per_day_bytes,
+        # The status carries it, and msgspec encodes no subclass of int.
+        write_budget_bytes=int(config.storage.write_budget_per_day_bytes),
         scrub_interval_ns=config.storage.scrub_interval_ns,
         scrub_bytes_per_second=config.storage.scrub_bytes_per_second,
     )
