@@ -1,16 +1,33 @@
-// @ts-nocheck
 // Figures for people: numbers, dates and times by the browser's language and zone, units by the series.
+
+/**
+ * @import { DescribedSeries, HomeRow } from "#api"
+ * @typedef {number | null | undefined} Figure
+ * @typedef {Figure | string} Value a string stands for NaN, an infinity, or a whole number of more than 53 bits
+ * @typedef {Partial<Pick<DescribedSeries, "unit" | "class" | "words" | "kind">>} Description
+ */
 
 export const MISSING = "–";
 
-// A format is made at its first use, because that loads the data of the language and delays the first page.
-function lazy(Format, options) {
-  let made = null;
-  return { format: (value) => (made ??= new Format(undefined, options)).format(value) };
+const isNumber = /** @type {(value: Value) => value is number} */ (Number.isFinite);
+
+/**
+ * Make a format at its first use, because that loads the data of the language and delays the first page.
+ * @template T @param {() => { format(value: T): string }} make @param {ReturnType<typeof make>} [made]
+ */
+function lazy(make, made) {
+  return {
+    format(/** @type {T} */ value) {
+      made ??= make();
+      return made.format(value);
+    },
+  };
 }
 
-const numbers = (options) => lazy(Intl.NumberFormat, options);
-const times = (options) => lazy(Intl.DateTimeFormat, options);
+/** @type {(options: Intl.NumberFormatOptions) => { format(value: number | bigint): string }} */
+const numbers = (options) => lazy(() => new Intl.NumberFormat(undefined, options));
+/** @type {(options: Intl.DateTimeFormatOptions) => { format(value: number): string }} */
+const times = (options) => lazy(() => new Intl.DateTimeFormat(undefined, options));
 
 const whole = numbers({ maximumFractionDigits: 0 });
 const short = numbers({ maximumSignificantDigits: 4 });
@@ -28,22 +45,20 @@ const YEAR_MS = 365.25 * DAY_MS;
 const EXPONENT_ABOVE = 2 ** 53;
 const EXPONENT_BELOW = 1e-6;
 
-export const count = (value) => (Number.isFinite(value) ? whole.format(value) : MISSING);
+export const count = (/** @type {Figure} */ value) => (isNumber(value) ? whole.format(value) : MISSING);
 
+/** @param {Figure} value */
 export function compact(value) {
-  if (!Number.isFinite(value)) return MISSING;
-  for (const [unit, size] of [
-    ["G", 1e9],
-    ["M", 1e6],
-    ["k", 1e4],
-  ]) {
+  if (!isNumber(value)) return MISSING;
+  for (const [unit, size] of Object.entries({ G: 1e9, M: 1e6, k: 1e4 })) {
     if (value >= size) return `${short.format(value / (unit === "k" ? 1e3 : size))} ${unit}`;
   }
   return (value < 10 ? atMostOne : whole).format(value);
 }
 
+/** @param {Figure} value */
 export function bytes(value, digits = 0) {
-  if (!Number.isFinite(value)) return MISSING;
+  if (!isNumber(value)) return MISSING;
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let unit = 0;
   while (Math.abs(value) >= 1024 && unit < units.length - 1) {
@@ -54,20 +69,25 @@ export function bytes(value, digits = 0) {
   return `${Math.abs(value) >= 100 || unit === 0 ? whole.format(value) : oneDecimal.format(value)}\u00a0${units[unit]}`;
 }
 
-// New readings are in the journal alone, until a checkpoint puts them into the store.
+/**
+ * New readings are in the journal alone, until a checkpoint puts them into the store.
+ * @param {number} journalBytes @param {number} storeBytes
+ */
 export function stored(journalBytes, storeBytes) {
   if (!storeBytes) return `${bytes(journalBytes)} in the journal`;
   return `${bytes(journalBytes + storeBytes)}, ${bytes(journalBytes)} of it in the journal`;
 }
 
+/** @param {Figure} microseconds */
 export function latency(microseconds) {
-  if (!Number.isFinite(microseconds) || microseconds <= 0) return MISSING;
+  if (!isNumber(microseconds) || microseconds <= 0) return MISSING;
   if (microseconds >= 1e6) return `${oneDecimal.format(microseconds / 1e6)} s`;
   return microseconds < 1000 ? `${Math.round(microseconds)} µs` : `${oneDecimal.format(microseconds / 1000)} ms`;
 }
 
+/** @param {Figure} seconds */
 export function duration(seconds) {
-  if (!Number.isFinite(seconds)) return MISSING;
+  if (!isNumber(seconds)) return MISSING;
   const days = Math.floor(seconds / 86400);
   const hours = Math.floor(seconds / 3600) % 24;
   const minutes = Math.floor(seconds / 60) % 60;
@@ -76,18 +96,15 @@ export function duration(seconds) {
   return minutes ? `${minutes} min` : `${Math.floor(seconds)} s`;
 }
 
-// One unit is enough to see how old something is.
+/** One unit is enough to see how old something is. @param {number} milliseconds */
 export function age(milliseconds) {
-  const [, size, unit] = [
-    [60e3, 1e3, "s"],
-    [3600e3, 60e3, "min"],
-    [DAY_MS, 3600e3, "h"],
-    [2 * YEAR_MS, DAY_MS, "d"],
-    [Infinity, YEAR_MS, "y"],
-  ].find(([below]) => milliseconds < below);
+  if (milliseconds >= 2 * YEAR_MS) return `${whole.format(Math.floor(milliseconds / YEAR_MS))}\u00a0y`;
+  const sizes = Object.entries({ d: DAY_MS, h: 3600e3, min: 60e3 });
+  const [unit, size] = sizes.find(([, one]) => milliseconds >= one) ?? ["s", 1e3];
   return `${whole.format(Math.floor(milliseconds / size))}\u00a0${unit}`;
 }
 
+/** @param {number} milliseconds */
 export function ago(milliseconds, now = Date.now()) {
   const seconds = (now - milliseconds) / 1000;
   if (Math.abs(seconds) > 60 * 86400) return date.format(milliseconds);
@@ -95,28 +112,29 @@ export function ago(milliseconds, now = Date.now()) {
   return seconds < 2 ? "now" : `${duration(seconds)} ago`;
 }
 
-// The time of day, with the date where it is not today's.
+/** The time of day, with the date where it is not today's. @param {number} milliseconds */
 export function since(milliseconds, now = Date.now()) {
   const isToday = new Date(milliseconds).toDateString() === new Date(now).toDateString();
   return (isToday && now - milliseconds < DAY_MS ? timeOfDay : dateAndMinute).format(milliseconds);
 }
 
-export const clock = (milliseconds) => withFraction.format(milliseconds);
-export const when = (milliseconds) => dateAndTime.format(milliseconds);
+export const clock = withFraction.format;
+export const when = dateAndTime.format;
 
 // Values and texts ----------------------------------------------------------------------------------------------------
 
 // The Greek mu and the micro sign look the same, and programs send both.
-const withMicroSign = (unit) => unit.replaceAll("\u03bc", "\u00b5");
+const withMicroSign = (/** @type {string} */ unit) => unit.replaceAll("\u03bc", "\u00b5");
 
 const byDigits = new Map();
 
+/** @param {number} digits @returns {typeof whole} */
 function significant(digits) {
   if (!byDigits.has(digits)) byDigits.set(digits, numbers({ maximumSignificantDigits: digits }));
   return byDigits.get(digits);
 }
 
-// Four digits that count at least; the whole part of a number is never rounded.
+/** The whole part of a number is never rounded. @param {number} number @param {number} digits */
 function plain(number, digits) {
   const size = Math.abs(number);
   if (size > EXPONENT_ABOVE || (size < EXPONENT_BELOW && size > 0)) return exponent.format(number);
@@ -124,21 +142,23 @@ function plain(number, digits) {
   return before >= digits ? whole.format(number) : significant(digits).format(number);
 }
 
+/** @type {Record<string, string>} */
 const OTHERS = { nan: "NaN", inf: "∞", "-inf": "-∞" };
 
-// Text stands for what JSON's numbers cannot hold: NaN, infinities, and whole numbers of more than 53 bits.
+/** @param {Value} number */
 export function value(number, digits = 4) {
   if (typeof number === "string")
     return OTHERS[number] ?? (/^-?\d+$/.test(number) ? whole.format(BigInt(number)) : number);
-  return Number.isFinite(number) ? plain(number, digits) : MISSING;
+  return isNumber(number) ? plain(number, digits) : MISSING;
 }
 
 // Controls, and the characters that would turn the direction of what follows.
 const UNSEEN = /[\p{Cc}\u2028\u2029\u202a-\u202e\u2066-\u2069]/gu;
+/** @type {Record<string, string>} */
 const ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 const SHORT_TEXT = 40;
 
-// The text of a reading. It stands in quotes where it could pass for a number or for nothing.
+/** The text of a reading. It stands in quotes where it could pass for a number or for nothing. @param {string} found */
 export function text(found, length = Infinity) {
   const letters = [...found];
   const kept = letters.length > length ? `${letters.slice(0, length - 1).join("")}…` : found;
@@ -149,7 +169,7 @@ export function text(found, length = Infinity) {
   return /^[\s\d.,+–-]*$|^NaN$/.test(seen) ? `“${seen}”` : seen;
 }
 
-// The newest reading of a row of /api/v1/home or /api/v1/series.
+/** The newest reading of a series. @param {Description & Pick<HomeRow, "value" | "text" | "future_ms">} row */
 export function newest(row) {
   if (row.text !== undefined) return describedText(row.text, row);
   if (row.future_ms) return "Only future readings";
@@ -158,16 +178,19 @@ export function newest(row) {
 
 // A value with its description -----------------------------------------------------------------------------------------
 
+/** @type {Record<string, number>} */
 const BYTES_IN = { B: 1, kB: 1e3, MB: 1e6, GB: 1e9, TB: 1e12 };
 const LARGEST_SCALED = 1e18;
+/** @type {Record<string, number>} */
 const SECONDS_IN = { s: 1, min: 60, h: 3600 };
-// More decimals than these are noise, where a value is big enough to have a whole part.
+/** More decimals than these are noise, where a value is big enough to have a whole part. @type {Record<string, number>} */
 const DECIMALS = { "%": 1, hPa: 0, W: 1, V: 2, A: 2, kWh: 2, "m³": 2, lx: 0, ppm: 0, dBm: 0 };
+/** @type {Record<string, number>} */
 const DECIMALS_OF_CLASS = { humidity: 0, battery: 0 };
 
 const byDecimals = new Map();
 
-// isPadded: with zeros at the end, as a thermometer shows them.
+/** @type {(number: number, decimals: number, isPadded: boolean) => string} `isPadded`: with zeros at the end */
 function rounded(number, decimals, isPadded) {
   const key = `${decimals} ${isPadded}`;
   if (!byDecimals.has(key))
@@ -176,19 +199,22 @@ function rounded(number, decimals, isPadded) {
   return byDecimals.get(key).format(Number(number.toFixed(decimals)) + 0);
 }
 
-// Bytes in powers of 1,000, as the box of a disk gives them.
+/** Bytes in powers of 1,000, as the box of a disk gives them. @param {number} byteCount @param {number} [digits] */
 function size(byteCount, digits) {
   const [unit, each] = Object.entries(BYTES_IN).findLast(([, one]) => Math.abs(byteCount) >= one) ?? ["B", 1];
   return [plain(byteCount / each, digits ?? 3), unit];
 }
 
-// Returns a value and its unit as two texts, such as ["21.5", "°C"], ["1.4", "GB"], ["3 d 4 h", ""] or ["Open", ""].
-// description: { unit, class, words }, each optional. digits: so many significant ones, in place of the usual rounding.
-export function parts(number, { unit: given, class: type, words } = {}, digits = undefined) {
+/**
+ * Return a value and its unit as two texts, such as ["21.5", "°C"], ["1.4", "GB"], ["3 d 4 h", ""] or ["Open", ""].
+ * @param {Value} number @param {Description} description
+ * @param {number} [digits] so many significant ones, in place of the usual rounding
+ */
+export function parts(number, { unit: given, class: type = "", words } = {}, digits) {
   const unit = withMicroSign(given ?? "");
   if ((number === 0 || number === 1) && words?.[number]) return [sentenceCase(words[number]), ""];
   const amount = typeof number === "string" && /^-?\d+$/.test(number) && unit in BYTES_IN ? Number(number) : number;
-  if (!Number.isFinite(amount)) return [value(amount), amount === "nan" || typeof amount !== "string" ? "" : unit];
+  if (!isNumber(amount)) return [value(amount), amount === "nan" || typeof amount !== "string" ? "" : unit];
   if (Math.abs(amount) > LARGEST_SCALED) return [value(amount), unit];
   if (Object.hasOwn(BYTES_IN, unit)) return size(amount * BYTES_IN[unit], digits);
   if (unit === "B/s") return size(amount, digits).map((each, place) => (place ? `${each}/s` : each));
@@ -202,10 +228,11 @@ export function parts(number, { unit: given, class: type, words } = {}, digits =
   return [Math.abs(amount) < 1 ? value(amount, 2) : rounded(amount, decimals, false), unit];
 }
 
+/** @type {(number: Value, description?: Description, digits?: number) => string} */
 export const described = (number, description, digits) =>
   parts(number, description, digits).filter(Boolean).join("\u00a0");
 
-const sentenceCase = (words) => words.charAt(0).toUpperCase() + words.slice(1);
+const sentenceCase = (/** @type {string} */ words) => words.charAt(0).toUpperCase() + words.slice(1);
 
 // The usual states of thermostats, covers, locks, players and people.
 const STATES = new Set(
@@ -215,6 +242,9 @@ const STATES = new Set(
   ).split(" "),
 );
 
-// The text of a reading. A usual state such as "heat_cool" reads "Heat cool"; other text stays as it is.
+/**
+ * The text of a reading. A usual state such as "heat_cool" reads "Heat cool"; other text stays as it is.
+ * @param {string} found @param {Description} description
+ */
 export const describedText = (found, { kind } = {}, length = SHORT_TEXT) =>
   text(kind === "state" && STATES.has(found) ? sentenceCase(found.replaceAll("_", " ")) : found, length);
