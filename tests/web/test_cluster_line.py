@@ -1,38 +1,60 @@
-"""The line on Home that says whether the readings are safe."""
+"""The line on Home that says whether the readings are safe, and the problems that the page Cluster lists."""
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from appliance.node.status.status import Problem
 from tests.web.page_scripts import as_script, run_script
 
-LINE = """
+SCRIPT = """
+import { problemsOf } from "./cluster/problems.js";
 import { clusterLine } from "./home/cluster-line.js";
-import { Live } from "./live.js";
+import { live } from "./live.js";
 
 function answer() {
-  const [heard, hasQuorum, openedMinute] = CASE;
-  const live = Object.assign(new Live(), { own: "a", state: "open", opened_ms: openedMinute * 60e3 });
-  const peers = ["a", "b", "c"].map((name) => ({ name, voter: true }));
-  const status = { has_quorum: hasQuorum, peers };
+  const [heard, openedMinute, said] = CASE;
+  Object.assign(live, { own: "a", state: "open", opened_ms: openedMinute * 60e3 });
+  const peers = ["a", "b", "c"].map((name) => ({ name, voter: true, peer_address: name }));
   for (const [node, minute] of Object.entries(heard)) {
     Date.now = () => minute * 60e3;
+    const role = node === "c" ? "leader" : "follower";
+    const status = { name: node, role, has_quorum: true, peers, problems: [], resources: {}, ...said[node] };
     live.take({ node, sent_ms: Date.now(), received_ms: Date.now(), status, events: [] });
   }
   Date.now = () => 30 * 60e3;
-  return clusterLine(live).text;
+  return [clusterLine(live).text, problemsOf(live).map((problem) => problem.text)];
 }
 """
+
+ALL = {"a": 30, "b": 30, "c": 30}
+B_DEAD = {**ALL, "b": 10}
+ABSENT = Problem("not_connected", "b is not connected", node="b")
+FULL = Problem("no_space", "no space", stops_writes=True, node="c")
+NO_BACKUP = Problem("backup", "no backup", node="a")
+
+
+def shown(folder: Path, heard: dict[str, int], opened: int = 1, **said: Any) -> tuple[str, list[str]]:
+    """Return the line and the problems at minute 30. heard: the minute of each node's last status."""
+    script = SCRIPT.replace("CASE", as_script([heard, opened, said]))
+    line, problems = run_script(folder, script, TZ="UTC", LANG="de_DE")
+    return line.replace("00:", "0:"), problems
+
+
+def has(*problems: Problem) -> dict[str, Any]:
+    return {"problems": [asdict(problem) for problem in problems]}
 
 
 @pytest.mark.parametrize(
     ("heard", "has_quorum", "opened", "text"),
     [
-        ({"a": 30, "b": 30, "c": 30}, True, 1, "All 3 nodes work."),
+        (ALL, True, 1, "All 3 nodes work."),
         ({"a": 30}, True, 30, "Asking the nodes"),
-        ({"a": 30, "b": 10, "c": 30}, True, 1, "b has been silent since 0:10. Readings are still stored."),
+        (B_DEAD, True, 1, "b has been silent since 0:10. Readings are still stored."),
         ({"a": 30, "b": 10, "c": 20}, False, 1, "No majority since 0:20: nothing is stored."),
         ({"a": 20, "b": 20, "c": 20}, True, 1, "a has not answered since 0:20."),
     ],
@@ -42,11 +64,32 @@ function answer() {
 def test_the_line_derives_the_state_from_when_each_node_was_last_heard(
     tmp_path: Path, heard: dict[str, int], has_quorum: bool, opened: int, text: str
 ) -> None:
-    script = LINE.replace("CASE", as_script([heard, has_quorum, opened]))
-    assert run_script(tmp_path, script, TZ="UTC", LANG="de_DE").replace("00:", "0:").startswith(text)
+    assert shown(tmp_path, heard, opened, a={"has_quorum": has_quorum})[0].startswith(text)
 
 
 def test_a_single_node_gets_advice_and_no_problem(tmp_path: Path) -> None:
-    alone = 'peers: [], alarms: ["cluster of one: no copy elsewhere"] }'
-    script = LINE.replace("CASE", as_script([{"a": 30}, True, 1])).replace("peers }", alone)
-    assert run_script(tmp_path, script).startswith("Your readings are on this Pi only.")
+    alone = {"peers": [], **has(Problem("no_copy", "alone"))}
+    assert shown(tmp_path, {"a": 30}, a=alone)[0].startswith("Your readings are on this Pi only.")
+
+
+def test_a_problem_that_stops_writes_comes_first_and_nothing_says_that_writes_go_on(tmp_path: Path) -> None:
+    line, problems = shown(tmp_path, B_DEAD, a=has(NO_BACKUP), c=has(FULL))
+    assert line == "3 problems: c: no space …"
+    assert problems == ["c: no space", "b is not heard by a", "a: no backup"]
+
+
+def test_a_dead_node_is_one_problem_also_if_an_earlier_version_reports_it_too(tmp_path: Path) -> None:
+    line, problems = shown(tmp_path, B_DEAD, a=has(ABSENT), c={"problems": None, "alarms": [ABSENT.text]})
+    assert line.endswith("Readings are still stored.")
+    assert problems == [
+        "b is not heard by a; the others are a majority, and writes go on (a, c: b is not connected)"
+    ]
+
+
+def test_a_sentence_of_an_earlier_version_is_shown_and_may_stop_writes(tmp_path: Path) -> None:
+    line, problems = shown(tmp_path, B_DEAD, c={"problems": None, "alarms": ["something"]})
+    assert (line, problems) == ("2 problems: c: something …", ["c: something", "b is not heard by a"])
+
+
+def test_the_line_does_not_speak_for_a_leader_that_is_not_heard(tmp_path: Path) -> None:
+    assert shown(tmp_path, {**ALL, "c": 10})[0] == "c has been silent since 0:10."

@@ -7,10 +7,11 @@ from pathlib import Path
 from tests.web.page_scripts import run_script
 
 RIVALS = """
+import { live } from "./live.js";
 import { electionAt } from "./raft/election.js";
 
 function answer() {
-  const events = [
+  live.events = [
     { kind: "stepped_down", node: "c" },
     { kind: "became_candidate", node: "a" },
     { kind: "became_candidate", node: "b" },
@@ -18,7 +19,7 @@ function answer() {
     { kind: "became_leader", node: "a" },
     { kind: "started_pre_vote", node: "c" },
   ].map((event, at_ms) => ({ ...event, at_ms, term: 4 }));
-  const { step, candidate, votes } = electionAt({ events }, 10);
+  const { step, candidate, votes } = electionAt(10);
   return [step, candidate, [...votes]];
 }
 """

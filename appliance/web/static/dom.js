@@ -33,18 +33,5 @@ export function setClass(element, name) {
   if (element.getAttribute("class") !== name) element.setAttribute("class", name);
 }
 
-// Green and red come last: beside the name of a node they would read as well and failed.
-const NODE_COLOURS = [1, 5, 6, 4, 9, 8, 7, 3, 2];
-const order = [];
-
-// A node keeps its colour on every page, as long as the page is open.
-export function colourOf(node) {
-  if (!order.includes(node)) {
-    order.push(node);
-    order.sort();
-  }
-  return `var(--n${NODE_COLOURS[order.indexOf(node) % NODE_COLOURS.length]})`;
-}
-
 export const cssColour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
 export const plainColour = (reference) => cssColour(reference.slice(4, -1));

@@ -1,4 +1,3 @@
-// @ts-nocheck
 // What all nodes say, kept for some minutes: statuses (one a second) and consensus events.
 //
 // Times of other nodes are moved by the least difference seen between their sending and our node's receiving, so that
@@ -7,11 +6,16 @@
 import { askAgain } from "./call.js";
 import { useInterval, useListener, useRedraw } from "./ui/hooks.js";
 
+/** @import { LiveHello, Observation, ObservedEvent, ObservedStatus } from "#api" */
+
+/** @typedef {ObservedEvent & { node: string, at_ms: number }} LiveEvent */
+/** @typedef {Pick<ObservedStatus, "readings_per_second" | "commit_latency_us_median">} Pace */
+
 const KEPT_MS = 10 * 60 * 1000;
 const EVENTS_MAX = 20000;
 const STATUSES_MAX = 700;
 const SWEEP_MS = 10000;
-export const EVERYDAY = new Set(["appended", "matched", "committed"]);
+const EVERYDAY = new Set(["appended", "matched", "committed"]);
 const OFFSETS_KEPT = 20;
 const DELAY_MS_MAX = 250;
 
@@ -20,56 +24,71 @@ export const SILENT_MS = 3500;
 // A node keeps a point each five seconds; one may be late.
 const PAST_STEP_MS_MAX = 8000;
 
-class NodeRecord {
-  constructor(name) {
-    this.name = name;
-    this.statuses = [];
-    this.past = [];
-    this.offsets = [];
-    this.heard_ms = 0;
-    this.lastNumber = 0;
-    this.lastTime_ms = 0;
+// Green and red come last: beside the name of a node they would read as well and failed.
+const NODE_COLOURS = [1, 5, 6, 4, 9, 8, 7, 3, 2];
+
+/** Return the number of items at or before a time. @param {{ at_ms: number }[]} sorted @param {number} time_ms */
+export function placeOf(sorted, time_ms) {
+  let low = 0;
+  let high = sorted.length;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (sorted[middle].at_ms <= time_ms) low = middle + 1;
+    else high = middle;
   }
+  return low;
+}
+
+class NodeRecord {
+  /** @type {{ at_ms: number, status: ObservedStatus }[]} */
+  statuses = [];
+  /** @type {(Pace & { at_ms: number })[]} */
+  past = [];
+  /** @type {number[]} */
+  offsets_ms = [];
+  heard_ms = 0;
+  lastEvent = { number: 0, time_ms: 0 };
 
   get status() {
-    return this.statuses.length ? this.statuses[this.statuses.length - 1].status : null;
+    return this.statuses.at(-1)?.status;
   }
 
-  offsetOf(message) {
-    this.offsets.push(message.received_ms - message.sent_ms);
-    if (this.offsets.length > OFFSETS_KEPT) this.offsets.shift();
-    const least = Math.min(...this.offsets);
+  /** Keep the status, and return the events that are new: a first observation repeats some. @param {Observation} observation */
+  take({ node, sent_ms, received_ms, status, events }) {
+    this.heard_ms = received_ms;
+    this.offsets_ms = [...this.offsets_ms, received_ms - sent_ms].slice(-OFFSETS_KEPT);
+    const least_ms = Math.min(...this.offsets_ms);
     // A delay on the way, not a clock that is off: most clusters have their clocks within a millisecond.
-    return least >= 0 && least < DELAY_MS_MAX ? 0 : least;
-  }
-
-  // Events that were not seen yet: the first message of a page repeats some.
-  fresh(events, offset_ms) {
-    const found = [];
-    for (const event of events) {
-      const isNew = event.number > this.lastNumber || event.time_ms > this.lastTime_ms;
-      if (!isNew) continue;
-      this.lastNumber = event.number;
-      this.lastTime_ms = event.time_ms;
-      found.push({ ...event, node: this.name, at_ms: event.time_ms + offset_ms });
-    }
-    return found;
+    const offset_ms = least_ms >= 0 && least_ms < DELAY_MS_MAX ? 0 : least_ms;
+    const at_ms = sent_ms + offset_ms;
+    if (status) this.statuses = [...this.statuses, { at_ms, status }].slice(-STATUSES_MAX);
+    if (status?.past)
+      this.past = status.past.map(([ago_ms, readings_per_second, commit_latency_us_median]) => ({
+        at_ms: at_ms - ago_ms,
+        readings_per_second,
+        commit_latency_us_median,
+      }));
+    const fresh = events.filter((each) => each.number > this.lastEvent.number || each.time_ms > this.lastEvent.time_ms);
+    this.lastEvent = fresh.at(-1) ?? this.lastEvent;
+    return fresh.map((event) => ({ ...event, node, at_ms: event.time_ms + offset_ms }));
   }
 }
 
 export class Live extends EventTarget {
-  constructor() {
-    super();
-    this.nodes = new Map();
-    this.events = [];
-    this.own = "";
-    this.state = "connecting";
-    this.opened_ms = 0;
-    this.skew_ms = 0;
-    this.missed = 0;
-    this.source = null;
-    this.isPaced = true;
-  }
+  /** @type {Map<string, NodeRecord>} */
+  nodes = new Map();
+  /** @type {LiveEvent[]} */
+  events = [];
+  /** @type {"connecting" | "open" | "lost"} */
+  state = "connecting";
+  /** @type {EventSource | null} */
+  source = null;
+  /** The name of the node that serves the page. */
+  own = "";
+  opened_ms = 0;
+  skew_ms = 0;
+  swept_ms = 0;
+  isPaced = true;
 
   // The browser's clock may be off: all shown times are those of the node that serves the page.
   now() {
@@ -81,7 +100,7 @@ export class Live extends EventTarget {
     this.source = new EventSource(`/api/v1/live?paced=${Number(this.isPaced)}`);
     this.source.addEventListener("hello", (event) => {
       if (this.isCutOff) askAgain();
-      this.own = JSON.parse(event.data).node;
+      this.own = /** @type {LiveHello} */ (JSON.parse(event.data)).node;
       if (this.state !== "open") this.opened_ms = Date.now();
       this.setState("open");
     });
@@ -89,7 +108,7 @@ export class Live extends EventTarget {
     this.source.addEventListener("error", () => this.setState("lost"));
   }
 
-  // Paced events come with the next status, up to a second late, and cost the node far less.
+  /** Paced events come with the next status, up to a second late, and cost the node far less. @param {boolean} isPaced */
   setPaced(isPaced) {
     if (isPaced === this.isPaced) return;
     this.isPaced = isPaced;
@@ -101,21 +120,32 @@ export class Live extends EventTarget {
     this.source = null;
   }
 
+  /** @param {Live["state"]} state */
   setState(state) {
     this.state = state;
     this.dispatchEvent(new Event("state"));
   }
 
-  // This node's own word comes first, then those it names; names sorted.
+  /** Return the sorted names of the nodes that were heard, or that this node names. */
   names() {
-    const names = new Set([...this.nodes.keys()]);
-    for (const peer of this.nodes.get(this.own)?.status?.peers ?? []) names.add(peer.name);
-    return [...names].sort();
+    const peers = this.statusOf(this.own)?.peers ?? [];
+    return [...new Set([...this.nodes.keys(), ...peers.map((peer) => peer.name)])].sort();
   }
 
-  isSilent(name, at_ms = this.now()) {
+  /** Return the newest status of a node. @param {string} name */
+  statusOf(name) {
+    return this.nodes.get(name)?.status;
+  }
+
+  /** @param {string} name */
+  colourOf(name) {
+    return `var(--n${NODE_COLOURS[this.names().indexOf(name) % NODE_COLOURS.length]})`;
+  }
+
+  /** @param {string} name */
+  isSilent(name) {
     const record = this.nodes.get(name);
-    return !record || at_ms - record.heard_ms > SILENT_MS;
+    return !record || this.now() - record.heard_ms > SILENT_MS;
   }
 
   // The connection is so new that the first word of a node may still be on its way.
@@ -132,75 +162,51 @@ export class Live extends EventTarget {
     return this.silentSince(this.own);
   }
 
-  // When a node was heard last, by this browser's clock; 0: not known.
+  /** Return when a node was heard last, by this browser's clock. 0: not known. @param {string} name */
   silentSince(name) {
     const heard_ms = this.nodes.get(name)?.heard_ms;
     if (heard_ms) return heard_ms - this.skew_ms;
-    const ago_ms = this.nodes.get(this.own)?.status?.peers.find((peer) => peer.name === name)?.heard_ms_ago;
-    return ago_ms > 0 ? Date.now() - ago_ms : 0;
+    const ago_ms = this.statusOf(this.own)?.peers.find((peer) => peer.name === name)?.heard_ms_ago;
+    return ago_ms ? Date.now() - ago_ms : 0;
   }
 
+  /** @param {string} name @param {number} at_ms */
   statusAt(name, at_ms) {
     const statuses = this.nodes.get(name)?.statuses ?? [];
-    let low = 0;
-    let high = statuses.length;
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      if (statuses[middle].at_ms <= at_ms) low = middle + 1;
-      else high = middle;
-    }
-    return low ? statuses[low - 1] : null;
+    const place = placeOf(statuses, at_ms);
+    return place ? statuses[place - 1] : null;
   }
 
-  // Rate and latency at a time; before the page was opened, from what the node has kept of them. null: not known.
+  /**
+   * Return rate and latency at a time. Before the page was opened, they are from what the node has kept.
+   * @param {string} name @param {number} at_ms @returns {Pace | null}
+   */
   paceAt(name, at_ms) {
     const seen = this.statusAt(name, at_ms);
     if (seen && at_ms - seen.at_ms < SILENT_MS) return seen.status;
     const kept = this.nodes.get(name)?.past.findLast((each) => each.at_ms <= at_ms);
-    return kept && at_ms - kept.at_ms < PAST_STEP_MS_MAX ? kept.status : null;
+    return kept && at_ms - kept.at_ms < PAST_STEP_MS_MAX ? kept : null;
   }
 
-  take(message) {
-    if (!this.nodes.has(message.node)) this.nodes.set(message.node, new NodeRecord(message.node));
-    const record = this.nodes.get(message.node);
-    if (message.node === this.own) {
-      const skew = message.received_ms - Date.now();
-      this.skew_ms = this.skew_ms ? Math.max(skew, this.skew_ms - 1) : skew;
+  /** @param {Observation} observation */
+  take(observation) {
+    const record = this.nodes.get(observation.node) ?? new NodeRecord();
+    this.nodes.set(observation.node, record);
+    if (observation.node === this.own) {
+      const skew_ms = observation.received_ms - Date.now();
+      this.skew_ms = this.skew_ms ? Math.max(skew_ms, this.skew_ms - 1) : skew_ms;
     }
-    const offset = record.offsetOf(message);
-    record.heard_ms = message.received_ms;
-    this.missed += message.missed_count;
-    if (message.status) {
-      if (message.status.past)
-        record.past = message.status.past.map(([ago_ms, rate, latency_us]) => ({
-          at_ms: message.sent_ms + offset - ago_ms,
-          status: { readings_per_second: rate, commit_latency_us_median: latency_us },
-        }));
-      record.statuses.push({ at_ms: message.sent_ms + offset, status: message.status });
-      while (record.statuses.length > STATUSES_MAX) record.statuses.shift();
-    }
-    const fresh = record.fresh(message.events, offset);
-    if (fresh.length) this.keep(fresh);
-    if (message.status) this.dispatchEvent(new Event("status"));
+    for (const event of record.take(observation)) this.events.splice(placeOf(this.events, event.at_ms), 0, event);
+    this.forget();
+    if (observation.status) this.dispatchEvent(new Event("status"));
   }
 
   // Everyday replication is kept for minutes; elections are few, and are kept as long as there is room.
   forget() {
-    const oldest = this.now() - KEPT_MS;
-    if (this.events.length <= EVENTS_MAX && (this.swept_ms ?? 0) > this.now() - SWEEP_MS) return;
+    if (this.events.length <= EVENTS_MAX && this.swept_ms > this.now() - SWEEP_MS) return;
     this.swept_ms = this.now();
-    this.events = this.events.filter((event) => event.at_ms >= oldest || !EVERYDAY.has(event.kind)).slice(-EVENTS_MAX);
-  }
-
-  // Sorted by time; what comes late is put in its place.
-  keep(fresh) {
-    for (const event of fresh) {
-      let place = this.events.length;
-      while (place > 0 && this.events[place - 1].at_ms > event.at_ms) place -= 1;
-      this.events.splice(place, 0, event);
-    }
-    this.forget();
-    this.dispatchEvent(new CustomEvent("events", { detail: fresh }));
+    const oldest_ms = this.now() - KEPT_MS;
+    this.events = this.events.filter((each) => each.at_ms >= oldest_ms || !EVERYDAY.has(each.kind)).slice(-EVENTS_MAX);
   }
 }
 

@@ -1,38 +1,74 @@
-// @ts-nocheck
-// What is wrong with the nodes, in words.
+// What is wrong with the nodes, worst first, and whether readings are stored all the same.
 
-// The status of the node that knows most: the leader of the highest term if it is heard, else the one that serves the page.
-export function bestStatus(live) {
-  const heard = live
-    .names()
-    .filter((name) => !live.isSilent(name))
-    .map((name) => live.nodes.get(name).status)
-    .filter(Boolean);
-  const leading = heard.filter((status) => status.role === "leader").sort((a, b) => b.term - a.term);
-  return leading[0] ?? live.nodes.get(live.own)?.status;
+/** @import { Problem } from "#api" */
+/** @import { Live } from "../live.js" */
+
+/**
+ * A problem of one or more nodes. A node of an earlier version sends only its text, so it may stop writes.
+ * @typedef {Partial<Problem> & { text: string }} ShownProblem
+ */
+
+/** @param {ShownProblem} problem */
+export const mayStopWrites = (problem) => problem.stops_writes !== false;
+
+/** @param {ShownProblem} problem */
+const rankOf = (problem) => (problem.stops_writes ? 0 : mayStopWrites(problem) ? 1 : problem.code === "silent" ? 2 : 3);
+
+/** Return the newest status of each node that is heard. @param {Live} live */
+const heardStatuses = (live) => live.names().flatMap((name) => (!live.isSilent(name) && live.statusOf(name)) || []);
+
+/** Return the status of the leader of the highest term, if it is heard. @param {Live} live */
+export const leaderStatus = (live) =>
+  heardStatuses(live)
+    .filter((status) => status.role === "leader")
+    .sort((a, b) => b.term - a.term)
+    .at(0);
+
+/** Return whether the page knows that readings are stored. @param {Live} live */
+export const areWritesStored = (live) => Boolean(leaderStatus(live)?.has_quorum) && !reported(live).some(mayStopWrites);
+
+/** Return each problem once, worst first. A silent node is one, with all that the others say of it. @param {Live} live */
+export function problemsOf(live) {
+  const silent = live.names().filter((name) => live.isSilent(name));
+  const told = reported(live);
+  const comfort = areWritesStored(live) ? "; the others are a majority, and writes go on" : "";
+  /** @param {ShownProblem} problem */
+  const isOfSilentNode = (problem) => silent.includes(problem.node ?? "") && !problem.stops_writes;
+  /** @type {ShownProblem[]} */
+  const silences = silent.map((node) => {
+    const details = told.filter((each) => isOfSilentNode(each) && each.node === node).map((each) => ` (${each.text})`);
+    const text = `${node} is not heard by ${live.own}${comfort}${details.join("")}`;
+    return { code: "silent", node, stops_writes: false, text };
+  });
+  const others = told.filter((each) => !isOfSilentNode(each));
+  return [...silences, ...others, ...unsynchronisedClocks(live)].sort((a, b) => rankOf(a) - rankOf(b));
 }
 
-export const NO_COPY = "cluster of one: no copy elsewhere";
-
-// Each problem once, with the names of the nodes that report it.
-export function problemsOf(live, names) {
-  const found = [];
-  const alarmsOf = (name) => (live.isSilent(name) ? [] : (live.nodes.get(name)?.status?.alarms ?? []));
-  const reporters = (alarm) => names.filter((name) => alarmsOf(name).includes(alarm)).join(", ");
-  for (const name of names) {
-    const record = live.nodes.get(name);
-    if (live.isSilent(name))
-      found.push(
-        `${name} is not heard by ${live.own}${bestStatus(live)?.has_quorum ? "; the others are a majority, and writes go on" : ""}`,
-      );
-    else for (const alarm of alarmsOf(name)) found.push(`${reporters(alarm)}: ${alarm}`);
-    if (!live.isSilent(name) && record.status?.resources?.clock_synchronized === false && !isOneMachine(live)) {
-      found.push(`${name}: clock not synchronised`);
+/** Return the problems that the nodes report. Each text begins with the names of its reporters. @param {Live} live */
+function reported(live) {
+  /** @type {Map<string, { problem: ShownProblem, reporters: Set<string> }>} */
+  const byText = new Map();
+  for (const status of heardStatuses(live))
+    for (const problem of status.problems ?? status.alarms.map((text) => ({ text }))) {
+      const { problem: known, reporters = new Set() } = byText.get(problem.text) ?? {};
+      byText.set(problem.text, { problem: { ...known, ...problem }, reporters: reporters.add(status.name) });
     }
-  }
-  return [...new Set(found)];
+  return [...byText.values()].map(({ problem, reporters }) => ({
+    ...problem,
+    text: `${[...reporters].join(", ")}: ${problem.text}`,
+  }));
 }
 
-// On `raftberry dev` all nodes have one clock: nothing to compare.
-const isOneMachine = (live) =>
-  (live.nodes.get(live.own)?.status?.peers ?? []).every((peer) => peer.peer_address.startsWith("127."));
+/** @param {Live} live @returns {Problem[]} */
+function unsynchronisedClocks(live) {
+  // The nodes of `raftberry dev` share one clock.
+  if (live.statusOf(live.own)?.peers.every((peer) => peer.peer_address.startsWith("127."))) return [];
+  return heardStatuses(live)
+    .filter((status) => status.resources.clock_synchronized === false)
+    .map(({ name }) => ({
+      code: "clock_adrift",
+      node: name,
+      stops_writes: false,
+      text: `${name}: clock not synchronised`,
+    }));
+}

@@ -264,7 +264,7 @@ class HomePage {
   }
 
   showLine() {
-    const { text, look, link = "#/cluster" } = clusterLine(this.live);
+    const { text, look = "", link = "#/cluster" } = clusterLine(this.live);
     if (this.line.hash !== link) this.line.href = link;
     setText(this.line, text);
     this.newest.hidden = look === "bad";

@@ -1,9 +1,12 @@
-// @ts-nocheck
 // Where an election stands at one moment, from the events of the seconds before it; and the four steps that show it.
 
-import { h, setClass, setText } from "../dom.js";
-import { SILENT_MS } from "../live.js";
-import { placeOf } from "./moment.js";
+import { live, placeOf, SILENT_MS } from "../live.js";
+import { html, useMemo } from "../ui/preact.js";
+
+/** @import { LiveEvent } from "../live.js" */
+/** @import { Moment } from "./moment.js" */
+
+/** @typedef {ReturnType<typeof nothing>} Election */
 
 // An election is over in a tenth of a second; its end stays to be read.
 const SHOWN_MS = 30000;
@@ -14,35 +17,40 @@ const nothing = () => ({
   gone: "",
   isHandedOver: false,
   asker: "",
-  would: new Map(),
+  would: /** @type {Map<string, Set<string>>} */ (new Map()),
   candidate: "",
   term: 0,
   votes: new Set(),
-  ballots: new Map(),
+  ballots: /** @type {Map<string, Set<string>>} */ (new Map()),
   leader: "",
 });
 
-export function electionAt(live, time) {
+/** @param {number} time */
+export function electionAt(time) {
   let found = nothing();
   const events = live.events;
   for (let place = placeOf(events, time - SHOWN_MS); place < events.length && events[place].at_ms <= time; place += 1)
-    found = after(found, events[place], live);
+    found = after(found, events[place]);
   return found;
 }
 
-// The voters of one candidate in one term: several may stand at once.
+/**
+ * Return the voters of one candidate in one term: several may stand at once.
+ * @param {Election} election @param {string} candidate @param {number} term
+ */
 function votesFor({ ballots }, candidate, term) {
   const key = `${term} ${candidate}`;
-  if (!ballots.has(key)) ballots.set(key, new Set([candidate]));
-  return ballots.get(key);
+  const voters = ballots.get(key) ?? new Set([candidate]);
+  ballots.set(key, voters);
+  return voters;
 }
 
-function after(found, event, live) {
-  const { kind, node, peer, term } = event;
+/** @param {Election} found @param {LiveEvent} event @returns {Election} */
+function after(found, { kind, node, peer = "", term, at_ms }) {
   switch (kind) {
     case "disconnected":
       // Who led before the leader that is known now may be lost as often as it likes.
-      return isUnderWay(found) || (found.leader && found.leader !== peer) || !ledThen(live, peer, event.at_ms)
+      return isUnderWay(found) || (found.leader && found.leader !== peer) || !ledThen(peer, at_ms)
         ? found
         : { ...nothing(), step: 1, gone: peer };
     case "stepped_down":
@@ -84,20 +92,17 @@ function after(found, event, live) {
   }
 }
 
-const isUnderWay = ({ step }) => step === 2 || step === 3;
+const isUnderWay = (/** @type {Election} */ { step }) => step === 2 || step === 3;
 
-function ledThen(live, name, at_ms) {
+/** @param {string} name @param {number} at_ms */
+function ledThen(name, at_ms) {
   const known = live.statusAt(name, at_ms);
   return known !== null && at_ms - known.at_ms < SILENT_MS && known.status.role === "leader";
 }
 
-function votersOf(live, names) {
-  const peers = live.nodes.get(live.own)?.status?.peers ?? [];
-  return peers.filter((peer) => peer.voter).length || names.length;
-}
+const needed = (/** @type {number} */ voters) => `${Math.floor(voters / 2) + 1} are needed`;
 
-// The four steps: title, what to say of an election among so many voters, and what the step is while there is none.
-const needed = (voters) => `${Math.floor(voters / 2) + 1} are needed`;
+/** @type {[title: string, say: (election: Election, voters: number) => string, withoutElection: string][]} */
 const STEPS = [
   [
     "The leader is gone",
@@ -124,31 +129,15 @@ const STEPS = [
   ["A new leader", ({ leader, term }) => `${leader} leads term ${term}. Writes go on.`, "It takes the writes."],
 ];
 
-export class ElectionSteps {
-  constructor() {
-    this.drawn_ms = 0;
-    this.items = STEPS.map(([title]) => {
-      const text = h("span", {});
-      return { text, item: h("li", {}, h("b", {}, title), text) };
-    });
-    this.element = h(
-      "ol",
-      { class: "steps", "aria-label": "The latest election, step by step" },
-      ...this.items.map((each) => each.item),
-    );
-  }
-
-  draw(live, names, time) {
-    const now = performance.now();
-    if (now - this.drawn_ms < DRAWN_EVERY_MS) return;
-    this.drawn_ms = now;
-    const election = electionAt(live, time);
-    const voters = votersOf(live, names);
-    this.items.forEach(({ item, text }, place) => {
-      const step = place + 1;
-      setClass(item, step < election.step ? "done" : step === election.step ? "now" : "");
-      const [, say, meanwhile] = STEPS[place];
-      setText(text, step <= election.step ? say(election, voters) : election.step === 0 ? meanwhile : "");
-    });
-  }
+/** @param {{ moment: Moment }} props */
+export function ElectionSteps({ moment }) {
+  const election = useMemo(() => electionAt(moment.time), [Math.floor(performance.now() / DRAWN_EVERY_MS)]);
+  const voters = live.statusOf(live.own)?.peers.filter((peer) => peer.voter).length || moment.names.length;
+  const items = STEPS.map(([title, say, withoutElection], place) => {
+    const step = place + 1;
+    const text = step <= election.step ? say(election, voters) : election.step === 0 && withoutElection;
+    const look = step < election.step ? "done" : step === election.step ? "now" : "";
+    return html`<li class=${look}><b>${title}</b><span>${text}</span></li>`;
+  });
+  return html`<ol class="steps" aria-label="The latest election, step by step">${items}</ol>`;
 }

@@ -1,14 +1,17 @@
-// @ts-nocheck
 // What each kind of event means, for who has never read the paper; and where it is read in full.
 //
 // Paper: Ongaro and Ousterhout, In Search of an Understandable Consensus Algorithm (extended version), 2014.
 // Thesis: Ongaro, Consensus: Bridging Theory and Practice, 2014.
 
+/** @import { LiveEvent } from "../live.js" */
+
 const PAPER = "Raft paper";
 const THESIS = "Ongaro’s thesis";
 
-// kind: [story?, words of the caption (node, peer, event), title, explanation, source]
-// A story event is one that an election, a link or a rescue is made of; the others are everyday replication.
+/**
+ * A story event is one that an election, a link or a rescue is made of; the others are everyday replication.
+ * @type {Record<string, [isStory: boolean, words: (event: LiveEvent) => string, title: string, text: string, source: string]>}
+ */
 const KINDS = {
   started_pre_vote: [
     true,
@@ -211,23 +214,25 @@ const KINDS = {
   dropped: [
     true,
     (e) =>
-      `The guard on ${e.node} drops a message of ${e.peer} (${(e.attributes?.reason ?? "").replaceAll("_", " ")}).`,
+      `The guard on ${e.node} drops a message of ${e.peer} (${String(e.attributes?.reason ?? "").replaceAll("_", " ")}).`,
     "Dropped by the guard",
     "A message of an older term, of a former life or of a stranger. Taking it could count a vote or an acknowledgement that is none.",
     "Raftberry’s appliance/consensus/hazards.md",
   ],
 };
 
-export const isStory = (event) => KINDS[event.kind]?.[0] ?? true;
+export const isStory = (/** @type {LiveEvent} */ event) => KINDS[event.kind]?.[0] ?? true;
 
+/** @param {LiveEvent} event */
 export function sentence(event) {
   const words = KINDS[event.kind]?.[1];
   const text = words
     ? words(event)
     : `${event.node}: ${event.kind.replaceAll("_", " ")}${event.peer ? ` (${event.peer})` : ""}.`;
-  return event.count > 1 ? `${text} (The last of ${event.count} alike.)` : text;
+  return (event.count ?? 1) > 1 ? `${text} (The last of ${event.count} alike.)` : text;
 }
 
+/** @param {LiveEvent} event */
 export function explanation(event) {
   const found = KINDS[event.kind];
   return found
@@ -239,27 +244,18 @@ export function explanation(event) {
       };
 }
 
-// What moves on the picture: [from, to, look, tag], or nothing.
-export function movement(event) {
-  const { node, peer } = event;
-  switch (event.kind) {
-    case "granted_pre_vote":
-      return [node, peer, "yes", "I would"];
-    case "refused_pre_vote":
-      return [node, peer, "no", "no"];
-    case "requested_vote":
-      return [node, peer, "vote", "vote?"];
-    case "granted_vote":
-      return [node, peer, "yes", "vote"];
-    case "asked_to_take_over":
-      return [node, peer, "vote", "take over"];
-    case "appended":
-      return [peer, node, "entries", String(event.index)];
-    case "matched":
-      return [peer, node, "ack", ""];
-    case "rejected":
-      return [node, peer, "no", "missing"];
-    default:
-      return null;
-  }
+/** Return the message that an event stands for on the picture, if any. @param {LiveEvent} event */
+export function movement({ kind, node, peer = "", index }) {
+  const out = { from: node, to: peer };
+  const back = { from: peer, to: node };
+  return {
+    granted_pre_vote: { ...out, look: "yes", tag: "I would" },
+    refused_pre_vote: { ...out, look: "no", tag: "no" },
+    requested_vote: { ...out, look: "vote", tag: "vote?" },
+    granted_vote: { ...out, look: "yes", tag: "vote" },
+    asked_to_take_over: { ...out, look: "vote", tag: "take over" },
+    appended: { ...back, look: "entries", tag: String(index) },
+    matched: { ...back, look: "ack" },
+    rejected: { ...out, look: "no", tag: "missing" },
+  }[kind];
 }

@@ -1,20 +1,12 @@
-// @ts-nocheck
 // What each node was at one moment: its last status before it, moved on by the events since.
 
-import { SILENT_MS } from "../live.js";
+import { placeOf, SILENT_MS } from "../live.js";
 
-// The number of events at or before a time: they are sorted.
-export function placeOf(events, time) {
-  let low = 0;
-  let high = events.length;
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if (events[middle].at_ms <= time) low = middle + 1;
-    else high = middle;
-  }
-  return low;
-}
+/** @import { Live } from "../live.js" */
 
+/** @typedef {{ role: string, term: number, commit: number, last: number, isAway: boolean }} NodeState */
+
+/** @type {Record<string, string>} */
 const ROLES = {
   became_leader: "leader",
   became_follower: "follower",
@@ -24,34 +16,34 @@ const ROLES = {
 };
 
 export class Moment {
+  /** @param {Live} live @param {string[]} names @param {number} time */
   constructor(live, names, time) {
     this.names = names;
     this.time = time;
-    this.states = new Map(names.map((name) => [name, this.stateOf(live, names, name)]));
-    this.leader = this.findLeader(names);
-  }
-
-  // A leader that froze or was cut off goes on calling itself one; only that of the highest term leads.
-  findLeader(names) {
-    const leading = names
+    this.states = names.map((name) => this.stateOf(live, name));
+    // A leader that froze or was cut off goes on calling itself one; only that of the highest term leads.
+    const [leader = "", ...replaced] = names
       .filter((name) => this.of(name).role === "leader")
       .sort((a, b) => this.of(b).term - this.of(a).term);
-    for (const name of leading.slice(1)) this.of(name).role = "replaced";
-    return leading[0] ?? "";
+    for (const name of replaced) this.of(name).role = "replaced";
+    this.leader = leader;
   }
 
+  /** @param {string} name */
   of(name) {
-    return this.states.get(name);
+    return this.states[this.names.indexOf(name)];
   }
 
-  stateOf(live, names, name) {
+  /** @param {Live} live @param {string} name @returns {NodeState} */
+  stateOf(live, name) {
     const base = live.statusAt(name, this.time);
-    const status = base?.status ?? {};
+    const status = base?.status;
+    /** @type {NodeState} */
     const state = {
-      role: status.role ?? "",
-      term: status.term ?? 0,
-      commit: status.commit_index ?? 0,
-      last: status.last_index ?? 0,
+      role: status?.role ?? "",
+      term: status?.term ?? 0,
+      commit: status?.commit_index ?? 0,
+      last: status?.last_index ?? 0,
       isAway: false,
     };
     let heard_ms = base?.at_ms ?? (isBeforePage(live, name, this.time) ? this.time : 0);
@@ -67,7 +59,7 @@ export class Moment {
       if (event.kind === "stopped") heard_ms = 0;
     }
     state.isAway = this.time - heard_ms > SILENT_MS;
-    const others = names.filter((each) => each !== name);
+    const others = this.names.filter((each) => each !== name);
     if (others.length && name !== live.own && others.every((each) => !linkUp(live, each, name, this.time)))
       state.isAway = true;
     if (state.isAway) state.role = "";
@@ -75,26 +67,25 @@ export class Moment {
   }
 }
 
-// Before the page was opened only events are known.
+/** Before the page was opened only events are known. @param {Live} live @param {string} name @param {number} time */
 function isBeforePage(live, name, time) {
   const first = live.nodes.get(name)?.statuses[0];
   return first !== undefined && time < first.at_ms;
 }
 
-// Events after `from` up to `time`, oldest first.
-function since(live, time, from) {
-  const found = [];
-  for (let place = placeOf(live.events, time) - 1; place >= 0 && live.events[place].at_ms > from; place -= 1)
-    found.push(live.events[place]);
-  return found.reverse();
-}
+/** Return the events after `from` up to `time`. @param {Live} live @param {number} time @param {number} from */
+const since = ({ events }, time, from) => events.slice(placeOf(events, from), placeOf(events, time));
 
-// Up when everybody of the two that can be asked says so.
+/**
+ * Return whether each of the two nodes that is heard says that their link is up.
+ * @param {Live} live @param {string} a @param {string} b @param {number} time
+ */
 export function linkUp(live, a, b, time) {
   const words = [saysUp(live, a, b, time), saysUp(live, b, a, time)].filter((each) => each !== null);
   return words.length > 0 ? words.every(Boolean) : isBeforePage(live, a, time) || isBeforePage(live, b, time);
 }
 
+/** @param {Live} live @param {string} viewer @param {string} other @param {number} time */
 function saysUp(live, viewer, other, time) {
   const base = live.statusAt(viewer, time);
   if (!base || time - base.at_ms > SILENT_MS) return null;

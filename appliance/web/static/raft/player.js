@@ -1,16 +1,17 @@
-// @ts-nocheck
 // Time on the Raft page: it follows the present, some tenths of a second behind, stops, goes back, runs slowly; and
 // waits at each step of an election, so that twenty milliseconds can be watched.
 
+import { placeOf } from "../live.js";
 import { isStory } from "./explain.js";
-import { placeOf } from "./moment.js";
+
+/** @import { Live, LiveEvent } from "../live.js" */
 
 const BEHIND_MS = 600;
 const STORY_STEP_MS = 950;
 const CATCH_UP = 4;
 const LATE_MS_MAX = 60000;
 
-// Steps that belong to one breath: both requests for votes go out together.
+/** Steps that belong together, as both requests for votes do. @type {Record<string, number>} */
 const SHORT_MS = {
   requested_vote: 150,
   disconnected: 350,
@@ -23,39 +24,51 @@ const SHORT_MS = {
   adopted_term: 300,
 };
 
-export class Player {
-  constructor(live, { onEvent, onFrame }) {
-    Object.assign(this, { live, onEvent, onFrame });
-    this.isPaused = false;
-    this.isLive = true;
-    this.isSlowing = true;
-    this.speed = 1;
+/** Dispatches an "event" for each consensus event that its time passes. */
+export class Player extends EventTarget {
+  isPaused = false;
+  isLive = true;
+  isSlowing = true;
+  showsEveryday = false;
+  speed = 1;
+  frame_ms = performance.now();
+  free_ms = 0;
+
+  /** @param {Live} live */
+  constructor(live) {
+    super();
+    this.live = live;
     this.time = live.now() - BEHIND_MS;
-    this.frame_ms = 0;
-    this.free_ms = 0;
-  }
-
-  begin() {
-    this.frame_ms = performance.now();
-    const frame = (now) => {
-      this.request = requestAnimationFrame(frame);
-      const passed = Math.min(now - this.frame_ms, 500);
-      this.frame_ms = now;
-      if (!this.isPaused) this.advance(passed);
-      this.onFrame(this.time);
-    };
-    this.request = requestAnimationFrame(frame);
-  }
-
-  end() {
-    cancelAnimationFrame(this.request);
   }
 
   place() {
     return placeOf(this.live.events, this.time);
   }
 
-  advance(passed_ms) {
+  /** @param {LiveEvent} event */
+  isShown(event) {
+    return this.showsEveryday || isStory(event);
+  }
+
+  /** Return the shown events up to the player's time, the latest first. @param {number} count */
+  latest(count) {
+    const { events } = this.live;
+    const found = [];
+    for (let place = this.place() - 1; place >= 0 && found.length < count; place -= 1)
+      if (this.isShown(events[place])) found.push(events[place]);
+    return found;
+  }
+
+  /** @param {LiveEvent} event */
+  play(event) {
+    this.dispatchEvent(new CustomEvent("event", { detail: event }));
+  }
+
+  /** @param {number} frame_ms */
+  advance(frame_ms) {
+    const passed_ms = Math.min(frame_ms - this.frame_ms, 500);
+    this.frame_ms = frame_ms;
+    if (this.isPaused) return;
     const present = this.live.now() - BEHIND_MS;
     const late = present - this.time;
     if (late > LATE_MS_MAX && this.isLive) this.time = present - 1000;
@@ -64,7 +77,7 @@ export class Player {
     this.runTo(Math.min(this.time + passed_ms * pace, present));
   }
 
-  // On to a time, or to the first story event that the one before it leaves no room for yet.
+  /** Go on to a time, or to the first story event that the one before it leaves no room for yet. @param {number} goal */
   runTo(goal) {
     const events = this.live.events;
     for (let place = this.place(); place < events.length && events[place].at_ms <= goal; place += 1) {
@@ -78,7 +91,7 @@ export class Player {
       }
       // Just behind the event, and before the next one even if both have one time.
       this.time = Math.max(event.at_ms, this.time);
-      this.onEvent(event);
+      this.play(event);
       if (this.isSlowing && isStory(event)) {
         const next = events[place + 1];
         if (next && next.at_ms === event.at_ms) next.at_ms += 0.0005;
@@ -93,6 +106,7 @@ export class Player {
     this.isLive = false;
   }
 
+  /** @param {number} speed */
   setSpeed(speed) {
     this.speed = speed;
     if (speed !== 1) this.isLive = false;
@@ -105,24 +119,26 @@ export class Player {
     this.free_ms = 0;
   }
 
+  /** @param {number} time */
   seek(time) {
     this.isLive = false;
     this.time = Math.min(time, this.live.now() - BEHIND_MS);
     this.free_ms = 0;
   }
 
+  /** @param {LiveEvent} event */
   goTo(event) {
     this.isPaused = true;
     this.isLive = false;
     this.time = event.at_ms;
-    this.onEvent(event);
+    this.play(event);
   }
 
-  // To the next event, or the one before, that is shown.
-  step(by, isShown) {
+  /** Go to the next event that is shown, or the one before. @param {1 | -1} by */
+  step(by) {
     const events = this.live.events;
     let place = this.place() + (by > 0 ? 0 : -2);
-    while (events[place] && !isShown(events[place])) place += by;
+    while (events[place] && !this.isShown(events[place])) place += by;
     if (events[place]) this.goTo(events[place]);
   }
 }
