@@ -19,7 +19,7 @@ from itertools import pairwise
 from types import NoneType, UnionType
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
-from google.protobuf.descriptor import Descriptor, FieldDescriptor
+from google.protobuf.descriptor import FieldDescriptor
 from msgspec import Struct, UnsetType, structs
 from starlette.responses import Response
 
@@ -108,7 +108,7 @@ class Messages:
         self.namespace = "ProtoInput" if is_input else "Proto"
         self._is_input = is_input
 
-    def type_of(self, message: Descriptor) -> str:
+    def type_of(self, message: Any) -> str:
         if not message.full_name.startswith(PACKAGE):
             raise TypeError(f"{message.full_name} may have a JSON form of its own")
         name = message.full_name.removeprefix(PACKAGE).replace(".", "_")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -48,12 +48,11 @@ from appliance.web.views.health import healthz, readyz
 from appliance.web.views.home import get_description, get_device, get_home
 from appliance.web.views.metrics import get_metrics
 from appliance.web.views.names import Names
-from appliance.web.views.read_slots import ReadSlots
 from appliance.web.views.readings import get_readings
-from appliance.web.views.series import list_series
-from appliance.web.views.series_sorting import Orders
+from appliance.web.views.series import Orders, list_series
 from appliance.web.views.static_files import get_authority, load_static, serve_static
 from appliance.web.views.status_stream import get_cluster, get_live
+from appliance.web.views.store_reads import ReadSlots
 
 CALL_PATH: Final = "/api/v1/call/"
 
@@ -93,7 +92,7 @@ def make_web_server(
     process_info: ProcessInfo,
     access: Access,
     observing: Observing,
-    services: Mapping[str, Handlers],
+    services: Handlers,
     *,
     tls: Callable[[str], ssl.SSLContext] | None = None,
     is_insecure: bool = False,

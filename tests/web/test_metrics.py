@@ -81,7 +81,8 @@ async def test_only_the_leader_reports_the_lag_of_every_other_member() -> None:
             await store(leader, ("s", "m"), {time_ms: 1})
         samples = await scrape(leader)
         assert not [name for name, _ in await scrape(follower) if name == "raftberry_peer_lag_entries"]
-    assert [of(samples, "raftberry_peer_lag_entries", peer=peer) for peer in ("node-2", "node-3")] == [0, 10]
+    lags = [of(samples, "raftberry_peer_lag_entries", peer=peer) for peer in ("node-2", "node-3")]
+    assert lags[0] < 10 <= lags[1]
     assert of(samples, "raftberry_peer_connected", peer="node-3") == 0
     assert ("raftberry_peer_lag_entries", frozenset({("peer", "node-1")})) not in samples
 

@@ -58,9 +58,7 @@ async def test_one_connection_too_many_is_closed_and_the_others_go_on(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
-    web = WebServer(hello, "127.0.0.1:0")
-    await web.start()
-    async with asyncio.timeout(60):
+    async with WebServer(hello, "127.0.0.1:0") as web, asyncio.timeout(60):
         streams = [await asyncio.open_connection("127.0.0.1", web.port) for _ in range(2)]
         for reader, writer in streams:
             writer.write(REQUEST)
@@ -71,17 +69,13 @@ async def test_one_connection_too_many_is_closed_and_the_others_go_on(
             await reader.readuntil(b"ok")
         streams[0][1].write(REQUEST)
         assert (await streams[0][0].readuntil(b"ok")).startswith(b"HTTP/1.1 200")
-    await web.stop()
 
 
 async def test_a_head_without_end_is_refused() -> None:
-    web = WebServer(hello, "127.0.0.1:0")
-    await web.start()
-    async with asyncio.timeout(60):
+    async with WebServer(hello, "127.0.0.1:0") as web, asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
         writer.write(b"GET / HTTP/1.1\r\nx: " + b"y" * (full_connection.HEADERS_BYTES_MAX + 1))
         assert (await reader.read()).startswith(b"HTTP/1.1 431")
-    await web.stop()
 
 
 @pytest.mark.parametrize(
@@ -105,10 +99,8 @@ async def test_a_request_that_does_not_come_ends_its_connection(
     monkeypatch: pytest.MonkeyPatch, sent: bytes
 ) -> None:
     monkeypatch.setattr(server, "REQUEST_S", 0.05)
-    web = WebServer(take_all, "127.0.0.1:0")
-    await web.start()
     # Wait less than KEEP_ALIVE_S, after which an idle connection would be closed anyway.
-    async with asyncio.timeout(server.KEEP_ALIVE_S / 2):
+    async with WebServer(take_all, "127.0.0.1:0") as web, asyncio.timeout(server.KEEP_ALIVE_S / 2):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
         for part in sent.partition(REQUEST)[1:] if REQUEST in sent else (sent,):
             writer.write(part)
@@ -116,22 +108,18 @@ async def test_a_request_that_does_not_come_ends_its_connection(
                 assert (await reader.readuntil(b"ok")).startswith(b"HTTP/1.1 200")
         with suppress(ConnectionError):
             assert await reader.read() == b""
-    await web.stop()
 
 
 async def test_a_slow_but_steady_body_is_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "REQUEST_S", 0.05)
     monkeypatch.setattr(full_connection, "BODY_BYTES_PER_S", 1)
-    web = WebServer(take_all, "127.0.0.1:0")
-    await web.start()
-    async with asyncio.timeout(60):
+    async with WebServer(take_all, "127.0.0.1:0") as web, asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
         writer.write(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 5\r\n\r\n")
         for _ in range(5):
             await asyncio.sleep(0.05)
             writer.write(b"x")
         assert (await reader.readuntil(b"ok")).startswith(b"HTTP/1.1 200")
-    await web.stop()
 
 
 async def test_an_answer_may_take_longer_than_a_request(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -141,13 +129,10 @@ async def test_an_answer_may_take_longer_than_a_request(monkeypatch: pytest.Monk
         await asyncio.sleep(0.2)
         await hello(scope, receive, send)
 
-    web = WebServer(slow, "127.0.0.1:0")
-    await web.start()
-    async with asyncio.timeout(60):
+    async with WebServer(slow, "127.0.0.1:0") as web, asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
         writer.write(REQUEST)
         assert (await reader.readuntil(b"ok")).startswith(b"HTTP/1.1 200")
-    await web.stop()
 
 
 @pytest.fixture
@@ -164,22 +149,20 @@ async def test_a_handshake_that_does_not_come_ends_its_connection(
     monkeypatch: pytest.MonkeyPatch, tls: ssl.SSLContext
 ) -> None:
     monkeypatch.setattr(server, "REQUEST_S", 0.05)
-    web = WebServer(hello, "127.0.0.1:0", tls=lambda _: tls)
-    await web.start()
-    async with asyncio.timeout(60):
+    async with WebServer(hello, "127.0.0.1:0", tls=lambda _: tls) as web, asyncio.timeout(60):
         reader, _ = await asyncio.open_connection("127.0.0.1", web.port)
         with suppress(ConnectionError):
             assert await reader.read() == b""
-    await web.stop()
 
 
 async def test_connections_count_before_their_handshake(
     monkeypatch: pytest.MonkeyPatch, tls: ssl.SSLContext
 ) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
-    web = WebServer(hello, "127.0.0.1:0", tls=lambda _: tls)
-    await web.start()
-    async with asyncio.timeout(server.REQUEST_S / 2):
+    async with (
+        WebServer(hello, "127.0.0.1:0", tls=lambda _: tls) as web,
+        asyncio.timeout(server.REQUEST_S / 2),
+    ):
         silent = [await asyncio.open_connection("127.0.0.1", web.port) for _ in range(2)]
         reader, _ = await asyncio.open_connection("127.0.0.1", web.port)
         with suppress(ConnectionError):
@@ -195,7 +178,6 @@ async def test_connections_count_before_their_handshake(
                 await asyncio.sleep(0.01)
         writer.write(REQUEST)
         assert (await reader.readuntil(b"ok")).startswith(b"HTTP/1.1 200")
-    await web.stop()
 
 
 async def test_the_port_goes_on_after_the_system_had_no_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -234,9 +216,7 @@ async def test_stop_ends_an_answer_without_end(monkeypatch: pytest.MonkeyPatch) 
         await send({"type": "http.response.body", "body": b"first", "more_body": True})
         await asyncio.Event().wait()
 
-    web = WebServer(endless, "127.0.0.1:0")
-    await web.start()
-    async with asyncio.timeout(60):
+    async with WebServer(endless, "127.0.0.1:0") as web, asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
         writer.write(REQUEST)
         await reader.readuntil(b"first")
@@ -261,14 +241,11 @@ async def test_stop_ends_an_answer_without_end(monkeypatch: pytest.MonkeyPatch) 
 async def test_an_encrypted_port_leads_browsers_to_https_and_refuses_programs(
     tls: ssl.SSLContext, head: bytes, location: bytes | None
 ) -> None:
-    web = WebServer(hello, "127.0.0.1:0", tls=lambda _: tls)
-    await web.start()
-    async with asyncio.timeout(60):
+    async with WebServer(hello, "127.0.0.1:0", tls=lambda _: tls) as web, asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("127.0.0.1", web.port)
         writer.write(head + b"\r\n\r\n")
         answer = await reader.read()
     writer.close()
-    await web.stop()
     assert answer.startswith(b"HTTP/1.1 307 " if location else b"HTTP/1.1 400 ")
     assert b"location: %s\r\n" % location in answer if location else b"\nlocation:" not in answer
     assert answer.endswith(b"\r\n\r\n" if head.startswith(b"HEAD") else b"use https://\n")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.web.views import catalog, names, series_sorting
+from appliance.web.views import catalog, names, series
 from tests.web.loop_work import counted_turns
 from tests.web.web_port import (
     store,
@@ -37,8 +37,8 @@ async def test_no_turn_of_the_loop_looks_at_every_series(
     monkeypatch.setattr(names, "NAMES_KEPT_S", 0.0)
     # So the request waits for the catalog, and every turn that makes it is counted.
     monkeypatch.setattr(catalog, "SMALL_COUNT", 2 * SENSORS * METRICS)
-    monkeypatch.setattr(series_sorting, "KEPT_S_MIN", 0.0)
-    monkeypatch.setattr(series_sorting, "KEPT_FOR_EACH_S", 0.0)
+    monkeypatch.setattr(series, "KEPT_S_MIN", 0.0)
+    monkeypatch.setattr(series, "KEPT_FOR_EACH_S", 0.0)
     await store_each(
         node, ((f"s{sensor:05}", f"m{metric}") for sensor in range(SENSORS) for metric in range(METRICS))
     )

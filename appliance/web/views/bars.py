@@ -17,9 +17,9 @@ from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import WebNode
-from appliance.web.views.columns import read_columns
 from appliance.web.views.history import History, counted_earlier
 from appliance.web.views.names import Name
+from appliance.web.views.store_reads import read_columns
 
 BARS_MAX: Final = 1_000
 STEPS: Final = {"hour": Step(HOUR_NS), "day": Step(DAY_NS), "month": Step(months=1)}

@@ -27,11 +27,17 @@ from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import WebNode
 from appliance.web.views.alarms import AlarmLimit, Alarms
 from appliance.web.views.bars import MeterBars, bar_windows, bars
-from appliance.web.views.columns import read_columns
-from appliance.web.views.history import History, Part, counted_earlier, find_history
+from appliance.web.views.history import (
+    History,
+    RollUpPart,
+    WindowPoint,
+    add_points,
+    add_rolled_points,
+    counted_earlier,
+    find_history,
+)
 from appliance.web.views.parameters import milliseconds, series_part, time_zone, whole
-from appliance.web.views.points import Point, add_points, add_rolled_points
-from appliance.web.views.read_slots import ReadSlots
+from appliance.web.views.store_reads import ReadSlots, read_columns
 from appliance.web.views.timeline import Timeline, timeline
 from appliance.web.views.values import SAFE_INTEGER_MAX, DescribedSeries, described
 
@@ -230,7 +236,7 @@ async def _readings(node: WebNode, asked: ChartRequest) -> tuple[list[float], Co
 
 
 async def _add_windows(
-    answer: ChartAnswer, node: WebNode, asked: ChartRequest, parts: Sequence[Part]
+    answer: ChartAnswer, node: WebNode, asked: ChartRequest, parts: Sequence[RollUpPart]
 ) -> None:
     """Add the windows of the readings, and before them those of these parts of the history."""
     asked = replace(asked, step_min_ns=max((usual_ns(part.width) for part in parts), default=0))
@@ -247,7 +253,7 @@ async def _add_windows(
         calendar=windows,
         limit=POINTS_MAX + 1,
     )
-    points: dict[float, Point] = {}
+    points: dict[float, WindowPoint] = {}
     for part in parts:
         await add_rolled_points(points, node, spec, part, is_meter=asked.is_meter)
     columns = await read_columns(node, spec)

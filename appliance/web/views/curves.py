@@ -24,7 +24,7 @@ from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.parameters import series_names, whole
-from appliance.web.views.read_slots import ReadSlots
+from appliance.web.views.store_reads import ReadSlots, read_chunks, read_columns
 
 WINDOW_COUNT: Final = 48
 WINDOW_MS: Final = 1_800_000
@@ -131,17 +131,11 @@ class Curves:
     async def _totals(self, name: Name, begin_ms: int, *wanted: Aggregation) -> list[float | None]:
         """Return aggregations of the readings from a time until now."""
         end_ns = time.time_ns() + AHEAD_NS
-        found: dict[Aggregation, float] = {}
         spec = QuerySpec(
             *name, start=min(begin_ms * MILLISECOND_NS, end_ns - 1), end=end_ns, aggregations=wanted
         )
-        result = await self._node.query(spec)
-        try:
-            async for chunks in result:
-                found |= {chunk.aggregation: value for chunk in chunks for value in chunk.values.tolist()}
-        finally:
-            await result.aclose()
-        return [found[each] if math.isfinite(found.get(each, math.nan)) else None for each in wanted]
+        columns = await read_columns(self._node, spec)
+        return [values[-1] if values else None for _, values in columns.values()]
 
     async def _today(self, name: Name, day_ms: int) -> MeterToday:
         increase, last = await self._totals(name, day_ms, Aggregation.INCREASE, Aggregation.LAST)
@@ -171,16 +165,10 @@ class Curves:
             aggregations=tuple(columns),
             step_ns=WINDOW_MS * MILLISECOND_NS,
         )
-        result = await self._node.query(spec)
-        try:
-            async for chunks in result:
-                for chunk in chunks:
-                    indexes = (chunk.times // MILLISECOND_NS - begin_ms) // WINDOW_MS
-                    column = columns[chunk.aggregation]
-                    for index, value in zip(indexes.tolist(), chunk.values.tolist(), strict=True):
-                        column[index] = value
-        finally:
-            await result.aclose()
+        for chunk in await read_chunks(self._node, spec):
+            indexes = (chunk.times // MILLISECOND_NS - begin_ms) // WINDOW_MS
+            for index, value in zip(indexes.tolist(), chunk.values.tolist(), strict=True):
+                columns[chunk.aggregation][index] = value
         curve = Curve(
             begin_ms=begin_ms,
             means=array("d", columns[Aggregation.MEAN]),

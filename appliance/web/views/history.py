@@ -1,4 +1,4 @@
-"""The roll-ups that stand in for a series in the time before its first kept reading.
+"""The roll-ups that stand in for a series in the time before its first kept reading, in lines and in bars.
 
 Invariant: each time is taken from the finest source that reaches back to it: the readings, then ever wider roll-ups.
 """
@@ -6,7 +6,8 @@ Invariant: each time is taken from the finest source that reaches back to it: th
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -15,20 +16,20 @@ from appliance.times.calendar_windows import CalendarWindows
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import WebNode
-from appliance.web.views.columns import read_columns
 from appliance.web.views.names import Name
+from appliance.web.views.store_reads import read_chunks, read_columns
 
 RESTART_SHARE: Final = 0.9
 """A meter that falls below this share of its total has restarted."""
 
 
-class Reading(NamedTuple):
+class TimedValue(NamedTuple):
     time: int
     value: float
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class RollUpPart:
     """The windows of one roll-up that begin in [start, end), in nanoseconds.
 
     The windows before `whole_end` share no time with the next finer source. One more may follow, of which that source
@@ -50,10 +51,10 @@ class Part:
 class History:
     """The parts, oldest first, and the first kept reading."""
 
-    parts: tuple[Part, ...] = ()
-    first: Reading | None = None
+    parts: tuple[RollUpPart, ...] = ()
+    first: TimedValue | None = None
 
-    def parts_in(self, start: int, end: int) -> list[Part]:
+    def parts_in(self, start: int, end: int) -> list[RollUpPart]:
         return [part for part in self.parts if part.start < end and start < part.end]
 
 
@@ -72,7 +73,7 @@ async def find_history(node: WebNode, name: Name, start: int, width_max_ns: int 
         source, width = node.state.retention.policies.rolled_from(rolled)
         if source == metric and width and usual_ns(width) <= width_max_ns:
             found.append((width, oldest.time))
-    parts: list[Part] = []
+    parts: list[RollUpPart] = []
     covered_from = first.time if first else None
     for width, oldest_time in sorted(found, key=lambda each: usual_ns(each[0])):
         whole_end = end = TIME_MAX
@@ -80,7 +81,7 @@ async def find_history(node: WebNode, name: Name, start: int, width_max_ns: int 
             whole_end = node.state.retention.policies.zones.windows_of(width).begin_of(covered_from)
             end = max(whole_end, min(dropped_before, covered_from))
         if oldest_time < end:
-            part = Part(name, width, oldest_time, whole_end, end)
+            part = RollUpPart(name, width, oldest_time, whole_end, end)
             parts.insert(0, part)
             covered_from = oldest_time
             dropped_before = _dropped_before(node, part.name("max"))
@@ -97,7 +98,7 @@ async def counted_earlier(
     amounts: list[tuple[float, float]] = []
     total: float | None = None
 
-    def count_up_to(reading: Reading | None) -> None:
+    def count_up_to(reading: TimedValue | None) -> None:
         if reading is None or total is None or not start <= reading.time < end:
             return
         if math.isfinite(total + reading.value):
@@ -120,7 +121,7 @@ async def counted_earlier(
     return amounts
 
 
-async def _opening_total(node: WebNode, part: Part) -> float | None:
+async def _opening_total(node: WebNode, part: RollUpPart) -> float | None:
     """Return the minimum of the first window. None if it may be a glitch or a restart, rather than where it began."""
     low = await _one(node, QuerySpec(*part.name("min"), start=part.start, limit=1))
     _, highs = (await read_columns(node, QuerySpec(*part.name("max"), limit=2)))[Aggregation.RAW]
@@ -141,19 +142,74 @@ def _dropped_before(node: WebNode, name: Name) -> int:
     return series.dropped_before if series else TIME_MIN
 
 
-async def _one(node: WebNode, spec: QuerySpec) -> Reading | None:
+async def _one(node: WebNode, spec: QuerySpec) -> TimedValue | None:
     return (await _first_of_each(node, spec)).get(spec.metric)
 
 
-async def _first_of_each(node: WebNode, spec: QuerySpec) -> dict[str, Reading]:
+async def _first_of_each(node: WebNode, spec: QuerySpec) -> dict[str, TimedValue]:
     """Return the first reading that a query gives for each metric."""
-    found: dict[str, Reading] = {}
-    result = await node.query(spec)
-    try:
-        async for chunks in result:
-            for chunk in chunks:
-                if len(chunk.times):
-                    found.setdefault(chunk.metric, Reading(int(chunk.times[0]), chunk.values[0].item()))
-    finally:
-        await result.aclose()
+    found: dict[str, TimedValue] = {}
+    for chunk in await read_chunks(node, spec):
+        if len(chunk.times):
+            found.setdefault(chunk.metric, TimedValue(int(chunk.times[0]), chunk.values[0].item()))
     return found
+
+
+class WindowPoint(NamedTuple):
+    """The figures of one window. NaN and infinities are None."""
+
+    low: float | None
+    mean: float | None
+    high: float | None
+    last: float | None
+
+
+def add_points(
+    points: dict[float, WindowPoint],
+    times_ms: Sequence[float],
+    columns: Sequence[Sequence[float | None]],
+    since: int,
+    step_ns: int,
+) -> None:
+    """Add the windows of a source that takes over at `since`. In a shared window, each mean weighs by its time."""
+    for time_ms, *figures in zip(times_ms, *columns, strict=True):
+        point = WindowPoint(*figures)
+        if earlier := points.get(time_ms):
+            share = min(max((since - time_ms * MILLISECOND_NS) / step_ns, 0), 1)
+            point = _joined(earlier, point, share)
+        points[time_ms] = point
+
+
+def _joined(earlier: WindowPoint, later: WindowPoint, share: float) -> WindowPoint:
+    def known(*figures: float | None) -> list[float]:
+        return [each for each in figures if each is not None]
+
+    mean = None
+    if earlier.mean is not None and later.mean is not None:
+        mean = share * earlier.mean + (1 - share) * later.mean
+    low = min(known(earlier.low, later.low), default=None)
+    return WindowPoint(low, mean, max(known(earlier.high, later.high), default=None), later.last)
+
+
+async def add_rolled_points(
+    points: dict[float, WindowPoint], node: WebNode, spec: QuerySpec, part: RollUpPart, *, is_meter: bool
+) -> None:
+    """Add the windows of `spec` from a roll-up. The last value is a meter's last maximum, or else the last mean."""
+    found: list[dict[float, float | None]] = []
+    for figure, aggregation in (
+        ("min", Aggregation.MIN),
+        ("mean", Aggregation.MEAN),
+        ("max", Aggregation.MAX),
+        ("max" if is_meter else "mean", Aggregation.LAST),
+    ):
+        _, metric = part.name(figure)
+        rolled = replace(spec, metric=metric, end=min(spec.last + 1, part.end), aggregations=(aggregation,))
+        times, values = (await read_columns(node, rolled))[aggregation]
+        found.append(dict(zip(times, values, strict=True)))
+    times = sorted(set().union(*found))
+    step_ns = (
+        spec.calendar.end_of(part.start) - spec.calendar.begin_of(part.start)
+        if spec.calendar
+        else spec.step_ns
+    )
+    add_points(points, times, [[column.get(time) for time in times] for column in found], part.start, step_ns)

@@ -19,9 +19,10 @@ from starlette.requests import Request
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
-from appliance.limits import NAME_BYTES_MAX
+from appliance.limits import DISPLAY_NAME_BYTES_MAX, NAME_BYTES_MAX
 from appliance.names.roll_ups import rolled_from
 from appliance.state import StateMachine
+from appliance.state.descriptions.layer import TEXT_BYTES_MAX
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.views.alarms import Alarms, RingingAlarm
 from appliance.web.views.catalog import Cards, Catalog, Catalogs, Shelf, shelf_of
@@ -98,6 +99,16 @@ class HomeAnswer(Struct):
     may_mute: bool
 
 
+class TextLimits(Struct):
+    """The most bytes of each text that the owner may set."""
+
+    name: int = TEXT_BYTES_MAX["name"]
+    room: int = TEXT_BYTES_MAX["room"]
+    unit: int = TEXT_BYTES_MAX["unit"]
+    device: int = TEXT_BYTES_MAX["device"]
+    words: int = DISPLAY_NAME_BYTES_MAX
+
+
 class DeviceFields(Struct):
     name: str
     room: str
@@ -113,6 +124,7 @@ class DeviceAnswer(Struct):
     """The device without the owner's changes."""
 
     rooms: list[str]
+    bytes_max: TextLimits
 
 
 class DescriptionAnswer(Struct):
@@ -122,6 +134,7 @@ class DescriptionAnswer(Struct):
 
     is_text: bool
     rooms: list[str]
+    bytes_max: TextLimits
 
 
 async def get_home(request: Request) -> HomeAnswer:
@@ -173,6 +186,7 @@ async def get_device(request: Request) -> DeviceAnswer:
         series=await page.rows(catalog.names.at(places[:DEVICE_ROWS_MAX])),
         automatic=page.automatic(device, places),
         rooms=catalog.rooms,
+        bytes_max=TextLimits(),
     )
 
 
@@ -190,6 +204,7 @@ async def get_description(request: Request) -> DescriptionAnswer:
         automatic=DescribedSeries(**described(descriptions.describe(*name, without_owner=True))),
         is_text=state.find_series(*name) is None and state.find_series(*name, is_text=True) is not None,
         rooms=catalog.rooms,
+        bytes_max=TextLimits(),
     )
 
 

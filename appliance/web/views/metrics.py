@@ -23,11 +23,11 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from appliance.model import Role
+from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.source.subscriber import Subscriber
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus, PeerStatus
 from appliance.web.interfaces import ProcessInfo, WebNode
-from appliance.web.views.broker_metrics import broker_metrics
 from appliance.web.views.process_metrics import PROCESS_METRICS
 
 NS_PER_S: Final = 1e9
@@ -50,6 +50,23 @@ _GAUGES: Final = (
     ("uptime_seconds", "Time since this node began to serve.", "uptime_seconds"),
 )
 """The name, the help text and the field of NodeStatus of each gauge."""
+
+_BROKER_GAUGES: Final = (
+    ("serving", "1 while this node serves the MQTT broker.", "serving"),
+    ("connections", "MQTT clients that are logged in.", "connection_count"),
+    ("persistent_sessions", "Sessions that outlive their connections.", "persistent_session_count"),
+    ("retained_messages", "Retained messages.", "retained_count"),
+    ("queued_messages", "Messages that wait for clients.", "queued_count"),
+    ("waiting_bytes", "Memory of the changes and readings that are not stored yet.", "waiting_bytes"),
+)
+"""The name, the help text and the key in `BrokerServer.describe` of each gauge. A node that does not serve has 0."""
+
+_BROKER_COUNTERS: Final = (
+    ("connects_total", "Connections that the broker accepted.", "connect_count"),
+    ("messages_received_total", "Messages that clients published.", "received_count"),
+    ("messages_sent_total", "Messages that the broker sent to clients.", "sent_count"),
+    ("readings_total", "Readings that the broker stored.", "reading_count"),
+)
 
 _ELECTION_EVENTS: Final = {"started": "became_candidate", "won": "became_leader"}
 
@@ -89,7 +106,7 @@ class NodeCollector(Collector):
         if subscriber := self._process_info.subscriber():
             yield from _mqtt(subscriber)
         if self._process_info.broker is not None and self._process_info.broker.is_on:
-            yield from broker_metrics(self._process_info.broker)
+            yield from _broker(self._process_info.broker)
         yield _certificates(self._process_info.certificates())
 
     def _resources(self) -> Iterator[Metric]:
@@ -325,3 +342,19 @@ def _certificates(ends: Mapping[str, float]) -> Metric:
     for name, end in sorted(ends.items()):
         family.add_metric([name], end)
     return family
+
+
+def _broker(broker: BrokerServer) -> Iterator[Metric]:
+    found = broker.describe()
+    for name, text, key in _BROKER_GAUGES:
+        yield GaugeMetricFamily(f"raftberry_broker_{name}", text, value=float(found.get(key, 0)))
+    for name, text, key in _BROKER_COUNTERS:
+        yield CounterMetricFamily(f"raftberry_broker_{name}", text, value=found.get(key, 0))
+    refused = CounterMetricFamily(
+        "raftberry_broker_refusals_total",
+        "Connections, subscriptions and messages that the broker refused or dropped.",
+        labels=["reason"],
+    )
+    for reason, count in sorted(found.get("refusal_counts", {}).items()):
+        refused.add_metric([reason], count)
+    yield refused

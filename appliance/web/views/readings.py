@@ -12,26 +12,53 @@ import io
 import json
 import logging
 import math
-from collections.abc import AsyncIterator, Callable, Sequence
+import re
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import partial
 from typing import Final
+from zoneinfo import ZoneInfo
 
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.responses import Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
-from appliance.errors import RaftberryError
+from appliance.errors import InvalidArgument, RaftberryError
+from appliance.limits import NAME_BYTES_MAX
 from appliance.model import TEXT_TYPE
+from appliance.node.access.access import Caller
 from appliance.node.interfaces import QueryResult
 from appliance.node.reads.series_search import search_for
-from appliance.tsdb.query.spec import QueryChunk
+from appliance.times.calendar_windows import CalendarWindows, Step, parse_step
+from appliance.times.iso import BareNumber, read_time
+from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.util.spreadsheet_text import to_spreadsheet
 from appliance.util.text_cells import TYPE_COLUMN, text_cell
 from appliance.web.interfaces import WebNode
 from appliance.web.logins.sessions import Sessions
-from appliance.web.views.readings_request import FORMATS, readings_spec
+from appliance.web.server.responses import JsonResponse
+from appliance.web.views.parameters import time_zone, whole
 
 log = logging.getLogger(__name__)
+
+FORMATS: Final = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
+PARAMETERS: Final = (
+    "sensor",
+    "metric",
+    "start",
+    "end",
+    "aggregate",
+    "step",
+    "timezone",
+    "limit",
+    "format",
+    "text",
+)
+AGGREGATES: Final = {each.name.lower(): each for each in Aggregation if each is not Aggregation.RAW}
+LIMIT_MAX: Final = 2**32 - 1
+
+_LOST_PLUS: Final = re.compile(r"(:\d\d(?:\.\d+)?) (\d\d:?\d\d)", re.ASCII)
+"""A time zone whose `+` was lost: in a URL, a `+` that is not written as %2B means a space."""
 
 ROWS_AT_ONCE: Final = 1_000
 """The number of rows that are made in one turn of the event loop. It takes a millisecond or two."""
@@ -60,8 +87,8 @@ async def get_readings(request: Request) -> Response:
         text = (
             "this needs HTTP/1.1: in HTTP/1.0 half an answer looks whole (nginx: `proxy_http_version 1.1;`)"
         )
-        return JSONResponse({"error": text}, 505)
-    spec, output = readings_spec(request, partial(search_for, node.state.find_series, caller.check_read))
+        return JsonResponse({"error": text}, 505)
+    spec, output = _query_of(request, node, caller)
     headers = {
         "content-type": FORMATS[output],
         "content-disposition": f'attachment; filename="readings.{output}"',
@@ -183,3 +210,77 @@ def _times(chunk: QueryChunk, part: slice) -> list[str]:
 
 _FIRST: Final = "1677-09-21T00:12:43.145224192"
 """The lowest time of 64 bits. numpy uses its number for "not a time"."""
+
+
+def _query_of(request: Request, node: WebNode, caller: Caller) -> tuple[QuerySpec, str]:
+    """Return the query and the format of the answer. Raise InvalidArgument, or PermissionDenied."""
+    asked = request.query_params
+    for name in asked:
+        if name not in PARAMETERS:
+            raise InvalidArgument(name[:40], f"no such parameter; there are {', '.join(PARAMETERS)}")
+        if len(asked.getlist(name)) > 1:
+            raise InvalidArgument(name, "given twice; ask once for each")
+    sensor = _pattern(request, "sensor")
+    metric = _pattern(request, "metric")
+    zone = time_zone(request, "timezone")
+    now_ns = time.time_ns()
+    start = _timestamp(request, "start", zone, now_ns)
+    end = _timestamp(request, "end", zone, now_ns)
+    if start is not None and end is not None and end < start:
+        raise InvalidArgument("end", f"{asked['end'][:40]!r} lies before the start, {asked['start'][:40]!r}")
+    aggregate = _choice(request, "aggregate", AGGREGATES)
+    step = _step(request)
+    if step and not aggregate:
+        raise InvalidArgument("step", "needs aggregate, as in aggregate=mean")
+    is_plain = zone is None and step is not None and bool(step.nano) and not step.is_weekly
+    search = search_for(node.state.find_series, caller.check_read, sensor, metric)
+    spec = QuerySpec(
+        search.sensor,
+        search.metric,
+        start=start,
+        end=end,
+        limit=whole(request, "limit", default=0, high=LIMIT_MAX),
+        aggregations=(AGGREGATES[aggregate],) if aggregate else (),
+        step_ns=step.nano if step and is_plain else 0,
+        calendar=CalendarWindows(step, zone or ZoneInfo("UTC")) if step and not is_plain else None,
+        is_visible=search.is_visible,
+        include_text=_choice(request, "text", ("true", "false")) == "true",
+    )
+    return spec, _choice(request, "format", FORMATS) or "csv"
+
+
+def _pattern(request: Request, field: str) -> str:
+    text = request.query_params.get(field) or "*"
+    if len(text.encode()) > NAME_BYTES_MAX:
+        raise InvalidArgument(field, f"has more than {NAME_BYTES_MAX} bytes")
+    opened = text.rfind("[")
+    if opened >= 0 and "]" not in text[opened + 2 :]:
+        raise InvalidArgument(field, "'[' is never closed; write [abc]")
+    return text
+
+
+def _choice(request: Request, field: str, known: Iterable[str]) -> str:
+    text = request.query_params.get(field, "").lower()
+    if text and text not in known:
+        raise InvalidArgument(field, f"{text[:40]!r} is none of {', '.join(known)}")
+    return text
+
+
+def _step(request: Request) -> Step | None:
+    text = request.query_params.get("step")
+    try:
+        return parse_step(text[:40]) if text else None
+    except ValueError as error:
+        raise InvalidArgument("step", str(error)) from error
+
+
+def _timestamp(request: Request, field: str, zone: ZoneInfo | None, now_ns: int) -> int | None:
+    """Return a time in nanoseconds since 1970. None if the parameter is missing or empty."""
+    text = request.query_params.get(field, "").strip()
+    if not text:
+        return None
+    text = _LOST_PLUS.sub(r"\1+\2", text)
+    try:
+        return read_time(text, now_unix_nano=now_ns, zone=zone, number=BareNumber.MILLISECONDS)
+    except ValueError as error:
+        raise InvalidArgument(field, str(error)) from error

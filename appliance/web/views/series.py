@@ -1,26 +1,148 @@
-"""Answers requests for the list of series: searched, sorted, one page at a time, each with its newest reading."""
+"""Answers requests for the list of series: searched, sorted, one page at a time, each with its newest reading.
+
+Invariant: sorting takes at most a twentieth of the node's time, however many pages ask, because the result is kept
+for long enough. One turn of the event loop never examines more than a slice of the series. At most ORDERS_MAX orders
+are kept.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import math
 import time
-from typing import Final
+from array import array
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from itertools import starmap
+from typing import Any, Final
 
+import numpy as np
 from msgspec import Struct
 from starlette.requests import Request
 
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
+from appliance.names.roll_ups import is_roll_up
+from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.tsdb.series.row import Series
 from appliance.web.interfaces import WebNode
 from appliance.web.views.alarms import Alarms
-from appliance.web.views.names import Name
+from appliance.web.views.catalog import Catalogs
+from appliance.web.views.names import Name, Names, Selection
 from appliance.web.views.parameters import series_names, whole
-from appliance.web.views.series_sorting import COLUMNS, Order, Orders
-from appliance.web.views.sliced import ROWS_AT_ONCE, slices
+from appliance.web.views.sliced import ROWS_AT_ONCE, in_order, slices
 from appliance.web.views.values import SeriesRow, described
 
 PAGE_MAX: Final = 200
+
+KEPT_S_MIN: Final = 5.0
+KEPT_FOR_EACH_S: Final = 20.0
+ORDERS_MAX: Final = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """The order that a page asks for. `column` is one of COLUMNS. Series without a reading always come last."""
+
+    column: str = "sensor"
+    is_descending: bool = False
+    with_rollups: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Sorted:
+    """Sorted names, which are used until `end_s`."""
+
+    names: Selection
+    end_s: float
+
+
+def _value(state: StateMachine, name: Name) -> float | None:
+    series = state.find_series(*name)
+    if series is None or series.value_type is None:
+        return None
+    value = series.last_value
+    texts = state.find_series(*name, is_text=True)
+    # A row that shows text has no value. NaN cannot be compared, so it would leave the other values unsorted.
+    return None if math.isnan(value) or (texts and texts.last_time > series.last_time) else value
+
+
+def _time(state: StateMachine, name: Name) -> int | None:
+    return max((one.last_time for one in _both(state, name) if one.value_type is not None), default=None)
+
+
+def _reading_count(state: StateMachine, name: Name) -> int | None:
+    both = _both(state, name)
+    return sum(one.reading_count for one in both) if both else None
+
+
+def _both(state: StateMachine, name: Name) -> list[Series]:
+    """Return the series of numbers and that of text, as far as the name has them."""
+    found = state.find_series(*name), state.find_series(*name, is_text=True)
+    return [one for one in found if one is not None]
+
+
+COLUMNS: Final[Mapping[str, Callable[[StateMachine, Name], Any]]] = {
+    "sensor": lambda _, name: name[0],
+    "metric": lambda _, name: name[1],
+    "value": _value,
+    "time": _time,
+    "readings": _reading_count,
+}
+
+
+class Orders:
+    """The names of all series, in each order that pages ask for."""
+
+    def __init__(self, node: WebNode, names: Names, catalogs: Catalogs) -> None:
+        self._catalogs = catalogs
+        self._node = node
+        self._names = names
+        self._kept: OrderedDict[Order, Sorted] = OrderedDict()
+        self._sorting = asyncio.Lock()
+
+    async def find(self, text: str, order: Order) -> Selection:
+        """Return the series whose stored or display names contain each word of the text, in this order."""
+        names = await (self._names.by_name() if order == Order() else self._all(order))
+        if not text:
+            return names
+        catalog = await self._catalogs.of(names.names)
+        return names.where(await catalog.containing(text))
+
+    async def _all(self, order: Order) -> Selection:
+        async with self._sorting:
+            kept = self._kept.pop(order, None)
+            if kept is None or time.monotonic() >= kept.end_s:
+                begun_s = time.monotonic()
+                names = await self._sort(order)
+                now_s = time.monotonic()
+                kept = Sorted(names, now_s + max(KEPT_S_MIN, KEPT_FOR_EACH_S * (now_s - begun_s)))
+            self._kept[order] = kept
+            if len(self._kept) > ORDERS_MAX:
+                self._kept.popitem(last=False)
+            return kept.names
+
+    async def _sort(self, order: Order) -> Selection:
+        names = (await self._names.by_name()).names
+        indexes = array("I")
+        last = array("I")
+
+        def ranked(index: int, name: Name) -> tuple[Any, int] | None:
+            if not order.with_rollups and is_roll_up(name[1]):
+                return None
+            rank = COLUMNS[order.column](self._node.state, name)
+            if rank is None:
+                last.append(index)
+                return None
+            return rank, index
+
+        async for pairs in in_order(starmap(ranked, enumerate(names))):
+            indexes.extend(index for _, index in pairs)
+        direction = -1 if order.is_descending else 1
+        return Selection(names, np.concatenate((np.frombuffer(indexes, np.uint32)[::direction], last)))
 
 
 class ListedSeries(SeriesRow, kw_only=True):

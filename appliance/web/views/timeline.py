@@ -151,8 +151,7 @@ async def _backwards(
         return
     budget = Budget()
     spec = QuerySpec(*name, end=end, descending=True, include_text=is_text, include_numbers=not is_text)
-    result = await node.query(spec)
-    try:
+    async with aclosing(await node.query(spec)) as result:
         async for chunks in result:
             for chunk in chunks:
                 count = int(np.count_nonzero(chunk.times > start)) + 1
@@ -160,8 +159,6 @@ async def _backwards(
                 if count <= len(chunk.times):
                     return
                 await budget.pause()
-    finally:
-        await result.aclose()
 
 
 def _add_changes(numbers: _Readings, times: Times, values: NDArray[Any] | None, text_times: Times) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from appliance.web.views import curves as module
 from appliance.web.views.curves import WINDOW_COUNT, WINDOW_MS, Curves, usual_ms_of
-from appliance.web.views.read_slots import ReadSlots
+from appliance.web.views.store_reads import ReadSlots
 from tests.memory_node import MemoryNode
 from tests.web.web_port import (
     get,

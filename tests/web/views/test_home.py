@@ -9,6 +9,7 @@ import httpx
 import pytest
 
 from appliance.devices.description import Kind, Layer
+from appliance.errors import InvalidArgument
 from appliance.state.operations import delete_series
 from appliance.web.views import catalog, home, names
 from appliance.web.views.sliced import AT_ONCE
@@ -121,6 +122,10 @@ async def test_the_form_gets_the_description_with_and_without_the_owner(node, ht
     answer = await get(http, "description", s=f"{HALL}\ntemperature@1m.mean")
     assert (await http.get("/api/v1/description")).status_code == 400
     assert (answer["series"]["name"], answer["automatic"]["name"]) == ("Air", "Temperature")
+    longest = "x" * answer["bytes_max"]["unit"]
+    await node.commit(own([(HALL, "temperature")], Layer(unit=longest)))
+    with pytest.raises(InvalidArgument):
+        await node.commit(own([(HALL, "temperature")], Layer(unit=longest + "x")))
 
 
 async def test_a_constant_is_folded_away_until_it_changes(node, http) -> None:

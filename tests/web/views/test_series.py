@@ -14,7 +14,7 @@ from appliance.errors import Overloaded
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_series
-from appliance.web.views import names, read_slots
+from appliance.web.views import names, store_reads
 from appliance.web.views.chart import ChartRequest
 from appliance.web.views.values import as_json_number
 from tests.state.descriptions.changes import own
@@ -163,14 +163,15 @@ async def test_an_invalid_request_names_its_field(http, changes: dict[str, str],
 
 
 async def test_charts_take_turns_and_too_many_are_sent_away() -> None:
-    charts, may_end = read_slots.ReadSlots(), asyncio.Event()
+    charts, may_end = store_reads.ReadSlots(), asyncio.Event()
 
     async def draw() -> None:
         async with charts.taken():
             await may_end.wait()
 
     drawing = [
-        asyncio.create_task(draw()) for _ in range(read_slots.CHARTS_AT_ONCE + read_slots.CHARTS_WAITING_MAX)
+        asyncio.create_task(draw())
+        for _ in range(store_reads.CHARTS_AT_ONCE + store_reads.CHARTS_WAITING_MAX)
     ]
     await asyncio.sleep(0)
     with pytest.raises(Overloaded, match="24 charts wait on this node already"):

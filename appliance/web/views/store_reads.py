@@ -1,0 +1,71 @@
+"""Reads from the store for the pages: a few at once, because clients need the readers' pool too, and into lists."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing, asynccontextmanager
+from typing import Final
+
+from appliance.errors import Overloaded
+from appliance.times.nanoseconds import MILLISECOND_NS
+from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
+from appliance.web.interfaces import WebNode
+
+CHARTS_AT_ONCE: Final = 1
+"""The number of charts that are read at once. The readers' pool has two threads."""
+
+CHARTS_WAITING_MAX: Final = 24
+"""The most charts that wait: six for each of four pages. Further requests are refused."""
+
+
+class ReadSlots:
+    """A queue of charts, of which CHARTS_AT_ONCE are read at once. `taken` raises Overloaded if the queue is full."""
+
+    def __init__(self) -> None:
+        self._free = asyncio.Semaphore(CHARTS_AT_ONCE)
+        self._waiting_count = 0
+
+    @asynccontextmanager
+    async def taken(self) -> AsyncIterator[None]:
+        if self._waiting_count >= CHARTS_WAITING_MAX:
+            raise Overloaded(
+                f"{CHARTS_WAITING_MAX} charts wait on this node already; ask again, or another node"
+            )
+        self._waiting_count += 1
+        try:
+            await self._free.acquire()
+        finally:
+            self._waiting_count -= 1
+        try:
+            yield
+        finally:
+            self._free.release()
+
+
+async def read_columns(
+    node: WebNode, spec: QuerySpec
+) -> dict[Aggregation, tuple[list[float], list[float | None]]]:
+    """Return the times in milliseconds and the values of each aggregation. NaN and infinities are None."""
+    found: dict[Aggregation, tuple[list[float], list[float | None]]] = {
+        each: ([], []) for each in spec.aggregations or (Aggregation.RAW,)
+    }
+    for chunk in await read_chunks(node, spec):
+        times, values = found[chunk.aggregation]
+        times.extend((chunk.times / MILLISECOND_NS).tolist())
+        values.extend(_values(chunk))
+    return found
+
+
+async def read_chunks(node: WebNode, spec: QuerySpec) -> list[QueryChunk]:
+    """Return the whole result of a query. Its limit or its windows must keep it small."""
+    async with aclosing(await node.query(spec)) as result:
+        return [chunk async for chunks in result for chunk in chunks]
+
+
+def _values(chunk: QueryChunk) -> Sequence[float | None]:
+    values: list[float] = chunk.values.tolist()
+    if all(map(math.isfinite, values)):
+        return values
+    return [value if math.isfinite(value) else None for value in values]
