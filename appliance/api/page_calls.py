@@ -150,10 +150,12 @@ def _refusal(code: StatusCode, status: status_pb2.Status) -> tuple[int, bytes]:
     for detail in status.details:
         detail.Unpack(info)
         detail.Unpack(bad)
+    violation = next(iter(bad.field_violations), bad.FieldViolation())
     answer = {
         "error": status.message,
         "reason": info.reason,
         "outcome": info.metadata["outcome"],
-        "field": bad.field_violations[0].field if bad.field_violations else "",
+        "field": violation.field,
+        "description": violation.description,
     }
     return _HTTP_STATUSES.get(code, 500), json.dumps(answer).encode()

@@ -185,6 +185,7 @@ def test_an_error_has_the_words_reason_and_field_of_grpc(house: House) -> None:
     assert (answer.status_code, found["reason"], found["field"]) == (400, "INVALID_ARGUMENT", "rights")
     assert found["outcome"] == "NOT_APPLIED"
     assert "a token that may do nothing" in found["error"]
+    assert found["error"] == f"rights: {found['description']}"
 
 
 def test_an_owner_sets_a_target_and_its_address_is_checked(house: House) -> None:

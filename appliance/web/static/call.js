@@ -13,14 +13,15 @@ const GET_MS_MAX = 120_000;
 const underWay = new Set();
 const ASK_AGAIN = Symbol("ask again");
 
-/** A refusal. `reason` is the node's error reason, and `field` the field of the request that is wrong, if any. */
+/** A refusal. `reason` is the node's error reason. If a `field` of the request is wrong, `description` says how. */
 export class CallError extends Error {
   /** @param {string} message */
-  constructor(message, { status = 0, reason = "", field = "" } = {}) {
+  constructor(message, { status = 0, reason = "", field = "", description = "" } = {}) {
     super(message);
     this.status = status;
     this.reason = reason;
     this.field = field;
+    this.description = description;
   }
 }
 
@@ -62,6 +63,9 @@ export function askAgain() {
  */
 export const call = (method, request) => post(`/api/v1/call/${method}`, request ?? {});
 
+/** Return a time of a message in milliseconds. Its JSON has 64-bit integers as text. @param {string} [nano] */
+export const millisecondsOf = (nano) => Number(nano) / 1e6;
+
 /** @param {string} path @param {object} body */
 export async function post(path, body) {
   try {
@@ -78,10 +82,8 @@ export async function post(path, body) {
 async function read(answer) {
   if (answer.ok) return answer.json();
   const isJson = answer.headers.get("content-type")?.startsWith("application/json");
-  const { error, reason, field } = isJson
-    ? await answer.json()
-    : { error: (await answer.text()).trim(), reason: "", field: "" };
+  const { error, ...details } = isJson ? await answer.json() : { error: (await answer.text()).trim() };
   // The login may have ended. The page then hides its forms, or asks for a login.
   if (answer.status === 401) refreshSession();
-  throw new CallError(error || `the node answered ${answer.status}`, { status: answer.status, reason, field });
+  throw new CallError(error || `the node answered ${answer.status}`, { ...details, status: answer.status });
 }

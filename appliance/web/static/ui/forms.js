@@ -41,6 +41,9 @@ export const FormContext = createContext(/** @type {FormState} */ ({}));
 /** Return a text of the node as a sentence. @param {string} text */
 export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}${/[.!?…]$/.test(text) ? "" : "."}`;
 
+/** Return the lines of a field that are not blank. @param {string} text */
+export const linesOf = (text) => text.split("\n").flatMap((line) => line.trim() || []);
+
 /** @param {Input} input */
 const faultOf = (input) =>
   input.required && !input.value.trim() ? "Fill this in." : input.validationMessage || input.check?.();
@@ -73,10 +76,10 @@ export function Form({ form, values = {}, onSubmit, onCancel, submit = "Save", l
       faults[0]?.[0].focus();
       return faults.length;
     }
-    /** @param {Error & { field?: string }} failure */
-    function refuse({ field = "", message }) {
+    /** @param {Error & { field?: string, description?: string }} failure */
+    function refuse({ field = "", description, message }) {
       const input = inputs().find(({ name }) => field.split(/\W/).includes(name));
-      if (input) show([[input, sentence(message.replace(`${field}: `, ""))]]);
+      if (input) show([[input, description ? sentence(description) : message]]);
       else setError(message);
     }
     const faults = inputs().map((input) => /** @type {[Input, unknown]} */ ([input, faultOf(input)]));

@@ -110,3 +110,7 @@ export function Copyable({ label = "", text, hint }) {
     ${hint && html`<p class="hint">${hint}</p>`}
   </div>`;
 }
+
+/** Save the file at an address. Without a name, it gets the one that the node gives. @param {string} href */
+export const download = (href, name = "") =>
+  Object.assign(document.createElement("a"), { href, download: name, referrerPolicy: "same-origin" }).click();
