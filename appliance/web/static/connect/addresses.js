@@ -1,22 +1,27 @@
-// @ts-nocheck
 // Chooses the address that a device gets. It is never a name in .local, which many devices cannot find.
 
+/** @import { Proto } from "#api" */
+
+/** @param {string} address */
 export function splitAddress(address) {
   const at = address.lastIndexOf(":");
   return { host: address.slice(0, at), port: address.slice(at + 1) };
 }
 
+/** @param {string} host */
 export const isLoopback = (host) => /^(127\.|localhost$|\[?::1\]?$)/.test(host);
 
-// Returns { host, port, url, plainUrl, grpc, isEncrypted, node }, or null while the node that serves is not heard.
-// nodes: of ListArrivals. shared: of GetAddress. brokerNode: the name of the node that serves the broker.
+/**
+ * Return where a program sends, or null while the node that serves it is not heard.
+ * @param {string} way @param {{ nodes: Proto.NodeArrivals[], shared: Proto.GetAddressResponse, brokerNode?: string }} cluster
+ */
 export function destination(way, { nodes, shared, brokerNode }) {
   const wanted = shared.holder || (way === "broker" ? brokerNode : nodes[0].node);
   const report = nodes.find((each) => each.node === wanted);
-  if (!report) return null;
+  if (!report?.ports) return null;
   const { ports } = report;
   // A port that is kept on loopback does not answer at the shared address.
-  const reached = (address) =>
+  const reached = (/** @type {string} */ address) =>
     address && shared.address && !isLoopback(splitAddress(address).host)
       ? `${shared.address}:${splitAddress(address).port}`
       : address;

@@ -1,14 +1,25 @@
-// @ts-nocheck
 // The list of who wrote to the cluster, and of who was refused and why.
 
-import { breakable, h, setText } from "../dom.js";
+import { call, get, millisecondsOf } from "../call.js";
 import { ago, count, described, describedText } from "../format.js";
-import { getJson } from "../call.js";
-import { milliseconds, sentence, showing } from "./parts.js";
+import { chartLink, keyOf } from "../series.js";
+import { sentence } from "../ui/forms.js";
+import { useAnswer } from "../ui/hooks.js";
+import { breakable } from "../ui/parts.js";
+import { html, useRef } from "../ui/preact.js";
 
+/**
+ * @import { Proto } from "#api"
+ * @import { Children } from "../ui/preact.js"
+ * @typedef {ReturnType<typeof entryOf>} Entry
+ */
+
+export const POLL_MS = 1500;
 const SHOWN_MAX = 12;
-const WAYS = { broker: "MQTT", source: "your broker", http: "HTTP", grpc: "gRPC" };
 const BEFORE_LOGIN = new Set(["login", "encryption", "certificate"]);
+/** @type {Record<string, string>} */
+const WAYS = { broker: "MQTT", source: "your broker", http: "HTTP", grpc: "gRPC" };
+/** @type {Record<string, string>} */
 const REASONS = {
   login: "Login refused",
   rights: "Not allowed",
@@ -20,35 +31,40 @@ const REASONS = {
   unavailable: "No connection",
 };
 
-// Returns arrivals and refusals of all nodes, the newest first.
-export function entriesOf({ nodes }) {
-  const entries = nodes.flatMap((report) =>
-    [...report.arrivals, ...report.refusals].map((entry) => ({
-      ...entry,
-      node: report.node,
-      key: JSON.stringify([report.node, entry.sender, entry.reason]),
-      age_ms: milliseconds(report.time_unix_nano) - milliseconds(entry.last_unix_nano),
-      first_age_ms: milliseconds(report.time_unix_nano) - milliseconds(entry.first_unix_nano),
-    })),
-  );
-  return entries.sort((one, other) => one.age_ms - other.age_ms);
+export const useArrivals = () => useAnswer(() => call("ClusterService/ListArrivals"), [], { every_ms: POLL_MS });
+
+/** Give arrivals and refusals one form. @param {Proto.NodeArrivals} report @param {Partial<Proto.Arrival & Proto.RefusedSender>} one */
+function entryOf({ node, time_unix_nano }, one) {
+  const { sender, reason = "", detail = "", series = [] } = one;
+  const hasWritten = !reason && Number(one.count) > 0;
+  return {
+    key: JSON.stringify([node, sender, reason, hasWritten]),
+    sender: /** @type {Proto.Sender} */ (sender),
+    node,
+    reason,
+    detail,
+    series,
+    hasWritten,
+    isRefusal: reason !== "" && reason !== "no_reading",
+    count: Number(one.count),
+    age_ms: millisecondsOf(time_unix_nano) - millisecondsOf(one.last_unix_nano),
+    first_age_ms: millisecondsOf(time_unix_nano) - millisecondsOf(one.first_unix_nano),
+  };
 }
 
-export const isRefusal = (entry) => Boolean(entry.reason) && entry.reason !== "no_reading";
-const hasWritten = (entry) => !entry.reason && Number(entry.count) > 0;
-
-// A sender that was kept out has been let in since. Another program on its machine that writes all day proves nothing.
+/** Return whether a sender that was kept out has been let in since. @param {Entry} refusal @param {Entry} arrival */
 function isMended(refusal, arrival) {
   const [before, now] = [refusal.sender, arrival.sender];
   if (!BEFORE_LOGIN.has(refusal.reason) || before.way !== now.way || before.address !== now.address) return false;
+  // Another program on its machine that writes all day proves nothing.
   const isSame = before.name && before.name === now.name && before.client === now.client;
   return (isSame ? arrival.age_ms : arrival.first_age_ms) < refusal.age_ms;
 }
 
-// Leaves out refusals that are mended, and messages without readings from senders that store others.
-export function current(entries) {
+/** Leave out refusals that are mended, and messages without readings from senders that store others. @param {Entry[]} entries */
+function current(entries) {
   const arrivals = entries.filter((entry) => !entry.reason);
-  const writers = new Set(arrivals.filter(hasWritten).map((entry) => JSON.stringify(entry.sender)));
+  const writers = new Set(arrivals.filter((entry) => entry.hasWritten).map((entry) => JSON.stringify(entry.sender)));
   return entries.filter((entry) =>
     entry.reason === "no_reading"
       ? !writers.has(JSON.stringify(entry.sender))
@@ -56,118 +72,88 @@ export function current(entries) {
   );
 }
 
-const keyOf = ({ sensor, metric }) => `${sensor}\n${metric}`;
-
-// Returns the links to a series and to its device. `row` is its description with its value, if the node has one yet.
-function seriesItem([key, row], isDetailed) {
-  const link = h(
-    "a",
-    { href: `#/chart?${new URLSearchParams({ s: key })}` },
-    breakable(row?.name ?? key.replace("\n", " ")),
-  );
-  if (!row) return h("li", {}, link);
-  const device = h("a", { href: `#/home?${new URLSearchParams({ device: row.device })}` }, breakable(row.device_name));
-  const value = typeof row.text === "string" ? describedText(row.text, row) : described(row.value, row);
-  return h(
-    "li",
-    {},
-    h("span", {}, device, row.name === row.device_name ? null : [" · ", link]),
-    isDetailed && h("strong", {}, value),
-  );
+/**
+ * Show the newest arrivals and refusals of all nodes, or with their values those that `only` selects.
+ * @param {{ arrivals?: Proto.ListArrivalsResponse, empty: string, only?: (entry: Entry) => unknown }} props
+ */
+export function ArrivalList({ arrivals, empty, only }) {
+  const { nodes = [], silent_peers = [] } = arrivals ?? {};
+  const all = nodes.flatMap((report) => [...report.arrivals, ...report.refusals].map((one) => entryOf(report, one)));
+  const entries = current(all.filter(only ?? Boolean)).sort((one, other) => one.age_ms - other.age_ms);
+  const refusals = entries.filter((entry) => entry.isRefusal).slice(0, SHOWN_MAX / 2);
+  const shown = [...refusals, ...entries.filter((entry) => !entry.isRefusal)].slice(0, SHOWN_MAX);
+  // New rows come first. The others keep their order, so that a link stays under the finger.
+  const order = useRef(/** @type {string[]} */ ([]));
+  shown.sort((one, other) => order.current.indexOf(one.key) - order.current.indexOf(other.key));
+  order.current = shown.map((entry) => entry.key);
+  const notes = [
+    !entries.length && empty,
+    entries.length > shown.length && "There are more: “raftberry arrivals” lists them.",
+    silent_peers.length && `No answer from ${silent_peers.join(", ")}: what arrives there is missing here.`,
+  ];
+  return html`<div>
+    <ul class="arrivals">
+      ${shown.map((entry) => html`<${EntryRow} key=${entry.key} entry=${entry} hasValues=${Boolean(only)} />`)}
+    </ul>
+    <p class="hint" role="status">${notes.filter(Boolean).join(" ")}</p>
+  </div>`;
 }
 
-// Returns a function that shows series in a list. It asks the node only for new ones, unless values are shown.
-function seriesList(list, isDetailed) {
-  const show = showing(list, (all) => all.map((each) => seriesItem(each, isDetailed)));
-  let rows = new Map();
-  return async (series) => {
-    const keys = series.map(keyOf).sort();
-    if (keys.some((key) => isDetailed || !rows.has(key))) {
-      // The list's own request reports a node that does not answer.
-      const answer = await getJson(`/api/v1/series?${new URLSearchParams(keys.map((key) => ["s", key]))}`).catch(
-        () => null,
-      );
-      if (answer) rows = new Map(answer.series.map((row) => [keyOf(row), row]));
-    }
-    show(keys.map((key) => [key, rows.get(key)]));
-  };
+/** Return a selection for `ArrivalList`: what comes by one way from this name, or without a name since the page was opened. */
+export function useSender(/** @type {string} */ way, name = "") {
+  const opened_ms = useRef(performance.now()).current;
+  return (/** @type {Entry} */ { sender, age_ms }) =>
+    // A program with a token may use gRPC too.
+    (sender.way === way || (way === "http" && sender.way === "grpc")) &&
+    (sender.name ? sender.name === name : age_ms <= performance.now() - opened_ms);
 }
 
-function entryRow(entry, isDetailed) {
+/** @param {{ title: Children, look: string, verdict: string, detail: string, hint: Children, children: Children }} props */
+export const ArrivalRow = ({ title, look, verdict, detail, hint, children }) =>
+  html`<li class="arrival">
+    <div class="arrival-head"><strong>${title}</strong><span class="pill ${look}">${verdict}</span></div>
+    <p class="arrival-detail">${detail || null}</p>
+    <ul class="arrived-series">${children}</ul>
+    <p class="hint">${hint}</p>
+  </li>`;
+
+/** @param {{ entry: Entry, hasValues: boolean }} props */
+function EntryRow({ entry, hasValues }) {
   const { way, name, client, address } = entry.sender;
   const [look, verdict] = entry.reason
-    ? [isRefusal(entry) ? "bad" : "warn", REASONS[entry.reason] ?? "Refused"]
-    : hasWritten(entry)
+    ? [entry.isRefusal ? "bad" : "warn", REASONS[entry.reason] ?? "Refused"]
+    : entry.hasWritten
       ? ["good", "Arrived"]
       : ["", "Connected"];
-  const [who = "A program on the node", ...more] = [
-    name,
-    way === "source" && client ? `${client}/…` : client,
-    address,
-  ].filter(Boolean);
-  const when = h("span", {});
-  const series = h("ul", { class: "arrived-series" });
-  const detail = h("p", { class: "arrival-detail" });
-  const showSeries = seriesList(series, isDetailed);
-  const facts = [...more, `by ${WAYS[way] ?? way} at ${entry.node}`].join(" · ");
-  const element = h(
-    "li",
-    { class: "arrival" },
-    h("div", { class: "arrival-head" }, h("strong", {}, breakable(who)), h("span", { class: `pill ${look}` }, verdict)),
-    detail,
-    series,
-    h("p", { class: "hint" }, facts, when),
-  );
-  function update(now) {
-    const times = Number(now.count) > 1 ? ` · ${count(Number(now.count))} times` : "";
-    setText(when, `${times} · ${ago(0, now.age_ms)}`);
-    setText(detail, now.reason === "no_reading" ? now.detail : now.detail ? sentence(now.detail) : "");
-    showSeries(now.series ?? []);
-  }
-  return { element, update };
+  const names = [name, way === "source" && client ? `${client}/…` : client, address];
+  const [who = "A program on the node", ...more] = names.filter(Boolean);
+  const times = entry.count > 1 && `${count(entry.count)} times`;
+  const facts = [...more, `by ${WAYS[way] ?? way} at ${entry.node}`, times].filter(Boolean).join(" · ");
+  const hint = html`${facts}<span> · ${ago(0, entry.age_ms)}</span>`;
+  const detail = entry.isRefusal && entry.detail ? sentence(entry.detail) : entry.detail;
+  const keys = entry.series.map(keyOf).sort();
+  return html`<${ArrivalRow} title=${breakable(who)} look=${look} verdict=${verdict} detail=${detail} hint=${hint}>
+    ${keys.length > 0 && html`<${ArrivedSeries} keys=${keys} hasValues=${hasValues} />`}
+  <//>`;
 }
 
-// Returns { element, show(entries, silentPeers) }. Rows keep their places, so that a link stays under the finger.
-export function arrivalList(emptyText, { isDetailed = false } = {}) {
-  const list = h("ul", { class: "arrivals" });
-  const status = h("p", { class: "hint", role: "status" }, emptyText);
-  let rows = new Map();
-  function show(entries, silentPeers) {
-    const refusals = entries.filter(isRefusal).slice(0, SHOWN_MAX / 2);
-    const newest = [...refusals, ...entries.filter((entry) => !isRefusal(entry))].slice(0, SHOWN_MAX);
-    const earlier = rows;
-    rows = new Map();
-    for (const entry of newest.reverse()) {
-      const key = `${entry.key} ${hasWritten(entry)}`;
-      const row = earlier.get(key) ?? entryRow(entry, isDetailed);
-      if (!row.element.parentNode) list.prepend(row.element);
-      row.update(entry);
-      rows.set(key, row);
-    }
-    for (const [key, row] of earlier) if (!rows.has(key)) row.element.remove();
-    const notes = [
-      entries.length ? "" : emptyText,
-      entries.length > rows.size ? "There are more: “raftberry arrivals” lists them." : "",
-      silentPeers.length ? `No answer from ${silentPeers.join(", ")}: what arrives there is missing here.` : "",
-    ];
-    setText(status, notes.filter(Boolean).join(" "));
+/** Show links to series and to their devices. @param {{ keys: string[], hasValues: boolean }} props */
+function ArrivedSeries({ keys, hasValues }) {
+  async function ask() {
+    const { series } = await get("/api/v1/series", { s: keys });
+    return keys.map((key) => ({ key, row: series.find((row) => keyOf(row) === key) }));
   }
-  return { element: h("div", {}, list, status), show };
-}
-
-// Returns a list of what has come by one way since the list was made, from a name or from senders without one.
-export function firstMessages(way, emptyText) {
-  const list = arrivalList(emptyText, { isDetailed: true });
-  const began_ms = performance.now();
-  return {
-    element: list.element,
-    show(response, name) {
-      const isNew = (entry) => entry.age_ms <= performance.now() - began_ms;
-      // A program with a token may use gRPC too.
-      const isOfWay = ({ sender }) => sender.way === way || (way === "http" && sender.way === "grpc");
-      const isWanted = (entry) => (name && entry.sender.name === name) || (!entry.sender.name && isNew(entry));
-      const entries = entriesOf(response).filter((entry) => isOfWay(entry) && isWanted(entry));
-      list.show(current(entries), response.silent_peers);
-    },
-  };
+  // A series that this node has not stored yet has no row. The list's own request reports a failure.
+  const { answer = [] } = useAnswer(ask, keys, {
+    every_ms: (found) => (hasValues || !found?.every(({ row }) => row) ? POLL_MS : 0),
+  });
+  return answer.map(({ key, row }) => {
+    const link = html`<a href=${chartLink(key)}>${breakable(row?.name ?? key.replace("\n", " "))}</a>`;
+    if (!row) return html`<li key=${key}>${link}</li>`;
+    const device = `#/home?${new URLSearchParams({ device: row.device })}`;
+    return html`<li key=${key}>
+      <span><a href=${device}>${breakable(row.device_name)}</a>${row.name !== row.device_name && [" · ", link]}</span>
+      ${hasValues && html`<strong>${row.text === undefined ? described(row.value, row) : describedText(row.text, row)}</strong>`}
+    </li>`;
+  });
 }

@@ -1,57 +1,63 @@
-// @ts-nocheck
 // Connect: choose what you own, and get the values for its form. It is also the first page of an empty cluster.
 
-import { call } from "../call.js";
-import { h } from "../dom.js";
-import { ownerNotice } from "../forms.js";
-import { icon } from "../icons.js";
+import { Icon } from "../icons.js";
 import { isOwner } from "../session.js";
-import { arrivalList, current, entriesOf } from "./arrivals.js";
-import { filesGuide } from "./files.js";
-import { guide } from "./guide.js";
-import { card, poll } from "./parts.js";
+import { Card, ErrorLine, OwnerNotice } from "../ui/parts.js";
+import { html, useLayoutEffect } from "../ui/preact.js";
+import { ArrivalList, useArrivals } from "./arrivals.js";
+import { FilesGuide } from "./files.js";
+import { Guide } from "./guide.js";
 import { PROGRAMS } from "./programs.js";
-import { sourceGuide } from "./source.js";
-import { wiredGuide } from "./wired.js";
+import { SourceGuide } from "./source.js";
+import { WiredGuide } from "./wired.js";
 
-function programTile([id, { title, about, icon: name }]) {
-  const words = h("span", {}, h("strong", {}, title), h("span", { class: "hint" }, about));
-  return h("li", {}, h("a", { class: "card", href: `#/connect?with=${id}` }, icon(name), words));
-}
-
-function overview(root, isFirst) {
-  root.append(
-    h("h1", {}, isFirst ? "Connect your first sensor" : "Connect"),
-    h(
-      "p",
-      { class: "lead-in" },
-      `${isFirst ? "The cluster has no readings yet. " : ""}Choose what you own, and get the values for its form.`,
-    ),
-    isOwner() ? "" : ownerNotice("connect a device"),
-    h("ul", { class: "programs" }, Object.entries(PROGRAMS).map(programTile)),
+/** @param {{ parameters: URLSearchParams }} props `with` is the id of a program. `first`: the cluster is empty. */
+export default function ConnectPage({ parameters }) {
+  const id = parameters.get("with") ?? "";
+  if (Object.hasOwn(PROGRAMS, id)) return html`<${ProgramPage} id=${id} />`;
+  const isFirst = parameters.has("first");
+  const tiles = Object.entries(PROGRAMS).map(
+    ([each, { title, about, icon }]) =>
+      html`<li>
+        <a class="card" href="#/connect?with=${each}">
+          <${Icon} name=${icon} />
+          <span><strong>${title}</strong><span class="hint">${about}</span></span>
+        </a>
+      </li>`,
   );
-  if (!isOwner()) return undefined;
-  const error = h("p", { class: "error", role: "alert" });
-  const list = arrivalList("Nothing has arrived since the nodes started.");
-  root.append(card("Last arrivals and refusals", error, list.element));
-  return poll(async () => {
-    const response = await call("ClusterService/ListArrivals");
-    list.show(current(entriesOf(response)), response.silent_peers);
-  }, error).stop;
+  return html`<div class="connect">
+    <h1>${isFirst ? "Connect your first sensor" : "Connect"}</h1>
+    <p class="lead-in">
+      ${isFirst && "The cluster has no readings yet. "}Choose what you own, and get the values for its form.
+    </p>
+    ${!isOwner() && html`<${OwnerNotice} purpose="connect a device" />`}
+    <ul class="programs">${tiles}</ul>
+    ${isOwner() && html`<${LastArrivals} />`}
+  </div>`;
 }
 
-export function connectPage(root, live, parameters) {
-  const id = parameters.get("with");
-  const page = h("div", { class: "connect" });
-  root.append(page);
-  if (!Object.hasOwn(PROGRAMS, id)) return overview(page, parameters.has("first"));
-  const program = PROGRAMS[id];
-  const steps = h("div", { class: "stack" });
-  page.classList.add("one-program");
-  page.append(h("a", { class: "back", href: "#/connect" }, "‹ Connect"), h("h1", {}, program.title), steps);
-  scrollTo(0, 0);
-  if (id === "wired") return wiredGuide(steps, live);
-  if (id === "files") return filesGuide(steps);
-  if (!isOwner()) return steps.append(ownerNotice("get its values"));
-  return program.way === "source" ? sourceGuide(steps) : guide(steps, id, program);
+function LastArrivals() {
+  const { answer, error } = useArrivals();
+  return html`<${Card} title="Last arrivals and refusals">
+    <${ErrorLine} error=${error} />
+    <${ArrivalList} arrivals=${answer} empty="Nothing has arrived since the nodes started." />
+  <//>`;
+}
+
+/** @param {{ id: string }} props */
+function ProgramPage({ id }) {
+  useLayoutEffect(() => void scrollTo(0, 0), []);
+  return html`<div class="connect one-program">
+    <a class="back" href="#/connect">‹ Connect</a>
+    <h1>${PROGRAMS[id].title}</h1>
+    <div class="stack">${guideOf(id)}</div>
+  </div>`;
+}
+
+/** @param {string} id */
+function guideOf(id) {
+  if (id === "wired") return html`<${WiredGuide} />`;
+  if (id === "files") return html`<${FilesGuide} />`;
+  if (!isOwner()) return html`<${OwnerNotice} purpose="get its values" />`;
+  return PROGRAMS[id].way === "source" ? html`<${SourceGuide} />` : html`<${Guide} id=${id} program=${PROGRAMS[id]} />`;
 }

@@ -1,28 +1,25 @@
-// @ts-nocheck
 // The commands that import a file.
 
-import { h } from "../dom.js";
-import { copyable, field } from "../forms.js";
-import { card, showing } from "./parts.js";
+import { Field, FormContext, useForm } from "../ui/forms.js";
+import { Card, Copyable } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
 import { shellWord } from "./programs.js";
 
 const EXAMPLE = "readings.csv";
+const ABOUT =
+  "Copy the file to a node, and type the commands there. They take CSV, Excel, InfluxDB's exports and Home Assistant's database.";
 
-export function filesGuide(root) {
-  const commands = h("div", { class: "form" });
-  const show = showing(commands, (name) => {
-    // A name that begins with - would be an option.
-    const word = shellWord(name.startsWith("-") ? `./${name}` : name || EXAMPLE);
-    return [
-      copyable("See what it would store", `sudo raftberry import ${word} --dry-run`),
-      copyable("Store it", `sudo raftberry import ${word}`, {
-        hint: "A reading with the same series and time counts once.",
-      }),
-    ];
-  });
-  const file = field("Name of the file", { placeholder: EXAMPLE, onChange: show });
-  show("");
-  const about =
-    "Copy the file to a node, and type the commands there. They take CSV, Excel, InfluxDB's exports and Home Assistant's database.";
-  root.append(card("Import a file", h("div", { class: "form" }, h("p", {}, about), file.element, commands)));
+export function FilesGuide() {
+  const form = useForm({ file: "" });
+  const { file } = form.values;
+  // A name that begins with - would be an option.
+  const command = `sudo raftberry import ${shellWord(file.startsWith("-") ? `./${file}` : file || EXAMPLE)}`;
+  return html`<${Card} title="Import a file">
+    <div class="form">
+      <p>${ABOUT}</p>
+      <${FormContext} value=${form}><${Field} name="file" label="Name of the file" placeholder=${EXAMPLE} /><//>
+      <${Copyable} label="See what it would store" text="${command} --dry-run" />
+      <${Copyable} label="Store it" text=${command} hint="A reading with the same series and time counts once." />
+    </div>
+  <//>`;
 }

@@ -1,228 +1,185 @@
-// @ts-nocheck
 // The steps that connect one program: its login, the values for its form, and its first message.
 
 import { call } from "../call.js";
-import { h } from "../dom.js";
-import { button, checkbox, copyable, field, form } from "../forms.js";
+import { LOGIN_COMMAND } from "../session.js";
 import { askForAddress } from "../settings/address.js";
+import { Checkbox, Field, Form, sentence } from "../ui/forms.js";
+import { useAnswer } from "../ui/hooks.js";
+import { Button, Card, Copyable, download, ErrorLine, Warning } from "../ui/parts.js";
+import { html, useRef, useState } from "../ui/preact.js";
 import { destination, isLoopback } from "./addresses.js";
-import { firstMessages } from "./arrivals.js";
-import { addToken, addUser, freeName, switchBrokerOn, tokenNames, userNames } from "./credentials.js";
-import { card, poll, refusedAt, sentence, showing, warning } from "./parts.js";
-import { CERTIFICATE, CERTIFICATE_FILE } from "./programs.js";
+import { ArrivalList, POLL_MS, useSender } from "./arrivals.js";
+import { addToken, addUser, switchBrokerOn, tokenNames, userNames } from "./credentials.js";
+import { CERTIFICATE_FILE } from "./programs.js";
 
-// The logins that were made, by program. They outlive a visit to another page, but no reload and no logout.
+/**
+ * @import { Program, Step } from "./programs.js"
+ * @typedef {{ name: string, secret: string, isEarlier?: boolean }} Login The secret of an earlier one is a placeholder.
+ * @typedef {Awaited<ReturnType<typeof askCluster>>} Cluster
+ */
+
+/** The logins that were made, by program. They outlive a visit to another page, but no reload and no logout. @type {Map<string, Login>} */
 const made = new Map();
 document.addEventListener("session", () => made.clear());
 
-// Stands for the secret of a login that was made earlier.
-const PLACEHOLDERS = { broker: "YOUR_PASSWORD", http: "YOUR_TOKEN" };
-const nameKey = (id) => `raftberry.connect.${id}`;
-
-// Keeps the name of a program's login in this browser, and never its secret.
-function rememberName(id, name) {
+/** Return the name of a program's login in this browser, after storing a new one. @param {string} id @param {string} [name] */
+function rememberedName(id, name) {
   try {
-    localStorage.setItem(nameKey(id), name);
+    if (name) localStorage.setItem(`raftberry.connect.${id}`, name);
+    return localStorage.getItem(`raftberry.connect.${id}`);
   } catch {
     // Without storage, a login is found only under the program's name.
-  }
-}
-
-function rememberedName(id) {
-  try {
-    return localStorage.getItem(nameKey(id));
-  } catch {
     return null;
   }
 }
 
-// Returns the login that a program has, as { name, secret, isEarlier }, or undefined.
-async function existingLogin(id, way) {
-  const names = await (way === "broker" ? userNames : tokenNames)();
-  const exists = (name) => name && (names.includes(name) || names.includes(name.normalize()));
-  if (exists(made.get(id)?.name)) return made.get(id);
-  const name = [rememberedName(id), id].find(exists);
-  return name && { name, secret: PLACEHOLDERS[way], isEarlier: true };
-}
-
-function certificateStep(certificate) {
-  function download() {
-    // With the type of a certificate, a phone would offer to install it.
-    const url = URL.createObjectURL(new Blob([certificate], { type: "application/octet-stream" }));
-    h("a", { href: url, download: CERTIFICATE_FILE }).click();
-    setTimeout(() => URL.revokeObjectURL(url), 60_000);
-  }
-  return h(
-    "div",
-    { class: "field" },
-    h("div", {}, button(`Download ${CERTIFICATE_FILE}`, download)),
-    h(
-      "p",
-      { class: "hint" },
-      "The program checks the nodes with this certificate. Do not install it in a phone or a browser.",
-    ),
+/** @param {string} id @param {string[]} names of all logins @param {string} placeholder @returns {Login | undefined} */
+function existingLogin(id, names, placeholder) {
+  const name = [made.get(id)?.name, rememberedName(id), id].find(
+    (each) => each && (names.includes(each) || names.includes(each.normalize())),
   );
+  if (!name) return undefined;
+  return name === made.get(id)?.name ? made.get(id) : { name, secret: placeholder, isEarlier: true };
 }
 
-function stepElement(step, certificate, placeholder) {
-  if (step === CERTIFICATE) return certificateStep(certificate);
-  if (typeof step === "string") return h("p", {}, step);
-  const choice = placeholder && step.value === placeholder ? "the one that you saved" : step.choice;
-  if (choice) return h("p", { class: "choice" }, h("span", {}, step.label), h("strong", {}, choice));
-  const toReplace = placeholder && step.value.includes(placeholder) && `Replace ${placeholder} first.`;
-  return copyable(step.label, step.value, { hint: [toReplace, step.hint].filter(Boolean).join(" ") || undefined });
-}
-
-function addressAdvice({ way, to, shared, nodeCount }, onChange) {
-  if (isLoopback(to.host))
-    return warning(
-      h(
-        "p",
-        {},
-        "Only programs on the node's own machine reach this address. To open it to the network, run ",
-        h("code", {}, "sudo raftberry login"),
-        " there.",
-      ),
-    );
-  if (shared.address)
-    return (
-      !shared.holder &&
-      warning(
-        h("p", {}, `No node holds ${shared.address} now. `, h("a", { href: "#/settings" }, "Settings"), " says why."),
-      )
-    );
-  const risk =
-    nodeCount === 1
-      ? "It must not change: reserve it in your router, or give the cluster an address of its own."
-      : way === "broker"
-        ? "The broker moves when another node leads, and devices then lose it. A shared address moves with it."
-        : "Nothing arrives while that node is down. A shared address moves to a node that runs.";
-  const set = button("Set a shared address", async () => (await askForAddress(to.host)) && onChange());
-  return warning(h("p", {}, `${to.host} is the address of ${to.node}. ${risk}`), set);
-}
-
-function loginForm(id, program, onMade) {
+/** @param {{ id: string, program: Program }} props */
+export function Guide({ id, program }) {
   const isMqtt = program.way === "broker";
-  const name = field("Name", {
-    required: true,
-    value: id,
-    hint: "You can revoke it under this name in Settings.",
-    check: (text) => program.checkName?.(text.trim()),
-  });
-  (isMqtt ? userNames : tokenNames)().then(
-    (taken) => name.value === id && (name.value = freeName(id, taken)),
-    () => {},
-  );
-  const filters = program.rights.publish;
-  const allTopics =
-    filters &&
-    checkbox("Allow all topics", { hint: `Only if you changed its topics. Else it gets ${filters.join(", ")}.` });
-  async function onSubmit() {
-    const chosen = name.value.trim();
+  const names = useAnswer(isMqtt ? userNames : tokenNames, [], { every_ms: (found) => (found ? 0 : POLL_MS) });
+  // It is null while the owner makes another login.
+  const [chosen, choose] = useState(/** @type {Login | null | undefined} */ (undefined));
+  const placeholder = isMqtt ? "YOUR_PASSWORD" : "YOUR_TOKEN";
+  const login = chosen === undefined ? existingLogin(id, names.answer ?? [], placeholder) : chosen;
+  const only = useSender(program.way, login?.name);
+  const secret = isMqtt ? "Its password" : "It";
+  const about = login?.isEarlier
+    ? `exists already, and more devices can use it. ${secret} cannot be shown again: if you have lost it, make another.`
+    : `is ready. ${secret} is shown only here, until you reload the page. Save it for your next device.`;
+  const first = login
+    ? html`<div class="form">
+        <p>The ${isMqtt ? "MQTT user" : "token"} <strong>${login.name}</strong> ${about}</p>
+        <div class="actions"><${Button} onPress=${() => names.reload().then(() => choose(null))}>Make another<//></div>
+      </div>`
+    : names.answer && html`<${LoginForm} id=${id} program=${program} names=${names.answer} onMade=${choose} />`;
+  return html`<${Card} title="1. Make its login">${first}<//>
+    <${ErrorLine} error=${!login && names.error} />
+    ${login && html`<${LaterSteps} program=${program} login=${login} only=${only} />`}`;
+}
+
+/** @param {{ id: string, program: Program, names: string[], onMade: (login: Login) => void }} props */
+function LoginForm({ id, program, names, onMade }) {
+  const isMqtt = program.way === "broker";
+  let free = id;
+  for (let number = 2; names.includes(free); number += 1) free = `${id}-${number}`;
+  /** @param {{ name: string, allTopics: boolean }} values */
+  async function make(values) {
+    const name = values.name.trim();
     if (isMqtt) await switchBrokerOn();
-    const rights = allTopics?.value ? {} : program.rights;
-    const secret = await refusedAt({ name }, (isMqtt ? addUser : addToken)(chosen, rights));
-    made.set(id, { name: chosen, secret });
-    rememberName(id, chosen);
-    await onMade(made.get(id));
+    const login = { name, secret: await (isMqtt ? addUser : addToken)(name, values.allTopics ? {} : program.rights) };
+    made.set(id, login);
+    rememberedName(id, name);
+    onMade(login);
   }
   const purpose = isMqtt
     ? "It gets an MQTT user at the cluster's broker. The broker is switched on, if it is off."
     : `It gets a token that may ${program.rights.read ? "read" : "write"} readings, and nothing else.`;
-  const link = h("a", { href: "#/connect?with=mosquitto" }, "let the cluster read that one");
-  const instead =
-    program.filter &&
-    h("p", { class: "hint" }, "If it sends to a broker already, you can ", link, " and change nothing.");
-  return form([h("p", {}, purpose), instead, name, allTopics], {
-    submit: isMqtt ? "Make the user" : "Make the token",
-    onSubmit,
-  });
+  const link = html`<a href="#/connect?with=mosquitto">let the cluster read that one</a>`;
+  const check = (/** @type {string} */ name) => program.checkName?.(name.trim());
+  const filters = program.rights.publish?.join(", ");
+  const topicsHint = `Only if you changed its topics. Else it gets ${filters}.`;
+  const values = { name: free, allTopics: false };
+  return html`<${Form} values=${values} submit=${isMqtt ? "Make the user" : "Make the token"} onSubmit=${make}>
+    <p>${purpose}</p>
+    ${program.filter && html`<p class="hint">If it sends to a broker already, you can ${link} and change nothing.</p>`}
+    <${Field} name="name" label="Name" required hint="You can revoke it under this name in Settings." check=${check} />
+    ${filters && html`<${Checkbox} name="allTopics" label="Allow all topics" hint=${topicsHint} />`}
+  <//>`;
 }
 
-// Fills the root, and returns the function that ends the guide.
-export function guide(root, id, program) {
-  const { way } = program;
-  const [login, notices, values] = [h("div", {}), h("div", {}), h("div", { class: "form" })];
-  const error = h("p", { class: "error", role: "alert" });
-  const isReader = Boolean(program.rights.read);
-  const messages = firstMessages(
-    way,
-    `Waiting for its first ${isReader ? "query" : "message"}. It shows here, or why it was refused.`,
-  );
-  const later = h(
-    "div",
-    { class: "stack" },
-    card("2. Enter the values", notices, values),
-    card(`3. See it ${isReader ? "connect" : "arrive"}`, messages.element),
-  );
-  let certificate = "";
-  // The login whose values are shown. It is null while the form is shown, and undefined until the node is asked.
-  let chosen;
-  function choose(own) {
-    chosen = own;
-    return polling.now();
-  }
-
-  const showLogin = showing(login, (own) => {
-    if (!own) return loginForm(id, program, choose);
-    const [kind, secret] = way === "broker" ? ["MQTT user", "Its password"] : ["token", "It"];
-    const again = button("Make another", () => choose(null));
-    const about = own.isEarlier
-      ? ` exists already, and more devices can use it. ${secret} cannot be shown again: if you have lost it, make another.`
-      : ` is ready. ${secret} is shown only here, until you reload the page. Save it for your next device.`;
-    return h(
-      "div",
-      { class: "form" },
-      h("p", {}, `The ${kind} `, h("strong", {}, own.name), about),
-      h("div", { class: "actions" }, again),
-    );
-  });
-  const showNotices = showing(notices, (facts) => [
-    ...facts.problems.map((problem) => warning(h("p", {}, sentence(problem)))),
-    facts.to?.host && addressAdvice(facts, () => polling.now()),
+/** @param {string} way @param {{ current: string }} certificate is fetched once, when a program needs it */
+async function askCluster(way, certificate) {
+  const [arrivals, shared, broker] = await Promise.all([
+    call("ClusterService/ListArrivals"),
+    call("AddressService/GetAddress"),
+    way === "broker" ? call("MqttService/GetBroker") : null,
   ]);
-  const showValues = showing(values, ([to, own]) => {
-    if (!to) return h("p", { class: "hint" }, "Waiting for a node to serve the broker.");
-    if (!to.host)
-      return h(
-        "p",
-        { class: "error" },
-        `${to.node} has no port for MQTT without TLS: set broker.address in its configuration.`,
-      );
-    return program
-      .steps({ ...to, ...own, certificate })
-      .filter(Boolean)
-      .map((step) => stepElement(step, certificate, own.isEarlier && own.secret));
-  });
-
-  async function refresh() {
-    if (chosen === undefined) chosen = (await existingLogin(id, way)) ?? null;
-    const own = chosen;
-    showLogin(own);
-    later.hidden = !own;
-    if (!own) return;
-    const [response, shared, broker] = await Promise.all([
-      call("ClusterService/ListArrivals"),
-      call("AddressService/GetAddress"),
-      way === "broker" ? call("MqttService/GetBroker") : null,
-    ]);
-    const to = destination(way, { nodes: response.nodes, shared, brokerNode: broker?.node });
-    if (way === "http" && to?.isEncrypted && !certificate) {
-      const answer = await fetch("/ca.pem");
-      if (!answer.ok) throw new Error(await answer.text());
-      certificate = await answer.text();
-    }
-    const problems =
-      broker && !broker.settings.on
-        ? ["the broker is off: switch it on in Settings"]
-        : (broker?.status?.problems ?? []);
-    showNotices({ way, to, shared, problems, nodeCount: response.nodes.length + response.silent_peers.length });
-    showValues([to, own]);
-    messages.show(response, own.name);
+  const to = destination(way, { nodes: arrivals.nodes, shared, brokerNode: broker?.node });
+  if (way === "http" && to?.isEncrypted && !certificate.current) {
+    const answer = await fetch("/ca.pem");
+    if (!answer.ok) throw new Error(await answer.text());
+    certificate.current = await answer.text();
   }
+  const isOff = broker && !broker.settings?.on;
+  const problems = isOff ? ["the broker is off: switch it on in Settings"] : (broker?.status?.problems ?? []);
+  return { way, arrivals, shared, to, problems, certificate: certificate.current };
+}
 
-  later.hidden = true;
-  root.append(card("1. Make its login", login), error, later);
-  const polling = poll(refresh, error);
-  return polling.stop;
+/** @param {{ program: Program, login: Login, only: ReturnType<typeof useSender> }} props */
+function LaterSteps({ program, login, only }) {
+  const certificate = useRef("");
+  const ask = () => askCluster(program.way, certificate);
+  const { answer: cluster, error, reload } = useAnswer(ask, [], { every_ms: POLL_MS });
+  const [first, arrive] = program.rights.read ? ["query", "connect"] : ["message", "arrive"];
+  const waiting = `Waiting for its first ${first}. It shows here, or why it was refused.`;
+  return html`<${ErrorLine} error=${error} />
+    <${Card} title="2. Enter the values">
+      ${cluster?.problems.map((problem) => html`<${Warning}><p>${sentence(problem)}</p><//>`)}
+      ${cluster && html`<${AddressAdvice} cluster=${cluster} onChange=${reload} />`}
+      <div class="form">${cluster && html`<${Values} program=${program} login=${login} cluster=${cluster} />`}</div>
+    <//>
+    <${Card} title="3. See it ${arrive}"><${ArrivalList} arrivals=${cluster?.arrivals} only=${only} empty=${waiting} /><//>`;
+}
+
+/** @param {{ cluster: Cluster, onChange: () => unknown }} props */
+function AddressAdvice({ cluster: { way, to, shared, arrivals }, onChange }) {
+  if (!to?.host || (shared.address && shared.holder && !isLoopback(to.host))) return null;
+  if (isLoopback(to.host)) {
+    const reach = "Only programs on the node's own machine reach this address.";
+    return html`<${Warning}><p>${reach} To open it to the network, run <code>${LOGIN_COMMAND}</code> there.</p><//>`;
+  }
+  if (shared.address)
+    return html`<${Warning}><p>No node holds ${shared.address} now. <a href="#/settings">Settings</a> says why.</p><//>`;
+  const risk =
+    arrivals.nodes.length + arrivals.silent_peers.length === 1
+      ? "It must not change: reserve it in your router, or give the cluster an address of its own."
+      : way === "broker"
+        ? "The broker moves when another node leads, and devices then lose it. A shared address moves with it."
+        : "Nothing arrives while that node is down. A shared address moves to a node that runs.";
+  return html`<${Warning}>
+    <p>${to.host} is the address of ${to.node}. ${risk}</p>
+    <${Button} onPress=${async () => (await askForAddress(to.host)) && onChange()}>Set a shared address<//>
+  <//>`;
+}
+
+/** @param {{ program: Program, login: Login, cluster: Cluster }} props */
+function Values({ program, login, cluster: { to, certificate } }) {
+  if (!to) return html`<p class="hint">Waiting for a node to serve the broker.</p>`;
+  if (!to.host)
+    return html`<p class="error">${to.node} has no port for MQTT without TLS: set broker.address in its configuration.</p>`;
+  const steps = program.steps({ ...to, ...login, certificate }).filter(Boolean);
+  return steps.map((step) => html`<${Instruction} step=${step} login=${login} certificate=${certificate} />`);
+}
+
+/** @param {{ step: Step, login: Login, certificate: string }} props */
+function Instruction({ step, login: { secret, isEarlier }, certificate }) {
+  if (typeof step === "string") return html`<p>${step}</p>`;
+  if (typeof step === "symbol") return html`<${CertificateStep} certificate=${certificate} />`;
+  const choice = isEarlier && step.value === secret ? "the one that you saved" : step.choice;
+  if (choice) return html`<p class="choice"><span>${step.label}</span><strong>${choice}</strong></p>`;
+  const hints = [isEarlier && step.value?.includes(secret) && `Replace ${secret} first.`, step.hint];
+  return html`<${Copyable} label=${step.label} text=${step.value} hint=${hints.filter(Boolean).join(" ")} />`;
+}
+
+/** @param {{ certificate: string }} props */
+function CertificateStep({ certificate }) {
+  function save() {
+    // With the type of a certificate, a phone would offer to install it.
+    const url = URL.createObjectURL(new Blob([certificate], { type: "application/octet-stream" }));
+    download(url, CERTIFICATE_FILE);
+    setTimeout(() => URL.revokeObjectURL(url), 60_000);
+  }
+  return html`<div class="field">
+    <div><${Button} onPress=${save}>Download ${CERTIFICATE_FILE}<//></div>
+    <p class="hint">The program checks the nodes with this certificate. Do not install it in a phone or a browser.</p>
+  </div>`;
 }

@@ -1,9 +1,13 @@
 // @ts-nocheck
 // The programs that the page knows, and the values for the form or the file of each.
-//
-// way: how it comes in. rights: of its new MQTT user or token; an MQTT user without any may use all topics.
-// steps({ name, secret, host, port, url, isEncrypted, ... }) returns its instructions. A step is a sentence,
-// { label, value } for a value to copy, { label, choice } for a box or a list, or CERTIFICATE.
+
+/**
+ * @typedef {string | symbol | { label: string, value?: string, hint?: string, choice?: string }} Step A sentence, a `value`
+ *   to copy, a `choice` in a box or a list, or CERTIFICATE.
+ * @typedef {{ title: string, about: string, icon: string, way: string, filter?: string, checkName?: (name: string) => string,
+ *   rights: { publish?: string[], read?: string[] }, steps: (values: object) => Step[] }} Program `way`: how it comes in.
+ *   `rights`: of its new MQTT user or token. An MQTT user without any may use all topics.
+ */
 
 export const CERTIFICATE = Symbol("the certificate of the cluster's CA");
 export const CERTIFICATE_FILE = "raftberry-ca.pem";
@@ -27,6 +31,7 @@ const plainName = (name) => (isPlain(name) ? "" : "Begin with a letter, and use 
 const WRITE_ALL = { write: ["*"] };
 const DATABASE = "raftberry";
 
+/** @type {Record<string, Program>} */
 export const PROGRAMS = {
   zigbee2mqtt: {
     title: "Zigbee2MQTT",

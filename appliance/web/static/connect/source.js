@@ -1,84 +1,72 @@
-// @ts-nocheck
 // The form for the user's own broker, which the cluster reads.
 
 import { call } from "../call.js";
-import { h } from "../dom.js";
-import { FieldError, button, checkbox, confirm, field, form, row, toast } from "../forms.js";
+import { confirm } from "../ui/dialogs.js";
+import { Checkbox, Field, FieldError, Form, linesOf, Row, useForm } from "../ui/forms.js";
+import { useAnswer } from "../ui/hooks.js";
+import { Button, Card, ErrorLine, toast } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
 import { splitAddress } from "./addresses.js";
-import { firstMessages } from "./arrivals.js";
-import { card, linesOf, poll, refusedAt } from "./parts.js";
+import { ArrivalList, POLL_MS, useArrivals, useSender } from "./arrivals.js";
 import { PROGRAMS } from "./programs.js";
 
-const PORTS = { plain: "1883", encrypted: "8883" };
-const KNOWN = Object.values(PROGRAMS).filter((program) => program.filter);
+/** @import { Proto } from "#api" */
 
-export function sourceUrl({ host, port, user, password, isEncrypted }) {
-  const login = user ? `${encodeURIComponent(user)}${password ? `:${encodeURIComponent(password)}` : ""}@` : "";
-  return `${isEncrypted ? "mqtts" : "mqtt"}://${login}${host}:${port}`;
+const PORTS = { plain: "1883", encrypted: "8883" };
+const KNOWN = Object.values(PROGRAMS).flatMap(({ title, filter }) => (filter ? [{ title, filter }] : []));
+const FILTERS = KNOWN.map(({ filter }) => filter);
+const WAITING = "Waiting for the first message. It shows here, or why there is none.";
+
+/** @param {string} text */
+const checkHost = (text) => !/^([\w.-]+|\[[\da-f:]+\])$/i.test(text.trim()) && "Give only a name or an IP address.";
+
+export function SourceGuide() {
+  const only = useSender("source");
+  const ask = () => call("MqttService/GetMqttSource");
+  const { answer: stored, error, reload } = useAnswer(ask, [], { every_ms: (found) => (found ? 0 : POLL_MS) });
+  return html`<${Card} title="1. Name your broker">
+      <p>The cluster reads your broker as one more client. No device needs a change.</p>
+      ${stored && html`<${SourceForm} key=${stored.index} stored=${stored} onChange=${reload} />`}
+    <//>
+    <${ErrorLine} error=${error} />
+    ${stored?.url ? html`<${SourceArrivals} only=${only} />` : null}`;
 }
 
-function sourceForm(stored, onChange) {
-  const [scheme, address] = stored.url.split("://");
-  const known = address ? splitAddress(address) : { host: "", port: PORTS.plain };
-  const host = field("Host", {
-    required: true,
-    value: known.host,
-    placeholder: "192.168.1.20",
-    check: (text) => (/^([\w.-]+|\[[\da-f:]+\])$/i.test(text.trim()) ? "" : "Give only a name or an IP address."),
+/** @param {{ only: ReturnType<typeof useSender> }} props */
+function SourceArrivals({ only }) {
+  const { answer, error } = useArrivals();
+  return html`<${ErrorLine} error=${error} />
+    <${Card} title="2. See it arrive"><${ArrivalList} arrivals=${answer} only=${only} empty=${WAITING} /><//>`;
+}
+
+/** The host has the name `url`, so that it shows a refusal of that field. @param {{ stored: Proto.GetMqttSourceResponse, onChange: () => unknown }} props */
+function SourceForm({ stored, onChange }) {
+  const [scheme, address = `:${PORTS.plain}`] = stored.url.split("://");
+  const form = useForm({
+    url: splitAddress(address).host,
+    port: splitAddress(address).port,
+    user: stored.user,
+    password: "",
+    isEncrypted: scheme === "mqtts",
+    ca_pem: stored.ca_pem,
+    topics: stored.topics.filter((topic) => !FILTERS.includes(topic)).join("\n"),
+    ...Object.fromEntries(FILTERS.map((filter) => [filter, stored.topics.includes(filter)])),
   });
-  const port = field("Port", { required: true, type: "number", min: 1, max: 65535, value: known.port });
-  const user = field("User", { value: stored.user });
-  const password = field("Password", {
-    type: "password",
-    autocomplete: "new-password",
-    hint: stored.user ? "Type it again to save a change." : undefined,
-    check: (text) =>
-      !text && stored.user && user.value === stored.user
-        ? "Type the password again."
-        : text && !user.value
-          ? "A password needs a user."
-          : "",
-  });
-  const authority = field("Its CA certificate", {
-    multiline: true,
-    value: stored.ca_pem,
-    hint: "As PEM. Leave it empty for a certificate from a public CA.",
-  });
-  const encrypted = checkbox("It uses TLS", {
-    value: scheme === "mqtts",
-    onChange(isOn) {
-      authority.element.hidden = !isOn;
-      if (Object.values(PORTS).includes(port.value)) port.value = isOn ? PORTS.encrypted : PORTS.plain;
-    },
-  });
-  authority.element.hidden = !encrypted.value;
-  const boxes = KNOWN.map(({ title, filter }) =>
-    checkbox(title, { hint: filter, value: stored.topics.includes(filter) }),
-  );
-  const others = field("Other topics", {
-    multiline: true,
-    value: stored.topics.filter((topic) => !KNOWN.some(({ filter }) => filter === topic)).join("\n"),
-    hint: "One filter in a line, such as garden/#.",
-  });
-  async function onSubmit() {
-    const topics = [
-      ...KNOWN.filter((_, place) => boxes[place].value).map(({ filter }) => filter),
-      ...linesOf(others.value),
-    ];
-    if (!topics.length) throw new FieldError(others, "Tick what you own, or name a topic.");
-    const url = sourceUrl({
-      host: host.value.trim(),
-      port: port.value,
-      user: user.value,
-      password: password.value,
-      isEncrypted: encrypted.value,
-    });
-    const saving = call("MqttService/SetMqttSource", {
-      url,
-      topics: [...new Set(topics)],
-      ca_pem: encrypted.value ? authority.value : "",
-    });
-    await refusedAt({ url: host, topics: others, ca_pem: authority }, saving);
+  const { url: host, port, user, password, isEncrypted, ca_pem } = form.values;
+  function checkPassword() {
+    if (password) return !user && "A password needs a user.";
+    return stored.user && user === stored.user && "Type the password again.";
+  }
+  /** @param {boolean} isOn */
+  const followTls = (isOn) =>
+    Object.values(PORTS).includes(port) && form.set({ port: isOn ? PORTS.encrypted : PORTS.plain });
+  /** @param {Record<string, unknown>} isTicked */
+  async function save(isTicked) {
+    const topics = [...new Set([...FILTERS.filter((filter) => isTicked[filter]), ...linesOf(form.values.topics)])];
+    if (!topics.length) throw new FieldError("topics", "Tick what you own, or name a topic.");
+    const login = user && `${[user, password].filter(Boolean).map(encodeURIComponent).join(":")}@`;
+    const url = `${isEncrypted ? "mqtts" : "mqtt"}://${login}${host.trim()}:${port}`;
+    await call("MqttService/SetMqttSource", { url, topics, ca_pem: isEncrypted ? ca_pem : "" });
     toast("Saved. The cluster connects to your broker.");
     await onChange();
   }
@@ -87,34 +75,24 @@ function sourceForm(stored, onChange) {
       action: "Stop reading",
       onConfirm: () => call("MqttService/DeleteMqttSource").then(onChange),
     });
-  const topics = h(
-    "fieldset",
-    { class: "topics" },
-    h("legend", {}, "What sends to it"),
-    ...boxes.map((box) => box.element),
-  );
-  return form([row(host, port), row(user, password), encrypted, authority, topics, others], {
-    submit: stored.url ? "Save" : "Read this broker",
-    buttons: stored.url ? [button("Stop reading", stop, { look: "danger" })] : [],
-    onSubmit,
-  });
-}
-
-export function sourceGuide(root) {
-  const holder = h("div", {});
-  const error = h("p", { class: "error", role: "alert" });
-  const messages = firstMessages("source", "Waiting for the first message. It shows here, or why there is none.");
-  const arriving = card("2. See it arrive", messages.element);
-  arriving.hidden = true;
-  async function load() {
-    const stored = await call("MqttService/GetMqttSource");
-    holder.replaceChildren(sourceForm(stored, load));
-    arriving.hidden = !stored.url;
-  }
-  const about = h("p", {}, "The cluster reads your broker as one more client. No device needs a change.");
-  root.append(card("1. Name your broker", about, holder), error, arriving);
-  return poll(async () => {
-    if (!holder.firstChild) await load();
-    if (!arriving.hidden) messages.show(await call("ClusterService/ListArrivals"));
-  }, error).stop;
+  const buttons = stored.url ? html`<${Button} class="danger" onPress=${stop}>Stop reading<//>` : null;
+  const caHint = "As PEM. Leave it empty for a certificate from a public CA.";
+  return html`<${Form} form=${form} onSubmit=${save} submit=${stored.url ? "Save" : "Read this broker"} buttons=${buttons}>
+    <${Row}>
+      <${Field} name="url" label="Host" required placeholder="192.168.1.20" check=${checkHost} />
+      <${Field} name="port" label="Port" required type="number" min="1" max="65535" />
+    <//>
+    <${Row}>
+      <${Field} name="user" label="User" />
+      <${Field} name="password" label="Password" type="password" autocomplete="new-password" check=${checkPassword}
+        hint=${stored.user && "Type it again to save a change."} />
+    <//>
+    <${Checkbox} name="isEncrypted" label="It uses TLS" onChange=${followTls} />
+    ${isEncrypted && html`<${Field} name="ca_pem" label="Its CA certificate" multiline hint=${caHint} />`}
+    <fieldset class="topics">
+      <legend>What sends to it</legend>
+      ${KNOWN.map(({ title, filter }) => html`<${Checkbox} name=${filter} label=${title} hint=${filter} />`)}
+    </fieldset>
+    <${Field} name="topics" label="Other topics" multiline hint="One filter in a line, such as garden/#." />
+  <//>`;
 }

@@ -1,19 +1,26 @@
-// @ts-nocheck
 // The sensors that each node found on its own pins, and the line of config.txt for each kind.
 
-import { breakable, h } from "../dom.js";
 import { described } from "../format.js";
-import { copyable, select } from "../forms.js";
-import { card, sentence, showing } from "./parts.js";
+import { useLive } from "../live.js";
+import { chartLink, keyOf } from "../series.js";
+import { FormContext, Select, sentence, useForm } from "../ui/forms.js";
+import { breakable, Card, Copyable } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
+import { ArrivalRow } from "./arrivals.js";
 
+/** @import { ObservedStatus, WiredSensorStatus } from "#api" */
+
+/** @type {Record<string, string>} */
 const UNITS = { temperature: "°C", humidity: "%", pressure: "hPa", illuminance: "lx" };
 const I2C_PINS = "Connect VCC to 3.3 V (pin 1), SDA to pin 3, SCL to pin 5, and GND to pin 6.";
 
+/** @param {string} overlay @param {string} [other] the other address that such a chip can have */
 const onI2c = (overlay, other) => ({
   wiring: I2C_PINS,
   lines: `dtparam=i2c_arm=on\ndtoverlay=i2c-sensor,${overlay}`,
   hint: other && `If it is not found, add “,addr=${other}” to the last line.`,
 });
+/** @type {Record<string, ReturnType<typeof onI2c>>} */
 const CHIPS = {
   DS18B20: {
     wiring:
@@ -29,69 +36,53 @@ const CHIPS = {
   AHT10: onI2c("aht10"),
 };
 
-function sensorRow({ sensor, chip, values, problem }, node) {
-  const links = Object.entries(values).map(([metric, number]) =>
-    h(
-      "li",
-      {},
-      h("a", { href: `#/chart?${new URLSearchParams({ s: `${sensor}\n${metric}` })}` }, metric),
-      h("strong", {}, described(number, { unit: UNITS[metric], class: metric })),
-    ),
+export function WiredGuide() {
+  const live = useLive();
+  const form = useForm({ chip: Object.keys(CHIPS)[0] });
+  const { wiring, lines, hint } = CHIPS[form.values.chip];
+  const nodes = live.names().map((name) => {
+    const status = live.isSilent(name) ? undefined : live.nodes.get(name)?.status;
+    return html`<${NodeRows} key=${name} name=${name} status=${status} />`;
+  });
+  return html`<${Card} title="1. Wire it to a Pi">
+      <div class="form">
+        <${FormContext} value=${form}><${Select} name="chip" label="Sensor" choices=${Object.keys(CHIPS)} /><//>
+        <p>Switch the Pi off. ${wiring}</p>
+        <${Copyable} label="Add to /boot/firmware/config.txt, and reboot" text=${lines} hint=${hint} />
+      </div>
+    <//>
+    <${Card} title="2. See it arrive">
+      <p>Each node finds its sensors and stores their readings by itself.</p>
+      <ul class="arrivals">${nodes}</ul>
+    <//>`;
+}
+
+/** @param {{ name: string, status?: ObservedStatus }} props */
+function NodeRows({ name, status }) {
+  if (status?.wired_sensors.length)
+    return status.wired_sensors.map((wired) => html`<${SensorRow} key=${wired.sensor} wired=${wired} node=${name} />`);
+  const why = status?.wired_every_seconds
+    ? "has found no sensor"
+    : "does not look for sensors: wired.every is 0, or its version is too old";
+  return html`<li class="arrival hint">${name} ${status ? why : "is not heard"}.</li>`;
+}
+
+/** @param {{ wired: WiredSensorStatus, node: string }} props */
+function SensorRow({ wired: { sensor, chip, values, problem }, node }) {
+  const links = Object.entries(values).map(
+    ([metric, number]) =>
+      html`<li key=${metric}>
+        <a href=${chartLink(keyOf({ sensor, metric }))}>${metric}</a>
+        <strong>${described(number, { unit: UNITS[metric], class: metric })}</strong>
+      </li>`,
   );
   const [look, verdict] = problem ? ["bad", "No reading"] : links.length ? ["good", "Found"] : ["", "Reading"];
-  return h(
-    "li",
-    { class: "arrival" },
-    h(
-      "div",
-      { class: "arrival-head" },
-      h("strong", {}, `${chip} on ${node}`),
-      h("span", { class: `pill ${look}` }, verdict),
-    ),
-    problem ? h("p", { class: "arrival-detail" }, sentence(problem)) : null,
-    h("ul", { class: "arrived-series" }, links),
-    h("p", { class: "hint" }, breakable(sensor)),
-  );
-}
-
-function nodeRows({ name, isSilent, isOff, sensors }) {
-  if (sensors.length && !isSilent) return sensors.map((sensor) => sensorRow(sensor, name));
-  const why = isSilent
-    ? "is not heard"
-    : isOff
-      ? "does not look for sensors: wired.every is 0, or its version is too old"
-      : "has found no sensor";
-  return h("li", { class: "arrival hint" }, `${name} ${why}.`);
-}
-
-export function wiredGuide(root, live) {
-  const steps = h("div", { class: "form" });
-  const showSteps = showing(steps, (name) => [
-    h("p", {}, `Switch the Pi off. ${CHIPS[name].wiring}`),
-    copyable("Add to /boot/firmware/config.txt, and reboot", CHIPS[name].lines, { hint: CHIPS[name].hint }),
-  ]);
-  const chip = select("Sensor", Object.keys(CHIPS), { onChange: showSteps });
-  showSteps(chip.value);
-  const found = h("ul", { class: "arrivals" });
-  const showFound = showing(found, (nodes) => nodes.flatMap(nodeRows));
-  function refresh() {
-    const nodes = live.names().map((name) => {
-      const status = live.nodes.get(name)?.status;
-      const sensors = (status?.wired_sensors ?? []).map(({ sensor, chip, values, problem }) => ({
-        sensor,
-        chip,
-        values,
-        problem,
-      }));
-      return { name, isSilent: !status || live.isSilent(name), isOff: !status?.wired_every_seconds, sensors };
-    });
-    showFound(nodes);
-  }
-  root.append(
-    card("1. Wire it to a Pi", h("div", { class: "form" }, chip.element, steps)),
-    card("2. See it arrive", h("p", {}, "Each node finds its sensors and stores their readings by itself."), found),
-  );
-  refresh();
-  live.addEventListener("status", refresh);
-  return () => live.removeEventListener("status", refresh);
+  const row = {
+    title: `${chip} on ${node}`,
+    look,
+    verdict,
+    detail: problem && sentence(problem),
+    hint: breakable(sensor),
+  };
+  return html`<${ArrivalRow} ...${row}>${links}<//>`;
 }

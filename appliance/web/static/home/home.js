@@ -1,6 +1,7 @@
 // @ts-nocheck
 // The first page: what rings, whether the readings are safe, and a card for each device, by room.
 
+import { html, render } from "../ui/preact.js";
 import { AlarmBox } from "./alarm-box.js";
 import { deviceCard, pinnedTile, shapeOf } from "./cards.js";
 import { clusterLine } from "./cluster-line.js";
@@ -205,9 +206,10 @@ class HomePage {
     this.content.replaceChildren();
     const connect = await import("../connect/connect.js").catch(() => null);
     if (!connect) setText(this.error, "The node did not send this page. Reload it.");
-    else if (!this.isLeft)
-      this.endConnect =
-        connect.connectPage(this.content, this.live, new URLSearchParams({ first: 1 })) ?? this.endConnect;
+    else if (!this.isLeft) {
+      render(html`<${connect.default} parameters=${new URLSearchParams({ first: 1 })} />`, this.content);
+      this.endConnect = () => render(null, this.content);
+    }
   }
 
   // An age is told only if no device that is left off this page can have a newer reading.

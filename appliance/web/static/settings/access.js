@@ -1,112 +1,104 @@
-// @ts-nocheck
 // Who may use the cluster: the logins of browsers, and the tokens of programs.
 
-import { call } from "../call.js";
+import { call, millisecondsOf } from "../call.js";
 import { addToken } from "../connect/credentials.js";
-import { milliseconds, refusedAt, sentence } from "../connect/parts.js";
-import { h } from "../dom.js";
-import { confirm, copyable, field, formDialog, select } from "../forms.js";
 import { LOGIN_COMMAND, refreshSession, session } from "../session.js";
-import { actions, asking, item, items, showOnce } from "./parts.js";
+import { FormDialog, openDialog } from "../ui/dialogs.js";
+import { Field, Select, sentence } from "../ui/forms.js";
+import { Copyable } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
+import { ChangeButton, DeleteButton, Item, Items, section, showOnce } from "./section.js";
 
-const day = (unixNano) => new Date(milliseconds(unixNano)).toLocaleDateString(undefined, { dateStyle: "medium" });
+/** @import { Proto } from "#api" */
 
+const RIGHTS = [
+  ["write", "write readings"],
+  ["read", "read readings"],
+  ["write read", "write and read readings"],
+];
+
+/** @param {string} [nano] */
+const day = (nano) => new Date(millisecondsOf(nano)).toLocaleDateString(undefined, { dateStyle: "medium" });
+
+/** @param {Proto.Token} token */
 function describeToken({ rights, created_unix_nano }) {
+  /** @type {(verb: string, globs: string[] | undefined, what: string) => unknown} */
   const may = (verb, globs, what) =>
-    globs.length && `${verb} ${globs.includes("*") ? `all ${what}` : `${what} ${globs.join(", ")}`}`;
+    globs?.length && `${verb} ${globs.includes("*") ? `all ${what}` : `${what} ${globs.join(", ")}`}`;
   const all = [
-    rights.operator && "runs the cluster",
-    may("writes", rights.write, "series"),
-    may("reads", rights.read, "series"),
-    may("writes", rights.key_write, "keys"),
-    may("reads", rights.key_read, "keys"),
+    rights?.operator && "runs the cluster",
+    may("writes", rights?.write, "series"),
+    may("reads", rights?.read, "series"),
+    may("writes", rights?.key_write, "keys"),
+    may("reads", rights?.key_read, "keys"),
   ];
-  const end = Number(rights.expires_unix_nano) ? ` Ends ${day(rights.expires_unix_nano)}.` : "";
+  const end = Number(rights?.expires_unix_nano) ? ` Ends ${day(rights?.expires_unix_nano)}.` : "";
   return `${sentence(all.filter(Boolean).join("; ") || "has no rights")} Made ${day(created_unix_nano)}.${end}`;
 }
 
 async function askForToken() {
-  const name = field("Name", { required: true });
-  const right = select("It may", [
-    ["write", "write readings"],
-    ["read", "read readings"],
-    ["write read", "write and read readings"],
-  ]);
-  const series = field("Of these series", {
-    required: true,
-    value: "*",
-    hint: "* is all of them. balcony/* is one sensor.",
-  });
-  let token;
-  async function onSubmit() {
-    const adding = addToken(
-      name.value.trim(),
-      Object.fromEntries(right.value.split(" ").map((each) => [each, [series.value.trim()]])),
+  const values = { name: "", may: "write", rights: "*" };
+  /** @param {typeof values} typed */
+  const make = ({ name, may, rights }) =>
+    addToken(name.trim(), Object.fromEntries(may.split(" ").map((each) => [each, [rights.trim()]])));
+  const token =
+    await openDialog(html`<${FormDialog} title="Add a token" submit="Make the token" values=${values} onSubmit=${make}>
+    <${Field} name="name" label="Name" required />
+    <${Select} name="may" label="It may" choices=${RIGHTS} />
+    <${Field} name="rights" label="Of these series" required hint="* is all of them. balcony/* is one sensor." />
+  <//>`);
+  if (token)
+    showOnce(
+      "The new token",
+      html`<p>Copy it now. It is not shown again.</p><${Copyable} label="Token" text=${token} />`,
     );
-    token = await refusedAt({ name, rights: series }, adding);
+  return token;
+}
+
+/** @param {Proto.Token} token */
+const tokenRow = (token) =>
+  html`<${Item} key=${token.name} name=${token.name} about=${describeToken(token)}>
+    <${DeleteButton} verb="Revoke" what=${token.name} text="Programs with this token are refused at once. Their readings stay."
+      onConfirm=${() => call("AccessService/RevokeToken", { name: token.name })} />
+  <//>`;
+
+export const TokensSection = section(
+  "Tokens",
+  () => call("AccessService/ListTokens"),
+  ({ tokens }) =>
+    html`<${Items} rows=${tokens.map(tokenRow)} empty="No token yet. Programs need one to write or read by HTTP and gRPC." />
+      <div class="actions"><${ChangeButton} onPress=${askForToken}>Add a token<//></div>`,
+);
+
+/** @param {Proto.Login} login @param {string} use */
+function loginRow(login, use) {
+  const isOwn = login.id === session.login_id;
+  const name = login.browser || login.name;
+  const about = [isOwn && "This browser", login.name !== name && login.name, login.read_only && "only reads", use];
+  const text = isOwn
+    ? `This browser is logged out. “${LOGIN_COMMAND}” lets it in again.`
+    : "That browser is logged out at once.";
+  async function end() {
+    await call("LoginService/EndLogin", { id: login.id });
+    if (isOwn) await refreshSession();
   }
-  const isMade = await formDialog("Add a token", [name, right, series], { submit: "Make the token", onSubmit });
-  if (isMade) showOnce("The new token", "Copy it now. It is not shown again.", copyable("Token", token));
-  return isMade;
+  return html`<${Item} key=${login.id} name=${name} about=${about.filter(Boolean).join(" · ")}>
+    <${DeleteButton} verb="End" what="the login of ${name}" action="End the login" text=${text} onConfirm=${end} />
+  <//>`;
 }
 
-export async function tokensSection(reload) {
-  const { tokens } = await call("AccessService/ListTokens");
-  const rows = tokens.map((token) => {
-    const { name } = token;
-    const ask = () =>
-      confirm(`Revoke ${name}?`, "Programs with this token are refused at once. Their readings stay.", {
-        action: "Revoke",
-        onConfirm: () => call("AccessService/RevokeToken", { name }),
-      });
-    return item(
-      name,
-      describeToken(token),
-      asking("Revoke", ask, reload, { look: "danger", "aria-label": `Revoke ${name}` }),
-    );
-  });
-  return [
-    items(rows, "No token yet. Programs need one to write or read by HTTP and gRPC."),
-    actions(asking("Add a token", askForToken, reload)),
-  ];
-}
-
-export async function loginsSection(reload) {
-  const { logins, links } = await call("LoginService/ListLogins");
-  const rows = [...logins, ...links].map((login) => {
-    const isOwn = String(login.id) === String(session.login_id);
-    const name = login.browser || login.name;
-    const text = isOwn
-      ? `This browser is logged out. “${LOGIN_COMMAND}” lets it in again.`
-      : "That browser is logged out at once.";
-    async function onConfirm() {
-      await call("LoginService/EndLogin", { id: login.id });
-      if (isOwn) await refreshSession();
-    }
-    const ask = async () =>
-      (await confirm(`End the login of ${name}?`, text, { action: "End the login", onConfirm })) && !isOwn;
-    const about = [
-      isOwn && "This browser",
-      login.name !== name && login.name,
-      login.read_only && "only reads",
-      links.includes(login) ? "its link was not opened yet" : `last used ${day(login.last_used_unix_nano)}`,
+export const LoginsSection = section(
+  "Logins",
+  () => call("LoginService/ListLogins"),
+  ({ logins, links }) => {
+    const rows = [
+      ...logins.map((login) => loginRow(login, `last used ${day(login.last_used_unix_nano)}`)),
+      ...links.map((link) => loginRow(link, "its link was not opened yet")),
     ];
-    return item(
-      name,
-      about.filter(Boolean).join(" · "),
-      asking("End", ask, reload, { look: "danger", "aria-label": `End the login of ${name}` }),
-    );
-  });
-  return [
-    items(rows),
-    h(
-      "p",
-      { class: "hint" },
-      "For another browser, run ",
-      h("code", {}, LOGIN_COMMAND),
-      " on a node. With ",
-      h("code", {}, "--read-only"),
-      " it suits a display on the wall.",
-    ),
-  ];
-}
+    return html`<${Items} rows=${rows} />
+      <p class="hint">
+        For another browser, run <code>${LOGIN_COMMAND}</code> on a node.${" "}
+        With <code>--read-only</code> it suits a display on the wall.
+      </p>`;
+  },
+);

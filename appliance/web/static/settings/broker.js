@@ -1,108 +1,97 @@
-// @ts-nocheck
 // The cluster's MQTT broker, its users, and the user's own broker.
 
 import { call } from "../call.js";
 import { addUser, switchBrokerOn } from "../connect/credentials.js";
-import { linesOf, refusedAt, sentence, warning } from "../connect/parts.js";
-import { h } from "../dom.js";
-import { button, confirm, copyable, field, formDialog } from "../forms.js";
-import { actions, asking, item, items, showOnce } from "./parts.js";
+import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
+import { Field, linesOf, sentence } from "../ui/forms.js";
+import { Copyable, Warning } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
+import { ChangeButton, DeleteButton, Item, Items, section, showOnce } from "./section.js";
 
-function describeUser({ publish, subscribe }) {
-  if (!publish.length && !subscribe.length) return "All topics.";
-  if (publish.join() === subscribe.join()) return `Topics ${publish.join(", ")}`;
-  return [
-    publish.length && `Publishes ${publish.join(", ")}`,
-    subscribe.length && `Subscribes to ${subscribe.join(", ")}`,
-  ]
-    .filter(Boolean)
-    .join(". ");
-}
+/** @import { Proto } from "#api" */
 
-async function askForUser() {
-  const name = field("Name", { required: true });
-  const password = field("Password", {
-    type: "password",
-    autocomplete: "new-password",
-    hint: "The one that your devices have. Leave it empty to have one made.",
-  });
-  const topics = field("Topics", {
-    multiline: true,
-    hint: "One filter in a line, such as tele/#. Leave it empty for all topics.",
-  });
-  let secret;
-  async function onSubmit() {
-    const filters = linesOf(topics.value);
-    const adding = addUser(name.value.trim(), { publish: filters, subscribe: filters }, password.value || undefined);
-    secret = await refusedAt({ name, password, publish: topics }, adding);
-  }
-  const isMade = await formDialog("Add an MQTT user", [name, password, topics], { submit: "Make the user", onSubmit });
-  if (isMade && !password.value)
-    showOnce(
-      "The new user",
-      "Copy its password now. It is not shown again.",
-      copyable("User", name.value.trim()),
-      copyable("Password", secret),
-    );
-  return isMade;
-}
-
-function brokerRow({ settings, node, status }, reload) {
-  if (!settings.on)
-    return item(
-      "The cluster's broker",
-      "Off.",
-      button("Switch on", () => switchBrokerOn().then(reload)),
-    );
+/** @param {Proto.GetBrokerResponse} broker */
+function brokerRow({ settings, node, status }) {
+  if (!settings?.on)
+    return html`<${Item} name="The cluster's broker" about="Off.">
+      <${ChangeButton} onPress=${() => switchBrokerOn().then(() => true)}>Switch on<//>
+    <//>`;
   const forgotten =
     settings.anonymous || settings.topics.length ? " Its options --anonymous and --topic are forgotten." : "";
-  const ask = () =>
-    confirm(
-      "Switch the broker off?",
-      `All its devices lose their connection. Users and retained messages stay.${forgotten}`,
-      {
-        action: "Switch off",
-        onConfirm: () => call("MqttService/SetBroker", { settings: { on: false } }),
-      },
-    );
+  const text = `All its devices lose their connection. Users and retained messages stay.${forgotten}`;
+  const onConfirm = () => call("MqttService/SetBroker", { settings: { on: false } });
+  const ask = () => confirm("Switch the broker off?", text, { action: "Switch off", onConfirm });
   const about = [
     node ? `On, at ${node}.` : "On.",
     status && `Connections: ${status.connection_count}.`,
     settings.anonymous && "Clients need no login.",
     settings.topics.length && `It stores only ${settings.topics.join(", ")}`,
   ];
-  return item("The cluster's broker", about.filter(Boolean).join(" "), asking("Switch off", ask, reload));
+  return html`<${Item} name="The cluster's broker" about=${about.filter(Boolean).join(" ")}>
+    <${ChangeButton} onPress=${ask}>Switch off<//>
+  <//>`;
 }
 
-export async function brokerSection(reload) {
-  const [broker, source] = await Promise.all([call("MqttService/GetBroker"), call("MqttService/GetMqttSource")]);
-  const change = h("a", { class: "link-button", href: "#/connect?with=mosquitto" }, source.url ? "Change" : "Set up");
-  return [
-    items([
-      brokerRow(broker, reload),
-      item("Your own broker", source.url ? `The cluster reads ${source.url}` : "None is set here.", change),
-    ]),
-    ...(broker.status?.problems ?? []).map((problem) => warning(h("p", {}, sentence(problem)))),
+export const BrokerSection = section(
+  "MQTT",
+  () => Promise.all([call("MqttService/GetBroker"), call("MqttService/GetMqttSource")]),
+  ([broker, { url }]) =>
+    html`<ul class="items">
+        ${brokerRow(broker)}
+        <${Item} name="Your own broker" about=${url ? `The cluster reads ${url}` : "None is set here."}>
+          <a class="link-button" href="#/connect?with=mosquitto">${url ? "Change" : "Set up"}</a>
+        <//>
+      </ul>
+      ${broker.status?.problems.map((problem) => html`<${Warning}><p>${sentence(problem)}</p><//>`)}`,
+);
+
+/** @param {Proto.MqttUser} user */
+function describeUser({ publish, subscribe }) {
+  if (!publish.length && !subscribe.length) return "All topics.";
+  if (publish.join() === subscribe.join()) return `Topics ${publish.join(", ")}`;
+  const rights = [
+    publish.length && `Publishes ${publish.join(", ")}`,
+    subscribe.length && `Subscribes to ${subscribe.join(", ")}`,
   ];
+  return rights.filter(Boolean).join(". ");
 }
 
-export async function usersSection(reload) {
-  const { users } = await call("MqttService/ListMqttUsers");
-  const rows = users.map((user) => {
-    const { name } = user;
-    const ask = () =>
-      confirm(`Revoke ${name}?`, "Its devices lose their connection at once. Their readings stay.", {
-        action: "Revoke",
-        onConfirm: () => call("MqttService/DeleteMqttUser", { name }),
-      });
-    return item(
-      name,
-      describeUser(user),
-      asking("Revoke", ask, reload, { look: "danger", "aria-label": `Revoke ${name}` }),
+async function askForUser() {
+  const values = { name: "", password: "", publish: "" };
+  /** @param {typeof values} typed */
+  async function make({ name, password, publish }) {
+    const filters = linesOf(publish);
+    const secret = await addUser(name.trim(), { publish: filters, subscribe: filters }, password || undefined);
+    return { name: name.trim(), secret: !password && secret };
+  }
+  const user =
+    await openDialog(html`<${FormDialog} title="Add an MQTT user" submit="Make the user" values=${values} onSubmit=${make}>
+    <${Field} name="name" label="Name" required />
+    <${Field} name="password" label="Password" type="password" autocomplete="new-password"
+      hint="The one that your devices have. Leave it empty to have one made." />
+    <${Field} name="publish" label="Topics" multiline hint="One filter in a line, such as tele/#. Leave it empty for all topics." />
+  <//>`);
+  if (user?.secret)
+    showOnce(
+      "The new user",
+      html`<p>Copy its password now. It is not shown again.</p>
+        <${Copyable} label="User" text=${user.name} />
+        <${Copyable} label="Password" text=${user.secret} />`,
     );
-  });
-  return [
-    items(rows, "No user yet. Devices need one at the cluster's broker."),
-    actions(asking("Add an MQTT user", askForUser, reload)),
-  ];
+  return user;
 }
+
+/** @param {Proto.MqttUser} user */
+const userRow = (user) =>
+  html`<${Item} key=${user.name} name=${user.name} about=${describeUser(user)}>
+    <${DeleteButton} verb="Revoke" what=${user.name} text="Its devices lose their connection at once. Their readings stay."
+      onConfirm=${() => call("MqttService/DeleteMqttUser", { name: user.name })} />
+  <//>`;
+
+export const UsersSection = section(
+  "MQTT users",
+  () => call("MqttService/ListMqttUsers"),
+  ({ users }) =>
+    html`<${Items} rows=${users.map(userRow)} empty="No user yet. Devices need one at the cluster's broker." />
+      <div class="actions"><${ChangeButton} onPress=${askForUser}>Add an MQTT user<//></div>`,
+);
