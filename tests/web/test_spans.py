@@ -35,7 +35,7 @@ def test_a_chart_opens_on_the_shortest_span_that_is_filled(
     tmp_path: Path, usual_ms: int, silent_ms: int, span_ms: float
 ) -> None:
     row = {"first_time_ms": 0, "time_ms": 1_000 * usual_ms, "reading_count": 1_001}
-    script = f"""import {{ filledSpan }} from "./chart/spans.js";
+    script = f"""import {{ filledSpan }} from "./chart/first-span.js";
         const answer = () => filledSpan([{as_script(row)}], {row["time_ms"] + silent_ms});"""
     assert run_script(tmp_path, script) == span_ms
 

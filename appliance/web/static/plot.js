@@ -153,7 +153,7 @@ export class Plot {
     ctx.restore();
   }
 
-  /** @param {(number | null)[][]} data @param {number[] | null} range */
+  /** @param {(number | null | undefined)[][]} data @param {number[] | null} range */
   set(data, range = null) {
     this.data = data;
     this.range = range;

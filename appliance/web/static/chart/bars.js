@@ -1,61 +1,70 @@
-// @ts-nocheck
-// A panel of bars: what the meters of one unit counted per hour, day or month. See lines.js for what a panel is.
+// A panel of bars: what the meters of one unit counted per hour, day or month.
 
 import { plainColour } from "../dom.js";
 import * as format from "../format.js";
+
+/** @import { Drawn, Panel } from "./lines.js" */
 
 const BAR_SHARE = 0.78;
 const PALE = 0.45;
 const WEEKDAY_BARS_MAX = 8;
 
-const dates = (options) => new Intl.DateTimeFormat(undefined, options);
+const dates = (/** @type {Intl.DateTimeFormatOptions} */ options) => new Intl.DateTimeFormat(undefined, options);
+/** @type {Record<string, Intl.DateTimeFormat>} */
 const NAMES = {
   hour: dates({ weekday: "short", day: "numeric", month: "short", hour: "numeric", minute: "2-digit" }),
   day: dates({ weekday: "short", day: "numeric", month: "short", year: "numeric" }),
   month: dates({ month: "long", year: "numeric" }),
 };
 // The pixels that a label needs, its upper line, and the lower line, which is written where it changes.
+/** @type {Record<string, [number, Intl.DateTimeFormat, Intl.DateTimeFormat]>} */
 const LABELS = {
   weekday: [36, dates({ weekday: "short" }), dates({ day: "numeric" })],
   day: [30, dates({ day: "numeric" }), dates({ month: "short" })],
   month: [36, dates({ month: "short" }), dates({ year: "numeric" })],
 };
 
+/** @param {Drawn} drawn @returns {drawn is Drawn<"bars">} */
+export const hasBars = (drawn) => Boolean(drawn.answer.bars) && drawn.answer.increase !== null;
+
+/** @param {string} per @param {number} begin */
 export const barName = (per, begin) => NAMES[per].format(begin);
 
-export function barText(answer, place) {
+/** @param {Drawn<"bars">} drawn @param {number} place */
+export function barText({ answer }, place) {
   const counted = answer.bars.counted[place];
   if (counted === null) return "no readings";
   const text = format.described(counted, answer);
   return answer.bars.after_gap.includes(place) ? `${text}, with the gap before` : text;
 }
 
-// drawn: [{ answer, colour }]. All answers have the same edges.
+/** @param {Drawn<"bars">[]} drawn all with the same edges @param {string} per @returns {Panel} */
 export function barPanel(drawn, per) {
   const { unit, bars } = drawn[0].answer;
   const edges = bars.edges_ms;
   const middles = edges.slice(1).map((end, place) => (edges[place] + end) / 2000);
   const series = drawn.map(({ answer, colour }) => ({ label: answer.title, colour, points: false }));
   return {
+    drawn,
     shape: ["bars", per, unit, series],
     series,
     options: {
       fromZero: true,
-      format: (value, digits) => format.described(value, { unit }, digits),
-      paint: (plot) => drawn.forEach((each, place) => paint(plot, each, place, drawn.length)),
-      ticks: per === "hour" ? null : (width) => ticksOf(middles, per, width),
+      format: (/** @type {number} */ value, /** @type {number} */ digits) => format.described(value, { unit }, digits),
+      paint: (plot) => drawn.map((each, place) => paint(plot, each, place, drawn.length)),
+      ticks: per === "hour" ? undefined : (width) => ticksOf(middles, per, width),
     },
     data: [middles, ...drawn.map(({ answer }) => answer.bars.counted)],
     readAt(time) {
       const place = edges.findLastIndex((edge) => edge <= time);
       if (place < 0 || place >= middles.length) return [];
       const when = barName(per, edges[place]);
-      return drawn.map(({ answer, colour }) => ({ when, title: answer.title, colour, text: barText(answer, place) }));
+      return drawn.map((each) => ({ when, title: each.answer.title, colour: each.colour, text: barText(each, place) }));
     },
   };
 }
 
-// The bars of several meters stand side by side.
+/** Paint a meter beside the others. @param {import("uplot")} plot @param {Drawn<"bars">} drawn @param {number} column @param {number} columnCount */
 function paint({ ctx, valToPos }, { answer, colour }, column, columnCount) {
   const { edges_ms: edges, counted, after_gap: afterGap } = answer.bars;
   const bottom = valToPos(0, "y", true);
@@ -74,7 +83,7 @@ function paint({ ctx, valToPos }, { answer, colour }, column, columnCount) {
   });
 }
 
-// A label stands below the middle of its bar.
+/** Return labels for the middles of the bars. @param {number[]} middles @param {string} per @param {number} width */
 function ticksOf(middles, per, width) {
   const [needed, above, below] = LABELS[per === "day" && middles.length <= WEEKDAY_BARS_MAX ? "weekday" : per];
   const every = Math.ceil((middles.length * needed) / (width * 0.8));

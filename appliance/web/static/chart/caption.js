@@ -1,28 +1,31 @@
-// @ts-nocheck
 // The words around a chart: its span, what the drawing means, and the limits of alarms.
 
 import * as format from "../format.js";
 import { remarksOn } from "./remarks.js";
 
+/**
+ * @import { ChartAnswer } from "#api"
+ * @import { Drawn } from "./lines.js"
+ */
+
 const DAY_MS = 86400e3;
 
 export const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone?.replace("Etc/Unknown", "") ?? "";
 
-const dates = (options) => new Intl.DateTimeFormat(undefined, options);
+const dates = (/** @type {Intl.DateTimeFormatOptions} */ options) => new Intl.DateTimeFormat(undefined, options);
 const days = dates({ dateStyle: "medium" });
-const isMidnight = (time) => new Date(time).setHours(0, 0, 0, 0) === time;
+const isMidnight = (/** @type {number} */ time) => new Date(time).setHours(0, 0, 0, 0) === time;
 
+/** @param {number[]} range */
 export function spanText([begin, end]) {
   if (end - begin > 5 * DAY_MS || (isMidnight(begin) && isMidnight(end))) return days.formatRange(begin, end - 1);
   const year = new Date(begin).getFullYear() === new Date().getFullYear() ? undefined : "numeric";
   const second = end - begin < 600e3 ? "2-digit" : undefined;
-  return dates({ year, month: "short", day: "numeric", hour: "numeric", minute: "2-digit", second }).formatRange(
-    begin,
-    end,
-  );
+  const moments = dates({ year, month: "short", day: "numeric", hour: "numeric", minute: "2-digit", second });
+  return moments.formatRange(begin, end);
 }
 
-// drawn: [{ answer, look }]. isEmpty: nothing is drawn.
+/** @param {Drawn[]} drawn @param {string} per @param {boolean} isEmpty nothing is drawn */
 export function caption(drawn, per, isEmpty) {
   const remarks = remarksOn(drawn.map(({ answer }) => answer));
   if (isEmpty) {
@@ -45,12 +48,13 @@ export function caption(drawn, per, isEmpty) {
   return sentences.filter(Boolean).join(" ");
 }
 
-const limitsOf = (answer) =>
+const limitsOf = (/** @type {ChartAnswer} */ answer) =>
   answer.limits.map(
     ({ alarm, condition, limit }) =>
       `The alarm “${alarm}” rings ${condition} ${format.described(limit, { unit: answer.unit }, 15)} (dashed where in sight).`,
   );
 
+/** @param {ChartAnswer[]} answers */
 function kindOfPoints(answers) {
   const steps = [...new Set(answers.map((each) => each.step_ms))].filter(Boolean);
   if (!steps.length) return "A line shows every reading.";

@@ -1,28 +1,33 @@
-// @ts-nocheck
 // The figures of a series in a span: what its readings come to.
 
-import { barName } from "./bars.js";
+import { barName, hasBars } from "./bars.js";
 import * as format from "../format.js";
 import { durationsOf, hasTimeline } from "./timeline.js";
+
+/**
+ * @import { Drawn } from "./lines.js"
+ * @typedef {{ name: string, value: string, note?: string, colour?: string }} Figure
+ */
 
 const DIGITS = 4;
 const METER_DIGITS = 7;
 
 // A column that holds integers above 2^53 comes as text.
-const exactly = (value) => (typeof value === "string" ? BigInt(value) : value);
+const exactly = (/** @type {number | string} */ value) => (typeof value === "string" ? BigInt(value) : value);
 
+/** @param {(number | string)[]} values */
 function meanOf(values) {
-  const sum = values.map(exactly).reduce((a, b) => a + b);
-  if (typeof sum === "number") return sum / values.length;
+  if (typeof values[0] === "number") return values.map(Number).reduce((a, b) => a + b) / values.length;
+  const sum = values.map(BigInt).reduce((a, b) => a + b);
   const count = BigInt(values.length);
   return String((2n * sum + (sum < 0n ? -count : count)) / (2n * count));
 }
 
-// found: minimum, mean, maximum, last value and increase. count: the points that have a value.
+/** Return minimum, mean, maximum, last value and increase, and the count of points with a value. @param {Drawn["answer"]} answer */
 export function figuresOf(answer) {
   const { step_ms, values, increase, ...windows } = { ...answer, ...answer.exact };
-  const [low, mean, high, last] = ["min", "mean", "max", "last"].map((name) =>
-    (step_ms ? windows[name] : values).filter((each) => each !== null),
+  const [low, mean, high, last] = [windows.min, windows.mean, windows.max, windows.last].map((column) =>
+    [...((step_ms ? column : values) ?? [])].filter((each) => each !== null),
   );
   const found = mean.length
     ? [
@@ -35,37 +40,40 @@ export function figuresOf(answer) {
   return { found: [...found, increase ?? null], count: mean.length };
 }
 
-// Returns the figures as [name, value, note, colour]. drawn: { answer, colour, look }. per: the width of bars.
+/** @param {Drawn} drawn @param {string} per the width of bars @param {number} now @returns {Figure[]} */
 export function figuresToShow(drawn, per, now) {
   const { answer } = drawn;
-  const write = (value, digits = DIGITS) => format.described(value, answer, digits);
   const [low, mean, high, last, increase] = figuresOf(answer).found;
-  const durations = hasTimeline(answer) ? durationsOf(drawn) : [];
+  const durations = hasTimeline(drawn) ? durationsOf(drawn) : [];
   if (answer.kind === "state" || last === null) return durations;
   if (answer.kind !== "meter") {
-    const figures = { Minimum: low, Mean: mean, Maximum: high, Last: last };
-    if (increase !== null) figures.Increase = increase;
-    return [...Object.entries(figures).map(([name, value]) => [name, write(value)]), ...durations];
+    const figures = Object.entries({ Minimum: low, Mean: mean, Maximum: high, Last: last, Increase: increase });
+    const known = figures.filter(([, value]) => value !== null);
+    return [...known.map(([name, value]) => ({ name, value: format.described(value, answer, DIGITS) })), ...durations];
   }
-  const ofBars = answer.bars ? figuresOfBars(answer.bars, per, now) : [];
   return [
-    ["Total", format.described(increase, answer)],
-    ...ofBars.map(([name, value, note]) => [name, format.described(value, answer), note]),
-    ["Meter reading", write(last, METER_DIGITS)],
+    { name: "Total", value: format.described(increase, answer) },
+    ...(hasBars(drawn) ? figuresOfBars(drawn, per, now) : []),
+    { name: "Meter reading", value: format.described(last, answer, METER_DIGITS) },
     ...durations,
   ];
 }
 
-// The mean is that of the bars from the first reading to the last, without one that is still growing.
-function figuresOfBars({ edges_ms: edges, counted, after_gap: afterGap }, per, now) {
+/** @param {Drawn<"bars">} drawn @param {string} per @param {number} now */
+function* figuresOfBars({ answer }, per, now) {
+  const { edges_ms: edges, counted, after_gap: afterGap } = answer.bars;
+  // The mean is that of the bars from the first reading to the last, without one that is still growing.
   const first = counted.findIndex((each) => each !== null);
   const last = counted.findLastIndex((each, place) => each !== null && edges[place + 1] <= now);
-  const ended = first < 0 ? [] : counted.slice(first, last + 1);
+  const ended = first < 0 ? [] : counted.slice(first, last + 1).map((each) => each ?? 0);
+  if (ended.length > 1) yield { name: `Mean per ${per}`, value: format.described(meanOf(ended), answer) };
   // A bar after a gap holds more than its own time.
   const own = counted.map((each, place) => (afterGap.includes(place) ? 0 : (each ?? 0)));
   const highest = Math.max(...own);
-  return [
-    ended.length > 1 && [`Mean per ${per}`, ended.reduce((sum, each) => sum + (each ?? 0), 0) / ended.length],
-    highest > 0 && [`Highest ${per}`, highest, barName(per, edges[own.indexOf(highest)])],
-  ].filter(Boolean);
+  if (highest > 0)
+    yield {
+      name: `Highest ${per}`,
+      value: format.described(highest, answer),
+      note: barName(per, edges[own.indexOf(highest)]),
+    };
 }

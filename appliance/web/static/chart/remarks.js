@@ -1,6 +1,8 @@
-// @ts-nocheck
-// Why a chart shows less than one would think. answers: of /api/v1/chart.
+// Why a chart shows less than one would think.
 
+/** @import { ChartAnswer } from "#api" */
+
+/** @param {ChartAnswer[]} answers */
 export function remarksOn(answers) {
   return answers.flatMap((answer) => [remarkOn(answer), sourceOf(answer)]).filter(Boolean);
 }
@@ -10,6 +12,7 @@ const HOUR_MS = 3600e3;
 const DAY_MS = 24 * HOUR_MS;
 const RHYTHMS = { [HOUR_MS]: "hourly", [DAY_MS]: "daily", [7 * DAY_MS]: "weekly", [30 * DAY_MS]: "monthly" };
 
+/** @param {ChartAnswer} answer */
 function sourceOf({ title: name, rolled_ms, kept_from_ms, bars }) {
   const kept = kept_from_ms ? `Readings of ${name} are kept from ${moments.format(kept_from_ms)}.` : "";
   if (!rolled_ms?.length) return kept;
@@ -18,6 +21,7 @@ function sourceOf({ title: name, rolled_ms, kept_from_ms, bars }) {
   return kept ? `${kept} Before that, the chart uses ${figures}.` : `${name} has only ${figures} left.`;
 }
 
+/** @param {ChartAnswer} answer */
 function remarkOn({ sensor, metric, title: name, exists, step_ms, times_ms, left_out_count, bars, timeline }) {
   if (timeline?.is_cut) return `${name} has too many readings for one timeline: zoom in to see the earlier ones.`;
   if (!exists && !timeline) return `There is no series ${sensor} ${metric}.`;

@@ -1,108 +1,103 @@
-// @ts-nocheck
 // The card of a series below the chart: its names, its figures in the span, and what can be done with it.
 
-import { barName, barText } from "./bars.js";
-import { figuresToShow } from "./chart-figures.js";
-import { breakable, h, setText } from "../dom.js";
-import { button } from "../forms.js";
-import { icon } from "../icons.js";
-import { ownName } from "./picker.js";
+import * as format from "../format.js";
+import { Icon } from "../icons.js";
+import { live } from "../live.js";
 import { isPinned, mayPin, togglePin } from "../pins.js";
 import { isOwner } from "../session.js";
-import { Changes, hasTimeline } from "./timeline.js";
+import { breakable, Button, Dot } from "../ui/parts.js";
+import { html, useState } from "../ui/preact.js";
+import { ownName } from "../ui/series-picker.js";
+import { barName, barText, hasBars } from "./bars.js";
+import { figuresToShow } from "./chart-figures.js";
+import { hasTimeline, lasting, moments, statesOf } from "./timeline.js";
+
+/** @import { Drawn } from "./lines.js" */
 
 const FIGURES_MAX = 12;
+const CHANGES_SHOWN = 10;
 
-export class SeriesCard {
-  // onChange: called after the series was renamed, pinned or given an alarm.
-  constructor({ sensor, metric }, onChange) {
-    const changing = (work) => async () => {
-      await work();
-      await onChange();
-    };
-    const alarm = async () => (await import("../alarms/alarm-form.js")).editAlarm({ series: { sensor, metric } });
-    const edit = async () => (await import("../home/edit.js")).editSeries({ sensor, metric });
-    this.alarm = button([icon("alarms"), "Alarm on this"], changing(alarm));
-    this.edit = button([icon("edit"), "Edit"], changing(edit));
-    this.pin = button(
-      "",
-      changing(() => togglePin(this.answer)),
-    );
-    this.csv = h("a", { download: `${sensor} ${metric}.csv`.replace(/[/\\:]/g, "-") }, "Download CSV");
-    this.dot = h("span", { class: "dot" });
-    this.title = h("span", {});
-    this.head = h("header", {}, h("h2", {}, this.dot, this.title), ownName({ sensor, metric }));
-    this.figures = h("dl", {});
-    this.rest = h("p", { class: "hint" });
-    this.changes = new Changes();
-    this.barRows = h("tbody", {});
-    this.barTitle = h("summary", {});
-    this.bars = h("details", { ontoggle: () => this.listBars() }, this.barTitle, h("table", {}, this.barRows));
-    const actions = h("div", { class: "series-actions" }, this.alarm, this.edit, this.pin, this.csv);
-    const parts = [this.head, this.figures, this.rest, actions, this.changes.element, this.bars];
-    this.element = h("section", { class: "card series-card" }, parts);
-  }
-
-  // drawn: { answer, colour, look }. The buttons stay while figures change, so that the focus does.
-  show(drawn, { range, per, now, isAlone }) {
-    const { answer, colour } = drawn;
-    Object.assign(this, { answer, per, now });
-    this.element.setAttribute("aria-label", answer.title);
-    // The page's heading names a series that is alone.
-    this.head.hidden = isAlone;
-    this.dot.style.setProperty("--c", colour);
-    if (this.title.textContent !== answer.title) this.title.replaceChildren(...breakable(answer.title));
-    this.showFigures(figuresToShow(drawn, per, now));
-    this.showActions(range);
-    this.changes.element.hidden = !hasTimeline(answer);
-    if (hasTimeline(answer)) this.changes.show(drawn);
-    this.bars.hidden = !answer.bars || answer.increase === null;
-    this.listBars();
-  }
-
-  showFigures(figures) {
-    const shown = JSON.stringify(figures);
-    if (shown !== this.shown) this.figures.replaceChildren(...figures.slice(0, FIGURES_MAX).map(figure));
-    this.shown = shown;
-    setText(
-      this.rest,
-      figures.length > FIGURES_MAX ? `${figures.length - FIGURES_MAX} more held for a shorter time.` : "",
-    );
-  }
-
-  showActions([begin, end]) {
-    const { sensor, metric, title, timeline } = this.answer;
-    const asked = new URLSearchParams({ sensor, metric, start: Math.floor(begin), end: Math.ceil(end) });
-    if (timeline) asked.set("text", "true");
-    this.csv.href = `/api/v1/readings?${asked}`;
-    this.csv.setAttribute("aria-label", `Download CSV of ${title}`);
-    this.edit.hidden = !isOwner();
-    this.edit.setAttribute("aria-label", `Edit ${title}`);
-    this.alarm.setAttribute("aria-label", `Alarm on this: ${title}`);
-    const text = isPinned(this.answer) ? "Unpin from Home" : "Pin to Home";
-    setText(this.pin, text);
-    this.pin.setAttribute("aria-label", `${text}: ${title}`);
-    this.pin.disabled = !isPinned(this.answer) && !mayPin(this.answer);
-    this.pin.title = this.pin.disabled ? "Home is full: unpin another series first." : "";
-  }
-
-  listBars() {
-    const { answer, per, now } = this;
-    if (this.bars.hidden) return;
-    setText(this.barTitle, `Each ${per} as a table`);
-    if (!this.bars.open) return;
-    const begins = answer.bars.edges_ms.slice(0, -1).filter((begin) => begin <= now);
-    const rows = begins.map((begin, place) =>
-      h("tr", {}, h("th", { scope: "row" }, barName(per, begin)), h("td", { class: "num" }, barText(answer, place))),
-    );
-    this.barRows.replaceChildren(...rows.reverse());
-  }
+/** @param {{ drawn: Drawn, chart: import("./chart.js").Chart, onChange: () => unknown }} props `onChange`: the series was renamed, pinned or given an alarm */
+export function SeriesCard({ drawn, chart, onChange }) {
+  const { answer } = drawn;
+  const { sensor, metric, title } = answer;
+  const figures = figuresToShow(drawn, chart.per, live.now());
+  const alarm = async () => (await import("../alarms/alarm-form.js")).editAlarm({ series: { sensor, metric } });
+  const edit = async () => (await import("../home/edit.js")).editSeries({ sensor, metric });
+  const pin = isPinned(answer) ? "Unpin from Home" : "Pin to Home";
+  const isFull = !isPinned(answer) && !mayPin(answer);
+  const [begin, end] = chart.range;
+  const asked = new URLSearchParams({ sensor, metric, start: `${Math.floor(begin)}`, end: `${Math.ceil(end)}` });
+  if (answer.timeline) asked.set("text", "true");
+  // The page's heading names a series that is alone.
+  return html`<section class="card series-card" aria-label=${title}>
+    <header hidden=${chart.drawn.length === 1}>
+      <h2><${Dot} colour=${drawn.colour} /><span>${breakable(title)}</span></h2>
+      ${ownName(answer)}
+    </header>
+    <dl>
+      ${figures.slice(0, FIGURES_MAX).map(
+        ({ name, value, note, colour }) => html`<div>
+        <dt>${colour && html`<${Dot} colour=${colour} />`}<bdi>${name}</bdi></dt>
+        <dd>${value}${note && html`<small>${note}</small>`}</dd>
+      </div>`,
+      )}
+    </dl>
+    <p class="hint">${figures.length > FIGURES_MAX && `${figures.length - FIGURES_MAX} more held for a shorter time.`}</p>
+    <div class="series-actions">
+      <${Button} aria-label=${`Alarm on this: ${title}`} onPress=${() => alarm().then(onChange)}>
+        <${Icon} name="alarms" />Alarm on this
+      <//>
+      <${Button} aria-label=${`Edit ${title}`} hidden=${!isOwner()} onPress=${() => edit().then(onChange)}>
+        <${Icon} name="edit" />Edit
+      <//>
+      <${Button} aria-label=${`${pin}: ${title}`} onPress=${() => togglePin(answer).then(onChange)}
+        disabled=${isFull} title=${isFull ? "Home is full: unpin another series first." : null}>${pin}<//>
+      <a href=${`/api/v1/readings?${asked}`} download=${`${sensor} ${metric}.csv`.replace(/[/\\:]/g, "-")}
+        aria-label=${`Download CSV of ${title}`}>Download CSV</a>
+    </div>
+    ${hasTimeline(drawn) && html`<${Changes} drawn=${drawn} />`}
+    ${hasBars(drawn) && html`<${BarTable} drawn=${drawn} per=${chart.per} />`}
+  </section>`;
 }
 
-const figure = ([name, value, note, colour]) =>
-  h(
-    "div",
-    {},
-    h("dt", {}, colour && h("span", { class: "dot", vars: { "--c": colour } }), h("bdi", {}, name)),
-    h("dd", {}, value, note && h("small", {}, note)),
+/** Show the newest changes of a state. @param {{ drawn: Drawn<"timeline"> }} props */
+function Changes({ drawn }) {
+  const [showsAll, setShowsAll] = useState(false);
+  const { changes, change_count: count, end_ms: end, is_open: isOpen } = drawn.answer.timeline;
+  const states = statesOf(drawn);
+  const listed = showsAll ? changes : changes.slice(0, CHANGES_SHOWN);
+  const rows = listed.map(
+    ({ time_ms, state }, place) => html`<tr key=${time_ms}>
+    <td class="muted" title=${format.when(time_ms)}>${moments.format(time_ms)}</td>
+    <td><${Dot} colour=${states[state].colour} /><bdi>${states[state].label}</bdi></td>
+    <td>${isOpen && place === count - 1 && "≥\u00a0"}${lasting((listed[place - 1]?.time_ms ?? end) - time_ms)}</td>
+  </tr>`,
   );
+  return html`<div class="changes">
+    <table>
+      <thead><tr><th scope="col">Since</th><th scope="col">State</th><th scope="col">For</th></tr></thead>
+      <tbody>${rows}</tbody>
+    </table>
+    <button type="button" class="quiet" hidden=${listed.length === changes.length} onClick=${() => setShowsAll(true)}>
+      Show ${changes.length - listed.length} more
+    </button>
+    <p class="hint" hidden=${listed.length < changes.length || count === changes.length}>
+      ${format.count(count - changes.length)} earlier changes: zoom in, or download them as CSV.
+    </p>
+  </div>`;
+}
+
+/** @param {{ drawn: Drawn<"bars">, per: string }} props */
+function BarTable({ drawn, per }) {
+  const [isOpen, setOpen] = useState(false);
+  const begins = isOpen ? drawn.answer.bars.edges_ms.slice(0, -1).filter((begin) => begin <= live.now()) : [];
+  const rows = begins.map(
+    (begin, place) =>
+      html`<tr><th scope="row">${barName(per, begin)}</th><td class="num">${barText(drawn, place)}</td></tr>`,
+  );
+  return html`<details onToggle=${(/** @type {{ target: HTMLDetailsElement }} */ { target }) => setOpen(target.open)}>
+    <summary>Each ${per} as a table</summary>
+    <table><tbody>${rows.reverse()}</tbody></table>
+  </details>`;
+}

@@ -1,83 +1,69 @@
-// @ts-nocheck
-// The controls above a chart that choose its span.
+// The controls of a chart that choose its span, and how it shows meters and states.
 
-import { h } from "../dom.js";
-import { PERIODS, SPANS } from "./spans.js";
+import { html, useRef } from "../ui/preact.js";
+import { PERIODS, SPAN_OF_BARS, SPANS } from "./spans.js";
 
-export class SpanBar {
-  // onChange: called after the view was changed. onAll: asks for all readings.
-  constructor(view, { onChange, onAll }) {
-    this.view = view;
-    const button = (label, change, attributes) =>
-      h("button", { type: "button", ...attributes, onclick: () => (change(), onChange()) }, label);
-    // From the list of spans: milliseconds, or a period of the calendar.
-    const choose = (choice) => {
-      if (view.look !== "line") view.look = "";
-      if (Number(choice)) view.follow(Number(choice));
-      else view.showPeriod(choice);
-    };
-    const choices = [...SPANS, ...PERIODS];
-    this.buttons = new Map(choices.map(([label, each]) => [each, button(label, () => choose(each))]));
-    this.list = h(
-      "select",
-      { class: "narrow", "aria-label": "Span" },
-      h("option", { value: "", disabled: true }, "Span"),
-      ...choices.map(([label, each]) => h("option", { value: each }, label)),
-      h("option", { value: "all" }, "All"),
-    );
-    this.list.addEventListener("change", () => {
-      if (this.list.value === "all") return onAll();
-      choose(this.list.value);
-      onChange();
-    });
-    this.date = h("input", { type: "date", min: "1900-01-01", max: "2099-12-31", "aria-label": "Date shown" });
-    // Shows the day, or the week, month or year around it where one is shown.
-    this.date.addEventListener("change", () => {
-      if (!this.date.value || !this.date.validity.valid) return;
-      view.showPeriod(view.period || "day", new Date(`${this.date.value}T00:00`).getTime());
-      onChange();
-    });
-    this.live = button("Live", () => (view.isLive ? view.stop() : view.follow()), { class: "wide" });
-    const buttons = [...this.buttons.values()];
-    this.element = h(
-      "div",
-      { class: "bar span-bar", role: "group", "aria-label": "Span" },
-      this.list,
-      h("span", { class: "joined wide" }, buttons.slice(0, SPANS.length)),
-      h(
-        "span",
-        { class: "joined wide" },
-        buttons.slice(SPANS.length),
-        h("button", { type: "button", onclick: onAll }, "All"),
-      ),
-      this.date,
-      this.live,
-      h(
-        "span",
-        { class: "joined" },
-        button("←", () => view.pan(-0.5), { "aria-label": "Earlier" }),
-        button("→", () => view.pan(0.5), { "aria-label": "Later" }),
-      ),
-      h(
-        "span",
-        { class: "joined zoom" },
-        button("+", () => view.zoom(0.5), { "aria-label": "Zoom in" }),
-        button("−", () => view.zoom(2), { "aria-label": "Zoom out" }),
-      ),
-    );
+/**
+ * @import { Drawn } from "./lines.js"
+ * @typedef {{ view: import("./view.js").View, change: (alter: () => void) => void }} ViewProps
+ * @typedef {{ currentTarget: HTMLInputElement }} Change
+ */
+
+/** @param {(string | number)[]} choice */
+const option = ([label, value]) => html`<option value=${value}>${label}</option>`;
+
+/** @param {ViewProps & { onAll: () => void }} props */
+export function SpanBar({ view, change, onAll }) {
+  const date = useRef(null);
+  /** @param {string | number} choice milliseconds, a period of the calendar, or "all" */
+  function choose(choice) {
+    if (choice === "all") return onAll();
+    if (view.look !== "line") view.look = "";
+    change(() => (Number(choice) ? view.follow(Number(choice)) : view.showPeriod(choice)));
   }
-
-  show() {
-    const { view } = this;
-    const chosen = view.period || (view.isLive && this.buttons.has(view.span) ? view.span : "");
-    for (const [each, button] of this.buttons) button.setAttribute("aria-pressed", String(each === chosen));
-    this.live.setAttribute("aria-pressed", String(view.isLive));
-    if (this.list.value !== String(chosen)) this.list.value = chosen;
-    // A refresh must not overwrite a date that is half typed.
-    if (document.activeElement === this.date) return;
-    const shown = new Date(view.end - (view.period ? view.span : 1));
-    this.date.value = [shown.getFullYear(), shown.getMonth() + 1, shown.getDate()]
-      .map((each) => String(each).padStart(2, "0"))
-      .join("-");
+  /** Show the day, or the week, month or year around it where one is shown. @param {Change} event */
+  function showDate({ currentTarget: { value, validity } }) {
+    const time = new Date(`${value}T00:00`).getTime();
+    if (value && validity.valid) change(() => view.showPeriod(view.period || "day", time));
   }
+  const chosen = view.period || (view.isLive && SPANS.some(([, span]) => span === view.span) ? view.span : "");
+  const shown = new Date(view.end - (view.period ? view.span : 1));
+  const day = [shown.getFullYear(), shown.getMonth() + 1, shown.getDate()].map((each) => String(each).padStart(2, "0"));
+  // A refresh must not overwrite a date that is half typed.
+  const dateValue = document.activeElement === date.current ? undefined : day.join("-");
+  const choice = (/** @type {(string | number)[]} */ [label, each]) =>
+    html`<button type="button" aria-pressed=${each === chosen} onClick=${() => choose(each)}>${label}</button>`;
+  /** @param {string} sign @param {string} label @param {() => void} alter */
+  const step = (sign, label, alter) =>
+    html`<button type="button" aria-label=${label} onClick=${() => change(alter)}>${sign}</button>`;
+  return html`<div class="bar span-bar" role="group" aria-label="Span">
+    <select class="narrow" aria-label="Span" value=${String(chosen)}
+      onChange=${(/** @type {Change} */ event) => choose(event.currentTarget.value)}>
+      <option value="" disabled>Span</option>
+      ${[...SPANS, ...PERIODS, ["All", "all"]].map(option)}
+    </select>
+    <span class="joined wide">${SPANS.map(choice)}</span>
+    <span class="joined wide">${PERIODS.map(choice)}<button type="button" onClick=${onAll}>All</button></span>
+    <input type="date" min="1900-01-01" max="2099-12-31" aria-label="Date shown" ref=${date} value=${dateValue}
+      onChange=${showDate} />
+    <button type="button" class="wide" aria-pressed=${view.isLive}
+      onClick=${() => change(() => (view.isLive ? view.stop() : view.follow()))}>Live</button>
+    <span class="joined">
+      ${step("←", "Earlier", () => view.pan(-0.5))}
+      ${step("→", "Later", () => view.pan(0.5))}
+    </span>
+    <span class="joined zoom">
+      ${step("+", "Zoom in", () => view.zoom(0.5))}
+      ${step("−", "Zoom out", () => view.zoom(2))}
+    </span>
+  </div>`;
+}
+
+/** Offer to show meters and states as lines too. @param {ViewProps & { drawn: Drawn[] }} props */
+export function LookList({ drawn, view, change }) {
+  if (!view.hasMeter && !drawn.some(({ answer }) => answer.kind === "state" && answer.exists)) return null;
+  const usual = view.hasMeter ? Object.keys(SPAN_OF_BARS).map((per) => [`Per ${per}`, per]) : [["Timeline", ""]];
+  const look = view.hasMeter ? view.per || "line" : view.look === "line" ? "line" : "";
+  const show = (/** @type {Change} */ event) => change(() => view.showAs(event.currentTarget.value));
+  return html`<select aria-label="Show as" value=${look} onChange=${show}>${[...usual, ["Line", "line"]].map(option)}</select>`;
 }

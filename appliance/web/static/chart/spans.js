@@ -17,8 +17,6 @@ export const PERIODS = [
   ["Month", "month"],
   ["Year", "year"],
 ];
-const READINGS_WANTED = 60;
-const SPAN_OF_KIND = { meter: 168 * HOUR, state: 24 * HOUR };
 
 // Begin and end of the day, week, ... that holds a time, by the browser's clock; weeks begin on Monday.
 export function periodAt(period, time) {
@@ -44,19 +42,6 @@ export function periodAt(period, time) {
     ],
   }[period];
   return [new Date(...begin).getTime(), new Date(...end).getTime()];
-}
-
-// The shortest of SPANS that the readings fill up to now; 0: none does. rows: of /api/v1/series.
-export function filledSpan(rows, now) {
-  const least = Math.max(
-    ...rows.map((row) => {
-      const usual = (row.time_ms - row.first_time_ms) / Math.max(row.reading_count - 1, 1);
-      // Days say more about a meter than minutes do, and a day more about a door.
-      const telling = Math.min(SPAN_OF_KIND[row.kind] ?? 0, row.time_ms - row.first_time_ms);
-      return Math.max(READINGS_WANTED * usual, 2 * (now - row.time_ms), telling);
-    }),
-  );
-  return SPANS.find(([, span]) => span >= least)?.[1] ?? 0;
 }
 
 // The widths of bars: their usual length, and the span that shows them well, up to now or of the calendar.

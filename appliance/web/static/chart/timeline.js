@@ -1,21 +1,25 @@
-// @ts-nocheck
-// The timeline of a state or a text: its panel, and the list of its changes. See lines.js for what a panel is.
+// The timeline of a state or a text: its panel and its figures.
 
-import { cssColour, h, plainColour, setText } from "../dom.js";
+import { cssColour, plainColour } from "../dom.js";
 import * as format from "../format.js";
+
+/**
+ * @import { ChartAnswer, TimelineState } from "#api"
+ * @import { Drawn, Panel } from "./lines.js"
+ * @typedef {{ begin: number, end: number, code: number }} Stretch
+ */
 
 const HEIGHT = 88;
 const STRETCH_PX_MIN = 2;
 const LABEL_PADDING = 8;
 const LABEL_LETTERS_MAX = 40;
-const CHANGES_SHOWN = 10;
 const RESTING = "var(--resting)";
 const UNKNOWN = "var(--unknown)";
 const PALETTE = [1, 7, 3, 5, 6, 4, 9, 2].map((number) => `var(--n${number})`);
 const RESTING_WORDS = /^(0|off|closed|clear|dry|ok|normal|idle|standby|locked|no|none|false|away|not.home)$/i;
 const UNKNOWN_WORDS = /^(unavailable|unknown|nan)$/i;
 
-const moments = new Intl.DateTimeFormat(undefined, {
+export const moments = new Intl.DateTimeFormat(undefined, {
   day: "numeric",
   month: "short",
   hour: "numeric",
@@ -23,12 +27,14 @@ const moments = new Intl.DateTimeFormat(undefined, {
   second: "2-digit",
 });
 
-const lasting = (milliseconds) => format.duration(milliseconds / 1000).replace(/^0 s$/, "under 1 s");
+export const lasting = (/** @type {number} */ milliseconds) =>
+  format.duration(milliseconds / 1000).replace(/^0 s$/, "under 1 s");
 
-// Whether there is a timeline to show. That of a measurement is shown only in a span that has text.
-export const hasTimeline = ({ timeline, kind }) =>
-  Boolean(timeline?.states.some((state) => kind === "state" || state.other !== "value"));
+/** A measurement has a timeline only in a span with text. @param {Drawn} drawn @returns {drawn is Drawn<"timeline">} */
+export const hasTimeline = (drawn) =>
+  Boolean(drawn.answer.timeline?.states.some((state) => drawn.answer.kind === "state" || state.other !== "value"));
 
+/** @param {TimelineState} state @param {ChartAnswer} answer */
 function labelOf(state, answer) {
   if (state.other === "text") return "Other texts";
   if (state.other) return answer.kind === "state" ? "Other values" : "A number";
@@ -36,10 +42,10 @@ function labelOf(state, answer) {
   return format.describedText(state.text, answer, Infinity);
 }
 
-// Returns the states with `label` and `colour`. A state of rest is grey, so that the others stand out.
+/** Return the states with `label` and `colour`. A state of rest is grey, so that others stand out. @param {Drawn<"timeline">} drawn */
 export function statesOf({ answer, colour }) {
   const states = answer.timeline.states.map((state) => ({ ...state, label: labelOf(state, answer) }));
-  const greyOf = ({ other, label }) => {
+  const greyOf = (/** @type {typeof states[0]} */ { other, label }) => {
     if (UNKNOWN_WORDS.test(label) && answer.kind === "state") return UNKNOWN;
     return other || RESTING_WORDS.test(label) ? RESTING : null;
   };
@@ -47,10 +53,13 @@ export function statesOf({ answer, colour }) {
   const coloured = states.filter((state) => !greyOf(state)).map(({ label }) => label);
   coloured.sort();
   const palette = [colour, ...PALETTE.filter((each) => each !== colour)];
-  const colourOf = (state) => greyOf(state) ?? palette[coloured.indexOf(state.label) % palette.length];
-  return states.map((state) => ({ ...state, colour: colourOf(state) }));
+  return states.map((state) => ({
+    ...state,
+    colour: greyOf(state) ?? palette[coloured.indexOf(state.label) % palette.length],
+  }));
 }
 
+/** @param {Drawn<"timeline">} drawn @returns {Panel} */
 export function timelinePanel(drawn) {
   const { title, timeline, sensor, metric } = drawn.answer;
   const states = statesOf(drawn);
@@ -62,6 +71,7 @@ export function timelinePanel(drawn) {
     count: counts[place],
   }));
   return {
+    drawn: [drawn],
     shape: ["timeline", sensor, metric, title],
     series: [{ label: title, colour: drawn.colour, points: false }],
     options: { height: HEIGHT, paint: (plot) => paint(plot, stretches, states) },
@@ -72,7 +82,7 @@ export function timelinePanel(drawn) {
     readAt(time, reach) {
       // A finger cannot hit a stretch of two pixels, so the shortest one within reach counts.
       const near = stretches.filter(({ begin, end }) => begin - reach / 2 <= time && time < end + reach / 2);
-      const length = ({ begin, end }) => end - begin;
+      const length = (/** @type {Stretch} */ { begin, end }) => end - begin;
       const [shortest] = near.filter((each) => length(each) < reach).sort((a, b) => length(a) - length(b));
       const found = shortest ?? near.find(({ begin, end }) => begin <= time && time < end);
       if (!found) return [];
@@ -86,7 +96,7 @@ export function timelinePanel(drawn) {
   };
 }
 
-// Rare states are painted last, and never thinner than can be seen.
+/** Paint rare states last, and thick enough to see. @param {import("uplot")} plot @param {Stretch[]} stretches @param {ReturnType<typeof statesOf>} states */
 function paint({ ctx, bbox, valToPos }, stretches, states) {
   const colours = states.map(({ colour }) => plainColour(colour));
   const inks = states.map(({ colour }) => cssColour([RESTING, UNKNOWN].includes(colour) ? "--text" : "--card"));
@@ -108,7 +118,7 @@ function paint({ ctx, bbox, valToPos }, stretches, states) {
   }
 }
 
-// Returns the figures of a timeline, as [name, value, note, colour]: how long each state held.
+/** Return how long each state held. @param {Drawn<"timeline">} drawn @returns {import("./chart-figures.js").Figure[]} */
 export function durationsOf(drawn) {
   const states = statesOf(drawn);
   const total = states.reduce((sum, state) => sum + state.duration_ms, 0);
@@ -116,59 +126,7 @@ export function durationsOf(drawn) {
     const percent = (100 * duration_ms) / total;
     const rounded =
       percent < 1 ? "<\u00a01" : format.count(Math.min(Math.round(percent), states.length > 1 ? 99 : 100));
-    return [
-      label,
-      lasting(duration_ms),
-      `${rounded}\u00a0% · ${count === 1 ? "once" : `${format.count(count)} times`}`,
-      colour,
-    ];
+    const note = `${rounded}\u00a0% · ${count === 1 ? "once" : `${format.count(count)} times`}`;
+    return { name: label, value: lasting(duration_ms), note, colour };
   });
 }
-
-// The newest changes, as a table.
-export class Changes {
-  constructor() {
-    this.isOpen = false;
-    this.shown = "";
-    this.body = h("tbody", {});
-    this.more = h("button", { type: "button", class: "quiet", onclick: () => this.open() });
-    this.note = h("p", { class: "hint" });
-    const heads = ["Since", "State", "For"].map((each) => h("th", { scope: "col" }, each));
-    const table = h("table", {}, h("thead", {}, h("tr", {}, heads)), this.body);
-    this.element = h("div", { class: "changes" }, table, this.more, this.note);
-  }
-
-  open() {
-    this.isOpen = true;
-    this.show(this.drawn);
-  }
-
-  show(drawn) {
-    this.drawn = drawn;
-    const { changes, change_count: count, end_ms: end, is_open: isOpen } = drawn.answer.timeline;
-    const states = statesOf(drawn);
-    const listed = this.isOpen ? changes : changes.slice(0, CHANGES_SHOWN);
-    const rows = listed.map(({ time_ms, state }) => [time_ms, states[state].label, states[state].colour]);
-    // The rows stay while nothing changes, so that a selection does.
-    const shown = JSON.stringify(rows);
-    if (shown !== this.shown) this.body.replaceChildren(...rows.map(changeRow));
-    this.shown = shown;
-    listed.forEach(({ time_ms }, place) => {
-      const more = isOpen && place === count - 1 ? "≥\u00a0" : "";
-      setText(this.body.children[place].lastChild, more + lasting((listed[place - 1]?.time_ms ?? end) - time_ms));
-    });
-    this.more.hidden = listed.length === changes.length;
-    this.more.textContent = `Show ${changes.length - listed.length} more`;
-    this.note.hidden = !this.more.hidden || count === changes.length;
-    this.note.textContent = `${format.count(count - changes.length)} earlier changes: zoom in, or download them as CSV.`;
-  }
-}
-
-const changeRow = ([time, label, colour]) =>
-  h(
-    "tr",
-    {},
-    h("td", { class: "muted", title: format.when(time) }, moments.format(time)),
-    h("td", {}, h("span", { class: "dot", vars: { "--c": colour } }), h("bdi", {}, label)),
-    h("td", {}),
-  );

@@ -20,13 +20,10 @@ export class Touch {
     box.addEventListener("touchcancel", (event) => this.onEnd(event));
   }
 
-  get isActive() {
-    return this.phase !== "none";
-  }
-
-  // Runs work when the fingers are lifted. A plot that is replaced under a finger would never report its end.
-  afterwards(work) {
-    this.waiting = work;
+  // Resolves when the fingers are lifted, unless they have chosen another range. A plot that is replaced under a finger
+  // would never report its end.
+  lifted() {
+    return this.phase === "none" ? null : new Promise((resolve) => (this.waiting = resolve));
   }
 
   onStart(event) {

@@ -14,6 +14,7 @@ export class View {
     // 0: the chart follows the present.
     this.end_ms = Number(parameters.get("end")) || 0;
     this.period = "";
+    this.hasMeter = false;
     // "line", "hour", "day", "month", or "" for the usual.
     this.look = parameters.get("as") ?? "";
     const period = parameters.get("period");
@@ -45,9 +46,9 @@ export class View {
   }
 
   // Returns begin and end in ms. With bars, they are those of whole bars.
-  range(hasMeter) {
+  range() {
     const range = [this.end - this.span, this.end];
-    return hasMeter && this.per ? barRange(this.per, range, this.isLive) : range;
+    return this.hasMeter && this.per ? barRange(this.per, range, this.isLive) : range;
   }
 
   show(begin, end) {
@@ -61,7 +62,7 @@ export class View {
     this.period = period;
   }
 
-  showAll([first, last]) {
+  showAll(first, last) {
     const margin = Math.max((last - first) * 0.01, 1000);
     this.show(first - margin, last + margin);
   }

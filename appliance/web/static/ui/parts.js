@@ -22,6 +22,9 @@ export const Card = ({ title, children, ...attributes }) =>
 /** @param {{ children: Children }} props */
 export const Warning = ({ children }) => html`<div class="notice caution">${children}</div>`;
 
+/** @param {{ colour: string }} props */
+export const Dot = ({ colour }) => html`<span class="dot" style=${{ "--c": colour }} />`;
+
 /** Show a failure. It is there without one too: a screen reader announces only a change. @param {{ error?: Error | string }} props */
 export const ErrorLine = ({ error, ...attributes }) =>
   html`<p class="error" role="alert" ...${attributes}>${error instanceof Error ? error.message : error || null}</p>`;
