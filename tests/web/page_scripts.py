@@ -1,4 +1,4 @@
-"""Runs the dashboard's modules in Node.js, if it is installed."""
+"""Runs the dashboard's modules in Node.js."""
 
 from __future__ import annotations
 
@@ -8,16 +8,12 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 STATIC = Path(__file__).resolve().parents[2] / "appliance" / "web" / "static"
-NODE = shutil.which("node")
+NODE = shutil.which("node") or "node"
 
 
 def run_script(folder: Path, script: str, **environment: str) -> Any:
     """Run a script and return the result of its function `answer()`. It may import the modules as `./NAME.js`."""
-    if NODE is None:
-        pytest.skip("no node here")
     (folder / "package.json").write_text('{"type": "module"}')
     shutil.copytree(STATIC, folder, dirs_exist_ok=True)
     main = folder / "main.js"

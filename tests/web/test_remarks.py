@@ -1,16 +1,12 @@
-"""The remarks below a chart that shows less than expected. They run in Node.js, if it is installed."""
+"""The remarks below a chart that shows less than expected."""
 
 from __future__ import annotations
 
-import json
-import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
-REMARKS = Path(__file__).resolve().parents[2] / "appliance" / "web" / "static" / "chart/remarks.js"
-NODE = shutil.which("node")
+from tests.web.page_scripts import as_script, run_script
 
 POINTS = {
     "sensor": "kitchen",
@@ -23,17 +19,11 @@ POINTS = {
 }
 
 
-def remarks_on(*answers: dict[str, object]) -> list[str]:
+def remarks_on(folder: Path, *answers: dict[str, object]) -> object:
     """Return the remarks that remarks.js makes on these answers of /api/v1/chart."""
-    if NODE is None:
-        pytest.skip("no node here")
-    script = f"{REMARKS.read_text('utf-8')}\nconsole.log(JSON.stringify(remarksOn({json.dumps(answers)})));"
-    done = subprocess.run(
-        [NODE, "--input-type=module"], input=script, capture_output=True, text=True, timeout=60, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    said: list[str] = json.loads(done.stdout)
-    return said
+    script = f"""import {{ remarksOn }} from "./chart/remarks.js";
+        const answer = () => remarksOn({as_script(answers)});"""
+    return run_script(folder, script)
 
 
 @pytest.mark.parametrize(
@@ -62,10 +52,12 @@ def remarks_on(*answers: dict[str, object]) -> list[str]:
     ],
 )
 @pytest.mark.slow
-def test_a_remark_says_what_a_chart_does_not_show(changes: dict[str, object], said: list[str]) -> None:
-    assert remarks_on({**POINTS, **changes}) == said
+def test_a_remark_says_what_a_chart_does_not_show(
+    tmp_path: Path, changes: dict[str, object], said: list[str]
+) -> None:
+    assert remarks_on(tmp_path, {**POINTS, **changes}) == said
 
 
-def test_each_series_has_its_own_remark() -> None:
-    said = remarks_on(POINTS, {**POINTS, "title": "attic t", "times_ms": []})
+def test_each_series_has_its_own_remark(tmp_path: Path) -> None:
+    said = remarks_on(tmp_path, POINTS, {**POINTS, "title": "attic t", "times_ms": []})
     assert said == ["attic t has no readings in this span."]

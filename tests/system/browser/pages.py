@@ -478,7 +478,7 @@ def tour_as_owner(folder: Path, pictures: Path, visit: Callable[[Tour], None]) -
 
 
 def launch(playwright: Playwright) -> Browser:
-    return playwright.chromium.launch(executable_path=shutil.which("chromium"), args=ARGUMENTS)
+    return playwright.chromium.launch(executable_path=shutil.which("chromium-headless-shell"), args=ARGUMENTS)
 
 
 def tour_without(build: Path, pictures: Path, wanted: list[str]) -> list[str]:

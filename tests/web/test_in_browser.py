@@ -1,0 +1,128 @@
+"""Every page of the dashboard in Chromium, on a real node. An error in the browser's console fails the test."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from playwright.sync_api import expect, sync_playwright
+
+from appliance.web.views.static_files import load_static
+from tests.system.browser.alarms import card, field, press, receiving, submit
+from tests.system.browser.chart import ENERGY, FREEZER, WINDOW, route
+from tests.system.browser.cluster import dev_cluster
+from tests.system.browser.connect import row, run, shown
+from tests.system.browser.home import save
+from tests.system.browser.house import write_house
+from tests.system.browser.pages import Tour, launch
+from tests.system.browser.readings import card_of
+from tests.system.browser.settings import part
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture(scope="module")
+def house(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("pages")
+    with (
+        dev_cluster(folder, series=(), own_sensors=False, node_count=1) as dev,
+        sync_playwright() as playwright,
+        launch(playwright) as browser,
+    ):
+        write_house(dev.web(1))
+        tour = Tour(browser, dev, folder)
+        # A fault that stops all pages fails here, once.
+        with tour.owner_page("#/home"):
+            assert tour.troubles == []
+        yield tour
+
+
+@pytest.fixture
+def tour(house):
+    house.troubles.clear()
+    yield house
+    assert house.troubles == []
+
+
+def test_home_shows_the_house_and_renames_a_device(tour):
+    with tour.owner_page("#/home", "phone") as page:
+        expect(page.locator(".cluster-line")).to_contain_text("on this Pi only")
+        expect(card_of(page, "Bedroom window")).to_contain_text("Open")
+        press(page, "All of Kitchen")
+        press(page, "Edit device")
+        field(page, "Name").fill("Galley")
+        save(page)
+        expect(card_of(page, "Galley")).to_contain_text("°C")
+
+
+def test_sensors_finds_a_series_and_renames_it(tour):
+    with tour.owner_page("#/sensors?q=cellar+humidity") as page:
+        press(page, "Edit Cellar Humidity")
+        field(page, "Name").fill("Damp")
+        save(page)
+        expect(page.locator("tbody a")).to_have_text(["Cellar Damp"])
+
+
+def test_chart_draws_each_kind_of_series_and_sets_an_alarm(tour):
+    with tour.owner_page(route(FREEZER, ENERGY, WINDOW)) as page:
+        expect(page.locator(".u-over")).to_have_count(3)
+        page.locator(".u-over").first.hover()
+        expect(page.locator(".tip")).to_contain_text("°C")
+        press(page, "Alarm on this: Freezer Temperature")
+        field(page, "Limit").fill("-10")
+        submit(page)
+        expect(page.locator(".chart-note")).to_contain_text("rings above -10")
+
+
+def test_alarms_adds_a_target(tour):
+    with receiving() as receiver, tour.owner_page("#/alarms") as page:
+        press(page, "Add target")
+        field(page, "Send by").select_option("Webhook")
+        field(page, "Webhook address").fill(f"{receiver.url}/hook")
+        field(page, "Name").fill("hook")
+        submit(page)
+        expect(card(page, "hook")).to_be_visible()
+
+
+def test_connect_makes_a_token_and_shows_what_arrives_with_it(tour):
+    with tour.owner_page("#/connect?with=program") as page:
+        press(page, "Make the token")
+        assert run(shown(page, "Command")) == 0
+        expect(row(page, "Arrived").filter(has_text="12.5")).to_be_visible()
+
+
+def test_settings_adds_an_mqtt_user(tour):
+    with tour.owner_page("#/settings") as page:
+        press(page, "Add an MQTT user")
+        field(page, "Name").fill("plug")
+        press(page, "Make the user")
+        press(page, "Done")
+        expect(part(page, "MQTT users")).to_contain_text("plug")
+
+
+def test_cluster_shows_the_node_and_its_graphs(tour):
+    with tour.owner_page("#/cluster") as page:
+        expect(page.locator("li.node .pill.lead")).to_have_count(1)
+        expect(page.locator("canvas").first).to_be_visible()
+
+
+def test_raft_shows_the_log_and_pauses(tour):
+    with tour.owner_page("#/raft") as page:
+        expect(page.locator(".stage .lead")).to_have_count(1)
+        expect(page.locator(".cell.committed").first).to_be_visible()
+        press(page, "Pause")
+        expect(page.get_by_role("button", name="Play", exact=True)).to_be_visible()
+
+
+def test_login_tells_a_visitor_the_command(tour):
+    with tour.page(f"{tour.dev.web(1)}/#/login") as page:
+        expect(page.locator(".login code")).to_have_text("sudo raftberry login")
+
+
+def test_every_script_loads_and_every_page_has_a_test_here(tour):
+    with tour.page(f"{tour.dev.web(1)}/#/nothing") as page:
+        expect(page.get_by_role("heading", name="No such page")).to_be_visible()
+        scripts = [f"/{path}" for path in load_static() if path.endswith(".js")]
+        page.evaluate("(scripts) => Promise.all(scripts.map((path) => import(path))).then(() => {})", scripts)
+        links = page.locator(".top nav a").evaluate_all("(links) => links.map((link) => link.hash.slice(2))")
+    assert set(links) <= set(re.findall(r"test_([a-z]+)_", " ".join(globals())))
