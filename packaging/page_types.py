@@ -2,7 +2,8 @@
 
 - `Routes` has the record of each address in `VIEWS`, from the view's return annotation. That is a record, or a generic
   response around one, such as `JsonResponse[SessionAnswer]` or a stream of server-sent events.
-- Each record that these reach, a Struct or a dataclass, is an interface of its name.
+- Each record that these reach, a Struct or a dataclass, is an interface of its name. A field that holds the JSON of
+  a protobuf message is `Annotated[dict[str, Any], MESSAGE]`.
 - `Methods` has the request and the response of each gRPC method that pages may call. Their messages are in `Proto`, as
   the node sends them, and in `ProtoInput`, as it takes them.
 """
@@ -17,7 +18,7 @@ from dataclasses import fields, is_dataclass
 from enum import Enum
 from itertools import pairwise
 from types import NoneType, UnionType
-from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
 from google.protobuf.descriptor import FieldDescriptor
 from msgspec import Struct, UnsetType, structs
@@ -43,14 +44,17 @@ PROTO_SCALARS: Final = {
 class Records:
     """The interfaces of the Python records that were reached so far."""
 
-    def __init__(self) -> None:
+    def __init__(self, messages: Messages) -> None:
         self.interfaces: dict[str, str] = {}
+        self._messages = messages
         self._classes: dict[str, type] = {}
 
     def type_of(self, hint: Any) -> str:
         """Return the type of the JSON that msgspec makes of a value. Raise TypeError if the hint does not tell."""
         origin = get_origin(hint) or hint
         arguments = get_args(hint)
+        if origin is Annotated:
+            return self._messages.type_of(arguments[1].DESCRIPTOR)
         if origin in SCALARS:
             return SCALARS[origin]
         if origin in (Union, UnionType):
@@ -83,7 +87,7 @@ class Records:
         return name
 
     def _members(self, record: Any) -> Iterable[str]:
-        hints = get_type_hints(record)
+        hints = get_type_hints(record, include_extras=True)
         comments = {name: text for base in record.__mro__[::-1] for name, text in _docstrings(base).items()}
         if is_dataclass(record):
             members = [(field.name, field.name, False) for field in fields(record)]
@@ -176,13 +180,13 @@ def _method(method: str, requests: Messages, responses: Messages) -> str:
 
 
 def page_types() -> str:
-    records = Records()
+    responses = Messages(is_input=False)
+    records = Records(responses)
     returned = {path: get_type_hints(view.answer)["return"] for path, view in VIEWS.items()}
     routes = [
         f'"{path}": {records.type_of(hint)};' for path, hint in returned.items() if hint is not Response
     ]
     requests = Messages(is_input=True)
-    responses = Messages(is_input=False)
     methods = [_method(method, requests, responses) for method in sorted(PAGE_METHODS)]
     parts = [
         "// Made by packaging/page_types.py. Do not edit.",

@@ -38,7 +38,7 @@ from appliance.web.server.gate import Gate, error_response
 from appliance.web.server.plain_posts import PlainPosts
 from appliance.web.server.port import WebServer
 from appliance.web.server.responses import JsonResponse
-from appliance.web.views.alarms import Alarms, get_alarms, post_mute
+from appliance.web.views.alarms import AlarmIndex, get_alarms, get_ringing
 from appliance.web.views.backup import get_backup
 from appliance.web.views.calls import post_call
 from appliance.web.views.catalog import Catalogs
@@ -82,6 +82,7 @@ VIEWS: Final = {
     "/api/v1/curves": View(get_curves),
     "/api/v1/chart": View(get_chart),
     "/api/v1/alarms": View(get_alarms, "alarms"),
+    "/api/v1/alarms/ringing": View(get_ringing),
 }
 """The addresses from which the pages read. packaging/page_types.py makes their types from the return annotations."""
 
@@ -117,7 +118,6 @@ def make_web_server(
             Route("/api/v1/session", delete_session, methods=["DELETE"]),
             Route(CALL_PATH + "{service}/{method}", post_call, methods=["POST"]),
             Route("/api/v1/backup", get_backup),
-            Route("/api/v1/alarms/mute", post_mute, methods=["POST"]),
             _route("/api/v1/readings", View(get_readings)),
             Route("/", serve_static),
             Route("/{path:path}", serve_static),
@@ -137,8 +137,8 @@ def make_web_server(
     app.state.charts = ReadSlots()
     app.state.static = load_static()
     app.state.curves = Curves(node, app.state.charts)
-    app.state.alarms = Alarms(node)
-    open_paths = {"/api/v1/session", "/api/v1/backup", "/api/v1/readings", "/api/v1/alarms/mute"}
+    app.state.alarms = AlarmIndex(node)
+    open_paths = {"/api/v1/session", "/api/v1/backup", "/api/v1/readings"}
     influx_paths = [route.path_regex for route in influx_routes if isinstance(route, Route)]
 
     def allows(request: Request) -> bool:

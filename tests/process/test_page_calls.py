@@ -16,6 +16,7 @@ import pytest
 from appliance import limits
 from appliance.rpc.methods import PAGE_METHODS, Page, Token
 from appliance.web.logins.sessions import COOKIE
+from appliance.web.views.calls import MUTE
 from raftberry.v1 import login_pb2, reading_pb2, reading_pb2_grpc
 from tests.process.support.logins import CALL, call, log_in, new_link, page_of
 from tests.process.support.nodes import ROOT
@@ -79,7 +80,7 @@ def house(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 def test_only_an_owner_may_change_something(house: House) -> None:
     before = house.commit_index()
     for who, page in house.others.items():
-        for verb, path in OWNER_ROUTES:
+        for verb, path in set(OWNER_ROUTES) - {("POST", CALL + MUTE)}:
             answer = page.request(verb, path, json={})
             assert answer.status_code == (403 if who == "a read-only login" else 401), (who, path)
             assert "sudo raftberry login" in answer.json()["error"]
@@ -156,15 +157,20 @@ def test_the_client_port_has_no_logins_for_any_token(house: House) -> None:
             assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
-def test_muting_needs_an_operator_or_an_owner_where_there_are_tokens(house: House) -> None:
-    def may_mute(page: httpx.Client) -> bool:
-        body = {"alarm": "none", "sensor": "a", "seconds": 0}
-        return page.post("/api/v1/alarms/mute", json=body).status_code not in (401, 403)
+def test_an_operator_may_mute_a_series_and_only_an_owner_a_whole_alarm(house: House) -> None:
+    def allowed(**fields: str) -> set[str]:
+        pages = {"the owner": house.owner, **house.others}
+        answers = {
+            who: page.post(CALL + MUTE, json={"name": "none", **fields}) for who, page in pages.items()
+        }
+        assert {answer.status_code for answer in answers.values()} <= {401, 403, 404}
+        return {who for who, answer in answers.items() if answer.status_code == 404}
 
-    assert may_mute(house.owner)
-    assert may_mute(house.others["a token's session"])
-    assert not may_mute(house.others["a read-only login"])
-    assert may_mute(house.others["no login"]) is not house.has_tokens
+    operators = (
+        {"a token", "a token's session"} if house.has_tokens else set(house.others) - {"a read-only login"}
+    )
+    assert allowed(sensor="a") == {"the owner", *operators}
+    assert allowed() == allowed(sensor="", metric="a") == {"the owner"}
 
 
 def test_a_token_keeps_its_scope(house: House) -> None:

@@ -64,7 +64,8 @@ def test_every_kind_of_target_has_a_form_whose_values_stay_whole_in_the_url(tmp_
         "from": "",
         "chat": "@house",
     }
-    script = f"""import {{ KINDS }} from "./alarms/target-kinds.js";
+    script = f"""globalThis.document = new EventTarget();
+        const {{ KINDS }} = await import("./alarms/target-kinds.js");
         const urls = Object.entries(KINDS).map(([kind, {{ url }}]) => [kind, url({as_script(values)}) ?? ""]);
         const answer = () => Object.fromEntries(urls);"""
     urls = {kind: urlsplit(url) for kind, url in run_script(tmp_path, script).items()}

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
+from appliance.api.alarms.messages import alarm_message
 from appliance.node.alarms.blind_spots import BlindSpots
 from appliance.node.alarms.wording import WordedState, Wordings
 from appliance.state.alarms.episodes import Episode, episodes_of, is_beginning
 from appliance.state.alarms.events import GIVEN_UP, OPEN, SENT, Notice, key_of_event
-from appliance.state.alarms.instances import AlarmInstance, AlarmState
-from appliance.state.alarms.rules import Condition, Rule, rule_message
+from appliance.state.alarms.instances import AlarmInstance
+from appliance.state.alarms.rules import Rule, rule_message
 from appliance.state.alarms.texts import Wording, sentence
 from appliance.state.alarms.urls import shown
 from raftberry.internal.v1 import command_pb2
@@ -43,42 +44,55 @@ async def in_turns(items: Iterable[Item], count: int = DESCRIBED_AT_ONCE) -> Asy
             await asyncio.sleep(0)
 
 
-class AlarmListing:
-    """One listing. It shows only the series that `may_read` allows; None allows all.
+class ListedAlarm(NamedTuple):
+    """An alarm with the series that the reader may see. `ringing` is sorted by name.
 
-    ringing_limit: the most series that are listed of one alarm.
+    wording: the words that fit all of its series. It has a subject only if there is just one.
     """
 
-    def __init__(
-        self, state: WordedState, elapsed_ns: int, may_read: MayRead, *, ringing_limit: int | None = None
-    ) -> None:
+    rule: Rule
+    wording: Wording
+    watched_count: int
+    pending_count: int
+    muted_ns: int
+    warning: str
+    ringing: list[AlarmInstance]
+
+
+class AlarmListing:
+    """One listing. It shows only the series that `may_read` allows; None allows all."""
+
+    def __init__(self, state: WordedState, elapsed_ns: int, may_read: MayRead = None) -> None:
         self._state = state
         self._alarms = state.alarms
         self._wordings = Wordings(state)
         self._elapsed_ns = elapsed_ns
         self._may_read = may_read
-        self._ringing_limit = ringing_limit
 
     async def answer(self, request: alarm_pb2.ListAlarmsRequest) -> alarm_pb2.ListAlarmsResponse:
         """Return the answer, without its position in the log."""
-        response = alarm_pb2.ListAlarmsResponse(targets=self._targets())
-        await self._add_alarms(response)
-        if not request.history and not request.episode_limit:
-            return response
-        events = [one for one in self._alarms.events.by_id.values() if self._is_seen(one.sensor, one.metric)]
+        response = alarm_pb2.ListAlarmsResponse(targets=self.targets())
+        async for listed in self.alarms():
+            response.alarms.append(await self._alarm_state(listed))
         if request.history:
-            async for event in in_turns(reversed(events)):
-                response.history.append(self._event(event))
+            response.history.extend([self._event(one) async for one in in_turns(reversed(self._events()))])
         if request.episode_limit:
-            async for episode in in_turns(reversed(episodes_of(events)[-request.episode_limit :])):
-                response.episodes.append(self._episode(episode))
+            response.episodes.extend([one async for one in self.episodes(request.episode_limit)])
         return response
 
     def _is_seen(self, sensor: str, metric: str) -> bool:
         return self._may_read is None or self._may_read(sensor, metric)
 
-    async def _add_alarms(self, response: alarm_pb2.ListAlarmsResponse) -> None:
-        """Add the alarms. Those that watch no series that the reader may see are left out."""
+    def _events(self) -> list[command_pb2.AlarmEvent]:
+        return [one for one in self._alarms.events.by_id.values() if self._is_seen(one.sensor, one.metric)]
+
+    async def episodes(self, limit: int) -> AsyncIterator[alarm_pb2.AlarmEpisode]:
+        """Yield the newest episodes, the newest first."""
+        async for events in in_turns(reversed(episodes_of(self._events())[-limit:])):
+            yield self._episode(events)
+
+    async def alarms(self) -> AsyncIterator[ListedAlarm]:
+        """Yield the alarms by name. Those that watch no series that the reader may see are left out."""
         states = dict(sorted(self._alarms.rules.items()))
         instances: dict[str, list[AlarmInstance]] = {name: [] for name in states}
         for (name, sensor, metric), instance in self._alarms.instances.items():
@@ -88,8 +102,16 @@ class AlarmListing:
         warnings = self._alarms.pattern_warnings() if self._may_read is None else {}
         async for name, found in in_turns(instances.items(), 5):
             if found or self._may_read is None:
-                warning = warnings.get(name) or await self._warning(states[name].rule, found)
-                await self._fill_alarm(response.alarms.add(warning=warning), states[name], found)
+                rule = states[name].rule
+                yield ListedAlarm(
+                    rule,
+                    await self._common_wording(rule, found),
+                    warning=warnings.get(name) or await self._warning(rule, found),
+                    watched_count=len(found),
+                    pending_count=sum(one.is_bad and not one.is_ringing for one in found),
+                    muted_ns=max(0, states[name].muted_until_ns - self._elapsed_ns),
+                    ringing=sorted((one for one in found if one.is_ringing), key=lambda one: one.key),
+                )
 
     async def _warning(self, rule: Rule, instances: list[AlarmInstance]) -> str:
         """Return why an alarm may never ring, or an empty text."""
@@ -103,26 +125,31 @@ class AlarmListing:
             spots.examine(instance.key[1:])
         return spots.warning and f"alarm {rule.name} {spots.warning}"
 
-    async def _fill_alarm(
-        self, message: alarm_pb2.AlarmState, state: AlarmState, instances: list[AlarmInstance]
-    ) -> None:
-        message.alarm.CopyFrom(alarm_message(state.rule))
-        message.watched_count = len(instances)
-        message.running_count = sum(one.is_bad and not one.is_ringing for one in instances)
-        message.muted_nano = max(0, state.muted_until_ns - self._elapsed_ns)
+    async def _common_wording(self, rule: Rule, instances: list[AlarmInstance]) -> Wording:
         wordings = [self._wordings.of_instance(one) async for one in in_turns(instances[:DESCRIBED_AT_ONCE])]
-        if len(wordings) == 1:
-            message.display_name = wordings[0].subject
-        rule = rule_message(state.rule)
-        conditions = {wording.of_condition(rule) for wording in wordings}
-        message.display_condition = (
-            conditions.pop() if len(conditions) == 1 else Wording("").of_condition(rule)
-        )
-        ringing = sorted((one for one in instances if one.is_ringing), key=lambda one: one.key)
-        message.ringing_count = len(ringing)
-        async for instance in in_turns(ringing[: self._ringing_limit]):
+        stored = rule_message(rule)
+        if len({wording.of_condition(stored) for wording in wordings}) != 1:
+            return Wording("")
+        return wordings[0] if len(wordings) == 1 else wordings[0]._replace(subject="")
+
+    async def still_ringing(self, instances: list[AlarmInstance]) -> AsyncIterator[AlarmInstance]:
+        """Yield those that ring when their turn has come."""
+        async for instance in in_turns(instances):
             if instance.is_ringing and self._alarms.instances.get(instance.key) is instance:
-                message.ringing.append(self._ringing(instance))
+                yield instance
+
+    async def _alarm_state(self, listed: ListedAlarm) -> alarm_pb2.AlarmState:
+        return alarm_pb2.AlarmState(
+            alarm=alarm_message(listed.rule),
+            watched_count=listed.watched_count,
+            running_count=listed.pending_count,
+            muted_nano=listed.muted_ns,
+            warning=listed.warning,
+            display_name=listed.wording.subject,
+            display_condition=listed.wording.of_condition(rule_message(listed.rule)),
+            ringing_count=len(listed.ringing),
+            ringing=[self._ringing(one) async for one in self.still_ringing(listed.ringing)],
+        )
 
     def _ringing(self, instance: AlarmInstance) -> alarm_pb2.RingingSeries:
         _, sensor, metric = instance.key
@@ -147,10 +174,15 @@ class AlarmListing:
                 message.value = value
         return message
 
-    def _targets(self) -> list[alarm_pb2.AlarmTargetState]:
+    def targets(self) -> list[alarm_pb2.AlarmTargetState]:
         events = self._alarms.events
         waiting_counts = events.waiting_counts()
-        failures = last_failures(events.by_id.values())
+        last_failures = {
+            notice.target: notice.failure
+            for event in events.by_id.values()
+            for notice in event.notices
+            if notice.failure or notice.outcome == SENT
+        }
         return [
             alarm_pb2.AlarmTargetState(
                 name=name,
@@ -159,7 +191,7 @@ class AlarmListing:
                 heartbeat_nano=target.heartbeat_ns,
                 waiting_count=waiting_counts[name],
                 no_node_problems=not target.wants_node_problems,
-                failure=failures.get(name, ""),
+                failure=last_failures.get(name, ""),
             )
             for name, target in sorted(self._alarms.targets.items())
         ]
@@ -215,38 +247,7 @@ class AlarmListing:
         return is_problem or (instance is not None and instance.is_ringing)
 
 
-def last_failures(events: Iterable[command_pb2.AlarmEvent]) -> dict[str, str]:
-    """Return for each target why its last message failed. The reason is empty if it arrived."""
-    return {
-        notice.target: notice.failure
-        for event in events
-        for notice in event.notices
-        if notice.failure or notice.outcome == SENT
-    }
-
-
 def _notice_message(notice: Notice) -> alarm_pb2.AlarmNotice:
     return alarm_pb2.AlarmNotice(
         target=notice.target, outcome=_OUTCOMES[notice.outcome], failure=notice.failure
     )
-
-
-def alarm_message(rule: Rule) -> alarm_pb2.Alarm:
-    message = alarm_pb2.Alarm(
-        name=rule.name, sensor=rule.sensor, metric=rule.metric, to=rule.to, repeat_nano=rule.repeat_ns
-    )
-    if rule.condition is Condition.SILENT:
-        message.silent_nano = rule.for_ns
-        return message
-    if rule.condition is Condition.IS:
-        message.is_text = rule.text
-    elif rule.condition is Condition.IS_NOT:
-        message.is_not_text = rule.text
-    elif rule.condition is Condition.ABOVE:
-        message.above = rule.limit
-    else:
-        message.below = rule.limit
-    if not rule.is_on_text:
-        message.until = rule.until
-    message.for_nano = rule.for_ns
-    return message

@@ -1,4 +1,4 @@
-"""Reads the alarm of a request. Pure functions."""
+"""Converts between a rule and `Alarm`, the one form in which clients and pages see it. Pure functions."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ _CONDITIONS: Final = {
     "is_text": Condition.IS,
     "is_not_text": Condition.IS_NOT,
 }
+_FIELDS: Final = {condition: field for field, condition in _CONDITIONS.items()}
 
 
 def rule_from(alarm: alarm_pb2.Alarm, *, unnamed: str = "") -> Rule:
@@ -43,3 +44,17 @@ def rule_from(alarm: alarm_pb2.Alarm, *, unnamed: str = "") -> Rule:
         text=alarm.is_text or alarm.is_not_text,
         repeat_ns=alarm.repeat_nano,
     )
+
+
+def alarm_message(rule: Rule) -> alarm_pb2.Alarm:
+    message = alarm_pb2.Alarm(
+        name=rule.name, sensor=rule.sensor, metric=rule.metric, to=rule.to, repeat_nano=rule.repeat_ns
+    )
+    if rule.is_silence:
+        message.silent_nano = rule.for_ns
+        return message
+    setattr(message, _FIELDS[rule.condition], rule.text if rule.is_on_text else rule.limit)
+    if not rule.is_on_text:
+        message.until = rule.until
+    message.for_nano = rule.for_ns
+    return message

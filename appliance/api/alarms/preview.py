@@ -9,7 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from appliance.api.alarms.listing import alarm_message, in_turns
+from appliance.api.alarms.listing import in_turns
+from appliance.api.alarms.messages import alarm_message
 from appliance.api.interfaces import ApiNode
 from appliance.errors import InvalidArgument
 from appliance.limits import ALARM_INSTANCES_MAX
@@ -51,7 +52,13 @@ class RulePreview:
         self.rule = rule
         """The rule to store."""
 
-        self.remark = ""
+        self._note = ""
+        self._warning = ""
+
+    @property
+    def remark(self) -> str:
+        """How the text of the rule was understood, and why the rule may never ring."""
+        return "; ".join(filter(None, (self._note, self._warning and f"warning: {self._warning}")))
 
     async def read_word(self) -> None:
         """Turn a rule on text into one on numbers, if its text is a state of all series. Raises InvalidArgument."""
@@ -61,13 +68,13 @@ class RulePreview:
         }
         states = [names for names, number in meanings.items() if number is not None]
         if not states:
-            self.remark = await self._hint()
+            await self._add_hint()
             return
         first = states[0]
         stored = f"{'/'.join(first)} stores {quoted(word)} as {meanings[first]}"
         async for names in in_turns(self._texts):
             if meanings.get(names) is None or self._has_states_as_text(names):
-                self.remark = f"only series of text are watched; {stored}, and needs an alarm of its own"
+                self._note = f"only series of text are watched; {stored}, and needs an alarm of its own"
                 return
         for names, number in meanings.items():
             if number != meanings[first]:
@@ -79,20 +86,19 @@ class RulePreview:
         rings_at_one = (meanings[first] == 1) == (self.rule.condition is Condition.IS)
         condition, limit = (Condition.ABOVE, 0.0) if rings_at_one else (Condition.BELOW, 1.0)
         self.rule = replace(self.rule, condition=condition, limit=limit, until=limit, text="")
-        self.remark = f"{stored}, so the alarm rings {condition.name.lower()} {limit:g}"
+        self._note = f"{stored}, so the alarm rings {condition.name.lower()} {limit:g}"
         if "" in (self._wordings.of_series(*first).words or ()):
-            self.remark += "; warning: its other states come as text, which this alarm ignores"
+            self._warning = "its other states come as text, which this alarm ignores"
 
     async def add_warning(self) -> None:
         """Add to the remark why the rule may never ring, unless it warns already."""
-        if "warning:" in self.remark:
+        if self._warning:
             return
         spots = BlindSpots(self._state, self.rule, self._node.elapsed_ns())
         watched = self._texts if self.rule.is_on_text else self._numbers
         async for names in in_turns(watched[:ALARM_INSTANCES_MAX]):
             spots.examine(names)
-        if spots.warning:
-            self.remark = "; ".join(filter(None, (self.remark, f"warning: the alarm {spots.warning}")))
+        self._warning = spots.warning and f"the alarm {spots.warning}"
 
     def _meaning(self, names: Names) -> int | None:
         """Return the number that the rule's text stands for in a series, or None if it is no state of that series."""
@@ -117,23 +123,26 @@ class RulePreview:
         text = self._value(names, is_text=True)
         return isinstance(text, str) and (text == self.rule.text or switch_value(text) is not None)
 
-    async def _hint(self) -> str:
-        """Say what the series have instead of the rule's text. Empty if one has had that text."""
+    async def _add_hint(self) -> None:
+        """Say what the series have instead of the rule's text, unless one has had that text."""
         wanted = self.rule.text
-        last_texts = {names: self._value(names, is_text=True) for names in self._texts[:SHOWN_MAX]}
-        if wanted in last_texts.values():
-            return ""
+        if any(self._value(names, is_text=True) == wanted for names in self._texts[:SHOWN_MAX]):
+            return
         had = {names: await self._newest_texts(names) for names in self._texts[:SEARCHED_SERIES_MAX]}
         if any(wanted in texts for texts in had.values()):
-            return ""
-        if is_placeholder(wanted):
-            return f"no matching series is {quoted(wanted)} now" if self._numbers or self._texts else ""
+            return
+        if not is_placeholder(wanted):
+            self._warning = self._hint(had)
+        elif self._numbers or self._texts:
+            self._note = f"no matching series is {quoted(wanted)} now"
+
+    def _hint(self, had: dict[Names, list[str]]) -> str:
         for names, texts in had.items():
             if not all(map(is_placeholder, texts)):
                 named = ", ".join(map(quoted, texts[:NAMED_TEXTS_MAX]))
                 return (
-                    f"warning: {'/'.join(names)} has lately had {named}"
-                    f"{' and more' if len(texts) > NAMED_TEXTS_MAX else ''}, but not {quoted(wanted)}; "
+                    f"{'/'.join(names)} has lately had {named}"
+                    f"{' and more' if len(texts) > NAMED_TEXTS_MAX else ''}, but not {quoted(self.rule.text)}; "
                     "the text must be exactly what the sensor sends"
                 )
         return self._hint_on_numbers(self._numbers[0]) if self._numbers else self._hint_on_nothing()
@@ -158,7 +167,7 @@ class RulePreview:
         wording = self._wordings.of_series(*names)
         value = self._value(names, is_text=False)
         now = "" if value is None else f" and is {wording.of_value(value)} now"
-        said = f"warning: {'/'.join(names)} has no known state {quoted(self.rule.text)}{now}"
+        said = f"{'/'.join(names)} has no known state {quoted(self.rule.text)}{now}"
         waits = "The alarm waits for exactly that text"
         if wording.words and all(wording.words):
             return f"{said}. {waits}; for its numbers, name {' or '.join(map(quoted, wording.words))}"
@@ -171,7 +180,7 @@ class RulePreview:
         if (number := switch_value(self.rule.text)) is None:
             return ""
         return (
-            f"warning: by MQTT, {quoted(self.rule.text)} is stored as {number:g} and not as text; for that, set the "
+            f"by MQTT, {quoted(self.rule.text)} is stored as {number:g} and not as text; for that, set the "
             "alarm again when the sensor has sent a state"
         )
 

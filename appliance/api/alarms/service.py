@@ -8,8 +8,8 @@ from typing import Final
 
 from appliance.api import validate
 from appliance.api.access import present_caller
-from appliance.api.alarms.listing import AlarmListing, alarm_message
-from appliance.api.alarms.messages import rule_from
+from appliance.api.alarms.listing import AlarmListing
+from appliance.api.alarms.messages import alarm_message, rule_from
 from appliance.api.alarms.preview import preview_of
 from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.interfaces import ApiNode

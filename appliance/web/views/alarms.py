@@ -1,35 +1,31 @@
-"""Lists the alarms that ring, for the first page, and all alarms for the page Alarms. Lets operators mute them.
+"""The alarms for the pages Home, Alarms and Chart. All get a rule as the `Alarm` of gRPC, which the form sends back.
 
-Invariant: all instances are examined at most once per LOOK_AGAIN_S, however many pages ask. The event loop can run
-other work after each slice of them. The answer comes from this node's own state, so it needs no majority.
+Invariant: for Home and Chart, all instances are examined at most once per LOOK_AGAIN_S, however many pages ask. The
+event loop can run other work after each slice of them. The answers come from this node's own state, so they need no
+majority.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import time
-from collections.abc import Callable
-from typing import Any, Final, cast
+from typing import Annotated, Any, Final, Literal
 
 from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import Message
 from msgspec import Struct
 from starlette.requests import Request
-from starlette.responses import JSONResponse, Response
 
-from appliance.api.alarms.listing import AlarmListing, last_failures
-from appliance.errors import InvalidArgument
-from appliance.limits import ALARM_TIME_MAX_NS
+from appliance.api.alarms.listing import AlarmListing, ListedAlarm
+from appliance.api.alarms.messages import alarm_message
 from appliance.names.globs import matcher
 from appliance.node.alarms.wording import Wordings
 from appliance.state.alarms.instances import AlarmInstance
-from appliance.state.alarms.operations import mute_alarm
 from appliance.state.alarms.rules import Rule, rule_message
 from appliance.state.alarms.series import Value
-from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
-from appliance.util.quoting import quoted
+from appliance.state.alarms.texts import Wording
+from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.interfaces import WebNode
-from appliance.web.logins.sessions import BODY_BYTES_MAX, Sessions
 from appliance.web.views.names import Name
 from appliance.web.views.sliced import ROWS_AT_ONCE, in_order, slices
 from appliance.web.views.values import as_json_number
@@ -38,153 +34,183 @@ from raftberry.v1 import alarm_pb2
 SHOWN_MAX: Final = 100
 EPISODES_MAX: Final = 100
 LOOK_AGAIN_S: Final = 1.0
-MUTE_WITHIN_NS: Final = 10_000_000_000
-UNMUTE: Final = -1
+
+AlarmJson = Annotated[dict[str, Any], alarm_pb2.Alarm]
+TargetJson = Annotated[dict[str, Any], alarm_pb2.AlarmTargetState]
+Phase = Literal["bad", "was_bad", "recovering", "never_heard"]
 
 
-class AlarmLimit(Struct):
-    alarm: str
-    condition: str
-    limit: float
+class AlarmWording(Struct):
+    """The owner's words for the series of a rule."""
 
-
-class RingingAlarm(Struct):
-    alarm: str
-    sensor: str
-    metric: str
-    value: float | str | None
-    value_text: str | None
     title: str
+    """Empty for several series."""
+
     unit: str
     words: tuple[str, str] | None
-    bad_word: str | None
-    condition: str
-    limit: float | None
-    limit_text: str | None
-    text: str
+    limit: str
+    """The limit as messages say it: a number with its unit, the word of a state, or a quoted text."""
+
+    is_limit_a_number: bool
+
+
+class RingingSeries(Struct):
+    sensor: str
+    metric: str
+    wording: AlarmWording
+    value: float | str | None
+    """The newest value, if it is a number."""
+
+    display_value: str
     since_ms: float
-    phase: str
+    phase: Phase
+    """was_bad: the value is NaN, or between the limit and `until`. never_heard: the silent sensor has no readings."""
+
     muted: bool
 
 
-class Alarms:
-    """The alarms that ring at one moment, and how long each sensor may be silent."""
+class ShownAlarm(Struct):
+    alarm: AlarmJson
+    wording: AlarmWording
+    watched_count: int
+    pending_count: int
+    muted_ms: float
+    warning: str
+    ringing_count: int
+    ringing: list[RingingSeries]
+    """The first SHOWN_MAX, by name."""
+
+
+class AlarmsAnswer(Struct):
+    alarms: list[ShownAlarm]
+    targets: list[TargetJson]
+    episodes: list[Annotated[dict[str, Any], alarm_pb2.AlarmEpisode]]
+    may_mute: bool
+
+
+class RingingAnswer(Struct):
+    now_ms: float
+    ringing_count: int
+    ringing: list[tuple[AlarmJson, RingingSeries]]
+    """The newest SHOWN_MAX."""
+
+    targets: list[TargetJson]
+    may_mute: bool
+
+
+class AlarmIndex:
+    """The instances of all alarms by their series, and those that ring, the newest first."""
 
     def __init__(self, node: WebNode) -> None:
+        self.ringing: list[AlarmInstance] = []
         self._node = node
-        self._ringing: list[AlarmInstance] = []
-        self._by_series: dict[Name, str] = {}
-        self._silences: dict[str, list[Rule]] = {}
-        self._limits: dict[Name, list[AlarmInstance]] = {}
+        self._by_series: dict[Name, list[AlarmInstance]] = {}
         self._looked_s = -LOOK_AGAIN_S
         self._lock = asyncio.Lock()
-
-    @property
-    def count(self) -> int:
-        return len(self._ringing)
 
     async def look(self) -> None:
         """Examine all instances, unless this was done within LOOK_AGAIN_S."""
         async with self._lock:
-            if time.monotonic() - self._looked_s >= LOOK_AGAIN_S:
-                await self._look()
+            if time.monotonic() - self._looked_s < LOOK_AGAIN_S:
+                return
+            by_series: dict[Name, list[AlarmInstance]] = {}
+            ringing: list[AlarmInstance] = []
+            async for part in slices(list(self._node.state.alarms.instances.values())):
+                for instance in part:
+                    by_series.setdefault(instance.key[1:], []).append(instance)
+                    if instance.is_ringing:
+                        ringing.append(instance)
+            newest_first = in_order((-instance.since_ns, instance.key, instance) for instance in ringing)
+            self.ringing = [instance async for part in newest_first for _, _, instance in part]
+            self._by_series = by_series
+            self._looked_s = time.monotonic()
 
     def forget(self) -> None:
         """Discard the result of `look`, so that the next page shows a change at once."""
         self._looked_s = -LOOK_AGAIN_S
 
-    async def _look(self) -> None:
-        elapsed_ns = self._node.elapsed_ns()
-        instances = list(self._node.state.alarms.instances.values())
-        ringing: list[AlarmInstance] = []
-        by_series: dict[Name, str] = {}
-        silences: dict[str, list[Rule]] = {}
-        limits: dict[Name, list[AlarmInstance]] = {}
-        async for part in slices(instances):
-            for instance in part:
-                _, sensor, metric = instance.key
-                if instance.rule.is_silence:
-                    silences.setdefault(sensor, []).append(instance.rule)
-                elif not instance.rule.is_on_text:
-                    limits.setdefault((sensor, metric), []).append(instance)
-                if instance.is_ringing:
-                    ringing.append(instance)
-                    # An alarm that rings takes precedence over a muted one.
-                    if by_series.get((sensor, metric)) != "ringing":
-                        by_series[sensor, metric] = instance.state(elapsed_ns)
-        newest_first = in_order((-instance.since_ns, instance.key, instance) for instance in ringing)
-        self._ringing = [instance async for part in newest_first for _, _, instance in part]
-        self._by_series = by_series
-        self._silences = silences
-        self._limits = limits
-        self._looked_s = time.monotonic()
-
-    def failing_targets(self) -> list[str]:
-        """Return the targets whose last message failed."""
-        alarms = self._node.state.alarms
-        failures = last_failures(alarms.events.by_id.values())
-        return sorted(name for name in alarms.targets if failures.get(name))
-
     def of_series(self, name: Name) -> dict[str, Any]:
-        """Return the state of a series.
-
-        `alarm` is "ringing", "muted" or None. `silent_ms` is how long the sensor may be silent, or None.
-        """
+        """Return `alarm`, which is "ringing", "muted" or None, and `silent_ms`, how long the sensor may be silent."""
         sensor, metric = name
-        spans = [rule.for_ns for rule in self._silences.get(sensor, ()) if _means(rule, metric)]
+        states = {one.state(self._node.elapsed_ns()) for one in self._by_series.get(name, ())}
+        silences = (one.rule for one in self._by_series.get((sensor, ""), ()))
+        spans = [
+            rule.for_ns for rule in silences if matcher(rule.metric)(metric) and rule.means_metric(metric)
+        ]
         return {
-            "alarm": self._by_series.get(name),
+            "alarm": next((state for state in ("ringing", "muted") if state in states), None),
             "silent_ms": min(spans) // MILLISECOND_NS if spans else None,
         }
 
-    def limits_of(self, name: Name) -> list[AlarmLimit]:
-        """Return the condition and the limit of each alarm that watches numbers of the series."""
-        return [
-            AlarmLimit(instance.key[0], instance.rule.condition.name.lower(), instance.rule.limit)
-            for instance in self._limits.get(name, ())
-        ]
-
-    async def shown(self) -> list[RingingAlarm]:
-        """Return the alarms that ring, the newest first."""
-        elapsed_ns = self._node.elapsed_ns()
-        return [
-            self._describe(instance, elapsed_ns)
-            async for part in slices(self._ringing[:SHOWN_MAX], ROWS_AT_ONCE)
-            for instance in part
-        ]
-
-    def _describe(self, instance: AlarmInstance, elapsed_ns: int) -> RingingAlarm:
-        alarm, sensor, metric = instance.key
-        rule = instance.rule
-        alarms = self._node.state.alarms
-        wording = Wordings(self._node.state).of_instance(instance)
-        value = alarms.value_of(instance)
-        return RingingAlarm(
-            alarm=alarm,
-            sensor=sensor,
-            metric=metric,
-            value=None if value is None or isinstance(value, str) else as_json_number(value),
-            value_text=quoted(value) if isinstance(value, str) else None,
-            title=wording.subject,
-            unit=wording.unit,
-            words=wording.words,
-            bad_word=wording.bad_word(rule_message(rule)) or None,
-            condition=rule.condition.name.lower(),
-            limit=None if rule.is_silence or rule.is_on_text else rule.limit,
-            limit_text=quoted(rule.text) if rule.is_on_text else None,
-            text=wording.of_condition(rule_message(rule)),
-            since_ms=instance.shown_since_unix_ns / MILLISECOND_NS,
-            phase=_phase(instance, value),
-            muted=instance.is_muted(elapsed_ns),
-        )
+    def limits_of(self, name: Name) -> list[AlarmJson]:
+        """Return the alarms that watch the numbers of a series."""
+        rules = (one.rule for one in self._by_series.get(name, ()))
+        return [_json(alarm_message(rule)) for rule in rules if not rule.is_on_text]
 
 
-def _phase(instance: AlarmInstance, value: Value | None) -> str:
-    """Return what is true of a ringing alarm now.
+async def get_ringing(request: Request) -> RingingAnswer:
+    """Answer GET /api/v1/alarms/ringing."""
+    node: WebNode = request.app.state.node
+    index: AlarmIndex = request.app.state.alarms
+    await index.look()
+    return RingingAnswer(
+        now_ms=time.time() * 1_000,
+        ringing_count=len(index.ringing),
+        ringing=[
+            (_json(alarm_message(one.rule)), _ringing(node, one))
+            async for part in slices(index.ringing[:SHOWN_MAX], ROWS_AT_ONCE)
+            for one in part
+        ],
+        targets=[_json(one) for one in AlarmListing(node.state, node.elapsed_ns()).targets()],
+        may_mute=request.app.state.sessions.is_operator(request),
+    )
 
-    bad: its condition holds. was_bad: the value is NaN, or between the limit and `until`. recovering: it is good, but
-    not for long enough. never_heard: the silent sensor has no readings.
-    """
+
+async def get_alarms(request: Request) -> AlarmsAnswer:
+    """Answer GET /api/v1/alarms."""
+    node: WebNode = request.app.state.node
+    listing = AlarmListing(node.state, node.elapsed_ns())
+    return AlarmsAnswer(
+        alarms=[await _shown(node, listing, one) async for one in listing.alarms()],
+        targets=[_json(one) for one in listing.targets()],
+        episodes=[_json(one) async for one in listing.episodes(EPISODES_MAX)],
+        may_mute=request.app.state.sessions.is_operator(request),
+    )
+
+
+async def _shown(node: WebNode, listing: AlarmListing, listed: ListedAlarm) -> ShownAlarm:
+    return ShownAlarm(
+        alarm=_json(alarm_message(listed.rule)),
+        wording=_wording(listed.rule, listed.wording),
+        watched_count=listed.watched_count,
+        pending_count=listed.pending_count,
+        muted_ms=listed.muted_ns / MILLISECOND_NS,
+        warning=listed.warning,
+        ringing_count=len(listed.ringing),
+        ringing=[_ringing(node, one) async for one in listing.still_ringing(listed.ringing[:SHOWN_MAX])],
+    )
+
+
+def _ringing(node: WebNode, instance: AlarmInstance) -> RingingSeries:
+    wording = Wordings(node.state).of_instance(instance)
+    value = node.state.alarms.value_of(instance)
+    return RingingSeries(
+        *instance.key[1:],
+        wording=_wording(instance.rule, wording),
+        value=None if value is None or isinstance(value, str) else as_json_number(value),
+        display_value="" if value is None else wording.of_value(value),
+        since_ms=instance.shown_since_unix_ns / MILLISECOND_NS,
+        phase=_phase(instance, value),
+        muted=instance.is_muted(node.elapsed_ns()),
+    )
+
+
+def _wording(rule: Rule, wording: Wording) -> AlarmWording:
+    word = wording.of_value(rule.text) if rule.is_on_text else wording.bad_word(rule_message(rule))
+    return AlarmWording(*wording, limit=word or wording.of_number(rule.limit), is_limit_a_number=not word)
+
+
+def _phase(instance: AlarmInstance, value: Value | None) -> Phase:
     if instance.is_recovering:
         return "recovering"
     if instance.rule.is_silence:
@@ -194,77 +220,5 @@ def _phase(instance: AlarmInstance, value: Value | None) -> str:
     return "bad" if value is not None and instance.rule.is_bad(value, was_bad=False) else "was_bad"
 
 
-def _means(rule: Rule, metric: str) -> bool:
-    matches: Callable[[str], object] = matcher(rule.metric)
-    return bool(matches(metric)) and rule.means_metric(metric)
-
-
-async def get_alarms(request: Request) -> Response:
-    """Answer GET /api/v1/alarms: the answer of ListAlarms as JSON, from this node's own state.
-
-    It has the newest EPISODES_MAX episodes, and of each alarm the first SHOWN_MAX series that ring. `may_mute`
-    says whether the caller may mute them.
-    """
-    node: WebNode = request.app.state.node
-    listing = AlarmListing(node.state, node.elapsed_ns(), None, ringing_limit=SHOWN_MAX)
-    answer = await listing.answer(alarm_pb2.ListAlarmsRequest(episode_limit=EPISODES_MAX))
-    found: dict[str, list[dict[str, Any]]] = {}
-    for field, at_once in (("alarms", 1), ("targets", ROWS_AT_ONCE), ("episodes", ROWS_AT_ONCE)):
-        found[field] = [
-            MessageToDict(one, always_print_fields_with_no_presence=True, preserving_proto_field_name=True)
-            async for part in slices(getattr(answer, field), at_once)
-            for one in part
-        ]
-    return JSONResponse({**found, "may_mute": request.app.state.sessions.is_operator(request)})
-
-
-async def post_mute(request: Request) -> Response:
-    """Answer POST /api/v1/alarms/mute, for operators. The body is {"alarm", "sensor", "metric", "seconds"}.
-
-    With 0 seconds the alarm is muted until it is over. With -1 it is no longer muted.
-    """
-    sessions: Sessions = request.app.state.sessions
-    sessions.caller(request).check_operator("muting an alarm")
-    # An HTML form of another site cannot send this type. For a script of another site, the browser asks this
-    # port first.
-    if request.headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
-        return JSONResponse({"error": "the body must be application/json"}, 415)
-    body = b""
-    async for part in request.stream():
-        body += part
-        if len(body) > BODY_BYTES_MAX:
-            return JSONResponse({"error": f"the body has more than {BODY_BYTES_MAX} bytes"}, 413)
-    asked = _object(body)
-    alarm, sensor, metric = (_text(asked, field) for field in ("alarm", "sensor", "metric"))
-    if not alarm or not sensor:
-        raise InvalidArgument("sensor" if alarm else "alarm", "is missing")
-    seconds = asked.get("seconds")
-    if type(seconds) is not int or not UNMUTE <= seconds <= ALARM_TIME_MAX_NS // SECOND_NS:
-        raise InvalidArgument(
-            "seconds", "is a whole number: up to 30 days, 0 until the alarm is over, -1 to unmute"
-        )
-    node: WebNode = request.app.state.node
-    operation = mute_alarm(
-        alarm, sensor=sensor, metric=metric, for_ns=max(seconds, 0) * SECOND_NS, unmute=seconds == UNMUTE
-    )
-    await node.write(operation, deadline_ns=time.monotonic_ns() + MUTE_WITHIN_NS)
-    request.app.state.alarms.forget()
-    return JSONResponse({})
-
-
-def _object(body: bytes) -> dict[str, object]:
-    try:
-        found = json.loads(body)
-    except (ValueError, RecursionError):
-        found = None
-    if not isinstance(found, dict):
-        raise InvalidArgument("body", "is not a JSON object")
-    return cast("dict[str, object]", found)
-
-
-def _text(asked: dict[str, object], field: str) -> str:
-    text = asked.get(field, "")
-    # JSON allows half of a surrogate pair, but it cannot be encoded as text.
-    if not isinstance(text, str) or any("\ud800" <= char <= "\udfff" for char in text):
-        raise InvalidArgument(field, "is not a name")
-    return text
+def _json(message: Message) -> dict[str, Any]:
+    return MessageToDict(message, always_print_fields_with_no_presence=True, preserving_proto_field_name=True)

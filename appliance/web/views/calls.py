@@ -1,10 +1,14 @@
 """POST /api/v1/call/SERVICE/METHOD: the one way in which a page changes something.
 
-Invariant: origin and caller are checked before the body is read.
+Invariant: origin and caller are checked before the body is read. Without an owner's login, a page can change only the
+mute of a single series.
 """
 
 from __future__ import annotations
 
+from typing import Final
+
+import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 
@@ -15,6 +19,12 @@ from appliance.node.access.access import EVERYONE, Caller
 from appliance.web.logins.sessions import Sessions, read_body, require_owner
 from appliance.web.server.origins import require_own_origin
 
+MUTE: Final = "AlarmService/MuteAlarm"
+
+
+class _MutedSeries(msgspec.Struct):
+    sensor: str = ""
+
 
 async def post_call(request: Request) -> Response:
     calls: PageCalls = request.app.state.calls
@@ -22,6 +32,8 @@ async def post_call(request: Request) -> Response:
     try:
         caller = _caller(request, calls, method)
         body = await read_body(request, PAGE_REQUEST_BYTES_MAX)
+        if method == MUTE and not _names_a_series(body):
+            require_owner(request)
     except NotApplied as error:
         status, answer = calls.refusal(error)
     else:
@@ -33,11 +45,23 @@ async def post_call(request: Request) -> Response:
 
 def _caller(request: Request, calls: PageCalls, method: str) -> Caller:
     """Return the rights with which the method runs. Raise NotApplied if the request may not call it."""
+    sessions: Sessions = request.app.state.sessions
+    if method == MUTE:
+        require_own_origin(request)
+        caller = sessions.caller(request)
+        caller.check_operator("muting an alarm")
+        return caller
     if method in calls.for_owners:
         require_owner(request)
         return EVERYONE
     if method not in calls.for_readers:
         raise NotFound(f"{method[:100]} is no method that a page may call")
     require_own_origin(request)
-    sessions: Sessions = request.app.state.sessions
     return sessions.viewer(request)
+
+
+def _names_a_series(mute: bytes) -> bool:
+    try:
+        return bool(msgspec.json.decode(mute, type=_MutedSeries).sensor)
+    except (msgspec.DecodeError, UnicodeError, RecursionError):
+        return False

@@ -25,7 +25,7 @@ from appliance.times.calendar_windows import CalendarWindows, Step
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, WEEK_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.interfaces import WebNode
-from appliance.web.views.alarms import AlarmLimit, Alarms
+from appliance.web.views.alarms import AlarmIndex, AlarmJson
 from appliance.web.views.bars import MeterBars, bar_windows, bars
 from appliance.web.views.history import (
     History,
@@ -118,8 +118,8 @@ class ChartAnswer(DescribedSeries, kw_only=True):
     exists: bool
     """Whether the name has numbers."""
 
-    limits: list[AlarmLimit]
-    """The limits of the alarms that watch the series."""
+    limits: list[AlarmJson]
+    """The alarms that watch its numbers."""
 
     rolled_ms: list[float]
     """The widths of the roll-ups that are drawn before the first kept reading. A state has none."""
@@ -162,7 +162,7 @@ async def get_chart(request: Request) -> ChartAnswer:
     description = Descriptions(node.state).describe(*name)
     is_state = description.kind is Kind.STATE
     exists = node.state.find_series(*name) is not None
-    alarms: Alarms = request.app.state.alarms
+    alarms: AlarmIndex = request.app.state.alarms
     await alarms.look()
     async with charts.taken():
         asked = replace(asked, is_meter=description.kind is Kind.METER)

@@ -24,7 +24,7 @@ from appliance.names.roll_ups import rolled_from
 from appliance.state import StateMachine
 from appliance.state.descriptions.layer import TEXT_BYTES_MAX
 from appliance.times.nanoseconds import MILLISECOND_NS
-from appliance.web.views.alarms import Alarms, RingingAlarm
+from appliance.web.views.alarms import AlarmIndex
 from appliance.web.views.catalog import Cards, Catalog, Catalogs, Shelf, shelf_of
 from appliance.web.views.curves import AHEAD_NS, Curves
 from appliance.web.views.names import Indexes, Name
@@ -93,10 +93,6 @@ class HomeAnswer(Struct):
     """The cluster's pins, then the series that the request names."""
 
     more_pinned_count: int
-    alarm_count: int
-    alarms: list[RingingAlarm]
-    failing_targets: list[str]
-    may_mute: bool
 
 
 class TextLimits(Struct):
@@ -166,10 +162,6 @@ async def get_home(request: Request) -> HomeAnswer:
         next_offset=next_offset,
         pinned=await page.rows(pinned),
         more_pinned_count=max(len(catalog.pinned) - PINNED_MAX, 0),
-        alarm_count=page.alarms.count,
-        alarms=await page.alarms.shown(),
-        failing_targets=page.alarms.failing_targets(),
-        may_mute=request.app.state.sessions.is_operator(request),
     )
 
 
@@ -214,7 +206,7 @@ class _Page:
 
     state: StateMachine
     catalog: Catalog
-    alarms: Alarms
+    alarms: AlarmIndex
     curves: Curves
 
     @classmethod

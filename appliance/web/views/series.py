@@ -29,7 +29,7 @@ from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.series.row import Series
 from appliance.web.interfaces import WebNode
-from appliance.web.views.alarms import Alarms
+from appliance.web.views.alarms import AlarmIndex
 from appliance.web.views.catalog import Catalogs
 from appliance.web.views.names import Name, Names, Selection
 from appliance.web.views.parameters import series_names, whole
@@ -168,7 +168,7 @@ async def list_series(request: Request) -> SeriesAnswer:
     """
     node: WebNode = request.app.state.node
     orders: Orders = request.app.state.orders
-    alarms: Alarms = request.app.state.alarms
+    alarms: AlarmIndex = request.app.state.alarms
     offset = whole(request, "offset", default=0, high=10_000_000)
     limit = whole(request, "limit", default=50, high=PAGE_MAX)
     order = _order(request)
@@ -195,7 +195,7 @@ def _order(request: Request) -> Order:
     return Order(column, is_descending=column != text, with_rollups=with_rollups)
 
 
-def _row(node: WebNode, alarms: Alarms, name: Name) -> ListedSeries | None:
+def _row(node: WebNode, alarms: AlarmIndex, name: Name) -> ListedSeries | None:
     """Return one row for the numbers and the text of a name."""
     state = node.state
     infos = list(state.series(*name, include_text=True))

@@ -279,10 +279,8 @@ class Tour:
 
     def mute_from_another_origin(self) -> None:
         """Check that the node refuses a request to mute from a page at another port."""
-        url = f"{self.dev.web(3)}/api/v1/alarms/mute"
-        body = json.dumps(
-            {"alarm": "memory", "sensor": "pi-1", "metric": "memory_used_percent", "seconds": 0}
-        )
+        url = f"{self.dev.web(3)}/api/v1/call/AlarmService/MuteAlarm"
+        body = json.dumps({"name": "memory", "sensor": "pi-1", "metric": "memory_used_percent"})
         # Another node's page plays the foreign site. Bypass our policy, which such a site would not have.
         with self.browser.new_page(bypass_csp=True) as page:
             page.goto(f"{self.dev.web(1)}/healthz")

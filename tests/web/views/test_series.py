@@ -193,7 +193,7 @@ async def test_a_chart_says_what_a_meter_counted_and_which_limits_are_watched(
     other = await get(http, "chart", **CHART)
     # The meter restarted after 81, and its 0 is a glitch: 30 and 1, then 1, 3 and 2.
     assert answer["increase"] == 37
-    assert answer["limits"] == [{"alarm": "high", "condition": "above", "limit": 100}]
+    assert [(alarm["name"], alarm["above"]) for alarm in answer["limits"]] == [("high", 100)]
     assert "increase" not in other
     assert other["limits"] == []
 

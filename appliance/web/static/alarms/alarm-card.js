@@ -1,152 +1,138 @@
-// @ts-nocheck
-// The card of an alarm: its rule, the series that ring, and the buttons to edit, test, mute and delete it.
+// The card of an alarm: its rule in sentences, the series that ring, and the buttons to edit, test, mute and delete it.
 
-import { editAlarm } from "./alarm-form.js";
-import { call, post } from "../call.js";
-import { h, setClass, setText } from "../dom.js";
-import { timeField } from "./fields.js";
+import { call } from "../call.js";
 import * as format from "../format.js";
-import { button, confirm, formDialog } from "../forms.js";
-import { KeyedList } from "./keyed-list.js";
-import { isSet } from "./numbers.js";
-import { counted, detailSentences, ringingText, ruleSentence, stateOf } from "./sentences.js";
-import { chartLink, keyOf } from "../series.js";
+import { live } from "../live.js";
+import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
+import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
+import { Button, classes } from "../ui/parts.js";
+import { html, useState } from "../ui/preact.js";
+import { editAlarm, isPattern, watchedText } from "./alarm-form.js";
+import { TimeField, timeOf, timeValues } from "./fields.js";
+import { counted, isSet, numberText, timeText, unbroken } from "./numbers.js";
+import { badText, linkTo, lists, MuteButton, sinceText, useFirstRinging } from "./ringing.js";
 import { testTarget } from "./target-form.js";
 
-const RINGING_SHOWN = 5;
-const UNTIL_OVER = 0;
-const UNMUTE = -1;
+/** @import { AlarmsAnswer, RingingSeries, ShownAlarm } from "#api" */
 
-// A silence has no metric, and leads to all series of its sensor.
-export const linkTo = ({ sensor, metric }) =>
-  metric ? chartLink(keyOf({ sensor, metric })) : `#/sensors?${new URLSearchParams({ q: sensor })}`;
-
-export class AlarmCard {
-  // changing(work): returns a function that does the work, and then refreshes the page.
-  constructor(changing) {
-    this.ringingShown = RINGING_SHOWN;
-    this.name = h("h3", {});
-    this.pill = h("span", {});
-    this.rule = h("p", {});
-    this.details = h("p", { class: "hint" });
-    this.warning = h("p", { class: "hint warning" });
-    this.ringing = new KeyedList({ class: "rings-now" }, keyOf, () => new RingingLine(changing));
-    this.more = button(
-      "",
-      changing(() => (this.ringingShown = Infinity)),
-      { look: "quiet" },
-    );
-    this.result = h("p", { class: "result", role: "status" });
-    this.buttons = {
-      Edit: button(
-        "Edit",
-        changing(() => editAlarm({ alarm: this.state.alarm })),
-      ),
-      Test: button("Test", () => this.test()),
-      Mute: button(
-        "Mute",
-        changing(() => this.mute()),
-      ),
-      Unmute: button(
-        "Unmute",
-        changing(() => call("AlarmService/MuteAlarm", { name: this.state.alarm.name, unmute: true })),
-      ),
-      Delete: button(
-        "Delete",
-        changing(() => this.delete()),
-      ),
-    };
-    const actions = isOwner() && h("div", { class: "item-actions" }, Object.values(this.buttons));
-    const parts = [this.rule, this.details, this.warning, this.ringing.element, this.more, this.result, actions];
-    this.element = h("li", {}, h("header", {}, this.name, this.pill), parts);
-  }
-
-  // state: an AlarmState. targets: the names of all targets.
-  show(state, { targets, now, mayMute }) {
-    const { alarm, ringing, muted_nano: muted } = state;
-    Object.assign(this, { state, targets });
-    const [word, look] = stateOf(state);
-    setClass(this.element, `card item ${look}`);
-    setText(this.name, alarm.name);
-    setText(this.pill, word);
-    setClass(this.pill, `pill ${look}`);
-    setText(this.rule, ruleSentence(state));
-    const mutedUntil = isSet(muted) ? ` Muted for another ${format.duration(Number(muted) / 1e9)}.` : "";
-    setText(this.details, detailSentences(state, targets) + mutedUntil);
-    setText(this.warning, state.warning);
-    const shared = { alarm: alarm.name, now, count: state.ringing_count, mayMute };
-    this.ringing.show(ringing.slice(0, this.ringingShown), shared);
-    const restCount = state.ringing_count - Math.min(ringing.length, this.ringingShown);
-    this.more.hidden = !restCount;
-    this.more.disabled = this.ringingShown === Infinity;
-    setText(this.more, `${format.count(restCount)} more`);
-    const isMuted = word === "Muted";
-    this.buttons.Mute.hidden = isMuted;
-    this.buttons.Unmute.hidden = !isMuted;
-    for (const [text, each] of Object.entries(this.buttons)) each.setAttribute("aria-label", `${text} ${alarm.name}`);
-  }
-
-  // Sends a test message to each target that the alarm would tell.
-  async test() {
-    const { to } = this.state.alarm;
-    const names = to.length ? to : this.targets;
-    setText(this.result, "");
-    const reasons = [];
-    for (const name of names) reasons.push(await testTarget(name));
-    const said = names.map((name, place) =>
-      reasons[place] ? `The test of ${name} failed: ${reasons[place]}.` : `Sent a test to ${name}.`,
-    );
-    setText(this.result, said.join(" ") || "Nobody would be told: add a target first.");
-    setClass(this.result, names.length && !reasons.some(Boolean) ? "result" : "result error");
-  }
-
-  mute() {
-    const { alarm, ringing } = this.state;
-    const time = timeField("Mute for", {
-      usual_s: [3600, 8 * 3600, 86400, 7 * 86400],
-      least_s: 10,
-      none: ringing.length ? "Until it is over" : undefined,
-      hint: "A muted alarm sends no messages. If it still rings after the time, one message comes.",
-    });
-    const onSubmit = () => call("AlarmService/MuteAlarm", { name: alarm.name, for_nano: time.nano });
-    return formDialog(`Mute ${alarm.name}`, [time], { submit: "Mute", onSubmit });
-  }
-
-  delete() {
-    const { alarm, ringing_count: count } = this.state;
-    const ends = count ? ` It rings for ${counted(count, "series", "series")}, which ends without a message.` : "";
-    const onConfirm = () => call("AlarmService/DeleteAlarm", { name: alarm.name });
-    return confirm(`Delete ${alarm.name}?`, `The readings stay.${ends}`, { onConfirm });
-  }
+/** Return the word for an alarm's state, its look, and its place in the list. @param {ShownAlarm} shown */
+export function stateOf({ ringing, pending_count, muted_ms, watched_count }) {
+  const heard = ringing.filter(({ muted }) => !muted);
+  if (heard.some(({ phase }) => phase !== "recovering")) return { word: "Ringing", look: "bad", rank: 0 };
+  if (heard.length) return { word: "Recovering", look: "warn", rank: 1 };
+  if (ringing.length || muted_ms) return { word: "Muted", look: "", rank: 3, isMuted: true };
+  if (pending_count) return { word: "Pending", look: "warn", rank: 2 };
+  return watched_count ? { word: "Quiet", look: "good", rank: 3 } : { word: "Watches nothing", look: "warn", rank: 3 };
 }
 
-class RingingLine {
-  constructor(changing) {
-    this.link = h("a", {});
-    this.value = h("bdi", {});
-    this.since = h("small", {});
-    this.mute = button(
-      "",
-      changing(() => this.toggle()),
-    );
-    this.element = h("li", {}, h("span", {}, this.link, " ", h("strong", {}, this.value), this.since), this.mute);
+/** @param {{ shown: ShownAlarm, all: AlarmsAnswer, onChange: () => unknown }} props */
+export function AlarmCard({ shown, all, onChange }) {
+  const { alarm, ringing_count: count } = shown;
+  const { word, look, isMuted } = stateOf(shown);
+  const [result, setResult] = useState({ text: "", isBad: false });
+  const ringing = useFirstRinging(shown.ringing, count);
+  const targets = all.targets.map(({ name }) => name);
+  // An owner mutes a single series with the alarm's own button.
+  const mayMute = isOwner() ? count > 1 : all.may_mute;
+  /** @param {RingingSeries} series */
+  const line = (series) => html`<li key=${keyOf(series)}>
+    <span>
+      <a href=${linkTo(series)}>${series.wording.title}</a> <strong><bdi>${series.display_value}</bdi></strong>
+      <small>${ringingText(series)}</small>
+    </span>
+    ${mayMute && html`<${MuteButton} alarm=${alarm} series=${series} onChange=${onChange} />`}
+  </li>`;
+  /** Send a test message to each target that the alarm would tell. */
+  async function test() {
+    setResult({ text: "", isBad: false });
+    const names = alarm.to.length ? alarm.to : targets;
+    const said = [];
+    let isBad = !names.length;
+    for (const name of names) {
+      const reason = await testTarget(name);
+      said.push(reason ? `The test of ${name} failed: ${reason}.` : `Sent a test to ${name}.`);
+      isBad ||= Boolean(reason);
+    }
+    setResult({ text: said.join(" ") || "Nobody would be told: add a target first.", isBad });
   }
+  /** @param {string} text @param {() => Promise<unknown>} work */
+  const action = (text, work) =>
+    html`<${Button} aria-label="${text} ${alarm.name}" onPress=${() => work().then(onChange)}>${text}<//>`;
+  const unmute = () => call("AlarmService/MuteAlarm", { name: alarm.name, unmute: true });
+  const actions = html`<div class="item-actions">
+    ${action("Edit", () => editAlarm({ alarm }))}
+    ${action("Test", test)}
+    ${isMuted ? action("Unmute", unmute) : action("Mute", () => mute(shown))}
+    ${action("Delete", () => remove(shown))}
+  </div>`;
+  return html`<li class="card item ${look}">
+    <header><h3>${alarm.name}</h3><span class="pill ${look}">${word}</span></header>
+    <p>${ruleSentence(shown)}</p>
+    <p class="hint">${detailSentences(shown, targets)}</p>
+    <p class="hint warning">${shown.warning}</p>
+    <ul class="rings-now">${ringing.shown.map(line)}</ul>
+    ${ringing.more}
+    <p class=${classes("result", result.isBad && "error")} role="status">${result.text}</p>
+    ${isOwner() && actions}
+  </li>`;
+}
 
-  show(series, { alarm, now, count, mayMute }) {
-    Object.assign(this, { series, alarm });
-    setText(this.link, series.display_name);
-    this.link.href = linkTo(series);
-    setText(this.value, series.display_value);
-    setText(this.since, ringingText(series, now) + (series.muted ? ", muted" : ""));
-    // Muting needs no owner's login. An owner mutes a single series with the alarm's own button.
-    this.mute.hidden = isOwner() ? count === 1 : !mayMute;
-    setText(this.mute, series.muted ? "Unmute" : "Mute");
-    this.mute.setAttribute("aria-label", `${this.mute.textContent} ${series.display_name}`);
-  }
+/** @param {ShownAlarm} shown */
+function mute({ alarm: { name }, ringing }) {
+  const usual_s = [3600, 8 * 3600, 86400, 7 * 86400];
+  /** @param {Record<string, string>} values */
+  const onSubmit = (values) => call("AlarmService/MuteAlarm", { name, for_nano: timeOf(values, "mute") });
+  const values = timeValues("mute", ringing.length ? "0" : `${usual_s[0] * 1e9}`);
+  return openDialog(html`<${FormDialog} title="Mute ${name}" submit="Mute" values=${values} onSubmit=${onSubmit}>
+    <${TimeField} name="mute" label="Mute for" usual_s=${usual_s} least_s=${10} none=${ringing.length && "Until it is over"}
+      hint="A muted alarm sends no messages. If it still rings after the time, one message comes." />
+  <//>`);
+}
 
-  toggle() {
-    const { sensor, metric, muted } = this.series;
-    return post("/api/v1/alarms/mute", { alarm: this.alarm, sensor, metric, seconds: muted ? UNMUTE : UNTIL_OVER });
+/** @param {ShownAlarm} shown */
+function remove({ alarm: { name }, ringing_count: count }) {
+  const ends = count ? ` It rings for ${counted(count, "series", "series")}, which ends without a message.` : "";
+  const onConfirm = () => call("AlarmService/DeleteAlarm", { name });
+  return confirm(`Delete ${name}?`, `The readings stay.${ends}`, { onConfirm });
+}
+
+/** @param {ShownAlarm} shown */
+function ruleSentence({ alarm, wording }) {
+  const { sensor, metric } = alarm;
+  const some = isPattern(sensor) ? `any sensor like ${sensor}` : sensor;
+  const sensors = sensor === "*" ? "any sensor" : some;
+  // A pattern goes on watching series that come later, so the name of its only one would mislead.
+  if (alarm.silent_nano) {
+    const sender = (!isPattern(sensor) && wording.title) || sensors;
+    return `Rings when ${sender} sends ${metric === "*" ? "nothing" : `no “${metric}”`} for ${timeText(alarm.silent_nano)}.`;
   }
+  const named = isPattern(sensor) ? `“${metric}” of ${sensors}` : `${sensor} ${metric}`;
+  const subject =
+    (!isPattern(sensor + metric) && wording.title) || (metric === "*" ? `any value of ${sensors}` : named);
+  const lasting = isSet(alarm.for_nano) ? ` for ${timeText(alarm.for_nano)}` : "";
+  return `Rings when ${subject} is ${unbroken(badText(alarm, wording))}${lasting}.`;
+}
+
+/** Return the rest of a rule: its end, its reminders and its targets. @param {ShownAlarm} shown @param {string[]} targets those that exist */
+function detailSentences({ alarm, wording, watched_count: count, muted_ms }, targets) {
+  const { until } = alarm;
+  const unit = wording.unit && `\u00a0${wording.unit}`;
+  const told = alarm.to.length ? alarm.to.filter((name) => targets.includes(name)) : targets;
+  return [
+    count > 1 && `${watchedText(alarm, count)}.`,
+    until !== undefined && until !== (alarm.above ?? alarm.below) && `Good again at ${numberText(until)}${unit}.`,
+    isSet(alarm.repeat_nano) && `Reminds every ${timeText(alarm.repeat_nano)}.`,
+    told.length ? `Tells ${lists.format(told)}.` : "Tells nobody.",
+    muted_ms && `Muted for another ${format.duration(muted_ms / 1000)}.`,
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
+/** @param {RingingSeries} series */
+function ringingText(series) {
+  const silent = series.metric ? "" : "silent ";
+  const state = series.phase === "recovering" ? "good again " : silent;
+  return `${state}${sinceText(series, live.now())}${series.muted ? ", muted" : ""}`;
 }

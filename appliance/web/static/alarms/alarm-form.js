@@ -1,190 +1,178 @@
-// @ts-nocheck
 // The form that sets an alarm. It has every option of `raftberry alarm set`, and keeps what it does not change.
 
-import { call } from "../call.js";
-import { Picker } from "../chart/picker.js";
-import { Condition } from "./condition.js";
-import { h } from "../dom.js";
-import { checkName, exactField, folded, freeName, timeField } from "./fields.js";
-import { button, checkbox, dialog, FieldError, formDialog, ownerNotice, row, toast } from "../forms.js";
-import { getJson } from "../call.js";
-import { isSet } from "./numbers.js";
-import { Preview } from "./preview.js";
-import { isPattern } from "./sentences.js";
+import { call, get } from "../call.js";
 import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
+import { Dialog, FormDialog, openDialog } from "../ui/dialogs.js";
+import { Checkbox, Field, FieldError, Row, useForm } from "../ui/forms.js";
+import { useAnswer } from "../ui/hooks.js";
+import { Button, breakable, classes, OwnerNotice, toast } from "../ui/parts.js";
+import { html, useState } from "../ui/preact.js";
+import { SeriesPicker } from "../ui/series-picker.js";
+import * as condition from "./condition.js";
+import { Folded, freeName, NameField, TimeField, timeOf, timeValues } from "./fields.js";
+import { counted, isSet } from "./numbers.js";
 import { editTarget } from "./target-form.js";
 
-// Opens the form, and resolves to whether an alarm was saved.
-// alarm: the one to edit. series: { sensor, metric } that a new one watches.
+/**
+ * @import { ListedSeries, Proto, ProtoInput } from "#api"
+ * @import { Values } from "./fields.js"
+ */
+
+const TYPING_MS = 200;
+
+/** @param {string} text */
+export const isPattern = (text) => /[*?[]/.test(text);
+
+/** @param {ProtoInput.Alarm} alarm @param {number} count */
+export const watchedText = (alarm, count) =>
+  `Watches ${alarm.silent_nano ? counted(count, "sensor") : counted(count, "series", "series")}`;
+
+/**
+ * Open the form, and resolve when it is closed.
+ * @param {{ alarm?: Proto.Alarm, series?: { sensor: string, metric: string } }} given the alarm to edit, or the series
+ *   that a new one watches
+ */
 export async function editAlarm({ alarm, series } = {}) {
-  if (!isOwner()) {
-    await dialog("New alarm", ownerNotice("set alarms")).closed;
-    return false;
-  }
-  const [listed, found] = await Promise.all([call("AlarmService/ListAlarms"), findSeries(alarm ?? series)]);
-  const form = new AlarmForm(alarm ?? { to: [], ...series }, listed, found);
-  return formDialog(alarm ? "Edit alarm" : "New alarm", form.parts, { onSubmit: () => form.save() });
+  if (!isOwner()) return openDialog(html`<${Dialog} title="New alarm"><${OwnerNotice} purpose="set alarms" /><//>`);
+  const { sensor = "", metric = "" } = alarm ?? series ?? {};
+  const isOne = sensor && metric && !isPattern(sensor + metric);
+  const asked = isOne ? get("/api/v1/series", { s: keyOf({ sensor, metric }) }).catch(() => null) : null;
+  const [listed, found] = await Promise.all([call("AlarmService/ListAlarms"), asked]);
+  const first = firstValues(alarm ?? { sensor, metric }, found?.series[0]);
+  return openDialog(html`<${AlarmForm} alarm=${alarm} first=${first} listed=${listed} found=${found?.series[0]} />`);
 }
 
-// Returns the row of /api/v1/series, or null unless the names are those of one series.
-async function findSeries({ sensor, metric } = {}) {
-  if (!sensor || !metric || isPattern(sensor + metric)) return null;
-  const asked = new URLSearchParams({ s: keyOf({ sensor, metric }) });
-  return (await getJson(`/api/v1/series?${asked}`).catch(() => null))?.series[0] ?? null;
+/** @param {Partial<Proto.Alarm>} alarm @param {ListedSeries} [series] @returns {Values} */
+function firstValues(alarm, series) {
+  const { name = "", sensor, metric, to = [] } = alarm;
+  const when = condition.conditionValues(alarm);
+  return {
+    name,
+    sensor,
+    metric,
+    ...when,
+    ...(series && !name ? condition.likeliest(series) : condition.reworded(when, series)),
+    ...timeValues("repeat", alarm.repeat_nano),
+    all_targets: !to.length,
+    ...Object.fromEntries(to.map((target) => [`to_${target}`, true])),
+  };
 }
 
-class AlarmForm {
-  constructor(given, listed, series) {
-    const onChange = () => this.show();
-    this.given = given;
-    this.isNew = given.name === undefined;
-    this.isNamed = !this.isNew;
-    this.taken = listed.alarms.map(({ alarm }) => alarm.name).filter((name) => name !== given.name);
-    this.picker = new Picker("Series", { placeholder: "Search, such as freezer", onPick: (row) => this.pick(row) });
-    const glob = (label, value, hint) => exactField(label, { value, hint, onChange: () => this.onGlob() });
-    this.sensor = glob("Sensor", given.sensor, "* stands for any text, as in zigbee2mqtt/*");
-    this.metric = glob("Metric", given.metric, "* is all values of the sensor");
-    this.everywhere = checkbox("Watch this value on all devices", { onChange: (isOn) => this.spread(isOn) });
-    this.globs = folded("Several series, by patterns", [row(this.sensor, this.metric)], !this.isNew && !series);
-    this.preview = new Preview();
-    this.condition = new Condition(given, onChange);
-    this.repeat = timeField("Remind me while it rings", {
-      value: given.repeat_nano,
-      usual_s: [900, 3600, 6 * 3600, 86400],
-      least_s: 60,
-      none: "Never",
-      say: (time) => `Every ${time}`,
+/** Return the alarm that values mean. @param {Values} values @param {string[]} targets those on offer */
+const alarmOf = (values, targets) => ({
+  name: values.name,
+  sensor: values.sensor,
+  metric: values.metric,
+  ...condition.conditionOf(values),
+  to: values.all_targets ? [] : targets.filter((target) => values[`to_${target}`]),
+  repeat_nano: timeOf(values, "repeat"),
+});
+
+/** @param {{ alarm?: Proto.Alarm, first: Values, listed: Proto.ListAlarmsResponse, found?: ListedSeries }} props */
+function AlarmForm({ alarm, first, listed, found }) {
+  const form = useForm(first);
+  const { values, set } = form;
+  const { sensor, metric, everywhere } = values;
+  // The series that gives the unit and the words. Patterns have none.
+  const [series, setSeries] = useState(found);
+  const [targets, setTargets] = useState(listed.targets);
+  const existing = targets.map(({ name }) => name);
+  const offered = [...new Set([...(alarm?.to ?? []), ...existing])];
+  const taken = listed.alarms.map((each) => each.alarm?.name ?? "").filter((name) => name !== alarm?.name);
+
+  /** @param {ListedSeries} [picked] */
+  function choose(picked) {
+    setSeries(picked);
+    if (picked) set({ sensor: picked.sensor, metric: picked.metric });
+    set({
+      everywhere: false,
+      ...(picked && !alarm ? condition.likeliest(picked) : condition.reworded(values, picked)),
     });
-    this.name = exactField("Name", {
-      value: given.name,
-      required: true,
-      hint: this.isNew ? "" : "Saving a change starts the alarm anew. If it rings, that ends without a message.",
-      check: (name) => checkName(name, this.taken),
-      onChange: (name) => (this.isNamed = Boolean(name)),
-    });
-    this.targets = new TargetChoice(given.to, listed.targets);
-    const hasRare = given.to.length > 0 || isSet(given.repeat_nano) || Boolean(this.condition.until.value);
-    this.parts = [
-      this.targets.notice,
-      this.picker,
-      h("div", { class: "watched" }, this.preview.element, this.everywhere.element, this.globs),
-      this.condition.parts,
-      this.name,
-      folded("More options", [this.repeat, this.condition.until, this.targets], hasRare),
-    ];
-    this.suit(series, this.isNew);
-    this.unchanged = this.isNew ? "" : JSON.stringify(this.alarm);
   }
 
-  pick(series) {
-    this.sensor.value = series.sensor;
-    this.metric.value = series.metric;
-    this.sensor.setError("");
-    this.metric.setError("");
-    this.suit(series, this.isNew);
+  async function addTarget() {
+    await editTarget();
+    setTargets((await call("AlarmService/ListAlarms")).targets);
   }
 
-  suit(series, isPicked) {
-    this.series = series;
-    this.everywhere.value = false;
-    this.condition.suit(series, isPicked && Boolean(series));
-    this.show();
-  }
-
-  spread(isOn) {
-    this.sensor.value = isOn ? "*" : this.series.sensor;
-    this.show();
-  }
-
-  // The unit and the words of the series that was picked no longer apply.
-  onGlob() {
-    this.suit(null, false);
-  }
-
-  show() {
-    this.condition.show();
-    this.everywhere.element.hidden = !this.series;
-    const sameName = `This takes every value named “${this.series?.metric}”, even where it is a setting, such as a thermostat's target. Check the list above.`;
-    this.everywhere.setHint(this.everywhere.value ? sameName : "");
-    const names = { sensor: this.sensor.text, metric: this.metric.text };
-    const isNamed = Boolean(names.sensor && names.metric);
-    const [condition, isWhole] = this.condition.forPreview;
-    this.preview.show(isNamed ? { ...names, ...condition } : null, isWhole);
-    this.picker.input.placeholder = isNamed ? "Search for another one" : "Search, such as freezer";
-    if (this.isNamed || !isNamed) return;
-    const title = this.everywhere.value ? this.series.name : (this.series?.title ?? `${names.sensor} ${names.metric}`);
-    this.name.value = freeName(title, this.taken, this.condition.words);
-  }
-
-  get alarm() {
-    return {
-      name: this.name.text === this.given.name ? this.given.name : this.name.text.trim(),
-      sensor: this.sensor.text,
-      metric: this.metric.text,
-      ...this.condition.fields,
-      to: this.targets.names,
-      repeat_nano: this.repeat.nano,
-    };
-  }
-
-  async save() {
-    const { alarm } = this;
-    if (!alarm.sensor && !alarm.metric) throw new Error("Choose the series that the alarm watches.");
-    for (const glob of [this.sensor, this.metric].filter((each) => !each.value)) {
-      this.globs.open = true;
-      throw new FieldError(glob, "Fill this in. * means all.");
-    }
-    if (!alarm.to) throw new Error("Choose a target under More options.");
+  async function save() {
+    const name = values.name === alarm?.name ? values.name : values.name.trim();
+    const wanted = alarmOf({ ...values, name }, offered);
+    if (!sensor && !metric) throw new Error("Choose the series that the alarm watches.");
+    if (!sensor || !metric) throw new FieldError(sensor ? "metric" : "sensor", "Fill this in. * means all.");
+    if (!values.all_targets && !wanted.to.length) throw new Error("Choose a target under More options.");
     // Setting it again would end its ringing and its muting.
-    if (JSON.stringify(alarm) === this.unchanged) return;
-    try {
-      await call("AlarmService/SetAlarm", { alarm });
-    } catch (failure) {
-      throw /(^|\.)name$/.test(failure.field ?? "") ? new FieldError(this.name, failure.message) : failure;
-    }
-    if (!this.isNew && alarm.name !== this.given.name)
-      await call("AlarmService/DeleteAlarm", { name: this.given.name });
-    // After the dialog has closed, which would take the toast with it.
-    setTimeout(() => toast(`Saved “${alarm.name}”.`));
+    if (alarm && JSON.stringify(wanted) === JSON.stringify(alarmOf(first, offered))) return;
+    await call("AlarmService/SetAlarm", { alarm: wanted });
+    if (alarm && name !== alarm.name) await call("AlarmService/DeleteAlarm", { name: alarm.name });
+    toast(`Saved “${name}”.`);
   }
+
+  const hasSeries = Boolean(sensor && metric);
+  const title = (everywhere ? series?.name : series?.title) ?? `${sensor} ${metric}`;
+  const { fields, isWhole } = condition.bareCondition(values);
+  const sameName = `This takes every value named “${metric}”, even where it is a setting, such as a thermostat's target. Check the list above.`;
+  const spread = html`<${Checkbox} name="everywhere" label="Watch this value on all devices" hint=${everywhere && sameName}
+    onChange=${(/** @type {boolean} */ isOn) => set({ sensor: isOn ? "*" : series?.sensor })} />`;
+  /** @param {string} name */
+  const targetBox = (name) =>
+    html`<${Checkbox} key=${name} name="to_${name}" label=${existing.includes(name) ? name : `${name} (does not exist)`} />`;
+  return html`<${FormDialog} title=${alarm ? "Edit alarm" : "New alarm"} form=${form} onSubmit=${save}>
+    <div class="notice nobody" hidden=${existing.length > 0}>
+      <span>Nobody would be told: there is no target yet, such as your phone.</span>
+      <${Button} onPress=${addTarget}>Add a target<//>
+    </div>
+    <${SeriesPicker} label="Series" placeholder=${hasSeries ? "Search for another one" : "Search, such as freezer"} onPick=${choose} />
+    <div class="watched">
+      ${hasSeries && html`<${Preview} alarm=${{ sensor, metric, ...fields }} isWhole=${isWhole} />`}
+      ${series && spread}
+      <${Folded} title="Several series, by patterns" open=${Boolean(alarm && !found)}>
+        <${Row}>
+          <${Field} name="sensor" label="Sensor" hint="* stands for any text, as in zigbee2mqtt/*" onChange=${() => choose()} />
+          <${Field} name="metric" label="Metric" hint="* is all values of the sensor" onChange=${() => choose()} />
+        <//>
+      <//>
+    </div>
+    <${condition.ConditionFields} values=${values} series=${series} alarm=${alarm} />
+    <${NameField} taken=${taken} suggested=${hasSeries && freeName(title, taken, condition.nameEnding(values, series))}
+      hint=${alarm && "Saving a change starts the alarm anew. If it rings, that ends without a message."} />
+    <${Folded} title="More options" open=${!first.all_targets || isSet(first.repeat) || Boolean(first.until)}>
+      <${TimeField} name="repeat" label="Remind me while it rings" least_s=${60} none="Never" prefix="Every "
+        usual_s=${[900, 3600, 6 * 3600, 86400]} />
+      <${condition.UntilField} values=${values} />
+      <div hidden=${!offered.length}>
+        <${Checkbox} name="all_targets" label="Tell all targets" />
+        <div class="target-boxes" hidden=${values.all_targets}>${offered.map(targetBox)}</div>
+      </div>
+    <//>
+  <//>`;
 }
 
-// Who is told, and the warning that nobody would be.
-class TargetChoice {
-  constructor(chosen, targets) {
-    this.chosen = chosen;
-    this.all = checkbox("Tell all targets", { value: !chosen.length, onChange: () => this.show() });
-    this.list = h("div", { class: "target-boxes" });
-    this.element = h("div", {}, this.all.element, this.list);
-    const add = button("Add a target", async () => {
-      await editTarget();
-      this.offer((await call("AlarmService/ListAlarms")).targets);
-    });
-    const warning = h("span", {}, "Nobody would be told: there is no target yet, such as your phone.");
-    this.notice = h("div", { class: "notice nobody" }, warning, add);
-    this.offer(targets);
-  }
-
-  offer(targets) {
-    const existing = targets.map(({ name }) => name);
-    const boxOf = (name) =>
-      checkbox(existing.includes(name) ? name : `${name} (does not exist)`, { value: this.chosen.includes(name) });
-    this.boxes = new Map([...new Set([...this.chosen, ...existing])].map((name) => [name, boxOf(name)]));
-    this.list.replaceChildren(...[...this.boxes.values()].map((box) => box.element));
-    this.notice.hidden = existing.length > 0;
-    this.element.hidden = !this.boxes.size;
-    this.show();
-  }
-
-  show() {
-    this.list.hidden = this.all.value;
-  }
-
-  // An empty list means all targets. null: the owner chose none.
-  get names() {
-    if (this.all.value) return [];
-    const names = [...this.boxes.keys()].filter((name) => this.boxes.get(name).value);
-    return names.length ? names : null;
-  }
+/**
+ * Show the series that an alarm would watch. The node finds them while the owner types.
+ * @param {{ alarm: ProtoInput.Alarm, isWhole: boolean }} props `isWhole`: the limit is the owner's, not one that stands in for it
+ */
+function Preview({ alarm, isWhole }) {
+  const ask = async () => ({ ...(await call("AlarmService/PreviewAlarm", { alarm })), asked: alarm, isWhole });
+  const { answer, error } = useAnswer(ask, [alarm, isWhole], { after_ms: TYPING_MS });
+  const found = error ? undefined : answer;
+  const { watched = [], watched_count: count = 0 } = found ?? {};
+  const title =
+    found && count ? watchedText(found.asked, count) : "No series matches yet. The alarm would wait for one.";
+  // If the node has read the text as a state, its remark says how. Any other remark is a warning.
+  const isWarning = Object.keys(found?.asked ?? {}).every((key) => key in (found?.alarm ?? {}));
+  /** @param {Proto.WatchedSeries} series */
+  const line = ({ sensor, metric, display_name, display_value, bad }) => html`<li>
+    <span>${breakable(display_name)}<small class="own-name">${breakable(`${sensor} ${metric}`)}</small></span>
+    <span><bdi>${display_value}</bdi>${bad && found?.isWhole && html`<span class="pill bad">would ring</span>`}</span>
+  </li>`;
+  return html`<div class="preview" hidden=${!answer && !error}>
+    <p role="status" class=${classes(error && "error")}>${error?.message ?? (found && title)}</p>
+    <ul tabindex="0" aria-label="Series watched">
+      ${watched.map(line)}
+      ${count > watched.length && html`<li class="muted">and ${count - watched.length} more</li>`}
+    </ul>
+    <p class=${classes("hint", isWarning && "warning")}>${found?.isWhole && found.remark}</p>
+  </div>`;
 }

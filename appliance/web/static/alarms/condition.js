@@ -1,10 +1,15 @@
-// @ts-nocheck
-// The fields of an alarm's form that say when it rings.
+// The fields of an alarm's form that say when it rings, and their way from an alarm and back to it.
 
 import * as format from "../format.js";
-import { row, select } from "../forms.js";
-import { exactField, numberField, timeField } from "./fields.js";
-import { numberText } from "./numbers.js";
+import { Field, Row, Select } from "../ui/forms.js";
+import { html } from "../ui/preact.js";
+import { NumberField, TimeField, timeOf, timeValues } from "./fields.js";
+import { numberText, parseNumber } from "./numbers.js";
+
+/**
+ * @import { ListedSeries, Proto, ProtoInput } from "#api"
+ * @import { Values } from "./fields.js"
+ */
 
 const CONDITIONS = {
   above: "it is above",
@@ -13,130 +18,113 @@ const CONDITIONS = {
   is_not_text: "its text is not",
   silent_nano: "it sends nothing",
 };
-// A state with words is stored as 0 and 1.
-const OF_WORDS = { zero: { below: 1 }, one: { above: 0 } };
+/** A state with words is stored as 0 and 1. @type {Record<string, [condition: string, limit: number]>} */
+const OF_WORDS = { zero: ["below", 1], one: ["above", 0] };
 const RESTING_WORDS = /^(off|closed|clear|dry|ok|normal|locked|online|connected)$/i;
+const HOUR_NANO = "3600000000000";
 
-export class Condition {
-  // alarm: the one that is edited, or {}.
-  constructor(alarm, onChange) {
-    this.series = null;
-    this.choice = select("Rings when", Object.entries(CONDITIONS), {
-      value: Object.keys(CONDITIONS).find((key) => key in alarm),
-      onChange,
-    });
-    const limit = alarm.above ?? alarm.below;
-    this.limit = numberField("Limit", { value: limit, required: true, onChange });
-    this.until = numberField("Good again at", {
-      value: alarm.until === limit ? undefined : alarm.until,
-      placeholder: "the limit",
-      hint: "A value that swings around the limit then rings only once.",
-      check: (until) => this.checkUntil(until),
-      onChange,
-    });
-    const text = alarm.is_text ?? alarm.is_not_text;
-    this.text = exactField("Text", {
-      value: text,
-      required: text?.trim() !== "",
-      hint: "Exactly as the sensor sends it",
-      onChange,
-    });
-    this.silence = timeField("Silent for", {
-      value: alarm.silent_nano ?? "3600000000000",
-      usual_s: [300, 900, 3600, 6 * 3600, 86400],
-      least_s: 10,
-      onChange,
-    });
-    this.wait = timeField("Only if it lasts", {
-      value: alarm.for_nano,
-      usual_s: [60, 300, 600, 1800, 3600],
-      least_s: 10,
-      none: "Ring at once",
-      onChange,
-    });
-    this.parts = [row(this.choice, this.limit, this.text, this.silence), this.wait];
-  }
+/** @param {Values} values */
+const hasLimit = ({ condition }) => condition === "above" || condition === "below";
+/** @param {Values} values */
+const hasText = ({ condition }) => condition === "is_text" || condition === "is_not_text";
 
-  // Offers the conditions that suit a series. series: a row of /api/v1/series, or null for patterns.
-  // isPicked: the owner just chose it, so the likeliest condition is chosen too.
-  suit(series, isPicked) {
-    const before = OF_WORDS[this.choice.value];
-    this.series = series;
-    const words = isSwitch(series)
-      ? Object.keys(OF_WORDS).map((key, place) => [key, `it is ${series.words[place]}`])
-      : [];
-    const chosen = isPicked ? likeliest(series) : this.sameAs(before, words.length);
-    this.choice.setChoices([...words, ...Object.entries(CONDITIONS)], chosen);
-    this.text.suggest(series?.text === undefined ? [] : [series.text]);
-  }
+/** Return the words of a series that sends 0 and 1. A thermostat's mode has some too, but sends text. @param {ListedSeries} [series] */
+const switchWords = (series) =>
+  series?.words?.every(Boolean) && /^(unavailable|unknown)$/.test(series.text ?? "unknown") ? series.words : null;
 
-  // Returns the choice that means what the fields mean now, with words where there are some.
-  sameAs(before, hasWords) {
-    const [key, limit] = before ? Object.entries(before)[0] : [this.choice.value, this.limit.number];
-    const word = Object.keys(OF_WORDS).find((each) => key in OF_WORDS[each] && OF_WORDS[each][key] === limit);
-    if (hasWords && word && (before || !this.until.value)) return word;
-    if (before) this.limit.value = numberText(limit);
-    return key;
-  }
-
-  checkUntil(until) {
-    const limit = this.limit.number;
-    if (this.choice.value === "above" && until > limit) return "This must be the limit or less.";
-    return this.choice.value === "below" && until < limit ? "This must be the limit or more." : "";
-  }
-
-  // Shows the fields that the choice needs.
-  show() {
-    const key = this.choice.value;
-    const hasLimit = key === "above" || key === "below";
-    this.limit.element.hidden = !hasLimit;
-    this.until.element.hidden = !hasLimit;
-    this.text.element.hidden = !key.endsWith("text");
-    this.silence.element.hidden = key !== "silent_nano";
-    this.wait.element.hidden = key === "silent_nano";
-    const isTotal = hasLimit && this.series?.kind === "meter";
-    this.choice.setHint(isTotal ? "This compares the meter's total, not what it counted today." : "");
-    const unit = this.series?.unit ?? "";
-    const { number } = this.limit;
-    const understood = number === undefined ? "" : format.described(number, { unit }, 15);
-    if (!understood) this.limit.setHint(unit && `In ${unit}`);
-    else this.limit.setHint(understood === this.limit.value.trim() ? "" : `= ${understood}`);
-  }
-
-  // Returns the fields of an Alarm. One that is not filled in yet is undefined.
-  get fields() {
-    const key = this.choice.value;
-    if (key === "silent_nano") return { silent_nano: this.silence.nano };
-    const for_nano = this.wait.nano;
-    if (key in OF_WORDS) return { ...OF_WORDS[key], for_nano };
-    if (key.endsWith("text")) return { [key]: this.text.text, for_nano };
-    return { [key]: this.limit.number, ...(this.until.value.trim() && { until: this.until.number }), for_nano };
-  }
-
-  // Returns the condition for the preview, and whether it is the owner's. Any limit finds the same series.
-  get forPreview() {
-    const { until, for_nano, ...condition } = this.fields;
-    const [[key, value]] = Object.entries(condition);
-    if (value !== undefined) return [condition, value !== ""];
-    return [{ [key]: key === "silent_nano" ? "3600000000000" : 0 }, false];
-  }
-
-  // Returns the end of a name for the alarm.
-  get words() {
-    const key = this.choice.value;
-    if (key in OF_WORDS) return this.series.words[Number(key === "one")];
-    const { text } = this.text;
-    return { above: "too high", below: "too low", is_text: text, is_not_text: `not ${text}` }[key] ?? "silent";
-  }
+/** Return the first values of the fields. @param {Partial<Proto.Alarm>} alarm */
+export function conditionValues(alarm) {
+  const limit = alarm.above ?? alarm.below;
+  return {
+    condition: Object.keys(CONDITIONS).find((key) => key in alarm) ?? "above",
+    limit: numberText(limit ?? ""),
+    until: alarm.until === limit ? "" : numberText(alarm.until ?? ""),
+    text: alarm.is_text ?? alarm.is_not_text ?? "",
+    ...timeValues("silence", alarm.silent_nano ?? HOUR_NANO),
+    ...timeValues("wait", alarm.for_nano),
+  };
 }
 
-// Whether a series sends 0 and 1. A thermostat's mode has words for them too, but sends text.
-const isSwitch = (series) =>
-  Boolean(series?.words?.every(Boolean)) && /^(unavailable|unknown)$/.test(series.text ?? "unknown");
+/** Return the likeliest condition for a series that the owner has just chosen. @param {ListedSeries} series */
+export function likeliest(series) {
+  const words = switchWords(series);
+  if (words) return { condition: RESTING_WORDS.test(words[1]) ? "zero" : "one" };
+  if (series.text !== undefined && series.kind === "state") return { condition: "is_text" };
+  return { condition: series.class === "battery" ? "below" : "above" };
+}
 
-function likeliest(series) {
-  const { words, text, kind, class: type } = series;
-  if (isSwitch(series)) return RESTING_WORDS.test(words[1]) ? "zero" : "one";
-  if (text !== undefined && kind === "state") return "is_text";
-  return type === "battery" ? "below" : "above";
+/** Return the values that say the same for another series, in its words if it has some. @param {Values} values @param {ListedSeries} [series] */
+export function reworded({ condition, limit: typed, until }, series) {
+  const before = OF_WORDS[condition];
+  const [key, limit] = before ?? [condition, parseNumber(typed).number];
+  const [word] = Object.entries(OF_WORDS).find(([, each]) => each[0] === key && each[1] === limit) ?? [];
+  if (switchWords(series) && word && (before || !until)) return { condition: word };
+  return { condition: key, limit: before ? numberText(limit) : typed };
+}
+
+/** Return the condition without its times, and whether it is filled in. Any limit finds the same series. @param {Values} values */
+export function bareCondition(values) {
+  const { condition, text } = values;
+  if (condition === "silent_nano") return { fields: { silent_nano: HOUR_NANO }, isWhole: true };
+  const [key, limit] = OF_WORDS[condition] ?? [condition, hasText(values) ? text : parseNumber(values.limit).number];
+  return { fields: { [key]: limit ?? 0 }, isWhole: hasText(values) ? text !== "" : limit !== undefined };
+}
+
+/** Return the fields of an alarm for values that have passed their checks. @param {Values} values @returns {ProtoInput.Alarm} */
+export function conditionOf(values) {
+  if (values.condition === "silent_nano") return { silent_nano: timeOf(values, "silence") };
+  const until = hasLimit(values) ? parseNumber(values.until).number : undefined;
+  return { ...bareCondition(values).fields, until, for_nano: timeOf(values, "wait") };
+}
+
+/** Return the end of a name for the alarm. @param {Values} values @param {ListedSeries} [series] */
+export function nameEnding({ condition, text }, series) {
+  const [zero, one] = series?.words ?? [];
+  /** @type {Record<string, string | undefined>} */
+  const endings = { zero, one, above: "too high", below: "too low", is_text: text, is_not_text: `not ${text}` };
+  return endings[condition] ?? "silent";
+}
+
+/** @param {{ values: Values, series?: ListedSeries, alarm?: Proto.Alarm }} props `alarm`: the one that is edited */
+export function ConditionFields({ values, series, alarm }) {
+  const words = switchWords(series);
+  const states = words ? Object.keys(OF_WORDS).map((key, place) => [key, `it is ${words[place]}`]) : [];
+  const isSilence = values.condition === "silent_nano";
+  const isTotal = hasLimit(values) && series?.kind === "meter";
+  const isBlank = (alarm?.is_text ?? alarm?.is_not_text)?.trim() === "";
+  const text = html`<${Field} name="text" label="Text" required=${!isBlank} hint="Exactly as the sensor sends it"
+    suggestions=${series?.text === undefined ? [] : [series.text]} />`;
+  const silence = html`<${TimeField} name="silence" label="Silent for" least_s=${10}
+    usual_s=${[300, 900, 3600, 6 * 3600, 86400]} />`;
+  const wait = html`<${TimeField} name="wait" label="Only if it lasts" least_s=${10} none="Ring at once"
+    usual_s=${[60, 300, 600, 1800, 3600]} />`;
+  return html`<${Row}>
+      <${Select} name="condition" label="Rings when" choices=${[...states, ...Object.entries(CONDITIONS)]}
+        hint=${isTotal && "This compares the meter's total, not what it counted today."} />
+      ${hasLimit(values) && html`<${NumberField} name="limit" label="Limit" required hint=${limitHint(values.limit, series?.unit)} />`}
+      ${hasText(values) && text}
+      ${isSilence && silence}
+    <//>
+    ${!isSilence && wait}`;
+}
+
+/** Return how a limit is understood, unless that is as it was typed. @param {string} typed */
+function limitHint(typed, unit = "") {
+  const { number } = parseNumber(typed);
+  if (number === undefined) return unit && `In ${unit}`;
+  const understood = format.described(number, { unit }, 15);
+  return understood === typed.trim() ? "" : `= ${understood}`;
+}
+
+/** @param {{ values: Values }} props */
+export function UntilField({ values }) {
+  const limit = Number(parseNumber(values.limit).number);
+  /** @param {number} until */
+  function check(until) {
+    if (values.condition === "above") return until > limit ? "This must be the limit or less." : "";
+    return until < limit ? "This must be the limit or more." : "";
+  }
+  if (!hasLimit(values)) return null;
+  return html`<${NumberField} name="until" label="Good again at" placeholder="the limit" check=${check}
+    hint="A value that swings around the limit then rings only once." />`;
 }

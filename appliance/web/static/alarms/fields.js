@@ -1,82 +1,88 @@
-// @ts-nocheck
-// Fields for a number and for a length of time. Both give back exactly what they were given, until they are changed.
+// The fields that the forms of alarms and targets share: a number, a length of time, and a name.
 
-import { h } from "../dom.js";
-import { field, row, select } from "../forms.js";
-import { isSet, nanoOf, numberText, parseNumber, SECONDS_IN, timeText } from "./numbers.js";
+import { Field, FormContext, Row, Select } from "../ui/forms.js";
+import { html, useContext, useLayoutEffect, useRef, useState } from "../ui/preact.js";
+import { isSet, nanoOf, parseNumber, timeText } from "./numbers.js";
 
+/** @typedef {Record<string, any>} Values */
+
+/** @type {Record<string, number>} */
+const SECONDS_IN = { seconds: 1, minutes: 60, hours: 3600, days: 86400 };
 const TIME_MAX_S = 30 * 86400;
 const OTHER = "other";
 const NAME_LETTERS_MAX = 46;
 
-// `number` is undefined while the field is empty or wrong. The keyboard for decimals of an iPhone has no minus.
-export function numberField(label, { value, check, ...options } = {}) {
-  const checkText = (text) => (text.trim() ? (parseNumber(text).problem ?? check?.(made.number)) : "");
-  const made = field(label, { value: value === undefined ? "" : numberText(value), check: checkText, ...options });
-  return Object.defineProperty(made, "number", { get: () => parseNumber(made.value).number });
+/** It is a field of text, because an iPhone's keyboard for decimals has no minus. @param {{ check?: (number: number) => string }} props */
+export function NumberField({ check, ...props }) {
+  /** @param {string} text */
+  function checkText(text) {
+    const { number, problem } = parseNumber(text);
+    return text.trim() && (number === undefined ? problem : check?.(number));
+  }
+  return html`<${Field} ...${props} check=${checkText} />`;
 }
 
-// A text field drops line breaks. `text` keeps them while the field is untouched.
-export function exactField(label, { value = "", ...options } = {}) {
-  const made = field(label, { value, ...options });
-  const shown = made.value;
-  return Object.defineProperty(made, "text", { get: () => (made.value === shown ? value : made.value) });
+/** Return the first values of a TimeField. @param {string} name */
+export const timeValues = (name, nano = "0") => ({ [name]: nano, [`${name}_time`]: "", [`${name}_unit`]: "minutes" });
+
+/** Return the nanoseconds of a TimeField that has passed its check. @param {Values} values @param {string} name @returns {string} */
+export function timeOf(values, name) {
+  if (values[name] !== OTHER) return values[name];
+  return nanoOf(Number(parseNumber(values[`${name}_time`]).number) * SECONDS_IN[values[`${name}_unit`]]);
 }
 
-// A list of usual times, and a number with a unit for all others. `nano` is undefined while that is wrong.
-// usual_s: the times of the list. none: the words for 0, if that is allowed. say: words a time for the list.
-export function timeField(label, { value, usual_s, least_s, none, say = (text) => text, hint, onChange }) {
-  const given = isSet(value) ? String(value) : "0";
-  const times = [...new Set([...usual_s.map(nanoOf), given])].filter(isSet).sort((a, b) => a - b);
-  const choices = [
-    ...(none ? [["0", none]] : []),
-    ...times.map((each) => [each, say(timeText(each))]),
-    [OTHER, "Other…"],
-  ];
-  const list = select(label, choices, { value: given, hint, onChange: changed });
-  const unit = select("Unit", Object.keys(SECONDS_IN), { value: "minutes", onChange: changed });
-  const secondsOf = (number) => number * SECONDS_IN[unit.value];
-  const check = (number) =>
-    secondsOf(number) >= least_s && secondsOf(number) <= TIME_MAX_S
+/**
+ * Show a list of usual times, and a number with a unit for all others. The list also has the field's first value.
+ * @param {{ name: string, usual_s: number[], least_s: number, none?: string, prefix?: string }} props `none`: the words
+ *   for 0, if that is allowed. `prefix` stands before each time of the list.
+ */
+export function TimeField({ name, usual_s, least_s, none, prefix = "", ...props }) {
+  const { values, set } = useContext(FormContext);
+  const [first] = useState(String(values[name]));
+  const times = [...new Set([...usual_s.map(nanoOf), first])].filter(isSet).sort((a, b) => Number(a) - Number(b));
+  const choices = [...(none ? [["0", none]] : []), ...times.map((each) => [each, prefix + timeText(each)])];
+  /** @param {number} number */
+  function check(number) {
+    const seconds = number * SECONDS_IN[String(values[`${name}_unit`])];
+    return seconds >= least_s && seconds <= TIME_MAX_S
       ? ""
       : `Choose a time from ${timeText(nanoOf(least_s))} to 30 days.`;
-  const amount = numberField("Time", { required: true, inputmode: "decimal", check, onChange: changed });
-  const other = row(amount, unit);
-  other.hidden = true;
-  function changed() {
-    other.hidden = list.value !== OTHER;
-    amount.setError("");
-    onChange?.();
   }
-  return {
-    element: h("div", { class: "form", role: "group" }, list.element, other),
-    get nano() {
-      if (list.value !== OTHER) return list.value;
-      return check(amount.number) ? undefined : nanoOf(secondsOf(amount.number));
-    },
-  };
+  const clearError = () => set({ [`${name}_time`]: values[`${name}_time`] });
+  const other = html`<${Row}>
+    <${NumberField} name="${name}_time" label="Time" required inputmode="decimal" check=${check} />
+    <${Select} name="${name}_unit" label="Unit" choices=${Object.keys(SECONDS_IN)} onChange=${clearError} />
+  <//>`;
+  return html`<div class="form" role="group">
+    <${Select} name=${name} choices=${[...choices, [OTHER, "Other…"]]} onChange=${clearError} ...${props} />
+    ${values[name] === OTHER && other}
+  </div>`;
 }
 
-// Folds rare fields away.
-export const folded = (title, parts, isOpen = false) =>
-  h(
-    "details",
-    { class: "folded", open: isOpen },
-    h("summary", {}, title),
-    h(
-      "div",
-      { class: "form" },
-      parts.map((part) => part.element ?? part),
-    ),
-  );
+/** Fold rare fields away. @param {{ title: string, open: boolean, children: import("../ui/preact.js").Children }} props */
+export const Folded = ({ title, open, children }) =>
+  html`<details class="folded" open=${open}><summary>${title}</summary><div class="form">${children}</div></details>`;
 
-// Names are keys in the cluster. taken: names that saving would replace.
-export function checkName(name, taken) {
-  if (/[*?[]/.test(name)) return "A name cannot hold * or ? or [.";
-  return taken.includes(name.trim()) ? "This name is taken. Choose another one." : "";
+/**
+ * Show the field of a name, which is a key in the cluster. It follows `suggested` until the owner has given one.
+ * @param {{ suggested: string, taken: string[] }} props `taken`: the names that saving would replace
+ */
+export function NameField({ suggested, taken, ...props }) {
+  const { values, set } = useContext(FormContext);
+  const given = useRef(values.name);
+  useLayoutEffect(() => {
+    if (suggested && !given.current) set({ name: suggested });
+  }, [suggested]);
+  /** @param {string} name */
+  function check(name) {
+    if (/[*?[]/.test(name)) return "A name cannot hold * or ? or [.";
+    return taken.includes(name.trim()) ? "This name is taken. Choose another one." : "";
+  }
+  const onChange = (/** @type {string} */ name) => (given.current = name);
+  return html`<${Field} name="name" label="Name" required check=${check} onChange=${onChange} ...${props} />`;
 }
 
-// Returns the text in at most `most` characters. It is cut after a word, unless the first word is too long.
+/** Return the text in at most `most` characters, cut after a word unless the first is too long. @param {string} text @param {number} most */
 function shortened(text, most) {
   const letters = [...text.replace(/[*?[\]]/g, "").trim()];
   if (letters.length <= most) return letters.join("");
@@ -84,7 +90,7 @@ function shortened(text, most) {
   return end > 0 ? letters.slice(0, end).join("").trim() : `${letters.slice(0, most - 1).join("")}…`;
 }
 
-// Returns a valid name that is not taken. `ending` is kept where the subject has to be shortened.
+/** Return a valid name that is not taken. `ending` is never cut off. @param {string} subject @param {string[]} taken */
 export function freeName(subject, taken, ending = "") {
   const end = shortened(ending, NAME_LETTERS_MAX / 2);
   const name = `${shortened(subject, NAME_LETTERS_MAX - (end ? [...end].length + 1 : 0))} ${end}`.trim();

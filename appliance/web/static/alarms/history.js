@@ -1,66 +1,66 @@
-// @ts-nocheck
 // The history of alarms: one line for each time that a series rang, with who was told.
 
-import { linkTo } from "./alarm-card.js";
-import { h } from "../dom.js";
-import { counted, episodeTime, millisecondsOf, noticeText, withUnits } from "./sentences.js";
+import * as format from "../format.js";
+import { live } from "../live.js";
+import { html, useState } from "../ui/preact.js";
+import { counted, unbroken } from "./numbers.js";
+import { linkTo } from "./ringing.js";
+
+/** @import { Proto } from "#api" */
 
 const SHOWN = 10;
 const NODES = "[nodes]";
 const MARGIN_MS_MIN = 1800e3;
 
-export class History {
-  constructor() {
-    this.isOpen = false;
-    this.list = h("ul", { class: "episodes" });
-    this.none = h("p", { class: "muted" }, "No alarm has rung yet.");
-    this.more = h("button", { type: "button", class: "quiet", onclick: () => this.open() });
-    this.element = h("div", { class: "card", hidden: true }, this.none, this.list, this.more);
-  }
-
-  open() {
-    this.isOpen = true;
-    this.show(this.episodes, this.now);
-  }
-
-  // episodes: AlarmEpisodes. The lines stay while nothing changes, so that the focus does.
-  show(episodes, now) {
-    Object.assign(this, { episodes, now });
-    const listed = this.isOpen ? episodes : episodes.slice(0, SHOWN);
-    const shown = JSON.stringify([listed, new Date(now).toDateString()]);
-    if (shown !== this.shown) this.list.replaceChildren(...listed.map((each) => line(each, now)));
-    this.shown = shown;
-    this.element.hidden = false;
-    this.none.hidden = episodes.length > 0;
-    this.more.hidden = listed.length === episodes.length;
-    this.more.textContent = `Show ${episodes.length - listed.length} more`;
-  }
+/** @param {{ episodes: Proto.AlarmEpisode[] }} props */
+export function History({ episodes }) {
+  const [isOpen, setOpen] = useState(false);
+  const listed = isOpen ? episodes : episodes.slice(0, SHOWN);
+  const restCount = episodes.length - listed.length;
+  return html`<div class="card">
+    <p class="muted" hidden=${episodes.length > 0}>No alarm has rung yet.</p>
+    <ul class="episodes">${listed.map(line)}</ul>
+    <button type="button" class="quiet" hidden=${!restCount} onClick=${() => setOpen(true)}>Show ${restCount} more</button>
+  </div>`;
 }
 
-// The chart of an episode that is over shows the time around it.
-function chartOf(episode) {
-  const [begin, end] = [episode.began_unix_nano, episode.ended_unix_nano].map(millisecondsOf);
-  if (!episode.metric || !begin || !end) return linkTo(episode);
+/** @param {Proto.AlarmEpisode} episode */
+function line(episode) {
+  const { alarm, ringing, text, end_text: ending, reminder_count: reminders, notices } = episode;
+  const [begin, end] = [episode.began_unix_nano, episode.ended_unix_nano].map((nano) => Number(nano) / 1e6);
+  const chart = linkTo(episode) + (episode.metric && begin && end ? spanAround(begin, end) : "");
+  const told = notices.map((each) => html`<span class=${each.failure ? "error" : null}>${noticeText(each)} </span>`);
+  return html`<li key=${[alarm, episode.sensor, episode.metric, begin].join("\n")} class=${ringing ? "bad" : null}>
+    <div>
+      ${alarm === NODES ? html`<a href="#/cluster">Nodes</a>` : html`<a href=${chart}>${alarm}</a>`}
+      <span class="muted">${episodeTime(begin, end, ringing)}</span>
+    </div>
+    <p>${unbroken(text)}</p>
+    ${ending && ending !== text && html`<p class="muted">${unbroken(ending)}</p>`}
+    <p class="hint">
+      ${told.length ? told : "Nobody was told. "}
+      ${reminders > 0 && `${counted(reminders, "reminder")}. `}
+      ${episode.muted && "Muted."}
+    </p>
+  </li>`;
+}
+
+/** Return the parameters of a chart that shows the time around an episode. @param {number} begin @param {number} end */
+function spanAround(begin, end) {
   const margin = Math.max(end - begin, MARGIN_MS_MIN);
-  return `${linkTo(episode)}&span=${Math.round(end - begin + 2 * margin)}&end=${Math.round(end + margin)}`;
+  return `&span=${Math.round(end - begin + 2 * margin)}&end=${Math.round(end + margin)}`;
 }
 
-function line(episode, now) {
-  const { alarm, ringing, text, end_text: ending, muted, reminder_count: reminders, notices } = episode;
-  const title = alarm === NODES ? h("a", { href: "#/cluster" }, "Nodes") : h("a", { href: chartOf(episode) }, alarm);
-  const told = notices.map((each) => h("span", { class: each.failure ? "error" : null }, `${noticeText(each)} `));
-  return h(
-    "li",
-    { class: ringing ? "bad" : null },
-    h("div", {}, title, h("span", { class: "muted" }, episodeTime(episode, now))),
-    h("p", {}, withUnits(text)),
-    ending && ending !== text ? h("p", { class: "muted" }, withUnits(ending)) : null,
-    h(
-      "p",
-      { class: "hint" },
-      told.length ? told : "Nobody was told. ",
-      reminders ? `${counted(reminders, "reminder")}. ` : "",
-      muted ? "Muted." : "",
-    ),
-  );
+/** Return when an episode rang, and for how long. @param {number} begin @param {number} end @param {boolean} isRinging */
+function episodeTime(begin, end, isRinging) {
+  const now = live.now();
+  if (!begin) return end ? `Ended ${format.since(end, now)}` : "Earlier";
+  if (isRinging) return `Since ${format.since(begin, now)}`;
+  return format.since(begin, now) + (end ? `, for ${format.duration(Math.max(end - begin, 0) / 1000)}` : "");
+}
+
+/** @param {Proto.AlarmNotice} notice */
+function noticeText({ target, outcome, failure }) {
+  if (outcome === "OUTCOME_SENT") return failure ? `Told ${target}, but ${failure}.` : `Told ${target}.`;
+  return `${outcome === "OUTCOME_WAITING" ? "Still trying to" : "Could not"} tell ${target}${failure && `: ${failure}`}.`;
 }

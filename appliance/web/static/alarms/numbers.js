@@ -1,14 +1,14 @@
-// @ts-nocheck
 // Numbers and lengths of time as people type and read them. A number is understood or refused, never guessed.
+// A length of time is nanoseconds as text, as in protobuf's JSON.
+
+import * as format from "../format.js";
 
 const DECIMAL_SIGN = new Intl.NumberFormat().formatToParts(0.5).some(({ value }) => value === ",") ? "," : ".";
 const NUMBER = /^[+-]?(\d+([.,]\d*)?|[.,]\d+)(e[+-]?\d+)?$/i;
 const MAYBE_THOUSANDS = /^([+-]?[1-9]\d{0,2})([.,])(\d{3})$/;
 const SECOND_NS = 10n ** 9n;
 
-export const SECONDS_IN = { seconds: 1, minutes: 60, hours: 3600, days: 86400 };
-
-// Returns { number } or { problem }. Both a point and a comma may stand before the decimals.
+/** Read a number, with a point or a comma before its decimals. @param {string} typed */
 export function parseNumber(typed) {
   const text = typed.trim().replace(/^[−–]/, "-");
   const [, whole, sign, decimals] = MAYBE_THOUSANDS.exec(text) ?? [];
@@ -22,13 +22,13 @@ export function parseNumber(typed) {
   return { problem: `Write a number such as ${numberText(-7.5)}, without a unit and without signs for thousands.` };
 }
 
-// Returns the text that parseNumber reads as exactly this number.
+/** Return the text that parseNumber reads as exactly this number. @param {number | string} number */
 export const numberText = (number) => String(number).replace(".", DECIMAL_SIGN);
 
-// Lengths of time are nanoseconds as text, as in protobuf's JSON.
+/** @param {number} seconds */
 export const nanoOf = (seconds) => String(BigInt(Math.round(seconds * 1000)) * (SECOND_NS / 1000n));
 
-// Returns an exact length of time, such as "1 h 30 min".
+/** Return an exact length of time, such as "1 h 30 min". @param {string} nano */
 export function timeText(nano) {
   let rest = BigInt(nano);
   const parts = [];
@@ -40,4 +40,10 @@ export function timeText(nano) {
   return parts.join(" ");
 }
 
-export const isSet = (nano) => Number(nano ?? 0) > 0;
+export const isSet = (nano = "0") => Number(nano) > 0;
+
+/** @param {number} count @param {string} one */
+export const counted = (count, one, many = `${one}s`) => `${format.count(count)} ${count === 1 ? one : many}`;
+
+/** Keep each number on one line with the word after it, which may be its unit. @param {string} text */
+export const unbroken = (text) => text.replace(/(\d) /g, "$1\u00a0");

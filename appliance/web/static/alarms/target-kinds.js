@@ -1,52 +1,83 @@
-// @ts-nocheck
 // The kinds of target: the fields that an owner has at hand, and the URL that the node makes its messages from.
 // The node connects to the services named here. The page never does.
-//
-// A field is [key, label, options of field() or, with `choices`, of select()]. url() gets the values by key.
+
+import { Field, Select } from "../ui/forms.js";
+import { html } from "../ui/preact.js";
+
+/**
+ * @typedef {Record<string, string>} Texts
+ * @typedef {{ title: string, name: string, about: string, Fields: () => unknown, url: (values: Texts) => string,
+ *   first?: (topic: string) => Texts }} TargetKind `first` returns the values that do not begin empty
+ */
+
+const FIELD_NAMES = [
+  "topic",
+  "server",
+  "token",
+  "to",
+  "host",
+  "scheme",
+  "port",
+  "user",
+  "password",
+  "from",
+  "chat",
+  "url",
+];
+const ENCRYPTIONS = Object.entries({ smtps: "TLS (port 465)", smtp: "STARTTLS (port 587)" });
+const MAIL_ADDRESSES = /^[^\s@,]+@[^\s@,]+(\s*,\s*[^\s@,]+@[^\s@,]+)*$/;
 
 const encoded = encodeURIComponent;
-const secret = (hint, more) => ({ hint, required: true, ...more });
+/** @param {RegExp} pattern @param {string} message @returns {(text: string) => string} */
 const matching = (pattern, message) => (text) => (!text.trim() || pattern.test(text.trim()) ? "" : message);
-const webAddress = {
-  required: true,
-  inputmode: "url",
-  check: matching(/^https?:\/\/[^\s/]+(\/\S*)?$/i, "Write the whole address. It begins with https:// or http://."),
-};
-const MAIL_ADDRESSES = /^[^\s@,]+@[^\s@,]+(\s*,\s*[^\s@,]+@[^\s@,]+)*$/;
+/** @param {string} text */
+const checkPort = (text) => (/^\s*\d*\s*$/.test(text) && Number(text) < 65536 ? "" : "A port is a number up to 65535.");
+/** @param {string} server */
 const withoutSlash = (server) => server.replace(/\/+$/, "");
 
-function randomTopic() {
-  const letters = [...crypto.getRandomValues(new Uint8Array(14))].map(
-    (byte) => "abcdefghijkmnpqrstuvwxyz23456789"[byte % 32],
-  );
-  return `raftberry-${letters.join("")}`;
+/** @param {{ name: string, label: string }} props */
+const AddressField = (props) => html`<${Field} ...${props} required inputmode="url"
+  check=${matching(/^https?:\/\/[^\s/]+(\/\S*)?$/i, "Write the whole address. It begins with https:// or http://.")} />`;
+
+export function randomTopic() {
+  const bytes = [...crypto.getRandomValues(new Uint8Array(14))];
+  return `raftberry-${bytes.map((byte) => "abcdefghijkmnpqrstuvwxyz23456789"[byte % 32]).join("")}`;
 }
 
+/** Return the first values of a kind's fields, and clear all others. @param {string} kind @param {string} topic a random one */
+export const kindValues = (kind, topic) => ({
+  kind,
+  ...Object.fromEntries(FIELD_NAMES.map((name) => [name, ""])),
+  ...KINDS[kind].first?.(topic),
+});
+
+/** @param {Texts} values */
+export function urlOf(values) {
+  const trimmed = Object.fromEntries(FIELD_NAMES.map((name) => [name, values[name].trim()]));
+  return KINDS[values.kind].url({ ...trimmed, password: values.password });
+}
+
+/** @param {string} title @param {string} name @param {string} about @returns {TargetKind} */
 const webhook = (title, name, about) => ({
   title,
   name,
   about,
-  fields: () => [["url", "Webhook address", webAddress]],
+  Fields: () => html`<${AddressField} name="url" label="Webhook address" />`,
   url: ({ url }) => url,
 });
 
+/** @type {Record<string, TargetKind>} */
 export const KINDS = {
   ntfy: {
     title: "ntfy",
     name: "phone",
     about: "Install the app ntfy on your phone, and subscribe to this topic there. It needs no account.",
-    fields: () => [
-      [
-        "topic",
-        "Topic",
-        secret("Anybody who knows the topic can read it, so keep it hard to guess.", {
-          value: randomTopic(),
-          check: matching(/^[\w-]{1,64}$/, "A topic has up to 64 letters, digits, - and _."),
-        }),
-      ],
-      ["server", "Server", { ...webAddress, value: "https://ntfy.sh" }],
-      ["token", "Access token", { hint: "Only if the topic needs one." }],
-    ],
+    first: (topic) => ({ topic, server: "https://ntfy.sh" }),
+    Fields: () => html`
+      <${Field} name="topic" label="Topic" required hint="Anybody who knows the topic can read it, so keep it hard to guess."
+        check=${matching(/^[\w-]{1,64}$/, "A topic has up to 64 letters, digits, - and _.")} />
+      <${AddressField} name="server" label="Server" />
+      <${Field} name="token" label="Access token" hint="Only if the topic needs one." />`,
     url: ({ topic, server, token }) =>
       `${withoutSlash(server).replace("://", () => (token ? `://:${encoded(token)}@` : "://"))}/${topic}`,
   },
@@ -54,57 +85,18 @@ export const KINDS = {
     title: "E-mail",
     name: "mail",
     about: "Your mail provider lists these values under SMTP. Many want a password made for an app.",
-    fields: () => [
-      [
-        "to",
-        "Send to",
-        secret("Separate several addresses with commas.", {
-          inputmode: "email",
-          check: matching(MAIL_ADDRESSES, "This is no e-mail address."),
-        }),
-      ],
-      [
-        "host",
-        "Mail server",
-        secret("Such as smtp.example.org", {
-          inputmode: "url",
-          check: matching(
-            /^([^\s/:@?#]+|\[[\da-f:]+\])$/i,
-            "Write only the server's name. The port has its own field.",
-          ),
-        }),
-      ],
-      [
-        "scheme",
-        "Encryption",
-        {
-          choices: [
-            ["smtps", "TLS (port 465)"],
-            ["smtp", "STARTTLS (port 587)"],
-          ],
-        },
-      ],
-      [
-        "port",
-        "Port",
-        {
-          inputmode: "numeric",
-          placeholder: "the usual one",
-          check: (text) => (/^\s*\d*\s*$/.test(text) && text < 65536 ? "" : "A port is a number up to 65535."),
-        },
-      ],
-      ["user", "User", {}],
-      ["password", "Password", { type: "password", autocomplete: "new-password" }],
-      [
-        "from",
-        "Sender",
-        {
-          inputmode: "email",
-          hint: "Only if it is not the user.",
-          check: matching(/^[^\s@,]+@[^\s@,]+$/, "This is no e-mail address."),
-        },
-      ],
-    ],
+    first: () => ({ scheme: "smtps" }),
+    Fields: () => html`
+      <${Field} name="to" label="Send to" required inputmode="email" hint="Separate several addresses with commas."
+        check=${matching(MAIL_ADDRESSES, "This is no e-mail address.")} />
+      <${Field} name="host" label="Mail server" required inputmode="url" hint="Such as smtp.example.org"
+        check=${matching(/^([^\s/:@?#]+|\[[\da-f:]+\])$/i, "Write only the server's name. The port has its own field.")} />
+      <${Select} name="scheme" label="Encryption" choices=${ENCRYPTIONS} />
+      <${Field} name="port" label="Port" inputmode="numeric" placeholder="the usual one" check=${checkPort} />
+      <${Field} name="user" label="User" />
+      <${Field} name="password" label="Password" type="password" autocomplete="new-password" />
+      <${Field} name="from" label="Sender" inputmode="email" hint="Only if it is not the user."
+        check=${matching(/^[^\s@,]+@[^\s@,]+$/, "This is no e-mail address.")} />`,
     url({ to, host, scheme, port, user, password, from }) {
       const login = user || password ? `${encoded(user)}:${encoded(password)}@` : "";
       const receivers = to.split(",").map((each) => encoded(each.trim()));
@@ -115,40 +107,29 @@ export const KINDS = {
     title: "Telegram",
     name: "telegram",
     about: "Make a bot with @BotFather, and send it a first message: a bot cannot begin a chat.",
-    fields: () => [
-      [
-        "token",
-        "Bot token",
-        secret("From @BotFather", { check: matching(/^\d+:[\w-]+$/, "A bot token looks like 123456:ABC-def.") }),
-      ],
-      [
-        "chat",
-        "Chat",
-        secret("The number of your chat, or the @name of a channel.", {
-          check: matching(/^(-?\d+|@\w+)$/, "Write a number, or a name that begins with @."),
-        }),
-      ],
-    ],
+    Fields: () => html`
+      <${Field} name="token" label="Bot token" required hint="From @BotFather"
+        check=${matching(/^\d+:[\w-]+$/, "A bot token looks like 123456:ABC-def.")} />
+      <${Field} name="chat" label="Chat" required hint="The number of your chat, or the @name of a channel."
+        check=${matching(/^(-?\d+|@\w+)$/, "Write a number, or a name that begins with @.")} />`,
     url: ({ token, chat }) => `https://api.telegram.org/bot${token}/sendMessage?chat_id=${encoded(chat)}`,
   },
   gotify: {
     title: "Gotify",
     name: "gotify",
     about: "Create an application under Apps on your Gotify server.",
-    fields: () => [
-      ["server", "Server", webAddress],
-      ["token", "Application token", secret()],
-    ],
+    Fields: () => html`
+      <${AddressField} name="server" label="Server" />
+      <${Field} name="token" label="Application token" required />`,
     url: ({ server, token }) => `${withoutSlash(server)}/message?token=${encoded(token)}`,
   },
   pushover: {
     title: "Pushover",
     name: "pushover",
     about: "Pushover's website shows your user key. Create an application there to get a token.",
-    fields: () => [
-      ["user", "User key", secret()],
-      ["token", "Application token", secret()],
-    ],
+    Fields: () => html`
+      <${Field} name="user" label="User key" required />
+      <${Field} name="token" label="Application token" required />`,
     url: ({ user, token }) => `https://api.pushover.net/1/messages.json?token=${encoded(token)}&user=${encoded(user)}`,
   },
   slack: webhook("Slack", "slack", "Add an incoming webhook to a channel, and copy its address."),
@@ -158,13 +139,9 @@ export const KINDS = {
     title: "MQTT",
     name: "broker",
     about: "Each alarm is published as JSON below this topic, at the cluster's broker or the one that it reads.",
-    fields: () => [
-      [
-        "topic",
-        "Topic",
-        { required: true, value: "home/alarms", check: matching(/^[^+#]+$/, "A topic cannot hold + or #.") },
-      ],
-    ],
+    first: () => ({ topic: "home/alarms" }),
+    Fields: () =>
+      html`<${Field} name="topic" label="Topic" required check=${matching(/^[^+#]+$/, "A topic cannot hold + or #.")} />`,
     url: ({ topic }) => `mqtt:${topic}`,
   },
 };

@@ -50,8 +50,8 @@ export function caption(drawn, per, isEmpty) {
 
 const limitsOf = (/** @type {ChartAnswer} */ answer) =>
   answer.limits.map(
-    ({ alarm, condition, limit }) =>
-      `The alarm “${alarm}” rings ${condition} ${format.described(limit, { unit: answer.unit }, 15)} (dashed where in sight).`,
+    ({ name, above, below }) =>
+      `The alarm “${name}” rings ${above === undefined ? "below" : "above"} ${format.described(above ?? below, { unit: answer.unit }, 15)} (dashed where in sight).`,
   );
 
 /** @param {ChartAnswer[]} answers */

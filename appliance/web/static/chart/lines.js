@@ -24,7 +24,9 @@ const READING_DIGITS = 7;
 /** @param {Drawn[]} drawn @returns {Panel} */
 export function linePanel(drawn) {
   const { series, bands, data } = columnsOf(drawn);
-  const limits = drawn.flatMap(({ answer, colour }) => answer.limits.map(({ limit }) => ({ limit, colour })));
+  const limits = drawn.flatMap(({ answer, colour }) =>
+    answer.limits.map(({ above, below }) => ({ limit: Number(above ?? below), colour })),
+  );
   const { unit } = drawn[0].answer;
   const words = drawn.length === 1 ? drawn[0].answer.words : null;
   /** @param {number} value @param {number} digits */

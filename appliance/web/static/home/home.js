@@ -39,7 +39,8 @@ class HomePage {
     this.rows = new SeriesRows({ showsToday: true, onConstant: () => this.loadIn(0) });
     this.made = new Map();
     this.shape = "";
-    this.alarms = new AlarmBox(() => this.load());
+    this.alarms = h("div", {});
+    render(html`<${AlarmBox} onChange=${() => this.load()} />`, this.alarms);
     this.line = h("a", { href: "#/cluster", class: "cluster-line" });
     this.newest = h("span", { class: "newest-reading" });
     this.search = h("input", {
@@ -71,7 +72,7 @@ class HomePage {
       "div",
       { class: "home" },
       this.title,
-      this.alarms.element,
+      this.alarms,
       this.bar,
       this.error,
       this.remark,
@@ -98,6 +99,7 @@ class HomePage {
 
   end() {
     this.isLeft = true;
+    render(null, this.alarms);
     this.asked += 1;
     this.timers.forEach(clearInterval);
     clearTimeout(this.waiting);
@@ -161,7 +163,6 @@ class HomePage {
   }
 
   show(answer) {
-    this.alarms.show(answer);
     const isEmpty = !(answer.series_count || answer.hidden_count || this.search.value || this.showsHidden);
     if (this.endConnect || (isEmpty && !answer.is_behind)) return this.showConnect(isEmpty);
     const pinned = this.showsHidden || this.search.value ? [] : answer.pinned;

@@ -1,0 +1,53 @@
+// A series that rings, as Home and the page Alarms show it: its link, since when it rings, and its button to mute.
+
+import { call } from "../call.js";
+import * as format from "../format.js";
+import { chartLink, keyOf } from "../series.js";
+import { Button } from "../ui/parts.js";
+import { html, useState } from "../ui/preact.js";
+
+/** @import { Proto, RingingSeries } from "#api" */
+
+export const RINGING_SHOWN = 5;
+
+export const lists = new Intl.ListFormat("en");
+
+/** A silence has no metric, and leads to all series of its sensor. @param {{ sensor: string, metric: string }} series */
+export const linkTo = (series) =>
+  series.metric ? chartLink(keyOf(series)) : `#/sensors?${new URLSearchParams({ q: series.sensor })}`;
+
+/** @param {RingingSeries} series @param {number} now */
+export const sinceText = ({ since_ms }, now) =>
+  `since ${format.since(since_ms, now)} (${format.age(Math.max(now - since_ms, 0))})`;
+
+/**
+ * Return what a value is while it is bad: `above -10 °C`, `open`, `not "shut"`.
+ * @param {Proto.Alarm} alarm @param {import("#api").AlarmWording} wording
+ */
+export function badText(alarm, { limit, is_limit_a_number }) {
+  if (is_limit_a_number) return `${"above" in alarm ? "above" : "below"} ${limit}`;
+  return "is_not_text" in alarm ? `not ${limit}` : limit;
+}
+
+/**
+ * Show the button that mutes a series until its alarm is over, or ends that.
+ * @param {{ alarm: Proto.Alarm, series: RingingSeries, onChange: () => unknown, onError?: (text: string) => void }} props
+ */
+export function MuteButton({ alarm, series: { sensor, metric, muted, wording }, onChange, onError }) {
+  const word = muted ? "Unmute" : "Mute";
+  const mute = () =>
+    call("AlarmService/MuteAlarm", { name: alarm.name, sensor, metric, unmute: muted }).finally(onChange);
+  return html`<${Button} aria-label="${word} ${wording.title}" onPress=${mute} onError=${onError}>${word}<//>`;
+}
+
+/**
+ * Return the first few of a list, and the button that shows the rest.
+ * @template T @param {T[]} ringing @param {number} count the number of all that ring, also those that the node left out
+ */
+export function useFirstRinging(ringing, count) {
+  const [isOpen, setOpen] = useState(false);
+  const shown = isOpen ? ringing : ringing.slice(0, RINGING_SHOWN);
+  const more = html`<button type="button" class="quiet" hidden=${count <= shown.length} disabled=${isOpen}
+    onClick=${() => setOpen(true)}>${format.count(count - shown.length)} more</button>`;
+  return { shown, more };
+}
