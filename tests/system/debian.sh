@@ -34,25 +34,13 @@ provide_sources() {
 }
 
 fetch_wheels() {
-  local wheels=$1 pins python platforms=() glibc
+  local wheels=$1 python platforms=() glibc
   python=$(basename "$(realpath "$base/usr/bin/python3")")
-  cmp -s pyproject.toml "$wheels/pyproject.toml" && return 0
+  cmp -s packaging/requirements.lock "$wheels/requirements.lock" && return 0
   for glibc in 2_36 2_34 2_31 2_28 2_27 2_26 2_24 2_17 2_12 2_5; do
     platforms+=(--platform "manylinux_${glibc}_$(uname -m)")
   done
-  mapfile -t pins < <(.venv/bin/python - <<'PYTHON'
-import tomllib
-with open("pyproject.toml", "rb") as file:
-    read = tomllib.load(file)
-for pin in read["build-system"]["requires"] + read["project"]["dependencies"]:
-    if not pin.startswith("systemd-python"):
-        print(pin)
-PYTHON
-)
-  local pip=(.venv/bin/python -m pip --quiet)
-  # PyPI has only its source; it is Python alone, and fits every version.
-  "${pip[@]}" wheel --no-deps --wheel-dir "$wheels" "$(printf '%s\n' "${pins[@]}" | grep -i '^pysyncobj')"
-  "${pip[@]}" download --only-binary=:all: --find-links "$wheels" --python-version "${python#python}" \
-    "${platforms[@]}" --dest "$wheels" "${pins[@]}"
-  cp pyproject.toml "$wheels/"
+  .venv/bin/python -m pip download --quiet --no-deps --require-hashes --python-version "${python#python}" \
+    "${platforms[@]}" --dest "$wheels" -r <(packaging/scripts/lock run build)
+  cp packaging/requirements.lock "$wheels/"
 }
