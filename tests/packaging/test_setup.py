@@ -32,7 +32,13 @@ esac
 def clone(tmp_path: Path) -> Path:
     for folder in ("script", "packaging", "proto", "generated"):
         (tmp_path / folder).mkdir()
-    for name in ("script/setup", "pyproject.toml", "package-lock.json", "packaging/build_hook.py"):
+    for name in (
+        "script/setup",
+        "pyproject.toml",
+        "package-lock.json",
+        "packaging/build_hook.py",
+        "packaging/requirements.lock",
+    ):
         shutil.copy(ROOT / name, tmp_path / name)
     for name, text in TOOLS.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
