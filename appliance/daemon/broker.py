@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import ssl
-from functools import partial
 from pathlib import Path
 from typing import Final
 
 from appliance.config.load import Config
-from appliance.daemon.broker_readings import BrokerReadings
 from appliance.daemon.mqtt import client_id_of
 from appliance.daemon.port_security import Trust, host_names
 from appliance.errors import DataDirectoryRefused, StorageFailed
@@ -40,7 +38,7 @@ def make_broker(config: Config, trust: Trust, core: NodeCore, node: Node, left_o
     return BrokerServer(
         node,
         ports,
-        partial(BrokerReadings, node, left_out),
+        left_out,
         member_id=core.me.member_id,
         source_client_id=client_id_of(core),
     )

@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing, asynccontextmanager
-from dataclasses import dataclass, replace
-from functools import partial
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from typing import Final
 
 from appliance.config.sections import MqttOptions
@@ -18,18 +17,14 @@ from appliance.ingest.left_out import LeftOut
 from appliance.model import ClusterId, Role, hex_id
 from appliance.mqtt.converter import Converter
 from appliance.mqtt.discovery.configs import FILTERS
-from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.messages.topics import Filters
-from appliance.mqtt.recorder import Recorder
 from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.recorder import SourceRecorder
 from appliance.mqtt.source.subscriber import Subscriber
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.node.status.status import Problem
-from appliance.notify.mqtt import is_notification
 from appliance.state.settings.table import SettingsTable
-from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
-from appliance.tsdb.query.spec import QuerySpec
 from appliance.util.mqtt_address import Broker, parse_broker
 from raftberry.v1 import reading_pb2
 
@@ -65,21 +60,6 @@ def source_of(options: MqttOptions, settings: SettingsTable) -> Source | None:
 def client_id_of(core: NodeCore) -> str:
     """Return the client id at the user's broker. It is the same on all nodes, so the cluster has one queue there."""
     return f"raftberry-{hex_id(core.me.cluster_id)}"
-
-
-def make_converter(
-    node: Node, left_out: LeftOut, topics: Sequence[str] | None, discovery: Discovery
-) -> Converter:
-    return Converter(
-        node,
-        left_out,
-        topics,
-        stored_value=partial(_stored_value, node),
-        discovery=discovery,
-        is_own=lambda arrival: is_notification(
-            arrival.topic, arrival.payload, node.state.alarms.targets.values()
-        ),
-    )
 
 
 class Connector:
@@ -148,10 +128,10 @@ class SourceReader:
         if source is None or self._is_finished:
             return
         node = self._node
-        discovery = Discovery(node, self._left_out)
+        converter = Converter(node, self._left_out, source.topics)
         self.subscriber = Subscriber(
             node,
-            Recorder(node, self._left_out, make_converter(node, self._left_out, source.topics, discovery)),
+            SourceRecorder(node, self._left_out, converter),
             host=source.broker.address,
             connect=Connector(source, client_id_of(self._core)).connect,
             is_leading=lambda: self._core.role is Role.LEADER and node.has_quorum(),
@@ -159,7 +139,7 @@ class SourceReader:
         )
         self._tasks = [
             asyncio.create_task(self.subscriber.run(), name="mqtt"),
-            asyncio.create_task(discovery.run(), name="mqtt discovery"),
+            asyncio.create_task(converter.discovery.run(), name="mqtt discovery"),
         ]
 
     async def _end(self) -> None:
@@ -176,18 +156,6 @@ class SourceReader:
             problems.append(Problem("source_not_reached", self.subscriber.describe(), stops_writes=True))
             problems += self.subscriber.recorder.converter.problems()
         return problems
-
-
-async def _stored_value(node: Node, key: SeriesKey, time_ns: int) -> float | str | None:
-    """Return the value of a series at exactly this time, or None if it has none."""
-    spec = QuerySpec(*names_of(key), start=time_ns, end=time_ns + 1)
-    if is_text_key(key):
-        spec = replace(spec, include_text=True, include_numbers=False)
-    async with aclosing(await node.query(spec)) as result:
-        values: list[float | str] = [
-            value async for chunks in result for chunk in chunks for value in chunk.values.tolist()
-        ]
-    return values[0] if values else None
 
 
 def describe_settings(core: NodeCore) -> list[Problem]:

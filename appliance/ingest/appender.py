@@ -1,4 +1,4 @@
-"""Stores parsed readings on a majority, through changes of the leader and refusals. Every protocol ends here.
+"""Stores parsed readings on a majority, through changes of the leader and refusals.
 
 Invariant: when `append` returns, every reading is on disk on a majority or counted in `losses`. An operation can
 safely be submitted again: its readings have their times by then, and the same series and time count once. Loop thread
@@ -97,7 +97,7 @@ class Appender:
         retry_end_ns = 0
         while rest:
             builder = BatchBuilder(self._node.state, rest, is_atomic=self._sequence is not None)
-            batch = await builder.build(known, self._caller, self._limits_met, self._times)
+            batch = await self._build(builder, known, self._times)
             try:
                 if batch is not None:
                     await self._write(batch)
@@ -127,7 +127,7 @@ class Appender:
         rest: Readings | None = self._storable(readings)
         while rest:
             builder = BatchBuilder(self._node.state, rest, is_atomic=False)
-            await builder.build(known, self._caller, {}, None)
+            await self._build(builder, known, None)
             rest = await self._go_on(rest, builder)
 
     async def append_known(self, numbers: list[tuple[int, int]], time_ns: int, known: KnownFields) -> bool:
@@ -174,6 +174,15 @@ class Appender:
             self.losses.add(TEXT, len(at), f"{TEXT_NEEDS_UPGRADE}: {name}")
         return replace(readings.select(~is_text), texts=())
 
+    async def _build(
+        self, builder: BatchBuilder, known: KnownFields, times: MissingTimes | None
+    ) -> Batch | None:
+        budget = None
+        for _ in builder.build(known, self._caller, self._limits_met, times):
+            budget = budget or Budget()
+            await budget.pause()
+        return builder.batch
+
     async def _go_on(self, readings: Readings, builder: BatchBuilder) -> Readings | None:
         """Count the readings of a batch. Return those after them, if there are any."""
         self.count += builder.count
@@ -199,7 +208,7 @@ class Appender:
         readings = builder.readings.select(np.sort(at[lasts]))
         while readings:
             again = BatchBuilder(self._node.state, readings, is_atomic=False)
-            repeated = await again.build(known, self._caller, self._limits_met, None)
+            repeated = await self._build(again, known, None)
             if repeated is not None and repeated.origins and not repeated.names:
                 await self._write(repeated)
             readings = readings.select(slice(again.count, None))

@@ -1,12 +1,12 @@
-"""Makes a batch of as many parsed readings as fit one operation of the log.
+"""Makes a batch of as many parsed readings as fit one operation of the log, for every input protocol.
 
 Invariant: the batch keeps the order of the readings, is within the limits of limits.py, and gives each series values
-of the type that it holds. Each reading that it does not hold exactly is counted. Loop thread only.
+of the type that it holds. Each reading that it does not hold exactly is counted. It does no I/O.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import count
 from typing import Final
 
@@ -15,7 +15,6 @@ import numpy as np
 from appliance import limits
 from appliance.errors import InvalidArgument
 from appliance.ingest.conversion import Mask, convert
-from appliance.ingest.interfaces import State
 from appliance.ingest.known_fields import KnownFields, version_of
 from appliance.ingest.left_out import FORBIDDEN, REFUSED, ROUNDED, TEXT, Losses
 from appliance.ingest.missing_times import MissingTimes
@@ -23,6 +22,7 @@ from appliance.ingest.readings import STRING, TYPE_MASK, Column, Readings
 from appliance.ingest.series_lookup import SeriesLookup
 from appliance.names.spelling import kept_name
 from appliance.node.access.access import Caller
+from appliance.state import StateMachine
 from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, Batch, SeriesIds
 from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
 
@@ -35,7 +35,7 @@ TEXT_BYTES_MAX: Final = limits.MIB
 class BatchBuilder:
     """Builds one batch."""
 
-    def __init__(self, state: State, readings: Readings, *, is_atomic: bool) -> None:
+    def __init__(self, state: StateMachine, readings: Readings, *, is_atomic: bool) -> None:
         """Take readings, at least one. If `is_atomic`, the batch has all of them and each series of numbers once."""
         if is_atomic and len(readings) > limits.SERIES_PER_REQUEST_MAX + limits.TEXTS_PER_REQUEST_MAX:
             raise too_much_for_a_sequence()
@@ -50,10 +50,13 @@ class BatchBuilder:
         self.readings = readings
         """After `build`, the readings of the batch."""
 
-    async def build(
+        self.batch: Batch | None = None
+        """After `build`, the batch. None if all readings are left out."""
+
+    def build(
         self, known: KnownFields, caller: Caller, limits_met: dict[int, str], times: MissingTimes | None
-    ) -> Batch | None:
-        """Return the batch, or None if all readings are left out. Raises NotApplied.
+    ) -> Iterator[None]:
+        """Make `batch`, in short steps. Raises NotApplied.
 
         limits_met: the refusal of new series, by their kind. Without `times`, readings stay without a time.
         """
@@ -62,7 +65,7 @@ class BatchBuilder:
         lookup = None
         if np.count_nonzero(ids) < len(ids):
             lookup = SeriesLookup(self._state, caller, limits_met)
-            self.count = await lookup.fill(self.readings, ids, is_atomic=self._is_atomic)
+            self.count = yield from lookup.fill(self.readings, ids, is_atomic=self._is_atomic)
             self._cut()
             ids = ids[: self.count]
             if lookup.settled:
@@ -78,19 +81,20 @@ class BatchBuilder:
         if self.losses.counts:
             kept = ids.nonzero()[0]
             if not len(kept):
-                return None
+                return
             self.readings, ids, bits = self.readings.select(kept), ids[kept], bits[kept]
         bits, texts = _listed_once(self.readings.texts, ids, bits)
         if lookup is None:
-            return Batch(ids, self.readings.times, bits, texts=texts)
+            self.batch = Batch(ids, self.readings.times, bits, texts=texts)
+            return
         self._origins = lookup.origins
         if REFUSED in self.losses.counts:
             written = set(ids.tolist())
             self._origins = [each for each in self._origins if each[1] in written]
         origins = [(series_id, origin) for _, series_id, origin in self._origins]
-        return Batch(ids, self.readings.times, bits, list(lookup.names), texts, origins)
+        self.batch = Batch(ids, self.readings.times, bits, list(lookup.names), texts, origins)
 
-    def note_applied(self, batch: Batch, known: KnownFields, state: State) -> None:
+    def note_applied(self, batch: Batch, known: KnownFields, state: StateMachine) -> None:
         """Make the fields known whose origins the batch has brought, so that their next line needs no look-up."""
         if self._origins:
             new_ids = state.series_ids(batch.names).tolist()

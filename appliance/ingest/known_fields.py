@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from appliance.ingest.interfaces import State
 from appliance.ingest.readings import Column
+from appliance.state import StateMachine
 from appliance.tsdb.encoding.batch import KIND_BITS, SeriesIds
 
 FIELDS_MAX: Final = 500_000
@@ -29,11 +29,11 @@ class StateVersion(NamedTuple):
     replaced_count: int
 
 
-def version_of(state: State) -> StateVersion:
+def version_of(state: StateMachine) -> StateVersion:
     return StateVersion(state.ref_generation, state.origins.replaced_count)
 
 
-def outdated(state: State, since: StateVersion, ids: SeriesIds) -> Column:
+def outdated(state: StateMachine, since: StateVersion, ids: SeriesIds) -> Column:
     """Return the positions of the series that may have been deleted or lost an origin since a version."""
     is_same_table = state.ref_generation is since.ref_generation
     refs = state.origins.replaced_since(since.replaced_count) if is_same_table else None
@@ -48,20 +48,20 @@ class KnownFields:
         self._fields: Column = np.array([_END])
         self._ids: SeriesIds = np.zeros(1, np.int64)
 
-    def ids_of(self, fields: Column, state: State) -> SeriesIds:
+    def ids_of(self, fields: Column, state: StateMachine) -> SeriesIds:
         """Return the series id of each field, or 0."""
         self._follow(state)
         at = self._fields.searchsorted(fields)
         ids: SeriesIds = self._ids.take(at) * (self._fields.take(at) == fields)
         return ids
 
-    def id_of(self, field: int, state: State) -> int:
+    def id_of(self, field: int, state: StateMachine) -> int:
         """Return the series id of one field, or 0."""
         self._follow(state)
         at = bisect_left(self._fields.data, field)
         return self._ids.item(at) if self._fields.item(at) == field else 0
 
-    def add(self, ids_by_field: dict[int, int], since: StateVersion, state: State) -> None:
+    def add(self, ids_by_field: dict[int, int], since: StateVersion, state: StateMachine) -> None:
         """Remember fields that were looked up after the state had the version `since`."""
         self._follow(state)
         if len(self._fields) + len(ids_by_field) > FIELDS_MAX:
@@ -76,7 +76,7 @@ class KnownFields:
             self._fields = np.insert(self._fields, at[is_new], fields[is_new])
             self._ids = np.insert(self._ids, at[is_new], ids[is_new])
 
-    def _follow(self, state: State) -> None:
+    def _follow(self, state: StateMachine) -> None:
         generation, replaced_count = self._version
         if state.ref_generation is not generation or state.origins.replaced_count != replaced_count:
             self._ids[outdated(state, self._version, self._ids)] = 0

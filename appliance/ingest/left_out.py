@@ -15,6 +15,9 @@ log = logging.getLogger(__name__)
 PERIOD_S: Final = 3_600.0
 EXAMPLE_CHARACTERS_MAX: Final = 120
 
+MQTT: Final = "mqtt"
+"""The source of what the cluster's broker and the user's leave out."""
+
 TEXT: Final = "text"
 UNREADABLE: Final = "unreadable"
 REFUSED: Final = "refused"

@@ -11,8 +11,8 @@ from collections.abc import Callable
 import numpy as np
 
 from appliance.ingest.conversion import FEW_MAX
-from appliance.ingest.interfaces import State
 from appliance.ingest.readings import NO_TIME, Column
+from appliance.state import StateMachine
 from appliance.tsdb.encoding.batch import KIND_BITS, Batch, SeriesIds
 from appliance.tsdb.encoding.columns import find
 
@@ -34,7 +34,7 @@ class MissingTimes:
         self._arrival_ns = self._arrival_ns or self._wall_ns()
         return self._arrival_ns
 
-    def fill(self, times: Column, ids: SeriesIds, state: State) -> None:
+    def fill(self, times: Column, ids: SeriesIds, state: StateMachine) -> None:
         """Replace each NO_TIME among the times of the next batch."""
         if self._uncounted is not None:
             self._count(self._uncounted, state)
@@ -54,7 +54,7 @@ class MissingTimes:
         if self._arrival_ns:
             self._uncounted = batch
 
-    def _count(self, batch: Batch, state: State) -> None:
+    def _count(self, batch: Batch, state: StateMachine) -> None:
         ids, counts = np.unique(batch.series, return_counts=True)
         is_named = ids < 0
         ids[is_named] = state.series_ids(batch.names)[~(ids[is_named] >> KIND_BITS)]

@@ -1,4 +1,4 @@
-"""Makes readings of rows that name their series, for a protocol without numbers for its fields.
+"""Makes readings of rows that name their series, as those of MQTT and of wired sensors do, and stores them.
 
 Invariant: a field keeps its meaning for as long as its KnownFields is in use. So a full cache is replaced, not emptied.
 Loop thread only.
@@ -6,10 +6,15 @@ Loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Iterable, Sequence
 from typing import Final
 
+from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown
+from appliance.ingest.appender import Appender
+from appliance.ingest.interfaces import IngestNode
 from appliance.ingest.known_fields import KnownFields
+from appliance.ingest.left_out import REFUSED, Losses
 from appliance.ingest.readings import (
     FLOAT,
     INTEGER,
@@ -18,15 +23,22 @@ from appliance.ingest.readings import (
     UNSIGNED,
     Field,
     Readings,
-    Value,
+    Row,
+    Series,
     columns_of,
     float_bits,
     integer_bits,
 )
-from appliance.ingest.series import Series
+from appliance.times.nanoseconds import SECOND_NS
 
 NAMES_MAX: Final = 20_000
 """The number of series at which the cache begins anew. Each takes some 300 bytes."""
+
+STORED_ROWS_MAX: Final = 2_048
+"""The rows that `store` converts in one turn of the loop."""
+
+STORE_NS: Final = 4 * SECOND_NS
+RETRY_S: Final = 0.25
 
 _SIGNED_END: Final = 1 << 63
 
@@ -42,7 +54,7 @@ class NamedRows:
         self._names: list[Series] = []
         self._known = KnownFields()
 
-    def readings_of(self, rows: Iterable[tuple[Series, int, Value]]) -> tuple[Readings, KnownFields]:
+    def readings_of(self, rows: Iterable[Row]) -> tuple[Readings, KnownFields]:
         """Return readings without origins, from the series, time and value of each, and the cache of their fields."""
         if len(self._names) >= NAMES_MAX:
             self._begin()
@@ -65,3 +77,23 @@ class NamedRows:
         fields, times, all_bits = columns_of(cells)
         readings = Readings(fields, times, all_bits, texts, lambda field: Field(names[field >> TYPE_BITS]))
         return readings, self._known
+
+    async def try_to_store(self, node: IngestNode, rows: Sequence[Row]) -> Losses | None:
+        """Store rows on a majority, and return what is left out. None: the cluster takes no writes now."""
+        appender = Appender(node, STORE_NS)
+        try:
+            await appender.append(*self.readings_of(rows))
+        except InvalidArgument as error:
+            appender.losses.add(REFUSED, len(rows) - appender.count, error.message)
+        except (NotApplied, OutcomeUnknown):
+            return None
+        return appender.losses
+
+    async def store(self, node: IngestNode, rows: Sequence[Row]) -> Losses:
+        """Store rows on a majority, however long that takes. Return what is left out."""
+        losses = Losses()
+        for start in range(0, len(rows), STORED_ROWS_MAX):
+            while (part := await self.try_to_store(node, rows[start : start + STORED_ROWS_MAX])) is None:
+                await asyncio.sleep(RETRY_S)
+            losses.add_all(part)
+        return losses

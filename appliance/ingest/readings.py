@@ -14,13 +14,18 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
-from appliance.ingest.series import Series
 from appliance.names.origins import FieldType
 
 Column = NDArray[np.int64]
 
+Series = tuple[str, str]
+"""Sensor and metric."""
+
 Value = float | int | bytes
 """A number, or a text in UTF-8."""
+
+Row = tuple[Series, int, Value]
+"""One reading that names its series: the series, the time and the value."""
 
 TYPE_BITS: Final = 3
 TYPE_MASK: Final = (1 << TYPE_BITS) - 1
@@ -70,7 +75,7 @@ class Readings(Struct, frozen=True, eq=False):
     def select(self, which: slice | Column | NDArray[np.bool_]) -> Readings:
         return Readings(self.fields[which], self.times[which], self.bits[which], self.texts, self.describe)
 
-    def rows(self) -> Iterator[tuple[Series, int, Value]]:
+    def rows(self) -> Iterator[Row]:
         """Yield series, time and value of each reading. This is slow."""
         for field, time_ns, bits in zip(
             self.fields.tolist(), self.times.tolist(), self.bits.tolist(), strict=True

@@ -1,22 +1,23 @@
 """Finds the series of fields that are not known: their names, the writer's permission, their ids and origins.
 
-Loop thread only. It gives the loop back every few milliseconds.
+It works in short steps, and does no I/O.
 """
 
 from __future__ import annotations
 
+from collections.abc import Generator
 from typing import Final
 
 import numpy as np
 
 from appliance import limits
-from appliance.errors import PermissionDenied
-from appliance.ingest.interfaces import State
-from appliance.ingest.readings import STRING, TYPE_MASK, Column, Readings
+from appliance.errors import InvalidArgument, PermissionDenied
+from appliance.ingest.readings import STRING, TYPE_MASK, Column, Readings, Series
+from appliance.names.globs import check_name
 from appliance.names.origin_sets import CHANGING_SCORE
 from appliance.names.spelling import kept_name
 from appliance.node.access.access import Caller
-from appliance.node.budget import Budget
+from appliance.state import StateMachine
 from appliance.tsdb.encoding.batch import KIND_BITS, SeriesIds, name_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
@@ -35,12 +36,11 @@ for the state to notice a tag that keeps changing."""
 class SeriesLookup:
     """The look-ups for one batch."""
 
-    def __init__(self, state: State, caller: Caller, limits_met: dict[int, str]) -> None:
+    def __init__(self, state: StateMachine, caller: Caller, limits_met: dict[int, str]) -> None:
         """Begin a batch. limits_met: the refusal of new series, by their kind."""
         self._state = state
         self._caller = caller
         self._limits_met = limits_met
-        self._budget = Budget()
         self._named_count = 0
         self._origin_bytes = 0
         self.name_bytes = 0
@@ -63,7 +63,7 @@ class SeriesLookup:
         self._lacking_ids: set[int] = set()
         self._origin_of: dict[int, bytes] = {}
 
-    async def fill(self, readings: Readings, ids: SeriesIds, *, is_atomic: bool) -> int:
+    def fill(self, readings: Readings, ids: SeriesIds, *, is_atomic: bool) -> Generator[None, None, int]:
         """Replace each id of 0, unless its field is refused. Return the number of readings that fit one operation."""
         unknown = (ids == 0).nonzero()[0]
         fields, firsts, places = np.unique(readings.fields[unknown], return_index=True, return_inverse=True)
@@ -75,15 +75,15 @@ class SeriesLookup:
                 end = unknown.item(firsts[at])
                 break
             found[at] = self._id_of(readings, fields.item(at))
-            await self._budget.pause()
+            yield
         ids[unknown] = found[places]
         if not self._lacking:
             return end
-        covered = await self._list_origins(readings, ids[:end])
+        covered = yield from self._list_origins(readings, ids[:end])
         # A batch that cannot be cut leaves the other origins to later lines.
         return end if is_atomic else covered
 
-    async def _list_origins(self, readings: Readings, ids: SeriesIds) -> int:
+    def _list_origins(self, readings: Readings, ids: SeriesIds) -> Generator[None, None, int]:
         """Fill `origins`. Return the number of readings that they cover."""
         at = _switches(readings.fields, ids, self._lacking)
         size_bytes = 0
@@ -95,7 +95,7 @@ class SeriesLookup:
                 origin = self._origin_of[field] = readings.describe(field).origin
             self.origins.append((field, ids.item(position), origin))
             size_bytes += len(origin)
-            await self._budget.pause()
+            yield
         return len(ids)
 
     def _id_of(self, readings: Readings, field: int) -> int:
@@ -113,8 +113,8 @@ class SeriesLookup:
         series_id = state.series_id(key)
         origin = origin if state.takes_batches else b""
         if not series_id:
-            if kind in self._limits_met:
-                self.refusals[field] = self._limits_met[kind]
+            if refusal := self._limits_met.get(kind) or _why_invalid(series):
+                self.refusals[field] = refusal
                 return 0
             series_id = name_id(self.names.setdefault(key, len(self.names)), kind)
             self.name_bytes += len(key)
@@ -134,6 +134,16 @@ class SeriesLookup:
     def _has_origin(self, series_id: int, origin: bytes) -> bool:
         """Return whether a batch need not bring an origin. It brings all those of a series that lacks one."""
         return series_id not in self._lacking_ids and self._state.origins.has(series_id >> KIND_BITS, origin)
+
+
+def _why_invalid(series: Series) -> str:
+    """Return why the state would refuse a series, and with it the whole batch. Empty for valid names."""
+    try:
+        check_name("sensor", series[0])
+        check_name("metric", series[1])
+    except InvalidArgument as error:
+        return f"{'/'.join(series)}: {error.message}"
+    return ""
 
 
 def _switches(fields: Column, ids: SeriesIds, lacking: dict[int, int]) -> Column:

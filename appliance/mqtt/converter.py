@@ -1,31 +1,30 @@
 """Turns MQTT messages into readings, and counts all else.
 
-Invariant: each value of a message is returned or counted as left out. No message makes it fail, and it gives the loop
-back every few milliseconds. It knows neither where the messages come from nor how the readings are stored. Loop
-thread only.
+Invariant: each value of a message is returned or counted as left out. No message makes it fail, and it works in
+short steps. It knows neither where the messages come from nor how the readings are stored. Loop thread only.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import Any, Final
 
 from appliance import limits
 from appliance.errors import NotApplied
-from appliance.ingest import interfaces
 from appliance.ingest.appender import TEXT_NEEDS_UPGRADE
-from appliance.ingest.left_out import METADATA, REFUSED, TEXT, UNREADABLE, LeftOut
-from appliance.ingest.readings import Value
-from appliance.ingest.series import Series
+from appliance.ingest.left_out import METADATA, MQTT, REFUSED, TEXT, UNREADABLE, LeftOut
+from appliance.ingest.readings import Row, Series
 from appliance.mqtt.discovery.configs import is_discovery
 from appliance.mqtt.discovery.keeper import Discovery
+from appliance.mqtt.message import Message, Steps
 from appliance.mqtt.messages.forms import Forms
 from appliance.mqtt.messages.reader import (
     EXAMPLE_CHARACTERS_MAX,
-    SOURCE,
     Found,
     MessageReader,
     MessageRefused,
@@ -35,17 +34,20 @@ from appliance.mqtt.messages.text_rules import why_no_number
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.problems import MixedSensors, SetAsideTopics, SilentFilters, StaleSeries
 from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, Reading
-from appliance.mqtt.source.inbox import Arrival
 from appliance.names.spelling import kept_name
-from appliance.node.budget import Budget
+from appliance.node.runtime import Node
 from appliance.node.status.arrivals import Reason
 from appliance.node.status.status import Problem
-from appliance.state.retention.policies import Retention
+from appliance.state.alarms.rules import Target
+from appliance.state.alarms.urls import MQTT_PREFIX
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
 from appliance.tsdb.encoding.text_ids import text_id
+from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.row import Series as StoredSeries
 
 RETRY_S: Final = 0.25
+CLOCK_WAIT_NS: Final = 5_000_000_000
+"""The time for which a message waits for this node's clock. Longer waits would hold up the publishers."""
 
 _ONLY_TEXT: Final = (
     "it holds only text. Send a number, or list all topics to store with “raftberry mqtt broker on --topic”"
@@ -58,28 +60,7 @@ all."""
 UNIT_METRICS: Final = ("TempUnit", "PressureUnit")
 """The keys with which Tasmota names its units. Its values get their units from these texts."""
 
-
-Row = tuple[Series, int, Value]
-"""A series, a time and a value."""
-
-StoredValue = Callable[[SeriesKey, int], Awaitable[float | str | None]]
-"""Returns the value of a series at a time, or None if it has none."""
-
-
-class State(interfaces.State, Protocol):
-    @property
-    def series_count(self) -> int: ...
-    @property
-    def text_series_count(self) -> int: ...
-    @property
-    def retention(self) -> Retention: ...
-    def find_series(self, sensor: str, metric: str, *, is_text: bool = ...) -> StoredSeries | None: ...
-    def series_names(self, *, include_text: bool = ...) -> Iterator[Series]: ...
-
-
-class RecorderNode(interfaces.IngestNode, Protocol):
-    @property
-    def state(self) -> State: ...
+_ALARM_MARKS: Final = (b'{"id": "', b'"ringing": ', b'"alarms": [')
 
 
 @dataclass(slots=True)
@@ -103,23 +84,17 @@ class Converter:
 
     def __init__(
         self,
-        node: RecorderNode,
+        node: Node,
         left_out: LeftOut,
-        topics: Sequence[str] | None,
+        topics: Sequence[str],
         *,
-        stored_value: StoredValue,
-        discovery: Discovery,
-        is_own: Callable[[Arrival], bool] = lambda _: False,
+        start: Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]] = asyncio.create_task,
         series_max: int = limits.SERIES_MAX,
     ) -> None:
-        """Take the node and the filters. With None all topics count, and discovery says which hold text.
-
-        `is_own` returns whether the cluster itself published a message, which then holds no readings.
-        """
+        """Take the filters, as `set_topics` does. `start` runs what a message must wait for."""
         self._node = node
         self._left_out = left_out
-        self._stored_value = stored_value
-        self._is_own = is_own
+        self._start = start
         self._series_max = series_max
         self._arrival_times = ArrivalTimes()
         self._own_times = OwnTimes(self._newest, self._number_at)
@@ -128,12 +103,16 @@ class Converter:
         self._why_empty = ""
         """The reason why the present message gives no reading, if it should give none."""
 
-        self._filters = Filters(["#"] if topics is None else topics)
+        self.discovery = Discovery(node, left_out)
+        self.set_topics(topics)
+
+    def set_topics(self, topics: Sequence[str]) -> None:
+        """Read the messages of these filters. Without any, all topics count, and discovery says which hold text."""
+        self.topics = topics
+        self._filters = Filters(topics or ["#"])
         self._forms = Forms(self._filters, self._exists)
-        self.discovery = discovery
-        self._has_filters = topics is not None
         self.set_aside = SetAsideTopics()
-        self.silent = SilentFilters(topics or ())
+        self.silent = SilentFilters(topics)
         self.stale = StaleSeries()
         self.mixed = MixedSensors()
 
@@ -162,53 +141,60 @@ class Converter:
         self._marked = _Unstored()
         self._unstored = _Unstored()
 
-    async def convert(self, arrival: Arrival, budget: Budget) -> list[Row]:
-        """Return the readings of the next message. Raises NotApplied if the node's clock is not set."""
-        arrival_ns = self._arrival_times.time_of(arrival, self._node.wall_ns())
-        self.discovery.hear(arrival.topic, arrival.payload)
-        if not self._is_read(arrival):
+    def convert(self, message: Message) -> Steps[list[Row]]:
+        """Return the readings of the next message. It waits for a read of the store or a clock, never a majority."""
+        while True:
+            try:
+                arrival_ns = self._arrival_times.time_of(message, self._node.wall_ns())
+                break
+            except NotApplied as error:
+                if time.monotonic_ns() - message.arrived_ns > CLOCK_WAIT_NS:
+                    self._left_out.add(MQTT, UNREADABLE, 1, f"{message.topic}: {error.message}")
+                    return []
+            yield self._start(asyncio.sleep(RETRY_S))
+        self.discovery.hear(message.topic, message.payload)
+        if not self._is_read(message):
             return []
         self._why_empty = ""
-        values = self._forms.read(arrival.topic, arrival.payload, arrival_ns)
+        values = self._forms.read(message.topic, message.payload, arrival_ns)
         if values is None:
-            values = await self._parse(arrival, arrival_ns, budget)
-        rows = await self._rows_of(values, arrival, arrival_ns, budget)
-        if rows and arrival.sender and (entry := self._node.arrivals.note_write(arrival.sender)):
+            values = yield from self._parse(message, arrival_ns)
+        rows = yield from self._rows_of(values, message, arrival_ns)
+        if rows and message.sender and (entry := self._node.arrivals.note_write(message.sender)):
             entry.add_series(series for series, _, _ in rows)
         elif not rows and (self._why_empty or not values):
-            self._note_empty(arrival, self._why_empty or "it holds no number, and no text that is stored")
+            self._note_empty(message, self._why_empty or "it holds no number, and no text that is stored")
         return rows
 
-    def _note_empty(self, arrival: Arrival, why: str) -> None:
-        if arrival.sender and not is_discovery(arrival.topic):
-            detail = f"{arrival.topic[:EXAMPLE_CHARACTERS_MAX]}: {why}"
-            self._node.arrivals.note_refusal(arrival.sender, Reason.NO_READING, detail)
+    def _note_empty(self, message: Message, why: str) -> None:
+        if message.sender and not is_discovery(message.topic):
+            detail = f"{message.topic[:EXAMPLE_CHARACTERS_MAX]}: {why}"
+            self._node.arrivals.note_refusal(message.sender, Reason.NO_READING, detail)
 
-    def _is_read(self, arrival: Arrival) -> bool:
-        """Return whether a message is news from a configured topic. The broker also sends earlier topics.
+    def _is_read(self, message: Message) -> bool:
+        """Return whether a message is from a device, at a configured topic. A source also sends earlier topics.
 
         A message without a topic passes, so that it is counted.
         """
-        if arrival.is_retained or self._is_own(arrival):
+        if is_notification(message.topic, message.payload, self._node.state.alarms.targets.values()):
             return False
-        matching = self._filters.matching(arrival.topic)
+        matching = self._filters.matching(message.topic)
         self.silent.hear(matching)
-        if arrival.topic and not matching:
-            self._note_empty(arrival, "it is not among the topics that the cluster stores")
-        return bool(matching) or not arrival.topic
+        if message.topic and not matching:
+            self._note_empty(message, "it is not among the topics that the cluster stores")
+        return bool(matching) or not message.topic
 
-    async def _parse(self, arrival: Arrival, arrival_ns: int, budget: Budget) -> list[Parsed]:
-        reader = MessageReader(arrival.topic, arrival.payload, arrival_ns, self._filters, self._exists)
-        topic = arrival.topic[:EXAMPLE_CHARACTERS_MAX]
+    def _parse(self, message: Message, arrival_ns: int) -> Steps[list[Parsed]]:
+        reader = MessageReader(message.topic, message.payload, arrival_ns, self._filters, self._exists)
+        topic = message.topic[:EXAMPLE_CHARACTERS_MAX]
         try:
-            for _ in reader.read():
-                await budget.pause()
+            yield from reader.read()
         except MessageRefused as error:
-            self._left_out.add(SOURCE, UNREADABLE, 1, f"{topic}: {error}")
+            self._left_out.add(MQTT, UNREADABLE, 1, f"{topic}: {error}")
             self._why_empty = str(error)
             # A broker also carries pictures and the like. They are no problem unless the user asked for them.
-            if self._is_named(arrival.topic):
-                self.set_aside.add(arrival.topic, str(error))
+            if self._is_named(message.topic):
+                self.set_aside.add(message.topic, str(error))
             return []
         self._count_omissions(topic, reader.found)
         if not reader.found.values and METADATA in reader.found.counts:
@@ -218,22 +204,20 @@ class Converter:
                 self.mixed.hear(reader.found.values[0].series[0], path, identifier)
         return reader.found.values
 
-    async def _rows_of(
-        self, values: list[Parsed], arrival: Arrival, arrival_ns: int, budget: Budget
-    ) -> list[Row]:
+    def _rows_of(self, values: list[Parsed], message: Message, arrival_ns: int) -> Steps[list[Row]]:
         rows: list[Row] = []
         earlier: dict[SeriesKey, int] = {}
         for spelled, content, own_ns in values:
             series = kept_name(self._node.state.keeps_spelling, *spelled)
             key = _key(series, is_text=isinstance(content, str))
             if isinstance(content, str) and not self._node.state.takes_batches:
-                self._left_out.add(SOURCE, TEXT, 1, f"{TEXT_NEEDS_UPGRADE}: {'/'.join(series)}")
+                self._left_out.add(MQTT, TEXT, 1, f"{TEXT_NEEDS_UPGRADE}: {'/'.join(series)}")
                 self._why_empty = TEXT_NEEDS_UPGRADE
                 if self._exists(series, False):
                     self.stale.add(series, content)
-            elif isinstance(content, str) and not self._takes_text(arrival.topic, series):
-                example = f"no filter or discovery message names {arrival.topic[:EXAMPLE_CHARACTERS_MAX]}"
-                self._left_out.add(SOURCE, TEXT, 1, example)
+            elif isinstance(content, str) and not self._takes_text(message.topic, series):
+                example = f"no filter or discovery message names {message.topic[:EXAMPLE_CHARACTERS_MAX]}"
+                self._left_out.add(MQTT, TEXT, 1, example)
                 self._why_empty = why_no_number(content) or self._why_empty or _ONLY_TEXT
             elif self._has_space_for(key):
                 self.stale.remove(series)
@@ -241,11 +225,13 @@ class Converter:
                 number = text_id(value) if isinstance(value, bytes) else value
                 count = earlier.get(key, 0)
                 earlier[key] = count + 1
-                time_ns = await self._time_of(key, number, own_ns, arrival_ns + count, arrival)
+                time_ns = yield from self._own_times.time_of(
+                    key, own_ns, number, arrival_ns + count, is_repeated=message.is_repeated
+                )
                 if time_ns is not None:
                     rows.append((series, time_ns, value))
                     self._unstored.add(key, time_ns, number)
-            await budget.pause()
+            yield None
         return rows
 
     def _takes_text(self, topic: str, series: Series) -> bool:
@@ -256,23 +242,12 @@ class Converter:
 
     def _is_named(self, topic: str) -> bool:
         """Return whether a filter or a discovery message names a topic that is read."""
-        return self._has_filters or self.discovery.topics.names(topic)
-
-    async def _time_of(
-        self, key: SeriesKey, number: float, own_ns: int | None, arrival_ns: int, arrival: Arrival
-    ) -> int | None:
-        """Return the time for a value, or None if it is stored already."""
-        times = self._own_times
-        if own_ns is None:
-            return times.time_without_own(key, arrival_ns, is_repeated=arrival.is_repeated)
-        return await times.time_of(key, Reading(own_ns, number), arrival_ns, is_repeated=arrival.is_repeated)
+        return bool(self.topics) or self.discovery.topics.names(topic)
 
     def _count_omissions(self, topic: str, found: Found) -> None:
         for reason, count in found.counts.items():
             first = next((each for each in found.omissions if each.reason == reason), None)
-            self._left_out.add(
-                SOURCE, reason, count, f"{topic} {first.path}: {first.text}" if first else topic
-            )
+            self._left_out.add(MQTT, reason, count, f"{topic} {first.path}: {first.text}" if first else topic)
 
     def _exists(self, spelled: Series, is_text: bool) -> bool:
         return self._has(_key(kept_name(self._node.state.keeps_spelling, *spelled), is_text=is_text))
@@ -297,7 +272,7 @@ class Converter:
             self._unstored.new_series_counts[is_text] += 1
             return True
         reason = f"{'/'.join(names_of(key))}: the last tenth of all series is not for MQTT"
-        self._left_out.add(SOURCE, TEXT if is_text else REFUSED, 1, reason)
+        self._left_out.add(MQTT, TEXT if is_text else REFUSED, 1, reason)
         self._why_empty = reason
         return False
 
@@ -308,20 +283,44 @@ class Converter:
             candidates.append(Reading(stored.last_time, stored.last_value))
         return max(candidates, default=None)
 
-    async def _number_at(self, key: SeriesKey, time_ns: int) -> float | None:
+    def _number_at(self, key: SeriesKey, time_ns: int) -> Steps[float | None]:
         for each in (self._unstored, self._marked):
             if (number := each.numbers.get(key, {}).get(time_ns)) is not None:
                 return number
         stored = self._stored(key)
         if stored is None or not stored.first_time <= time_ns <= stored.last_time:
             return None
-        while True:
-            try:
-                value = await self._stored_value(key, time_ns)
-            except NotApplied:
-                await asyncio.sleep(RETRY_S)
-            else:
-                return text_id(value.encode()) if isinstance(value, str) else value
+        query: asyncio.Task[float | None] = self._start(_stored_number(self._node, key, time_ns))
+        yield query
+        return query.result()
+
+
+def is_notification(topic: str, payload: bytes, targets: Iterable[Target]) -> bool:
+    """Return whether a message is about an alarm, and not from a device that uses a neighbouring topic."""
+    return payload.startswith(_ALARM_MARKS[0]) and any(
+        target.kind == "mqtt"
+        and f"{topic}/".startswith(f"{target.url.removeprefix(MQTT_PREFIX)}/")
+        and all(mark in payload for mark in _ALARM_MARKS)
+        for target in targets
+    )
+
+
+async def _stored_number(node: Node, key: SeriesKey, time_ns: int) -> float | None:
+    """Return the value of a series at exactly this time, a text as its id. None if it has none."""
+    is_text = is_text_key(key)
+    spec = QuerySpec(
+        *names_of(key), start=time_ns, end=time_ns + 1, include_text=is_text, include_numbers=not is_text
+    )
+    while True:
+        try:
+            async with aclosing(await node.query(spec)) as result:
+                values = [
+                    value async for chunks in result for chunk in chunks for value in chunk.values.tolist()
+                ]
+        except NotApplied:
+            await asyncio.sleep(RETRY_S)
+        else:
+            return next((text_id(value.encode()) if is_text else value for value in values), None)
 
 
 def _key(series: Series, *, is_text: bool) -> SeriesKey:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from appliance.ingest.series import Series
+from appliance.ingest.readings import Series
 from appliance.mqtt.messages.topics import Filters
 from appliance.node.budget import Budget
 

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import time
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from appliance.mqtt.message import Message, Steps
 from appliance.mqtt.messages.payload_times import is_plausible
-from appliance.mqtt.source.inbox import BATCH_MESSAGES_MAX, Arrival
 from appliance.tsdb.encoding.series_keys import SeriesKey
+
+BATCH_MESSAGES_MAX: Final = 20
+"""The most messages with QoS 1 that are stored before a source has their acknowledgements. It may repeat these."""
 
 SPACING_NS: Final = 1_000
 """The least distance of two arrivals. Values of one series in one message take the nanoseconds between them."""
@@ -45,19 +48,19 @@ class ArrivalTimes:
         self._known: OrderedDict[int, tuple[int, int]] = OrderedDict()
         self._last_ns = 0
 
-    def time_of(self, arrival: Arrival, now_ns: int) -> int:
+    def time_of(self, message: Message, now_ns: int) -> int:
         """Return the time of a message. Call it in the order of arrival."""
-        content = hash((arrival.topic, arrival.payload))
-        known = self._known.pop(arrival.mid, None)
-        if known is not None and arrival.is_repeated and known[0] == content:
+        content = hash((message.topic, message.payload))
+        known = self._known.pop(message.packet_id, None)
+        if known is not None and message.is_repeated and known[0] == content:
             time_ns = known[1]
         else:
-            time_ns = now_ns - (self._monotonic_ns() - arrival.monotonic_ns)
+            time_ns = now_ns - (self._monotonic_ns() - message.arrived_ns)
             if self._last_ns - time_ns <= SET_BACK_NS:
                 time_ns = max(time_ns, self._last_ns + SPACING_NS)
             self._last_ns = time_ns
-        if arrival.qos:
-            self._known[arrival.mid] = content, time_ns
+        if message.packet_id:
+            self._known[message.packet_id] = content, time_ns
             if len(self._known) > REMEMBERED_MAX:
                 self._known.popitem(last=False)
         return time_ns
@@ -101,28 +104,20 @@ class OwnTimes:
     def __init__(
         self,
         newest: Callable[[SeriesKey], Reading | None],
-        number_at: Callable[[SeriesKey, int], Awaitable[float | None]],
+        number_at: Callable[[SeriesKey, int], Steps[float | None]],
     ) -> None:
         self._newest = newest
         self._number_at = number_at
         self._histories: OrderedDict[SeriesKey, _History] = OrderedDict()
 
-    def time_without_own(self, series: SeriesKey, arrival_ns: int, *, is_repeated: bool) -> int:
-        """Return the time for a value whose message names none."""
+    def time_of(
+        self, series: SeriesKey, own_ns: int | None, number: float, arrival_ns: int, *, is_repeated: bool
+    ) -> Steps[int | None]:
+        """Return the time for a value, or None if it is stored already. own_ns: the time that its message names."""
         history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
-        time_ns = arrival_ns
-        if history.own is not None and is_plausible(history.stored_ns, arrival_ns):
-            time_ns = max(arrival_ns, history.stored_ns + 1)
-        history.stored_ns = time_ns
-        history.is_interrupted = True
-        history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, time_ns + 1)
-        return time_ns
-
-    async def time_of(
-        self, series: SeriesKey, own: Reading, arrival_ns: int, *, is_repeated: bool
-    ) -> int | None:
-        """Return the time for a value, or None if it is stored already."""
-        history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
+        if own_ns is None:
+            return _without_own(history, arrival_ns)
+        own = Reading(own_ns, number)
         last, history.own = history.own, own
         is_interrupted, history.is_interrupted = history.is_interrupted, False
         if last == own and not is_interrupted:
@@ -133,18 +128,20 @@ class OwnTimes:
         if own.time_ns in history.overtaken:
             return self._at_arrival(series, history, arrival_ns)
         if is_same_time:
-            return await self._after_same_time(series, history, arrival_ns)
+            return (yield from self._after_same_time(series, history, arrival_ns))
         history.stored_ns = own.time_ns
         newest = self._newest(series)
         if newest is None or own.time_ns > newest.time_ns:
             return own.time_ns
         stored = (
-            newest.number if own.time_ns == newest.time_ns else await self._number_at(series, own.time_ns)
+            newest.number
+            if own.time_ns == newest.time_ns
+            else (yield from self._number_at(series, own.time_ns))
         )
         if stored is None:
             return own.time_ns
         if is_repeated:
-            return await self._time_of_repeated(series, history, stored, arrival_ns)
+            return (yield from self._time_of_repeated(series, history, stored, arrival_ns))
         history.named_at_ns = None
         # After a change of leader, the time may be standing still while the value returns to its first.
         may_be_back = last is None and own.number != newest.number
@@ -163,19 +160,19 @@ class OwnTimes:
             self._histories.popitem(last=False)
         return history
 
-    async def _after_same_time(self, series: SeriesKey, history: _History, arrival_ns: int) -> int | None:
+    def _after_same_time(self, series: SeriesKey, history: _History, arrival_ns: int) -> Steps[int | None]:
         """Return the time for a new value with the time of the message before."""
         assert history.own is not None
         if history.named_at_ns is not None and arrival_ns - history.named_at_ns <= SAME_TIME_NS:
             history.stored_ns += 1
-            stored = await self._number_at(series, history.stored_ns)
+            stored = yield from self._number_at(series, history.stored_ns)
             if stored is None or stored == history.own.number:
                 return history.stored_ns
         return self._at_arrival(series, history, arrival_ns)
 
-    async def _time_of_repeated(
+    def _time_of_repeated(
         self, series: SeriesKey, history: _History, stored: float | None, arrival_ns: int
-    ) -> int | None:
+    ) -> Steps[int | None]:
         """Look for the value among those that share its time, of which `stored` is the first."""
         assert history.own is not None
         for _ in range(BATCH_MESSAGES_MAX):
@@ -184,7 +181,7 @@ class OwnTimes:
             if stored == history.own.number:
                 return None
             history.stored_ns += 1
-            stored = await self._number_at(series, history.stored_ns)
+            stored = yield from self._number_at(series, history.stored_ns)
         newest = self._newest(series)
         if newest is not None and newest.time_ns < history.stored_ns:
             return history.stored_ns
@@ -200,3 +197,14 @@ class OwnTimes:
         history.stored_ns = time_ns
         history.overtaken = range(history.own.time_ns, time_ns + 1)
         return time_ns
+
+
+def _without_own(history: _History, arrival_ns: int) -> int:
+    """Return the time for a value whose message names none."""
+    time_ns = arrival_ns
+    if history.own is not None and is_plausible(history.stored_ns, arrival_ns):
+        time_ns = max(arrival_ns, history.stored_ns + 1)
+    history.stored_ns = time_ns
+    history.is_interrupted = True
+    history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, time_ns + 1)
+    return time_ns

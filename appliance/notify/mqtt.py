@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 
@@ -21,8 +21,6 @@ log = logging.getLogger(__name__)
 TIMEOUT_S: Final = 10.0
 _FORBIDDEN: Final = str.maketrans({"%": "%25", "+": "%2B", "#": "%23"})
 """The characters that MQTT forbids in a message's topic: + and #. Names of alarms may contain them."""
-
-_MARKS: Final = (b'{"id": "', b'"ringing": ', b'"alarms": [')
 
 _TASKS: Final[set[asyncio.Task[None]]] = set()
 """The running requests. The loop holds its tasks only weakly, and a sender may be made for one request."""
@@ -116,16 +114,6 @@ def publications_of(message: Message, ringing: Collection[str]) -> Iterator[Publ
 
 def topic_of(target: Target) -> str:
     return target.url.removeprefix(MQTT_PREFIX)
-
-
-def is_notification(topic: str, payload: bytes, targets: Iterable[Target]) -> bool:
-    """Return whether a message is about an alarm, and not from a device that uses a neighbouring topic."""
-    return payload.startswith(_MARKS[0]) and any(
-        target.kind == "mqtt"
-        and f"{topic}/".startswith(f"{topic_of(target)}/")
-        and all(mark in payload for mark in _MARKS)
-        for target in targets
-    )
 
 
 async def _failure_to_connect(connection: Connection) -> str:

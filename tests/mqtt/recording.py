@@ -1,17 +1,29 @@
-"""A recorder on a fake node whose clock runs."""
+"""The two ways of a message: a source's recorder, on a fake node whose clock runs, and the broker."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from typing import Any
+
+import numpy as np
 
 from appliance import features
 from appliance.ingest.left_out import LeftOut
+from appliance.mqtt.broker.commits.committer import CommitCounts
+from appliance.mqtt.broker.server.period import Period
+from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.converter import Converter
-from appliance.mqtt.discovery.keeper import Discovery
-from appliance.mqtt.recorder import Recorder
-from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
+from appliance.mqtt.message import Message
+from appliance.mqtt.source.recorder import SourceRecorder
+from appliance.state.settings.operations import set_broker
+from appliance.state.settings.values import BrokerSwitches
+from appliance.tsdb.query.spec import QuerySpec
 from tests.ingest import fake_node
+from tests.memory_node import MemoryNode, until
 
 
 class FakeNode(fake_node.FakeNode):
@@ -24,22 +36,35 @@ class FakeNode(fake_node.FakeNode):
     def wall_ns(self) -> int:
         return super().wall_ns() + time.monotonic_ns() - self._started_ns
 
+    async def query(self, spec: QuerySpec) -> AsyncIterator[list[SimpleNamespace]]:
+        async def chunks() -> AsyncIterator[list[SimpleNamespace]]:
+            readings = self.readings(spec.sensor, spec.metric, is_text=spec.include_text)
+            yield [SimpleNamespace(values=np.array([value for at, value in readings if at == spec.start]))]
 
-def recorder_for(
-    node: FakeNode, left_out: LeftOut, topics: Sequence[str] | None, series_max: int = 100_000
-) -> Recorder:
-    async def stored_value(key: SeriesKey, time_ns: int) -> float | str | None:
-        return dict(node.readings(*names_of(key), is_text=is_text_key(key))).get(time_ns)
+        return chunks()
 
-    return Recorder(
+
+def received(packet_id: int, qos: int, topic: str, payload: bytes, **fields: Any) -> Message:
+    """Return a message that arrives now."""
+    return Message(topic, payload, qos, packet_id=packet_id, **{"arrived_ns": time.monotonic_ns(), **fields})
+
+
+def recorder_for(node: FakeNode, left_out: LeftOut, topics: Sequence[str], **options: int) -> SourceRecorder:
+    return SourceRecorder(node, left_out, Converter(node, left_out, topics, **options))
+
+
+@asynccontextmanager
+async def serving(node: MemoryNode, left_out: LeftOut, topics: tuple[str, ...]) -> AsyncIterator[Period]:
+    """Run the broker, without its ports."""
+    await node.commit(set_broker(BrokerSwitches(is_on=True, topics=topics)))
+    await until(lambda: node.serving.duty.epoch)
+    period = Period(
         node,
         left_out,
-        Converter(
-            node,
-            left_out,
-            topics,
-            stored_value=stored_value,
-            discovery=Discovery(node, left_out),
-            series_max=series_max,
-        ),
+        epoch=node.serving.duty.epoch,
+        rights_of=Rights,
+        counts=Counts(),
+        commit_counts=CommitCounts(),
     )
+    yield period
+    await period.end()

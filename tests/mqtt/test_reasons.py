@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 
 from appliance.ingest.left_out import LeftOut
-from appliance.mqtt.source.inbox import Arrival
 from appliance.node.status.arrivals import Sender, Way
-from tests.mqtt.recording import FakeNode, recorder_for
+from tests.mqtt.recording import FakeNode, received, recorder_for
 
 
 @pytest.mark.parametrize(
@@ -25,8 +24,8 @@ from tests.mqtt.recording import FakeNode, recorder_for
 )
 async def test_text_that_is_not_stored_is_listed_with_advice(payload: str, advice: str) -> None:
     node = FakeNode()
-    arrival = Arrival(0, 0, "garten/pool/temp", payload.encode(), sender=Sender(Way.BROKER, "pool"))
-    await recorder_for(node, LeftOut(), None).record([arrival])
+    arrival = received(0, 0, "garten/pool/temp", payload.encode(), sender=Sender(Way.BROKER, "pool"))
+    await recorder_for(node, LeftOut(), ()).record([arrival])
     (refusal,) = node.arrivals.report().refusals
     assert advice in refusal.detail
     assert not refusal.detail.endswith("…")

@@ -12,10 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from appliance.mqtt import message as mqtt
+from appliance.mqtt.converter import is_notification
 from appliance.mqtt.source.connection import Connection
-from appliance.mqtt.source.inbox import Arrival
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
-from appliance.notify.mqtt import MqttSender, is_notification
+from appliance.notify.mqtt import MqttSender
 from appliance.state.alarms.rules import Target
 from appliance.util.mqtt_address import Broker
 from tests.mqtt.mosquitto import Mosquitto
@@ -45,12 +46,12 @@ async def send(
     return await told
 
 
-async def kept(broker: Mosquitto) -> dict[str, Arrival]:
+async def kept(broker: Mosquitto) -> dict[str, mqtt.Message]:
     """Return the broker's retained messages by topic. A last message of our own marks their end."""
     reader = connection(broker.port, "home/#")
     await reader.connected.wait()
     await asyncio.to_thread(broker.publish, "home/end", "end")
-    found: dict[str, Arrival] = {}
+    found: dict[str, mqtt.Message] = {}
     async with asyncio.timeout(30):
         while "home/end" not in found:
             arrivals = await reader.take()
@@ -68,7 +69,7 @@ async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> 
     assert await send(broker.port, both, "freezer", "damp +5 #1") == Delivery(Verdict.SENT)
     found = await kept(broker)
     assert list(found) == ["home/alarms/freezer", "home/alarms/damp %2B5 %231"]
-    assert all(arrival.is_retained for arrival in found.values())
+    assert all(arrival.retain for arrival in found.values())
     freezer = json.loads(found["home/alarms/freezer"].payload)
     assert freezer["ringing"], "another series of this alarm still rings"
     assert [(alarm["sensor"], alarm["state"]) for alarm in freezer["alarms"]] == [("hall", "over")]

@@ -18,10 +18,10 @@ from appliance.cli.output import Row, emit_forever
 from appliance.cli.questions import ask_password
 from appliance.config.load import load
 from appliance.errors import ConfigurationError, NotApplied, RaftberryError
+from appliance.mqtt.message import Message
 from appliance.mqtt.messages.reader import MessageRefused, read_message
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.source.connection import Connection
-from appliance.mqtt.source.inbox import Arrival
 from appliance.rpc.methods import GET_MQTT_SOURCE
 from appliance.times.text import Instant
 from appliance.util.mqtt_address import Broker, check_topics, parse_broker
@@ -105,10 +105,10 @@ def rows_from(broker: Broker, topics: Sequence[str]) -> Iterator[Row]:
     with asyncio.Runner() as runner:
         connection = runner.run(_connection(broker, topics))
         try:
-            while arrivals := runner.run(connection.take()):
-                connection.acknowledge(arrivals)
-                for arrival in arrivals:
-                    yield from rows_of(arrival, time.time_ns(), filters)
+            while messages := runner.run(connection.take()):
+                connection.acknowledge(messages)
+                for message in messages:
+                    yield from rows_of(message, time.time_ns(), filters)
         finally:
             connection.close()
         raise NotApplied(f"{broker.address}: {connection.ended.result()}")
@@ -118,15 +118,15 @@ async def _connection(broker: Broker, topics: Sequence[str]) -> Connection:
     return Connection(broker, f"raftberry-preview-{secrets.token_hex(2)}", topics, is_remembered=False)
 
 
-def rows_of(arrival: Arrival, now_ns: int, filters: Filters) -> Iterator[Row]:
+def rows_of(message: Message, now_ns: int, filters: Filters) -> Iterator[Row]:
     """Yield a row for each value of a message, and for each part that would not be stored."""
-    empty: Row = {**dict.fromkeys(COLUMNS, ""), "topic": arrival.topic}
+    empty: Row = {**dict.fromkeys(COLUMNS, ""), "topic": message.topic}
     try:
-        found = read_message(arrival.topic, arrival.payload, now_ns, filters)
+        found = read_message(message.topic, message.payload, now_ns, filters)
     except MessageRefused as error:
         yield empty | {"remark": f"not stored: {error}"}
         return
-    remark = RETAINED if arrival.is_retained else ""
+    remark = RETAINED if message.retain else ""
     for (sensor, metric), value, own_ns in found.values:
         yield empty | {
             "sensor": sensor,

@@ -18,11 +18,11 @@ from typing import Final
 
 from appliance.config.sections import WiredOptions
 from appliance.daemon.wired import carried
-from appliance.daemon.wired.sampler import Row, Sampler
-from appliance.errors import CorruptData, InvalidArgument, NotApplied, OutcomeUnknown, StorageFailed
-from appliance.ingest.appender import Appender
-from appliance.ingest.left_out import REFUSED, LeftOut, Losses
+from appliance.daemon.wired.sampler import Sampler
+from appliance.errors import CorruptData, NotApplied, StorageFailed
+from appliance.ingest.left_out import LeftOut, Losses
 from appliance.ingest.named_rows import NamedRows
+from appliance.ingest.readings import Row
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, WIRED_SENSORS_MAX, WIRED_WAITING_MAX
 from appliance.node.runtime import Node
 from appliance.node.status.status import NodeStatus, Problem
@@ -35,7 +35,6 @@ log = logging.getLogger(__name__)
 SOURCE: Final = "wired"
 OVERFLOW: Final = "overflow"
 
-STORE_NS: Final = 4 * SECOND_NS
 RETRY_S: Final = 1.0
 FINISH_S_MAX: Final = 1.0
 
@@ -169,17 +168,12 @@ class WiredRecorder:
 
     async def _try_to_store(self, node: Node, names: NamedRows, rows: Sequence[Row]) -> bool:
         """Store readings, or count them as lost if the cluster never takes them. Return False to be called again."""
-        appender = Appender(node, STORE_NS)
-        try:
-            await appender.append(*names.readings_of(rows))
-        except InvalidArgument as error:
-            self._lose(REFUSED, len(rows), error.message)
-        except (NotApplied, OutcomeUnknown):
+        losses = await names.try_to_store(node, rows)
+        if losses is None:
             await asyncio.sleep(RETRY_S)
             return False
-        else:
-            for reason, count in appender.losses.counts.items():
-                self._lose(reason, count, appender.losses.examples[reason])
+        for reason, count in losses.counts.items():
+            self._lose(reason, count, losses.examples[reason])
         return True
 
     def _note_overflow(self, count: int) -> None:

@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 from appliance.errors import NotApplied
 from appliance.host.wired.finding import find_sensors
 from appliance.host.wired.sensor import GONE, Sensor
-from appliance.ingest.series import Series
+from appliance.ingest.readings import Row
 from appliance.limits import WIRED_SENSORS_MAX
 from appliance.node.status.status import WiredSensorStatus
 from appliance.times.clock import Clock
@@ -44,7 +44,6 @@ HANGS: Final = "its read does not end: check its wires, or reboot"
 TOO_MANY_HANG: Final = f"it is not read, because the reads of {THREADS_MAX} other sensors do not end"
 NO_CLOCK: Final = "its values are not stored until this machine's clock is set"
 
-Row = tuple[Series, int, float]
 Result = TypeVar("Result")
 
 

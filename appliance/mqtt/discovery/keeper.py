@@ -11,25 +11,24 @@ import logging
 import time
 from collections.abc import Iterable
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from appliance import features, limits
 from appliance.devices.description import Layer
 from appliance.devices.discovered import discovery_operations, storable
 from appliance.devices.renames import following_operations
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, OutcomeUnknown, Overloaded
-from appliance.ingest.left_out import METADATA, LeftOut
-from appliance.ingest.series import Series
+from appliance.ingest.left_out import METADATA, MQTT, LeftOut
+from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import Config, UnreadableConfig, has_wildcard, is_discovery
 from appliance.mqtt.discovery.layers import describe_entity
 from appliance.mqtt.discovery.topics import DiscoveredTopics
-from appliance.mqtt.messages.reader import EXAMPLE_CHARACTERS_MAX, SOURCE
+from appliance.mqtt.messages.reader import EXAMPLE_CHARACTERS_MAX
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.spelling import kept_name
 from appliance.node.budget import Budget
-from appliance.node.interfaces import WritableNode
+from appliance.node.runtime import Node
 from appliance.state.descriptions.discovery import Described
-from appliance.state.descriptions.table import DescriptionTable
 from raftberry.internal.v1.command_pb2 import Operation
 
 log = logging.getLogger(__name__)
@@ -49,19 +48,6 @@ REMOVED_SERIES_MAX: Final = 1_000
 """The number of series of removed messages that are remembered, in case their device returns under another name."""
 
 _ENTRY_BYTES: Final = 200
-
-
-class State(Protocol):
-    def keeps_spelling(self, sensor: str, metric: str) -> bool: ...
-    @property
-    def feature_level(self) -> int: ...
-    @property
-    def descriptions(self) -> DescriptionTable: ...
-
-
-class DiscoveryNode(WritableNode, Protocol):
-    @property
-    def state(self) -> State: ...
 
 
 class _Payloads:
@@ -89,7 +75,7 @@ class _Payloads:
 
 
 class Discovery:
-    def __init__(self, node: DiscoveryNode, left_out: LeftOut) -> None:
+    def __init__(self, node: Node, left_out: LeftOut) -> None:
         self._node = node
         self._left_out = left_out
         self.topics = DiscoveredTopics()
@@ -262,4 +248,4 @@ class Discovery:
 
     def _count(self, topic: str, reason: str) -> None:
         example = f"{topic[:EXAMPLE_CHARACTERS_MAX]}: the discovery message is not used: {reason}"
-        self._left_out.add(SOURCE, METADATA, 1, example)
+        self._left_out.add(MQTT, METADATA, 1, example)

@@ -17,7 +17,7 @@ from appliance.devices.known.entities import entity_row
 from appliance.devices.known.programs import describe_program
 from appliance.devices.known.table import RANK_DIAGNOSTIC, Row, table
 from appliance.devices.known.words import readable
-from appliance.ingest.series import Series
+from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import PREFIX, TEXT_CHARACTERS_MAX, Members
 from appliance.mqtt.discovery.templates import Shown, shown_by
 from appliance.mqtt.messages.reader import number_of, series_at

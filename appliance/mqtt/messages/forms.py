@@ -12,7 +12,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from appliance.ingest.series import Series
+from appliance.ingest.readings import Series
 from appliance.limits import KIB, MIB
 from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
 from appliance.mqtt.messages.reader import Exists, MessageReader, MessageRefused, Value

@@ -19,8 +19,7 @@ from msgspec import Struct
 from appliance.ingest import left_out
 from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.vocabulary import Vocabulary
-from appliance.ingest.readings import STRING, TYPE_MASK
-from appliance.ingest.series import Series
+from appliance.ingest.readings import STRING, TYPE_MASK, Series
 from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.messages.devices import device_of, is_domoticz, is_identifier, sender_of
 from appliance.mqtt.messages.payload_times import is_plausible, own_time, unit_ns
@@ -35,8 +34,6 @@ from appliance.mqtt.messages.text_rules import (
 )
 from appliance.mqtt.messages.topics import COMMAND, Filters, is_log
 from appliance.names.from_tags import metric_name, sensor_name, switch_value
-
-SOURCE: Final = "mqtt"
 
 VALUES_MAX: Final = 200
 """The most numbers in a message. As many texts are stored beside them."""

@@ -9,6 +9,7 @@ import asyncio
 import socket
 import ssl
 import threading
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -16,8 +17,9 @@ from typing import Any, Final
 from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode, MQTTProtocolVersion
 
+from appliance.mqtt.message import Message
 from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX
-from appliance.mqtt.source.inbox import Arrival, Inbox
+from appliance.mqtt.source.inbox import Inbox
 from appliance.node.status.arrivals import NAME_CHARACTERS_MAX, Sender, Way
 from appliance.util.mqtt_address import TOPIC_BYTES_MAX, Broker
 
@@ -99,16 +101,16 @@ class Connection:
         self._client.on_disconnect = self._on_disconnect
         threading.Thread(target=self._connect, name="mqtt connect", daemon=True).start()
 
-    async def take(self) -> list[Arrival]:
+    async def take(self) -> list[Message]:
         """Return the next batch, which the caller must acknowledge. An empty one means that the connection ended."""
         return await self._inbox.next_batch()
 
-    def acknowledge(self, batch: Sequence[Arrival]) -> None:
+    def acknowledge(self, batch: Sequence[Message]) -> None:
         """Acknowledge the batch that `take` returned, so that the broker deletes its messages."""
-        kept = [arrival for arrival in batch if arrival.qos]
+        kept = [message for message in batch if message.qos]
         if kept and self._is_receiving and not self.ended.done():
-            for arrival in kept:
-                self._client.ack(arrival.mid, arrival.qos)
+            for message in kept:
+                self._client.ack(message.packet_id, message.qos)
             self._client.unsubscribe(UNUSED_FILTER)
             self._inbox.expect_confirmation()
         # Last: the thread of paho may wait for space, and is to find the acknowledgements when it goes on.
@@ -212,8 +214,11 @@ class Connection:
         payload = bytes(message.payload[: PAYLOAD_BYTES_MAX + 1])
         sender = Sender(Way.SOURCE, client=topic[:NAME_CHARACTERS_MAX].partition("/")[0])
         self._inbox.put(
-            Arrival(message.mid, message.qos, topic, payload, message.retain, message.dup, sender=sender)
-        )
+            Message(
+                topic, payload, message.qos, message.retain, is_repeated=message.dup, sender=sender,
+                arrived_ns=time.monotonic_ns(), packet_id=message.mid,
+            )
+        )  # fmt: skip
 
     def _on_publish(self, _client: Client, _data: Any, mid: int, _reason: Any, _properties: Any) -> None:
         self._call_in_loop(self._settle, mid)

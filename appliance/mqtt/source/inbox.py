@@ -8,43 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import Final
 
-from appliance.node.status.arrivals import Sender
+from appliance.mqtt.message import Message
+from appliance.mqtt.reading_times import BATCH_MESSAGES_MAX
 
 WAITING_MAX: Final = 1_000
 WAITING_BYTES_MAX: Final = 8 << 20
-BATCH_MESSAGES_MAX: Final = 20
-"""The most messages with QoS 1 in a batch. These may count twice after a change of leader."""
-
 BATCH_DELAY_S: Final = 1.0
-
-
-@dataclass(frozen=True, slots=True)
-class Arrival:
-    """A message as it was received, at `monotonic_ns`.
-
-    `topic` is empty if it is not UTF-8. `is_repeated` says that the broker may have sent the message before.
-    """
-
-    mid: int
-    qos: int
-    topic: str
-    payload: bytes
-    is_retained: bool = False
-    is_repeated: bool = False
-    monotonic_ns: int = field(default_factory=time.monotonic_ns)
-    sender: Sender | None = field(default=None, compare=False)
-    """None for a message that no client sent now, such as a will."""
-
-    @property
-    def size_bytes(self) -> int:
-        """The memory of topic and payload. A character takes up to four bytes."""
-        return len(self.topic) * (1 if self.topic.isascii() else 4) + len(self.payload)
 
 
 class Inbox:
@@ -55,7 +28,7 @@ class Inbox:
 
     def __init__(self, call_in_loop: Callable[[Callable[[], None]], None]) -> None:
         self._call_in_loop = call_in_loop
-        self._waiting: list[Arrival] = []
+        self._waiting: list[Message] = []
         self._size_bytes = 0
         self._batch_count = 0
         """The number of messages at the front that were handed out."""
@@ -70,19 +43,19 @@ class Inbox:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def put(self, arrival: Arrival) -> None:
+    def put(self, message: Message) -> None:
         """Add a message. Blocks while the inbox is full, so that the broker keeps the rest."""
         with self._has_space:
             self._has_space.wait_for(lambda: not self._is_full() or self._is_closed)
-            if self._is_closed or (arrival.qos and not self._takes_repeatable):
+            if self._is_closed or (message.qos and not self._takes_repeatable):
                 return
-            self._waiting.append(arrival)
-            self._size_bytes += arrival.size_bytes
+            self._waiting.append(message)
+            self._size_bytes += _size_of(message)
             is_awaited = len(self._waiting) in (1, BATCH_MESSAGES_MAX) or self._is_full()
         if is_awaited:
             self._call_in_loop(self._changed.set)
 
-    async def next_batch(self) -> list[Arrival]:
+    async def next_batch(self) -> list[Message]:
         """Return the oldest messages, which stay until `remove_batch`. An empty list means that the inbox is closed.
 
         Waits up to BATCH_DELAY_S after the first message for BATCH_MESSAGES_MAX of them.
@@ -120,7 +93,7 @@ class Inbox:
         """Hand out no more messages with QoS 1. The broker sends them to the next reader."""
         with self._has_space:
             self._takes_repeatable = False
-            rest = [arrival for arrival in self._waiting[self._batch_count :] if not arrival.qos]
+            rest = [message for message in self._waiting[self._batch_count :] if not message.qos]
             self._keep(self._waiting[: self._batch_count] + rest)
 
     def close(self) -> None:
@@ -130,16 +103,16 @@ class Inbox:
             self._has_space.notify()
         self._changed.set()
 
-    def _take_batch(self) -> list[Arrival]:
+    def _take_batch(self) -> list[Message]:
         with self._has_space:
-            repeatable = [index for index, arrival in enumerate(self._waiting) if arrival.qos]
+            repeatable = [index for index, message in enumerate(self._waiting) if message.qos]
             is_too_many = len(repeatable) > BATCH_MESSAGES_MAX
             self._batch_count = repeatable[BATCH_MESSAGES_MAX] if is_too_many else len(self._waiting)
             return self._waiting[: self._batch_count]
 
-    def _keep(self, arrivals: list[Arrival]) -> None:
-        self._waiting = arrivals
-        self._size_bytes = sum(arrival.size_bytes for arrival in arrivals)
+    def _keep(self, messages: list[Message]) -> None:
+        self._waiting = messages
+        self._size_bytes = sum(_size_of(message) for message in messages)
         self._has_space.notify()
 
     def _is_full(self) -> bool:
@@ -153,3 +126,8 @@ class Inbox:
         while not (self._is_closed or is_ready()):
             self._changed.clear()
             await self._changed.wait()
+
+
+def _size_of(message: Message) -> int:
+    """Return the memory of topic and payload. A character takes up to four bytes."""
+    return len(message.topic) * (1 if message.topic.isascii() else 4) + len(message.payload)

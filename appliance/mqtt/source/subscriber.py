@@ -14,9 +14,9 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from appliance.errors import RaftberryError
-from appliance.mqtt.converter import RecorderNode
-from appliance.mqtt.recorder import Recorder
 from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.recorder import SourceRecorder
+from appliance.node.runtime import Node
 from appliance.node.status.arrivals import Reason, Sender, Way
 from appliance.times.retry_delay import RetryDelay
 
@@ -36,8 +36,8 @@ class Subscriber:
 
     def __init__(
         self,
-        node: RecorderNode,
-        recorder: Recorder,
+        node: Node,
+        recorder: SourceRecorder,
         *,
         host: str,
         connect: Callable[[], Connection],
@@ -152,10 +152,10 @@ class Subscriber:
         self._node.arrivals.note_refusal(self._sender, Reason.UNAVAILABLE, problem)
 
     async def _store_all(self, connection: Connection) -> None:
-        while arrivals := await connection.take():
-            await self.recorder.record(arrivals)
-            self.message_count += len(arrivals)
-            connection.acknowledge(arrivals)
+        while messages := await connection.take():
+            await self.recorder.record(messages)
+            self.message_count += len(messages)
+            connection.acknowledge(messages)
 
 
 async def _hand_over(connection: Connection, storing: asyncio.Task[None]) -> None:

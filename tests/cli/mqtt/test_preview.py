@@ -12,9 +12,9 @@ from appliance.cli.mqtt.preview import RETAINED, rows_from, rows_of
 from appliance.config.load import Config, load
 from appliance.errors import ConfigurationError, NotApplied
 from appliance.mqtt.messages.topics import Filters
-from appliance.mqtt.source.inbox import Arrival
 from appliance.util.mqtt_address import Broker
 from tests.mqtt.mosquitto import Mosquitto
+from tests.mqtt.recording import received
 
 
 def configured(**settings: str) -> Config:
@@ -66,7 +66,7 @@ def test_preview_shows_what_would_be_stored_until_the_broker_ends(tmp_path: Path
     ],
 )
 def test_preview_shows_all_that_is_not_stored(topic: str, payload: str, remarks: list[str]) -> None:
-    rows = list(rows_of(Arrival(1, 0, topic, payload.encode()), 0, Filters(["#"])))
+    rows = list(rows_of(received(1, 0, topic, payload.encode()), 0, Filters(["#"])))
     assert [row["remark"] for row in rows][-len(remarks) :] == remarks
 
 
@@ -87,7 +87,7 @@ def test_preview_shows_all_that_is_not_stored(topic: str, payload: str, remarks:
 )
 def test_preview_shows_the_time_and_where_it_comes_from(time: str, source: str, remark: str) -> None:
     now_ns = 1_767_607_200 * 10**9
-    value, *others = rows_of(Arrival(1, 0, "a", f'{{"v":1,{time}}}'.encode()), now_ns, Filters(["#"]))
+    value, *others = rows_of(received(1, 0, "a", f'{{"v":1,{time}}}'.encode()), now_ns, Filters(["#"]))
     assert value["time_from"] == source
     assert str(value["time"]).startswith("2026-01-05T09:59:50" if source == "message" else "2026-01-05T10:00")
     assert [str(row["remark"])[: len(remark)] for row in others] == ([remark] if remark else [])

@@ -19,10 +19,9 @@ from appliance.devices.descriptions import Descriptions
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known import describe_known
 from appliance.ingest.left_out import LeftOut
-from appliance.mqtt.source.inbox import Arrival
 from appliance.names.from_tags import metric_name, sensor_name
 from tests.fuzz.mutation import examples
-from tests.mqtt.recording import FakeNode, recorder_for
+from tests.mqtt.recording import FakeNode, received, recorder_for
 
 LINE = "lines"
 """A topic for line protocol, whose series are named as by HTTP."""
@@ -38,7 +37,7 @@ async def described(*messages: tuple[str, Any]) -> list[Description]:
     """Return the descriptions of the series that messages make."""
     node = FakeNode()
     payloads = [(topic, each if isinstance(each, str) else json.dumps(each)) for topic, each in messages]
-    arrivals = [Arrival(0, 0, topic, payload.encode()) for topic, payload in payloads]
+    arrivals = [received(0, 0, topic, payload.encode()) for topic, payload in payloads]
     await recorder_for(node, LeftOut(), ["#"]).record(arrivals)
     names = dict.fromkeys(node.state.series_names(include_text=True))
     return [Descriptions(node.state).describe(*each) for each in names]

@@ -8,8 +8,7 @@ from unittest.mock import patch
 from appliance.ingest.influx import reader as module
 from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.vocabulary import Vocabulary
-from appliance.ingest.readings import Value
-from appliance.ingest.series import Series
+from appliance.ingest.readings import Series, Value
 
 
 class Result(NamedTuple):

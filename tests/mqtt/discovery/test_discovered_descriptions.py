@@ -12,29 +12,20 @@ from typing import Any
 import pytest
 
 from appliance import features, limits
-from appliance.daemon.broker_readings import BrokerReadings
 from appliance.daemon.mqtt import Connector, Source
 from appliance.devices.description import Description, Kind, Layer
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import NotApplied, OutcomeUnknown
 from appliance.ingest.left_out import METADATA, LeftOut
-from appliance.model import MemberId
-from appliance.mqtt.converter import Converter
 from appliance.mqtt.discovery import keeper
 from appliance.mqtt.discovery.configs import UnreadableConfig
-from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.discovery.templates import TEMPLATE_CHARACTERS_MAX, shown_by
-from appliance.mqtt.recorder import Recorder
-from appliance.mqtt.source.inbox import Arrival
 from appliance.state.operations import raise_feature_level
-from appliance.state.settings.operations import name_serving, set_broker
-from appliance.state.settings.values import BrokerSwitches, ServingNode
 from appliance.util.mqtt_address import Broker
-from raftberry.internal.v1.command_pb2 import ChangeBroker, Operation
 from tests.fuzz.discovery_messages import MESSAGES, describe_message
+from tests.memory_node import memory_node, until
 from tests.mqtt.mosquitto import Mosquitto
-from tests.mqtt.recording import FakeNode
-from tests.state.broker.changes import retain
+from tests.mqtt.recording import FakeNode, received, recorder_for, serving
 from tests.state.descriptions.changes import own, own_device
 from tests.system.browser.discovered_house import configs, payload_of, states
 
@@ -48,15 +39,13 @@ class Reader:
     def __init__(self, node: FakeNode | None = None) -> None:
         self.node = node or FakeNode()
         self.left_out = LeftOut()
-        self.discovery = Discovery(self.node, self.left_out)
+        self._recorder = recorder_for(self.node, self.left_out, ())
+        self.discovery = self._recorder.converter.discovery
 
     async def send(self, *messages: tuple[str, Any]) -> None:
-        async def no_value(*_: object) -> None:
-            return None
-
-        converter = Converter(self.node, self.left_out, None, stored_value=no_value, discovery=self.discovery)
-        arrivals = [Arrival(0, 0, topic, payload_of(content)) for topic, content in messages]
-        await Recorder(self.node, self.left_out, converter).record(arrivals)
+        await self._recorder.record(
+            [received(0, 0, topic, payload_of(content)) for topic, content in messages]
+        )
         await self.discovery.store_waiting()
 
     def describe(self, sensor: str, metric: str) -> Description:
@@ -355,16 +344,12 @@ async def test_descriptions_wait_for_the_upgrade_and_for_a_majority() -> None:
 
 @pytest.mark.parametrize("topics", [(), ("tank/#",)])
 async def test_the_own_broker_reads_the_discovery_that_it_has_retained(topics: tuple[str, ...]) -> None:
-    reader = Reader()
-    node: Any = reader.node
-    node.apply(set_broker(BrokerSwitches(is_on=True, topics=topics)))
-    node.apply(name_serving(ServingNode(MemberId(7), 1, 1)))
-    change = ChangeBroker(epoch=1, sequence=1, writer=1, changes=[retain(CONFIG, payload_of(SENSOR))])
-    assert not node.apply(Operation(change_broker=change)).error
-    running = asyncio.create_task(BrokerReadings(node, reader.left_out).run())
-    await reader.wait_for_writes(1)
-    running.cancel()
-    assert reader.describe("tank", "level").unit == "L"
+    async with memory_node() as node:
+        async with serving(node, LeftOut(), topics) as period:
+            period.broker.publish(CONFIG, payload_of(SENSOR), retain=True)
+            await until(lambda: node.state.broker.retained)
+        async with serving(node, LeftOut(), topics):
+            await until(lambda: Descriptions(node.state).describe("tank", "level").unit == "L")
 
 
 @pytest.mark.parametrize(

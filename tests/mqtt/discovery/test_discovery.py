@@ -11,11 +11,10 @@ from appliance.mqtt.converter import Converter
 from appliance.mqtt.discovery import configs
 from appliance.mqtt.discovery import topics as discovery
 from appliance.mqtt.discovery.configs import Config, UnreadableConfig, is_discovery
-from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.discovery.topics import DiscoveredTopics
-from appliance.mqtt.source.inbox import Arrival
+from appliance.mqtt.source.recorder import run_steps
 from appliance.node.budget import Budget
-from tests.mqtt.recording import FakeNode, recorder_for
+from tests.mqtt.recording import FakeNode, received, recorder_for
 
 CONFIG = "homeassistant/sensor/a/config"
 
@@ -105,16 +104,16 @@ def test_a_message_past_a_limit_names_nothing(monkeypatch: pytest.MonkeyPatch) -
 
 async def test_without_filters_text_needs_a_discovery_message_or_a_series_that_exists() -> None:
     node, left_out = FakeNode(), LeftOut()
-    await recorder_for(node, left_out, ["#"]).record([Arrival(1, 1, "old/mode", b"cool")])
+    await recorder_for(node, left_out, ["#"]).record([received(1, 1, "old/mode", b"cool")])
 
-    async def no_value(*_: object) -> None:
-        return None
-
-    converter = Converter(node, left_out, None, stored_value=no_value, discovery=Discovery(node, left_out))
+    converter = Converter(node, left_out, ())
     messages = [("new/mode", b"heat"), (CONFIG, naming("new/mode")), ("new/mode", b"auto")]
     messages += [("old/mode", b"heat"), ("other", b'{"mode":"heat","level":2}')]
-    with Budget() as budget:
-        rows = [row for each in messages for row in await converter.convert(Arrival(0, 0, *each), budget)]
+    rows = [
+        row
+        for each in messages
+        for row in await run_steps(converter.convert(received(0, 0, *each)), Budget())
+    ]
     assert [(series, value) for series, _, value in rows] == [
         (("new", "mode"), b"auto"),
         (("old", "mode"), b"heat"),
@@ -128,15 +127,15 @@ async def test_without_filters_a_word_follows_the_numbers_of_its_name(is_stored:
     before = [("trv", b'{"system_mode":"off"}'), ("shelly/relay/0", b"on")]
     after = [("trv", b'{"system_mode":"heat","preset":"eco"}'), ("shelly/relay/0", b"overpower")]
     if is_stored:
-        await recorder_for(node, left_out, ["#"]).record([Arrival(0, 0, *each) for each in before])
+        await recorder_for(node, left_out, ["#"]).record([received(0, 0, *each) for each in before])
 
-    async def no_value(*_: object) -> None:
-        return None
-
-    converter = Converter(node, left_out, None, stored_value=no_value, discovery=Discovery(node, left_out))
+    converter = Converter(node, left_out, ())
     messages = after if is_stored else before + after
-    with Budget() as budget:
-        rows = [row for each in messages for row in await converter.convert(Arrival(0, 0, *each), budget)]
+    rows = [
+        row
+        for each in messages
+        for row in await run_steps(converter.convert(received(0, 0, *each)), Budget())
+    ]
     assert [(series, value) for series, _, value in rows if isinstance(value, bytes)] == [
         (("trv", "system_mode"), b"heat"),
         (("shelly/relay", "0"), b"overpower"),

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from appliance.ingest.series import Series
+from appliance.ingest.readings import Series
 from appliance.mqtt.messages.forms import Forms
 from appliance.mqtt.messages.reader import MessageReader
 from appliance.mqtt.messages.topics import Filters

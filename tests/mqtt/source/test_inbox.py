@@ -8,13 +8,14 @@ from collections.abc import Iterable
 import pytest
 
 from appliance.mqtt.source import inbox as module
-from appliance.mqtt.source.inbox import WAITING_BYTES_MAX, WAITING_MAX, Arrival, Inbox
+from appliance.mqtt.source.inbox import WAITING_BYTES_MAX, WAITING_MAX, Inbox
+from tests.mqtt.recording import received
 
 
 def inbox_with(qos_levels: Iterable[int]) -> Inbox:
     inbox = Inbox(lambda call: call())
     for mid, qos in enumerate(qos_levels):
-        inbox.put(Arrival(mid, qos, "a/b", b"1"))
+        inbox.put(received(mid, qos, "a/b", b"1"))
     return inbox
 
 
@@ -27,12 +28,12 @@ async def test_a_batch_has_at_most_20_messages_that_the_broker_may_repeat(
 ) -> None:
     monkeypatch.setattr(module, "BATCH_DELAY_S", 0)
     batch = await inbox_with(qos_levels).next_batch()
-    assert [arrival.mid for arrival in batch] == list(range(size))
+    assert [arrival.packet_id for arrival in batch] == list(range(size))
 
 
 @pytest.mark.parametrize(
     "release",
-    [Inbox.confirm, Inbox.close, Inbox.hurry, lambda inbox: inbox.put(Arrival(0, 1, "a/b", b"1"))],
+    [Inbox.confirm, Inbox.close, Inbox.hurry, lambda inbox: inbox.put(received(0, 1, "a/b", b"1"))],
     ids=["confirmed", "closed", "hurried", "full"],
 )
 async def test_the_next_batch_waits_while_a_confirmation_can_come(release) -> None:
@@ -56,7 +57,7 @@ async def test_large_messages_fill_the_inbox_by_their_bytes(topic: str, payload:
 
     def put_all() -> None:
         for mid in range(200):
-            inbox.put(Arrival(mid, 0, topic, payload))
+            inbox.put(received(mid, 0, topic, payload))
 
     putting = loop.run_in_executor(None, put_all)
     assert len(await inbox.next_batch()) == WAITING_BYTES_MAX // 65_536
@@ -70,7 +71,7 @@ async def test_only_messages_with_qos_0_follow_the_batch_when_the_others_are_lef
     inbox.hurry()
     await inbox.next_batch()
     inbox.leave_repeatable()
-    inbox.put(Arrival(24, 1, "a/b", b"1"))
-    inbox.put(Arrival(25, 0, "a/b", b"1"))
+    inbox.put(received(24, 1, "a/b", b"1"))
+    inbox.put(received(25, 0, "a/b", b"1"))
     inbox.remove_batch()
-    assert [arrival.mid for arrival in await inbox.next_batch()] == [21, 23, 25]
+    assert [arrival.packet_id for arrival in await inbox.next_batch()] == [21, 23, 25]

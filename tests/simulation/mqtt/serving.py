@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable
+from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
 from appliance.errors import NotApplied
+from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.committer import Committer
-from appliance.mqtt.broker.commits.readings import Row
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.message import Message, Steps
 from appliance.node.writes.outcome import Outcome
 from tests.simulation.mqtt.lan import EVERYTHING
 from tests.simulation.node import Process
@@ -36,7 +37,6 @@ class Period:
         self._counts = counts
         self._timer_ns: int | None = None
         self._is_work_due = False
-        self._read_ns = 0
         self._reading_time = 0
         self.committer = Committer(
             lambda: core.state,
@@ -50,7 +50,7 @@ class Period:
             core.clock,
             self.committer,
             stored=core.state.broker,
-            read=self._read,
+            convert=self._convert,
             wake=self._wake_sessions,
             rights_of=lambda _: EVERYTHING,
             counts=Counts(),
@@ -64,18 +64,15 @@ class Period:
     def _abandon(self) -> None:
         self._counts["abandoned_readings"] += len(self.committer.abandon())
 
-    def _read(self, message: Any, done: Callable[[list[Row] | None], None]) -> None:
+    def _convert(self, message: Message) -> Steps[list[Row]]:
         """Make the number in a payload a reading at its time of arrival, at once or a little later."""
-        self._reading_time = max(self._reading_time + 1, self.process.core.clock.wall_ns())
-        rows: list[Row] = [
-            ((SENSOR, message.topic.replace("/", "_")), self._reading_time, float(message.payload))
-        ]
-        now_ns = self._schedule.now_ns
-        if self._read_ns < now_ns and not self.process.was_paused_within(1) and self._rng.random() < 0.7:
-            done(rows)
-        else:
-            self._read_ns = max(self._read_ns, now_ns + self._rng.randint(0, 5) * MILLISECOND_NS)
-            self._after(self._read_ns - now_ns, partial(done, rows))
+        time_ns = self._reading_time = max(self._reading_time + 1, self.process.core.clock.wall_ns())
+        if self._rng.random() < 0.3:
+            # Unlike asyncio's, this future needs no loop.
+            pending: Any = Future()
+            self._after(self._rng.randint(0, 5) * MILLISECOND_NS, partial(pending.set_result, None))
+            yield pending
+        return [((SENSOR, message.topic.replace("/", "_")), time_ns, float(message.payload))]
 
     def _wake_sessions(self) -> None:
         if not self._is_work_due:

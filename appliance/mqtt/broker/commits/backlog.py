@@ -14,19 +14,20 @@ from typing import Final
 from msgspec import Struct
 
 from appliance import limits
-from appliance.mqtt.broker.commits.readings import Row
+from appliance.ingest.readings import Row
+from appliance.ingest.series_lookup import NAMED_SERIES_MAX
 from appliance.state.broker import records
 from appliance.state.broker.table import FREEING_KINDS, BrokerTable
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
 GROUP_BYTES_MAX: Final = 512 * limits.KIB
-GROUP_WEIGHT_MAX: Final = 1_000
+GROUP_WEIGHT_MAX: Final = NAMED_SERIES_MAX
 """The size of an operation, and the number of records and readings that it touches. Every node applies it in one turn.
 A larger item goes alone."""
 
 ITEM_BYTES_MAX: Final = 4 * limits.MIB
-ITEM_ROWS_MAX: Final = 2_000
-"""The size and the number of readings above which one `add` is split, so that it fits the log's entries."""
+ITEM_ROWS_MAX: Final = NAMED_SERIES_MAX
+"""The size and the number of readings above which one `add` is split, so that it fits one entry and one batch."""
 
 ITEM_OVERHEAD_BYTES: Final = 300
 CHANGE_OVERHEAD_BYTES: Final = 300

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import Final
 
 from appliance import limits
 from appliance.errors import (
@@ -20,16 +20,19 @@ from appliance.errors import (
     SeriesLimitReached,
     TextSeriesLimitReached,
 )
+from appliance.ingest.batch_builder import BatchBuilder
+from appliance.ingest.left_out import MQTT, REFUSED, TEXT, LeftOut, Losses
+from appliance.ingest.named_rows import NamedRows
+from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.backlog import Backlog, Change, Item
-from appliance.mqtt.broker.commits.readings import BatchMaker, LeftOut, Row
 from appliance.mqtt.broker.commits.timing import Timing
+from appliance.node.access.access import EVERYONE
 from appliance.node.writes.outcome import Outcome
-from appliance.state.broker.table import BrokerTable
-from appliance.state.settings.table import SettingsTable
+from appliance.state import StateMachine
 from appliance.times.clock import Clock
 from appliance.tsdb.encoding.batch_codec import encode_batch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
-from appliance.tsdb.encoding.series_keys import SeriesKey, varint
+from appliance.tsdb.encoding.series_keys import varint
 from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
@@ -40,14 +43,6 @@ WAITING_BYTES_MAX: Final = 32 * limits.MIB
 """The memory of waiting changes and readings at which the committer is full: some 60,000 messages with one reading."""
 
 _CHANGE_TAG: Final = b"\x22"  # field 4 of ChangeBroker, length-delimited
-
-
-class State(Protocol):
-    @property
-    def broker(self) -> BrokerTable: ...
-    @property
-    def settings(self) -> SettingsTable: ...
-    def series_id(self, key: SeriesKey) -> int: ...
 
 
 @dataclass(slots=True)
@@ -74,13 +69,13 @@ class _Group:
     """The items of the operation that is next, and what its tries have shown."""
 
     items: list[Item]
-    new_refused: dict[int, str] = field(default_factory=dict)
+    limits_met: dict[int, str] = field(default_factory=dict)
     """The reason why no series can be created, by the kind of series."""
 
     all_refused: str = ""
     """The reason why none of the readings can be stored."""
 
-    left_out: list[LeftOut] = field(default_factory=list)
+    losses: Losses = field(default_factory=Losses)
     is_in_doubt: bool = False
     lacks_space: bool = False
 
@@ -89,34 +84,30 @@ class _Group:
         return [row for item in self.items for row in item.rows]
 
 
-def _ignore(*_: object) -> None:
-    """Do nothing."""
-
-
 class Committer:
     def __init__(
         self,
-        state: Callable[[], State],
+        state: Callable[[], StateMachine],
         clock: Clock,
         *,
         epoch: int,
         writer: int,
-        wake: Callable[[], None] = _ignore,
+        wake: Callable[[], None] = lambda: None,
         counts: CommitCounts | None = None,
-        on_left_out: Callable[[int, bool, str], None] = _ignore,
+        left_out: LeftOut | None = None,
         waiting_bytes_max: int = WAITING_BYTES_MAX,
     ) -> None:
         """Begin at the present state, from which the sessions are rebuilt.
 
-        writer: a random number of 64 bits. wake: is called when `due_ns` has become earlier. on_left_out: gets the
-        number of readings that are not stored, whether they are texts, and the reason.
+        writer: a random number of 64 bits. wake: is called when `due_ns` has become earlier.
         """
         self._state = state
         self._clock = clock
         self._epoch = epoch
         self._writer = writer
         self._wake = wake
-        self._on_left_out = on_left_out
+        self._left_out = left_out or LeftOut()
+        self._named_rows = NamedRows()
         self._waiting_bytes_max = waiting_bytes_max
         self._backlog = Backlog(lambda: state().broker)
         self._sequence = state().broker.sequence
@@ -179,7 +170,7 @@ class Committer:
         return max(self._timing.due_ns, self._retry_ns)
 
     def add(
-        self, changes: Iterable[BrokerChange], readings: Sequence[Row] | None = (), is_awaited: bool = False
+        self, changes: Iterable[BrokerChange], readings: Sequence[Row] = (), is_awaited: bool = False
     ) -> int:
         """Add changes and readings that share an entry, and return their ticket.
 
@@ -190,12 +181,12 @@ class Committer:
         backlog = self._backlog
         if readings and not is_awaited and self.is_full:
             self.counts.readings_dropped += len(readings)
-            self._on_left_out(len(readings), False, f"the broker's memory is full: {self.problem}")
+            self._left_out.add(MQTT, REFUSED, len(readings), f"the broker's memory is full: {self.problem}")
             readings = ()
         if not backlog.items:
             self._timing.begin_gathering(self._clock.monotonic_ns())
         first_ticket = backlog.last_ticket + 1
-        backlog.add(changes, readings or (), is_awaited=is_awaited)
+        backlog.add(changes, readings, is_awaited=is_awaited)
         self.counts.retained_replaced += backlog.replaced_count
         backlog.replaced_count = 0
         if is_awaited:
@@ -283,13 +274,19 @@ class Committer:
 
     def _add_readings(self, group: _Group, change_broker: command_pb2.ChangeBroker) -> None:
         """Add the group's readings. Their series are looked up for each try, because one may have been deleted."""
+        rows = group.rows
         if group.all_refused:
-            group.left_out = [LeftOut(isinstance(row[2], bytes), group.all_refused) for row in group.rows]
-            return
-        maker = BatchMaker(self._state().series_id, group.new_refused)
-        if batch := maker.make(group.rows):
-            encode_batch(batch, change_broker.readings)
-        group.left_out = maker.left_out
+            group.losses = Losses()
+            group.losses.add(REFUSED, len(rows), group.all_refused)
+        elif rows:
+            readings, known = self._named_rows.readings_of(rows)
+            builder = BatchBuilder(self._state(), readings, is_atomic=False)
+            for _ in builder.build(known, EVERYONE, group.limits_met, None):
+                pass
+            assert builder.count == len(rows), "the bounds of a group are those of a batch"
+            if builder.batch is not None:
+                encode_batch(builder.batch, change_broker.readings)
+            group.losses = builder.losses
 
     def _is_applied(self) -> bool:
         """Return whether the state has the operation in flight, from this try or an earlier one."""
@@ -303,7 +300,7 @@ class Committer:
             group.is_in_doubt |= is_group
         elif isinstance(error, SeriesLimitReached):
             kind = TEXT_KIND if isinstance(error, TextSeriesLimitReached) else FLOAT_KIND
-            group.new_refused[kind] = error.message
+            group.limits_met[kind] = error.message
             delay_ns = 0
         elif isinstance(error, InvalidArgument):
             group.all_refused = error.message
@@ -318,7 +315,7 @@ class Committer:
         self._timing.confirmed(self._clock.monotonic_ns())
         self._group = None
         self.confirmed = next(iter(backlog.items)) - 1 if backlog.items else backlog.last_ticket
-        self.counts.readings_stored += sum([len(item.rows) for item in group.items]) - len(group.left_out)
-        self.counts.readings_refused += len(group.left_out)
-        for is_text, reason in group.left_out:
-            self._on_left_out(1, is_text, reason)
+        refused_count = group.losses.counts.get(REFUSED, 0) + group.losses.counts.get(TEXT, 0)
+        self.counts.readings_stored += sum([len(item.rows) for item in group.items]) - refused_count
+        self.counts.readings_refused += refused_count
+        self._left_out.add_losses(MQTT, group.losses)

@@ -1,4 +1,4 @@
-"""One period in which this node serves: the sessions and the committer, driven by the loop.
+"""One period in which this node serves: the sessions, the converter and the committer, driven by the loop.
 
 Invariant: an orderly end stores what waits, for as long as the log names this node. Readings that are left then are
 stored as ordinary writes. Loop thread only.
@@ -9,16 +9,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from appliance.errors import NotApplied, OutcomeUnknown
+from appliance.ingest.left_out import MQTT, LeftOut
+from appliance.ingest.named_rows import NamedRows
 from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
-from appliance.mqtt.broker.server.interfaces import Readings
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import Counts
 from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.mqtt.converter import Converter
 from appliance.node.runtime import Node
 from appliance.node.writes.outcome import Outcome
 from appliance.times.clock import system_clock
@@ -40,7 +42,7 @@ class Period:
     def __init__(
         self,
         node: Node,
-        readings: Readings,
+        left_out: LeftOut,
         *,
         epoch: int,
         rights_of: Callable[[str], Rights | None],
@@ -53,7 +55,9 @@ class Period:
         self._commit_timer: asyncio.Handle | None = None
         self._marked_ticket = 0
         self._has_failed = False
-        self.readings = readings
+        self._left_out = left_out
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self.converter = Converter(node, left_out, (), start=self._start)
         self.committer = Committer(
             lambda: node.state,
             system_clock,
@@ -61,30 +65,39 @@ class Period:
             writer=secrets.randbits(64),
             wake=self._wake_committer,
             counts=commit_counts,
-            on_left_out=readings.count_left_out,
+            left_out=left_out,
         )
         self.broker = Broker(
             system_clock,
             self.committer,
             stored=node.state.broker,
-            read=readings.read,
+            convert=self.converter.convert,
+            on_restored=self.converter.discovery.hear,
             wake=self._wake_sessions,
             rights_of=rights_of,
             counts=counts,
         )
-        self._reading = asyncio.create_task(readings.run(), name="broker readings")
-        self._reading.add_done_callback(lambda task: None if task.cancelled() else self._guarded(task.result))
+        self._start(self.converter.discovery.run())
+        self.follow(epoch)
 
     @property
     def must_begin_anew(self) -> bool:
         """Whether the sessions no longer agree with the stored state."""
         return self._has_failed or self.committer.is_superseded
 
+    def follow(self, epoch: int) -> None:
+        """Take the epoch of the node's duty, and the topics of the cluster's setting."""
+        self.committer.epoch = epoch
+        state = self._node.state
+        if state.settings.broker.topics != self.converter.topics:
+            self.converter.set_topics(state.settings.broker.topics)
+            self._start(self.converter.silent.start(state.series_names(include_text=True)))
+
     def tick(self) -> None:
         self._guarded(self.broker.tick)
         committer = self.committer
         if committer.confirmed >= self._marked_ticket or committer.is_full:
-            self.readings.mark()
+            self.converter.mark()
             self._marked_ticket = committer.add(())
 
     async def acknowledge_waiting(self) -> None:
@@ -101,9 +114,10 @@ class Period:
                 lambda: (self.broker.is_done or self._has_failed) and self._is_flushed(), FLUSH_S
             )
         finally:
-            self._reading.cancel()
+            for task in self._tasks:
+                task.cancel()
             rows = self.committer.abandon()
-        await self.readings.store(rows)
+        self._left_out.add_losses(MQTT, await NamedRows().store(self._node, rows))
 
     def _is_flushed(self) -> bool:
         """Return whether all is stored that the committer can store."""
@@ -111,6 +125,18 @@ class Period:
         return (
             committer.is_idle or committer.is_superseded or committer.epoch != self._node.state.settings.epoch
         )
+
+    def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Start a task that ends with this period."""
+        task = asyncio.create_task(work, name="broker")
+        self._tasks.add(task)
+        task.add_done_callback(self._note_ended)
+        return task
+
+    def _note_ended(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.remove(task)
+        if not task.cancelled():
+            self._guarded(task.result)
 
     def _guarded(self, call: Callable[[], object]) -> None:
         """Run `call`. After a bug the broker begins anew from the stored state, and the node goes on."""

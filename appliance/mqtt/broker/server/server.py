@@ -15,9 +15,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
+from appliance.ingest.left_out import LeftOut
 from appliance.model import MemberId
 from appliance.mqtt.broker.commits.committer import CommitCounts
-from appliance.mqtt.broker.server.interfaces import Readings
 from appliance.mqtt.broker.server.link import Link
 from appliance.mqtt.broker.server.logins import ANONYMOUS, Login, Logins, rights_of
 from appliance.mqtt.broker.server.passwords import PasswordChecker
@@ -52,14 +52,14 @@ class BrokerServer:
         self,
         node: Node,
         ports: Sequence[PortOptions],
-        make_readings: Callable[[], Readings],
+        left_out: LeftOut,
         *,
         member_id: MemberId,
         source_client_id: str,
     ) -> None:
         """Prepare the broker. `source_client_id` is the client id with which the cluster reads the user's broker."""
         self._node = node
-        self._make_readings = make_readings
+        self._left_out = left_out
         self._member_id = member_id
         self._source_client_id = source_client_id
         self._loop = asyncio.get_running_loop()
@@ -117,7 +117,7 @@ class BrokerServer:
         """Return the problems for the node's status."""
         found = [Problem("broker_port_closed", port.problem) for port in self._ports if port.problem]
         if self._period is not None:
-            found += (*self._troubles.problems(), *self._period.readings.problems())
+            found += (*self._troubles.problems(), *self._period.converter.problems())
         return found
 
     def describe(self) -> dict[str, Any]:
@@ -173,7 +173,7 @@ class BrokerServer:
             self._end_period(self._period)
         outdated = self._logins.take_outdated()
         if self._period is not None:
-            self._period.committer.epoch = duty.epoch
+            self._period.follow(duty.epoch)
             for name in outdated:
                 self._period.broker.drop_user(name)
         elif is_serving:
@@ -194,7 +194,7 @@ class BrokerServer:
         log.info("serving the broker epoch=%d", epoch)
         self._period = Period(
             self._node,
-            self._make_readings(),
+            self._left_out,
             epoch=epoch,
             rights_of=self._rights_of,
             counts=self._counts,

@@ -9,11 +9,11 @@ from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import MQTT_5, Connect
 from appliance.mqtt.broker.codec.reasons import Reason
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX, Refusal
-from appliance.mqtt.broker.sessions.message import INTERVAL_S_MAX
 from appliance.mqtt.broker.sessions.parts import Parts
 from appliance.mqtt.broker.sessions.receiver import TOPIC_ALIASES_MAX
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.session import Session, session_key
+from appliance.mqtt.message import INTERVAL_S_MAX
 from appliance.node.status.arrivals import Sender
 
 _REASONS: Final = {

@@ -12,12 +12,12 @@ from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.connection import Connection
 from appliance.mqtt.broker.sessions.connections import Connections
 from appliance.mqtt.broker.sessions.counts import Counts, Figures, Refusal
-from appliance.mqtt.broker.sessions.interfaces import Link, Read, RightsOf
-from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.interfaces import Convert, Link, RightsOf
 from appliance.mqtt.broker.sessions.parts import Parts
 from appliance.mqtt.broker.sessions.restore import restore
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import Task
+from appliance.mqtt.message import Message
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.state.broker.table import BrokerTable
 from appliance.times.clock import Clock
@@ -42,22 +42,26 @@ class Broker:
         clock: Clock,
         committer: Committer,
         *,
-        stored: BrokerTable | None,
-        read: Read,
+        stored: BrokerTable,
+        convert: Convert,
         wake: Callable[[], None],
         counts: Counts,
         rights_of: RightsOf = Rights,
+        on_restored: Callable[[str, bytes], None] = lambda *_: None,
         bounds: BrokerBounds | None = None,
         connections_max: int = limits.BROKER_CONNECTIONS_MAX,
     ) -> None:
-        """Begin at the present content of `stored`. wake: asks for a call of `work`, in a later turn of the loop."""
-        stored = BrokerTable() if stored is None else stored
+        """Begin at the present content of `stored`.
+
+        wake: asks for a call of `work`, in a later turn of the loop. on_restored: gets the topic and payload of each
+        retained message in `stored`, before any new message is converted.
+        """
         self.counts = counts
         self._stored_figures = _figures_of(stored)
         self._parts = Parts(
             clock,
             committer,
-            read=read,
+            convert=convert,
             wake=wake,
             rights_of=rights_of,
             counts=counts,
@@ -71,7 +75,7 @@ class Broker:
         """The names of the sweeps that have not ended."""
 
         self._expired_ns = clock.monotonic_ns()
-        self._parts.scheduler.start(self._begin(restore(self._parts, stored.contents())))
+        self._parts.scheduler.start(self._begin(restore(self._parts, stored.contents(), on_restored)))
 
     @property
     def is_done(self) -> bool:

@@ -1,4 +1,4 @@
-"""Passes changes to the committer in the order in which they were made, each with the readings of its message.
+"""Converts messages to readings, and passes these to the committer with all changes, in the order of arrival.
 
 Invariant: callbacks are called in that order too, each when all up to its changes is durable. While the committer
 makes progress, a publisher that is too fast waits. While it makes none, messages go on without being stored.
@@ -6,19 +6,19 @@ makes progress, a publisher that is too fast waits. While it makes none, message
 
 from __future__ import annotations
 
+from asyncio import Future
 from collections import deque
 from collections.abc import Callable, Sequence
-from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 
+from appliance.ingest.readings import Row
 from appliance.limits import KIB, MIB
 from appliance.mqtt.broker.commits.committer import Committer
-from appliance.mqtt.broker.commits.readings import Row
-from appliance.mqtt.broker.sessions.interfaces import Read
-from appliance.mqtt.broker.sessions.message import Message
+from appliance.mqtt.broker.sessions.interfaces import Convert
 from appliance.mqtt.broker.sessions.scheduler import Scheduler
+from appliance.mqtt.message import Message, Steps
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange
@@ -34,19 +34,22 @@ WAITING_BYTES_MAX: Final = 16 * MIB
 
 STALLED_AFTER_NS: Final = 3 * SECOND_NS
 
+CONVERT_NS: Final = 500_000
+"""The time after which the conversion of a long message lets the other output take its turn."""
+
 
 class _Item(Struct, eq=False):
     changes: Sequence[BrokerChange]
     on_durable: Callable[[], None] | None
     size_bytes: int
-    readings: Sequence[Row] | None
-    """None until they are known."""
+    conversion: Steps[list[Row]] | None
+    """The work that finds the readings of its message. It begins when the item is the oldest."""
 
 
 class CommitQueue:
-    def __init__(self, committer: Committer, read: Read, scheduler: Scheduler, clock: Clock) -> None:
+    def __init__(self, committer: Committer, convert: Convert, scheduler: Scheduler, clock: Clock) -> None:
         self._committer = committer
-        self._read = read
+        self._convert = convert
         self._scheduler = scheduler
         self._clock = clock
         self._items: deque[_Item] = deque()
@@ -59,6 +62,9 @@ class CommitQueue:
         """The confirmed ticket, and since when the committer has work behind it."""
 
         self._is_stalled = False
+        self._is_held = False
+        """Whether the oldest item's conversion waits for a future, or has failed."""
+
         self.added_count = 0
 
     @property
@@ -78,16 +84,15 @@ class CommitQueue:
     ) -> None:
         """Add changes that share an entry with the readings of `message`. With a callback they are stored at once."""
         if message is None:
-            item = _Item(changes, on_durable, ITEM_BYTES + sum([each.ByteSize() for each in changes]), ())
+            item = _Item(changes, on_durable, ITEM_BYTES + sum([each.ByteSize() for each in changes]), None)
         else:
-            item = _Item(changes, on_durable, ITEM_BYTES + message.size_bytes * (1 + len(changes)), None)
+            message.arrived_ns = self._clock.monotonic_ns()
+            size_bytes = ITEM_BYTES + message.size_bytes * (1 + len(changes))
+            item = _Item(changes, on_durable, size_bytes, self._convert(message))
         self._items.append(item)
         self._size_bytes += item.size_bytes
         self.added_count += 1
-        if message is None:
-            self._scheduler.add_output(self._pass_on)
-        else:
-            self._read(message, partial(self._take_readings, item))
+        self._scheduler.add_output(self._pass_on)
 
     def hasten(self) -> None:
         """Store all that was added without waiting for company, unless nothing can be stored anyway."""
@@ -117,26 +122,49 @@ class CommitQueue:
         self._is_stalled = is_stopping or now_ns - self._progress[1] >= STALLED_AFTER_NS
         self.confirm()
 
-    def _take_readings(self, item: _Item, readings: Sequence[Row] | None) -> None:
-        item.readings = readings or ()
-        self._scheduler.add_output(self._pass_on)
-
     def _pass_on(self) -> bool:
+        """Give the oldest item to the committer, with the readings of its message."""
         items = self._items
-        if not items or items[0].readings is None or (self._committer.is_full and not self._is_stalled):
+        if not items or self._is_held or (self._committer.is_full and not self._is_stalled):
             return False
-        item = items.popleft()
+        item = items[0]
+        readings = () if item.conversion is None else self._advance(item.conversion)
+        if readings is None:
+            return True
+        items.popleft()
         self._size_bytes -= item.size_bytes
         if item.on_durable is not None:
-            ticket = self._committer.add(item.changes, item.readings, is_awaited=True)
+            ticket = self._committer.add(item.changes, readings, is_awaited=True)
             self._awaited.append((ticket, item.on_durable))
-        elif item.changes or item.readings:
-            self._committer.add(item.changes, item.readings)
+        elif item.changes or readings:
+            self._committer.add(item.changes, readings)
         if self._waiters and self._size_bytes <= BEHIND_BYTES // 2:
             waiters, self._waiters = self._waiters, {}
             for resume in waiters:
                 resume()
         return bool(items)
+
+    def _advance(self, conversion: Steps[list[Row]]) -> Sequence[Row] | None:
+        """Return the readings of a message, or None if its conversion needs another turn."""
+        end_ns = self._clock.monotonic_ns() + CONVERT_NS
+        try:
+            while (pending := next(conversion)) is None:
+                if self._clock.monotonic_ns() >= end_ns:
+                    return None
+        except StopIteration as end:
+            readings: list[Row] = end.value
+            return readings
+        except Exception:
+            self._is_held = True
+            raise
+        self._is_held = True
+        pending.add_done_callback(self._resume)
+        return None
+
+    def _resume(self, pending: Future[Any]) -> None:
+        if not pending.cancelled():
+            self._is_held = False
+            self._scheduler.add_output(self._pass_on)
 
     def _call_back(self) -> bool:
         if not self._awaited or self._awaited[0][0] > self._committer.confirmed:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from enum import Enum, auto
 from typing import Protocol
 
-from appliance.mqtt.broker.commits.readings import Row
-from appliance.mqtt.broker.sessions.message import Message
+from appliance.ingest.readings import Row
 from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.mqtt.message import Message, Steps
 
 
 class Link(Protocol):
@@ -36,9 +36,8 @@ class Denied(Enum):
     """The connection ends without a CONNACK, because some clients never try again after a refusal."""
 
 
-Read = Callable[[Message, Callable[[Sequence[Row] | None], None]], None]
-"""Finds the readings of a message, and passes them to its second argument: once, at once or later. It must answer also
-without a majority, because publishers wait for it."""
+Convert = Callable[[Message], Steps[list[Row]]]
+"""Finds the readings of a message. It must end also without a majority, because publishers wait for it."""
 
 RightsOf = Callable[[str], Rights | None]
 """Returns the present rights of a user, or None if the user does not exist."""

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import Counts
-from appliance.mqtt.broker.sessions.interfaces import Read, RightsOf
+from appliance.mqtt.broker.sessions.interfaces import Convert, RightsOf
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.registry import Registry
 from appliance.mqtt.broker.sessions.retained import Retained
@@ -28,7 +28,7 @@ class Parts:
         clock: Clock,
         committer: Committer,
         *,
-        read: Read,
+        convert: Convert,
         wake: Callable[[], None],
         rights_of: RightsOf,
         counts: Counts,
@@ -40,7 +40,7 @@ class Parts:
         self.counts = counts
         self.rights_of = rights_of
         self.scheduler = Scheduler(clock, wake)
-        self.commits = CommitQueue(committer, read, self.scheduler, clock)
+        self.commits = CommitQueue(committer, convert, self.scheduler, clock)
         self.queues = Queues(bounds, numbers, self.commits, self.scheduler, clock, counts)
         self.retained = Retained(bounds, self.commits, clock)
         self.subscriptions = Subscriptions(bounds, self.commits)

@@ -13,9 +13,9 @@ from typing import Final
 from appliance.mqtt.broker.codec.reasons import Reason
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import Counts, Refusal
-from appliance.mqtt.broker.sessions.message import Message
 from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
 from appliance.mqtt.broker.sessions.session import Delivery, Numbers, Place, Session
+from appliance.mqtt.message import Message
 from appliance.state.broker.bounds import BrokerBounds, place_bytes
 from appliance.times.clock import Clock
 from raftberry.internal.v1.broker_pb2 import BrokerChange

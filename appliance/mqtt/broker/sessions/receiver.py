@@ -14,9 +14,9 @@ from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import MQTT_5, Publish
 from appliance.mqtt.broker.codec.reasons import PacketError, Reason, protocol_error
 from appliance.mqtt.broker.sessions.counts import Refusal
-from appliance.mqtt.broker.sessions.message import Message, expiry_time
 from appliance.mqtt.broker.sessions.parts import Parts
 from appliance.mqtt.broker.sessions.session import Session
+from appliance.mqtt.message import Message, expiry_time
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
 TOPIC_ALIASES_MAX: Final = 100

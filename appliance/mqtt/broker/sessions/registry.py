@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.interfaces import RightsOf
-from appliance.mqtt.broker.sessions.message import INTERVAL_S_MAX, time_of_leaving, wall_time
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
 from appliance.mqtt.broker.sessions.session import Numbers, Replay, Session, session_key
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
 from appliance.mqtt.broker.sessions.wills import ABSENCE_NS
+from appliance.mqtt.message import INTERVAL_S_MAX, time_of_leaving, wall_time
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from appliance.mqtt.broker.sessions.counts import Refusal
-from appliance.mqtt.broker.sessions.message import restored_message
 from appliance.mqtt.broker.sessions.parts import Parts
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import Task
 from appliance.mqtt.broker.sessions.session import Delivery, Place, Session, Subscription
+from appliance.mqtt.message import restored_message
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttEnqueue, MqttSubscription
 
 
-def restore(parts: Parts, contents: Iterable[BrokerChange]) -> Task:
+def restore(
+    parts: Parts, contents: Iterable[BrokerChange], on_restored: Callable[[str, bytes], None]
+) -> Task:
     sessions: dict[int, Session] = {}
     for change in contents:
         match change.WhichOneof("kind"):
@@ -29,7 +31,9 @@ def restore(parts: Parts, contents: Iterable[BrokerChange]) -> Task:
             case "set_will":
                 parts.wills.restore(change.set_will)
             case "set_retained":
-                parts.retained.put(restored_message(change.set_retained, parts.clock))
+                message = restored_message(change.set_retained, parts.clock)
+                parts.retained.put(message)
+                on_restored(message.topic, message.payload)
         yield
     # Users may have changed while no node served.
     for user in sorted({session.rights.user for session in sessions.values()}):

@@ -8,10 +8,10 @@ from msgspec import Struct, structs
 
 from appliance.mqtt.broker.codec.packets import QOS_BITS
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
-from appliance.mqtt.broker.sessions.message import Message
 from appliance.mqtt.broker.sessions.scheduler import Task
 from appliance.mqtt.broker.sessions.session import Place, Subscription
 from appliance.mqtt.broker.topics import RetainedTree, has_wildcard
+from appliance.mqtt.message import Message
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
 from raftberry.internal.v1.broker_pb2 import BrokerChange

@@ -8,11 +8,11 @@ from typing import Final
 
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import Counts, Refusal
-from appliance.mqtt.broker.sessions.message import Message
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.retained import Retained
 from appliance.mqtt.broker.sessions.session import Place, Session
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
+from appliance.mqtt.message import Message
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
 DEFERRED_PLACES_MAX: Final = 100_000

@@ -10,8 +10,8 @@ from typing import Protocol
 from msgspec import Struct
 
 from appliance.mqtt.broker.codec.reasons import Reason
-from appliance.mqtt.broker.sessions.message import Message
 from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.mqtt.message import Message
 from appliance.node.status.arrivals import Sender
 
 

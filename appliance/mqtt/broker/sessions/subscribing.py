@@ -15,11 +15,11 @@ from appliance.mqtt.broker.codec.packets import (
 )
 from appliance.mqtt.broker.codec.reasons import Reason
 from appliance.mqtt.broker.sessions.counts import Refusal
-from appliance.mqtt.broker.sessions.message import Message
 from appliance.mqtt.broker.sessions.parts import Parts
 from appliance.mqtt.broker.sessions.scheduler import Task
 from appliance.mqtt.broker.sessions.session import Replay, Session, Subscription
 from appliance.mqtt.broker.topics import SHARED_PREFIX
+from appliance.mqtt.message import Message
 
 FILTER_BYTES: Final = 200
 """The memory of a filter that waits for its retained messages, besides its text."""

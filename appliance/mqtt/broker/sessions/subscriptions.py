@@ -6,10 +6,10 @@ from typing import Final
 
 from appliance.mqtt.broker.codec.packets import NO_LOCAL, QOS_BITS, RETAIN_AS_PUBLISHED
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
-from appliance.mqtt.broker.sessions.message import Message
 from appliance.mqtt.broker.sessions.scheduler import Task
 from appliance.mqtt.broker.sessions.session import Place, Session, Subscription
 from appliance.mqtt.broker.topics import SHARED_PREFIX, SubscriptionTree, has_wildcard
+from appliance.mqtt.message import Message
 from appliance.state.broker.bounds import BrokerBounds
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttSubscription
 

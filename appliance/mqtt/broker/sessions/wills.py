@@ -13,9 +13,9 @@ from appliance.mqtt.broker.codec.packets import Will
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import Counts, Refusal
 from appliance.mqtt.broker.sessions.interfaces import RightsOf
-from appliance.mqtt.broker.sessions.message import Message, expiry_time, time_of_leaving, wall_time
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.mqtt.broker.sessions.scheduler import Task
+from appliance.mqtt.message import Message, expiry_time, time_of_leaving, wall_time
 from appliance.state.broker.bounds import BrokerBounds, message_bytes
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS

@@ -8,10 +8,11 @@ import pytest
 
 from appliance import limits
 from appliance.errors import NoLeader, OutcomeUnknown, Overloaded
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.readings import Row
 from appliance.model import ValueType
 from appliance.mqtt.broker.commits.backlog import GROUP_WEIGHT_MAX
 from appliance.mqtt.broker.commits.committer import Committer
-from appliance.mqtt.broker.commits.readings import Row
 from appliance.mqtt.broker.commits.timing import COMMIT_NS_FIRST, GATHER_NS_MAX
 from appliance.node.space import needs_space
 from appliance.node.writes.window import WINDOW_NS_MIN
@@ -33,7 +34,7 @@ class Rig:
         self.node = c.serving_cluster(options)
         self.now_ns = 1
         self.wake_count = 0
-        self.left_out: list[tuple[int, bool, str]] = []
+        self.left_out = LeftOut()
         self.is_disk_full = False
         self.committer = Committer(
             lambda: self.node.state,
@@ -41,7 +42,7 @@ class Rig:
             epoch=1,
             writer=5,
             wake=self._wake,
-            on_left_out=lambda *loss: self.left_out.append(loss),
+            left_out=self.left_out,
             waiting_bytes_max=waiting_bytes_max,
         )
 
@@ -223,19 +224,28 @@ def test_readings_that_can_never_be_stored_are_counted_and_cost_nothing_else() -
         row("new", 1.0),
         row("a*", 1.0),
     ]
-    rows += [row("old", 3.0), row("text", b"on"), row("text", b"x" * 1_025, 10)]
+    rows += [row("old", 3.0), row("text", b"on")]
     ticket = rig.committer.add([c.retain("t", b"1")], rows, is_awaited=True)
     rig.drain()
     assert (rig.committer.confirmed, rig.contents()) == (ticket, [c.retain("t", b"1")])
     assert rig.latest() == [("old", 3.0), ("text", "on"), ("whole", 2)]
-    assert [reason.partition("/")[0] for _, _, reason in rig.left_out] == [
-        "whole",
-        "whole",
-        "new",
-        "a*",
-        "text",
-    ]
-    assert (rig.committer.counts.readings_stored, rig.committer.counts.readings_refused) == (3, 5)
+    assert rig.left_out.counts == {("mqtt", "refused"): 4}
+    assert (rig.committer.counts.readings_stored, rig.committer.counts.readings_refused) == (3, 4)
+
+
+def test_an_invalid_name_costs_no_other_reading_while_series_may_be_created() -> None:
+    rig = Rig()
+    rig.committer.add([], [row("a*", 1.0), row("b", 2.0)])
+    rig.drain()
+    assert (rig.latest(), rig.left_out.counts) == ([("b", 2.0)], {("mqtt", "refused"): 1})
+
+
+@pytest.mark.parametrize("count", [GROUP_WEIGHT_MAX - 1, GROUP_WEIGHT_MAX, GROUP_WEIGHT_MAX + 1])
+def test_the_longest_texts_of_new_series_fit_their_batches(count: int) -> None:
+    rig = Rig()
+    texts = [(b"%d" % number).ljust(limits.TEXT_BYTES_MAX) for number in range(count)]
+    rig.committer.add([], [row(f"s{number}", text) for number, text in enumerate(texts)])
+    assert (len(rig.drain()), rig.node.state.reading_count) == (1 + (count > GROUP_WEIGHT_MAX), count)
 
 
 def test_a_series_that_is_deleted_under_way_is_created_again() -> None:
@@ -246,7 +256,7 @@ def test_a_series_that_is_deleted_under_way_is_created_again() -> None:
     rig.node.apply(delete_series("s", "m"))
     rig.commit(operation)
     rig.drain()
-    assert (rig.latest(), rig.left_out) == ([("s", 2.0)], [])
+    assert (rig.latest(), rig.left_out.counts) == ([("s", 2.0)], {})
 
 
 def test_without_a_majority_memory_is_bounded_and_losses_are_counted() -> None:
@@ -265,7 +275,7 @@ def test_without_a_majority_memory_is_bounded_and_losses_are_counted() -> None:
     rig.drain()
     assert rig.contents() == [c.retain("first", b"1"), c.retain("t", b"2000")]
     assert rig.node.state.reading_count + committer.counts.readings_dropped == 2_000
-    assert sum(count for count, _, _ in rig.left_out) == committer.counts.readings_dropped > 0
+    assert rig.left_out.counts.total() == committer.counts.readings_dropped > 0
     assert committer.counts.retained_replaced == 3_999
 
 

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Any
 
 from appliance import limits
+from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
-from appliance.mqtt.broker.commits.readings import Row
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import Counts
 from appliance.mqtt.broker.sessions.interfaces import Denied
-from appliance.mqtt.broker.sessions.message import Message
 from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.mqtt.message import Message, Steps
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.state.broker.table import BrokerTable
 from appliance.times.nanoseconds import SECOND_NS
@@ -254,8 +254,8 @@ class Rig:
         self.users = {"": Rights()}
         self.counts = Counts()
         self.commit_counts = CommitCounts()
-        self.unread: list[Callable[[], None]] | None = None
-        """While this is a list, the readings of each message wait for a call of its item."""
+        self.pending: Future[None] | None = None
+        """While this is set, each conversion waits for it."""
 
         self.is_awake = False
         self._read_count = 0
@@ -295,7 +295,7 @@ class Rig:
             self,
             self.committer,
             stored=self.stored,
-            read=self._read,
+            convert=self._convert,
             wake=self._wake,
             counts=self.counts,
             rights_of=self.users.get,
@@ -353,12 +353,11 @@ class Rig:
     def _wake(self) -> None:
         self.is_awake = True
 
-    def _read(self, message: Message, done: Callable[[Sequence[Row] | None], None]) -> None:
+    def _convert(self, message: Message) -> Steps[list[Row]]:
         """Make a reading of each message whose payload is a number."""
+        if pending := self.pending:
+            yield pending
+            pending.result()
         self._read_count += 1
         is_number = message.payload.isdigit() and len(message.payload) < 10
-        rows = [(("sensor", "value"), self._read_count, float(message.payload))] if is_number else None
-        if self.unread is None:
-            done(rows)
-        else:
-            self.unread.append(lambda: done(rows))
+        return [(("sensor", "value"), self._read_count, float(message.payload))] if is_number else []

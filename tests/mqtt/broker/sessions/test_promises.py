@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from concurrent.futures import Future
+
 import pytest
 
 from appliance.limits import KIB
@@ -47,15 +49,27 @@ def test_an_acknowledgement_waits_for_one_entry_with_reading_retained_value_and_
 def test_acknowledgements_keep_their_order_behind_slow_readings_and_refusals() -> None:
     rig = Rig()
     publisher, client = rig.connect(), rig.subscriber("a")
-    rig.unread = []
+    pending = rig.pending = Future()
     for packet_id, topic in enumerate(["a", "$SYS/a", "a"], 1):
         publisher.publish(topic, b"1", qos=1, packet_id=packet_id)
-    rig.unread.pop()()
-    rig.run()
     assert (publisher.kinds(), len(client.take())) == ([], 2)
-    rig.unread.pop()()
+    rig.pending = None
+    pending.set_result(None)
     rig.run()
     assert [(each.packet_id, each.reasons) for each in publisher.take()] == [(1, b""), (2, b"\x87"), (3, b"")]
+
+
+def test_a_message_whose_conversion_fails_is_not_acknowledged() -> None:
+    rig = Rig()
+    publisher = rig.connect()
+    rig.pending = Future()
+    publisher.publish("a", b"1", qos=1, packet_id=1)
+    rig.pending.set_exception(ZeroDivisionError())
+    with pytest.raises(ZeroDivisionError):
+        rig.run()
+    rig.broker.tick()
+    rig.work()
+    assert (rig.is_awake, rig.committer.is_idle, publisher.kinds()) == (False, True, [])
 
 
 def test_a_former_serving_node_acknowledges_nothing() -> None:

@@ -1,11 +1,13 @@
-"""A message, which all its subscribers share.
+"""An MQTT message, from the cluster's broker or from a source. All its subscribers share one.
 
 Times in memory are monotonic, so a step of the wall clock ends nothing early. Stored times are those of the wall clock.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from asyncio import Future
+from collections.abc import Generator
+from typing import Any, Final, TypeVar
 
 from msgspec import Struct
 
@@ -18,9 +20,15 @@ from raftberry.internal.v1.broker_pb2 import MqttMessage
 INTERVAL_S_MAX: Final = 0xFFFF_FFFF
 """The longest interval of MQTT. A session with this one never expires."""
 
+Result = TypeVar("Result")
+Steps = Generator[Future[Any] | None, None, Result]
+"""Work on a message that must not block the loop. It yields between short steps, and yields a future to wait for it."""
+
 
 class Message(Struct, gc=False, eq=False):
     topic: str
+    """Empty if a source sent one that is not UTF-8."""
+
     payload: bytes
     qos: int = 0
     retain: bool = False
@@ -31,6 +39,10 @@ class Message(Struct, gc=False, eq=False):
 
     sender: Sender | None = None
     """Its publisher, unless the broker made it."""
+
+    arrived_ns: int = 0
+    packet_id: int = 0
+    """The id by which a source repeats it and is acknowledged. 0 with QoS 0, and at the cluster's broker."""
 
     size_bytes: int = 0
     stored_count: int = 0

@@ -3,40 +3,40 @@
 from __future__ import annotations
 
 import json
-from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from appliance import features
 from appliance.ingest import batch_builder, named_rows
 from appliance.ingest.left_out import LeftOut
+from appliance.mqtt.message import Message
 from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
 from appliance.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
-from appliance.mqtt.recorder import PENDING_VALUES_MAX
-from appliance.mqtt.source.inbox import Arrival
+from appliance.mqtt.source.recorder import PENDING_VALUES_MAX
 from appliance.tsdb.encoding.series_keys import names_of
 from tests.ingest.fake_node import NOW_NS
-from tests.mqtt.recording import FakeNode, recorder_for
+from tests.mqtt.recording import FakeNode, received, recorder_for
 
 SECOND_NS = 1_000_000_000
 YESTERDAY_NS = NOW_NS - 86_400 * SECOND_NS
 
 
-def message(topic: str, content: object, mid: int = 1) -> Arrival:
-    return Arrival(mid, 1, topic, (content if isinstance(content, str) else json.dumps(content)).encode())
+def message(topic: str, content: object, mid: int = 1) -> Message:
+    return received(mid, 1, topic, (content if isinstance(content, str) else json.dumps(content)).encode())
 
 
-def power(watts: int, time_ns: int) -> Arrival:
+def power(watts: int, time_ns: int) -> Message:
     return message("pump", {"power": watts, "last_seen": time_ns // 1_000_000})
 
 
-def earlier(arrival: Arrival, seconds: int, since: Arrival | None = None) -> Arrival:
-    return replace(arrival, monotonic_ns=(since or arrival).monotonic_ns - seconds * SECOND_NS)
+def earlier(arrival: Message, seconds: int, since: Message | None = None) -> Message:
+    return replace(arrival, arrived_ns=(since or arrival).arrived_ns - seconds * SECOND_NS)
 
 
-async def recorded(node: FakeNode, *arrivals: Arrival) -> LeftOut:
+async def recorded(node: FakeNode, *arrivals: Message) -> LeftOut:
     """Record one batch, as a leader that has seen no message before."""
     left_out = LeftOut()
     await recorder_for(node, left_out, ["#"]).record(arrivals)
@@ -299,8 +299,8 @@ async def test_the_status_names_filters_without_a_message_and_without_a_series()
 
 def arrival_at(
     monotonic_ns: int, mid: int = 1, payload: bytes = b"1", *, is_repeated: bool = False
-) -> Arrival:
-    return Arrival(mid, 1, "a/b", payload, is_repeated=is_repeated, monotonic_ns=monotonic_ns)
+) -> Message:
+    return received(mid, 1, "a/b", payload, is_repeated=is_repeated, arrived_ns=monotonic_ns)
 
 
 def test_messages_of_one_batch_have_the_times_of_their_arrival() -> None:
