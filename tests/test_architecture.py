@@ -34,9 +34,13 @@ TOP_FLOOR = 9
 
 INNER_ORDER = {
     "tsdb": ["encoding", "", "series", "index", "format", "query", "compaction"],
-    "ingest": ["", "http", "influx"],
+    "ingest": ["", "http", "influx", "wired"],
+    "mqtt": [
+        "broker/commits", "messages", "discovery", "", "source", "broker", "broker/codec", "broker/sessions",
+        "broker/server", "alarms",
+    ],
     "query": ["", "influxql"],
-}
+}  # fmt: skip
 """The folders of a package, lowest first. "" stands for the modules that lie in the package itself."""
 
 FOLDER_MODULES_MAX = 30
@@ -182,8 +186,10 @@ def test_a_module_imports_only_lower_floors_or_its_own_package() -> None:
 @pytest.mark.parametrize("package", INNER_ORDER)
 def test_a_folder_imports_only_the_folders_below_it_in_its_package(package: str) -> None:
     def rank(module: str) -> int:
-        folder = "".join(module.split(".")[2:3])
-        return INNER_ORDER[package].index(folder if (HOUSE / package / folder).is_dir() else "")
+        """Return the place of the module, or else of its folder."""
+        path = "/".join(module.split(".")[2:])
+        is_listed = path in INNER_ORDER[package] or (HOUSE / package / path).is_dir()
+        return INNER_ORDER[package].index(path if is_listed else path.rpartition("/")[0])
 
     wrong = [
         f"{path.relative_to(ROOT)}:{found.line} imports {found.module}"

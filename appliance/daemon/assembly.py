@@ -13,11 +13,8 @@ from functools import partial
 from appliance import __version__
 from appliance.config.load import Config
 from appliance.consensus import ConsensusEvent, ConsensusOptions
-from appliance.daemon.broker import make_broker
-from appliance.daemon.mqtt import hash_settings
-from appliance.daemon.mqtt_alarms import AlarmPublisher, Relay
 from appliance.daemon.open_ports import ports_of
-from appliance.daemon.port_security import Trust
+from appliance.daemon.port_security import Trust, host_names
 from appliance.daemon.shared_address import UnitSetter, follow_address
 from appliance.daemon.web_port import SideLinks
 from appliance.errors import RaftberryError
@@ -25,8 +22,13 @@ from appliance.host.memory import settle
 from appliance.host.notify import Notifier
 from appliance.host.resources import read_resources
 from appliance.ingest.influx.handler import Common
+from appliance.ingest.left_out import LeftOut
 from appliance.model import Member
+from appliance.mqtt.alarms import AlarmPublisher, BrokerRelay
+from appliance.mqtt.broker.server.certificate import BrokerCertificate
+from appliance.mqtt.broker.server.ports import PortOptions
 from appliance.mqtt.broker.server.server import BrokerServer
+from appliance.mqtt.source.reader import SourceReader, SourceSettings, client_id_of, hash_settings
 from appliance.node.core import NodeCore
 from appliance.node.disk_quota import quota_of_disk
 from appliance.node.failpoints import Failpoints
@@ -47,6 +49,8 @@ from appliance.storage.directory import DataDirectory
 from appliance.storage.lmdb_store import LmdbStore
 from appliance.storage.store import Store
 from appliance.times.clock import system_clock
+from appliance.util.addresses import is_loopback, split_address
+from appliance.util.mqtt_address import parse_broker
 
 log = logging.getLogger(__name__)
 
@@ -88,6 +92,7 @@ class Parts:
     upcalls: CoreLinks
     ingest: Common
     broker: BrokerServer
+    source: SourceReader
 
 
 def assemble(
@@ -106,6 +111,8 @@ def assemble(
     config = serving.config
     directory = serving.directory
     identity = directory.identity
+    mqtt = config.mqtt
+    source = SourceSettings(parse_broker(mqtt.url, mqtt.ca), mqtt.topics) if mqtt.url else None
     parts: Parts
     workers = ThreadWorkers(asyncio.get_running_loop(), end_process, failpoints)
 
@@ -127,7 +134,7 @@ def assemble(
         notifications=webhook_sender(
             asyncio.get_running_loop(),
             lambda: [member.peer_address for member in parts.core.members.values()],
-            AlarmPublisher(config.mqtt, lambda: parts.core.state, lambda: relay),
+            AlarmPublisher(source, lambda: parts.core.state, lambda: relay),
         ),
         address_setter=UnitSetter(config),
         on_store_replaced=replaced,
@@ -150,7 +157,7 @@ def assemble(
             told=config.founders,
             superseded=identity.superseded,
             outlived=identity.outlived,
-            shared_settings=hash_settings(config.mqtt, identity.cluster_id),
+            shared_settings=hash_settings(source, identity.cluster_id),
         ),
         directory.journal,
         directory.store,
@@ -172,16 +179,41 @@ def assemble(
     )
     follow_address(node, serving.trust)
     peers = addresses_of(core.contacts.peers.values(), core.contacts)
-    upcalls = CoreLinks(core, node)
+    upcalls = CoreLinks(core, node, lambda member, frame: relay.on_frame(member, frame))  # noqa: PLW0108
     links = PeerLinks(serving.peer_server, peers, upcalls, rng=serving.rng)
     ingest = Common()
-    broker = make_broker(config, serving.trust, core, node, ingest.tallies.left_out)
-    relay: Relay = Relay(core, SideLinks(core, links), broker.publish)
-    upcalls.on_broker = relay.on_frame
-    parts = Parts(core, node, links, upcalls, ingest, broker)
+    broker = _make_broker(config, serving.trust, core, node, ingest.tallies.left_out)
+    relay: BrokerRelay = BrokerRelay(core, SideLinks(core, links), broker)
+    reader = SourceReader(source, core, node, ingest.tallies.left_out)
+    parts = Parts(core, node, links, upcalls, ingest, broker, reader)
     core.events.listeners.append(_event_logger(core))
     settle()
     return parts
+
+
+def _make_broker(config: Config, trust: Trust, core: NodeCore, node: Node, left_out: LeftOut) -> BrokerServer:
+    certificate = BrokerCertificate(trust.keyring, partial(host_names, config), core)
+    ports = [
+        PortOptions(option, address, _is_login_required(address, config, trust), tls)
+        for option, address, tls in (
+            ("broker.address", config.broker.address, None),
+            ("broker.tls_address", config.broker.tls_address, certificate.context),
+        )
+        if address
+    ]
+    return BrokerServer(
+        node,
+        ports,
+        left_out,
+        member_id=core.me.member_id,
+        source_client_id=client_id_of(core),
+    )
+
+
+def _is_login_required(address: str, config: Config, trust: Trust) -> bool:
+    """Return True where a token is required, and where only the broker's port is open to other machines."""
+    is_local = is_loopback(split_address(address, what="broker.address")[0])
+    return trust.is_token_required or not (is_local or config.security.insecure)
 
 
 def addresses_of(members: Iterable[Member], contacts: Contacts) -> list[PeerAddress]:

@@ -28,8 +28,8 @@ from appliance.api.services.local import JoinProgress
 from appliance.client import joining as exchange
 from appliance.client.authority import fetch_authority
 from appliance.config.load import Config
-from appliance.daemon.wired import carried
 from appliance.errors import CorruptData, DataDirectoryRefused, RaftberryError
+from appliance.ingest.wired import carried
 from appliance.model import ClusterId, Configuration, Member, MemberId, hex_id
 from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import SECURITY_DIRECTORY, Authority, Keyring

@@ -11,6 +11,7 @@ import base64
 import logging
 import random
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 from appliance.api.services.local import JoinProgress
@@ -18,11 +19,11 @@ from appliance.config.load import DEFAULT_PORTS, Config
 from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.joining import Intent, Joiner, endpoint_of, read_intent, write_intent
 from appliance.daemon.rebuilding import Rebuilder, rebuild_intent
-from appliance.daemon.wired.carried import holds_only_wired
-from appliance.daemon.wired.recorder import WiredRecorder
 from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
 from appliance.host.machine_id import advertised_host, present_host, primary_address
 from appliance.host.notify import Notifier
+from appliance.ingest.wired.carried import holds_only_wired
+from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.node.access.tokens import parse_invite
 from appliance.security.keyring import Keyring
 from appliance.security.proof import make_request
@@ -53,7 +54,9 @@ class Life:
         self.is_ending = False
         self.serving: Serving | None = None
         self.parts: Parts | None = None
-        self.wired = WiredRecorder(config.wired, lambda: self.config.node.name, system_clock)
+        self.wired = WiredRecorder(
+            Path(config.wired.sys), config.wired.every_ns, lambda: self.config.node.name, system_clock
+        )
         self._joiner: Joiner | None = None
         self._join_failure = ""
         self.rebuild_refusal = ""

@@ -36,7 +36,6 @@ from appliance.daemon.dashboard_link import find_dashboard
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.joining import Intent, complete, read_intent, save_wired_readings
 from appliance.daemon.lifecycle import Life
-from appliance.daemon.mqtt import SourceReader
 from appliance.daemon.port_security import Trust, socket_path
 from appliance.daemon.shared_address import address_service
 from appliance.daemon.systemd import Reload, ailment_of, beating, describe
@@ -389,14 +388,13 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         describe_broker=parts.broker.describe,
     )
     ingest = parts.ingest
-    mqtt = SourceReader(config.mqtt, core, parts.node, ingest.tallies.left_out)
     process_info = ProcessInfo(
         config.data,
         client.tally,
         trust.certificate_ends,
         trust.authority_pem,
         ingest,
-        lambda: mqtt.subscriber,
+        lambda: parts.source.subscriber,
         parts.broker,
     )
     observing = make_observing(core, parts.node, parts.links, process_info)
@@ -427,19 +425,19 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
             lambda: core.role is Role.LEADER and parts.node.has_quorum(),
             core.serving,
         ),
-        mqtt.running(),
+        parts.source.running(),
         life.wired.storing(parts.node, ingest.tallies.left_out, config.data),
     ):
         parts.node.other_problems.append(lambda: [Problem("backup", backups.describe())])
         await client.start()
-        await _run_until_stopped(life, serving, parts, mqtt)
+        await _run_until_stopped(life, serving, parts)
     keeping.cancel()
     await client.stop(grace=1.0)
     await parts.links.stop()
     await parts.node.close()
 
 
-async def _run_until_stopped(life: Life, serving: Serving, parts: Parts, mqtt: SourceReader) -> None:
+async def _run_until_stopped(life: Life, serving: Serving, parts: Parts) -> None:
     parts.node.start()
     parts.node.other_problems.append(parts.broker.problems)
     parts.node.before_hand_over.append(parts.broker.stop)
@@ -466,7 +464,7 @@ async def _run_until_stopped(life: Life, serving: Serving, parts: Parts, mqtt: S
     if life.is_ending:
         serving.notifier.stopping("handing over")
     log.info("%s name=%s", "stopping" if life.is_ending else "listening anew", serving.config.node.name)
-    await mqtt.finish()
+    await parts.source.finish()
     with more_time(serving.notifier, "writing a checkpoint"):
         await parts.node.stop(deadline_ns=system_clock.monotonic_ns() + STOP_BOUND_NS)
 

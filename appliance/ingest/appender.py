@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import time
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 import numpy as np
 from msgspec.structs import replace
@@ -29,13 +29,15 @@ from appliance.errors import (
 )
 from appliance.ingest.batch_builder import BatchBuilder
 from appliance.ingest.conversion import convert_one
-from appliance.ingest.interfaces import IngestNode
 from appliance.ingest.known_fields import KnownFields, outdated
 from appliance.ingest.left_out import TEXT, Losses
 from appliance.ingest.missing_times import MissingTimes
 from appliance.ingest.readings import STRING, TYPE_MASK, Readings
 from appliance.node.access.access import EVERYONE, Caller
 from appliance.node.budget import Budget
+from appliance.node.interfaces import WritableNode
+from appliance.node.status.arrivals import Arrivals
+from appliance.state import StateMachine
 from appliance.state.write_operations import one_operation
 from appliance.tsdb.encoding.batch import Batch
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
@@ -51,6 +53,15 @@ _OUTDATED: Final = (ConditionFailed, SeriesGone)
 
 _FINAL: Final = (InvalidArgument, Quarantined, SequenceReused, SequenceTooOld, SeriesLimitReached, *_OUTDATED)
 """Errors that another try of the same operation would not change."""
+
+
+class IngestNode(WritableNode, Protocol):
+    """The running node, or one that stands by."""
+
+    @property
+    def state(self) -> StateMachine: ...
+    @property
+    def arrivals(self) -> Arrivals: ...
 
 
 @dataclass(frozen=True, slots=True)

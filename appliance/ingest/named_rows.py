@@ -11,8 +11,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown
-from appliance.ingest.appender import Appender
-from appliance.ingest.interfaces import IngestNode
+from appliance.ingest.appender import Appender, IngestNode
 from appliance.ingest.known_fields import KnownFields
 from appliance.ingest.left_out import REFUSED, Losses
 from appliance.ingest.readings import (

@@ -23,13 +23,13 @@ OnObserving = Callable[[MemberId, peer_pb2.Frame], None]
 class CoreLinks:
     """Receiver of the calls of PeerLinks. Loop thread."""
 
-    def __init__(self, core: NodeCore, node: Node) -> None:
+    def __init__(self, core: NodeCore, node: Node, on_broker: OnObserving = lambda *_: None) -> None:
         self._core = core
         self._node = node
         self.on_observing: OnObserving = lambda *_: None
         """Callback for the frames of dashboards, which the core does not need."""
 
-        self.on_broker: OnObserving = lambda *_: None
+        self._on_broker = on_broker
         """Callback for the frames that carry alarms to the MQTT broker."""
 
     def hello(self, to_member: MemberId) -> peer_pb2.Frame:
@@ -48,7 +48,7 @@ class CoreLinks:
         elif kind in OBSERVING:
             self.on_observing(member_id, frame)
         elif kind in BROKER:
-            self.on_broker(member_id, frame)
+            self._on_broker(member_id, frame)
         else:
             self._node.guarded(partial(self._core.on_frame, member_id, frame))
 

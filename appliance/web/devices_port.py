@@ -7,11 +7,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from appliance.ingest.appender import IngestNode
 from appliance.ingest.http.gathering import Gathering
 from appliance.ingest.http.write_only import WriteOnlyAccess
 from appliance.ingest.influx.handler import Common, Writing
 from appliance.ingest.influx.routes import make_app, plain_endpoints
-from appliance.ingest.interfaces import IngestNode
 from appliance.node.interfaces import Authorizer
 from appliance.web.server.gate import Gate
 from appliance.web.server.plain_posts import PlainPosts

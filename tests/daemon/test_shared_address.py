@@ -11,11 +11,11 @@ from typing import Any, cast
 import pytest
 
 from appliance.config.load import Config, load
-from appliance.daemon.broker import OWN_KEYS, _Certificate
 from appliance.daemon.port_security import Trust
 from appliance.daemon.shared_address import UnitSetter, obstacle_of
 from appliance.host import address_unit
 from appliance.model import ClusterId, Member, MemberId
+from appliance.mqtt.broker.server.certificate import OWN_KEYS, BrokerCertificate
 from appliance.node.serving.interfaces import Reply, Request, Result
 from appliance.security.keyring import NODE_FILE, Keyring
 from appliance.security.profile import host_names
@@ -143,7 +143,7 @@ def test_the_broker_of_a_cluster_without_a_ca_also_names_the_address(tmp_path: P
     settings = SimpleNamespace(address="")
     core = SimpleNamespace(me=identity, state=SimpleNamespace(settings=settings))
     keyring = Keyring(tmp_path)
-    certificate = _Certificate(opened(), Trust(opened(), keyring, identity), cast(Any, core))
+    certificate = BrokerCertificate(keyring, list, cast(Any, core))
     first = certificate.context()
     settings.address = ADDRESS
     assert certificate.context() is not first

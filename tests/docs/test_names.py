@@ -59,7 +59,7 @@ PROBLEMS = [
     ("appliance/daemon/serve.py", "_found"),
     ("appliance/mqtt/source/subscriber.py", "describe"),
     ("appliance/mqtt/problems.py", "describe"),
-    ("appliance/daemon/mqtt.py", "describe_settings"),
+    ("appliance/mqtt/source/reader.py", "describe_settings"),
     ("appliance/mqtt/broker/server/troubles.py", "note_own_source"),
 ]
 

@@ -28,7 +28,6 @@ from appliance.api.write.elements import sequence_of
 from appliance.config.load import load, parse_members
 from appliance.consensus.plausible import implausible
 from appliance.consensus.snapshot_chunks import RecordDecoder, encode_records
-from appliance.daemon.wired import carried
 from appliance.errors import (
     ConditionFailed,
     ConfigurationError,
@@ -40,6 +39,7 @@ from appliance.errors import (
 )
 from appliance.host.wired import one_wire
 from appliance.host.wired.sensor import NoReading
+from appliance.ingest.wired import carried
 from appliance.model import (
     DEFLATED,
     Configuration,

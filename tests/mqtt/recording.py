@@ -18,7 +18,7 @@ from appliance.mqtt.broker.sessions.counts import Counts
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.converter import Converter
 from appliance.mqtt.message import Message
-from appliance.mqtt.source.recorder import SourceRecorder
+from appliance.mqtt.source.subscriber import SourceRecorder
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from appliance.tsdb.query.spec import QuerySpec

@@ -15,7 +15,7 @@ from appliance.mqtt.message import Message
 from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
 from appliance.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
-from appliance.mqtt.source.recorder import PENDING_VALUES_MAX
+from appliance.mqtt.source.subscriber import PENDING_VALUES_MAX
 from appliance.tsdb.encoding.series_keys import names_of
 from tests.ingest.fake_node import NOW_NS
 from tests.mqtt.recording import FakeNode, received, recorder_for

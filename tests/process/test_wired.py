@@ -10,8 +10,8 @@ import grpc
 
 from appliance.config.load import load
 from appliance.daemon.joining import Intent, complete, save_wired_readings, write_intent
-from appliance.daemon.wired import carried
 from appliance.host.machine_id import machine_id
+from appliance.ingest.wired import carried
 from appliance.storage.directory import discard
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, join_pb2, reading_pb2, reading_pb2_grpc
 from tests.host.fake_sys import BAD_CRC, PROBE, FakeSys, w1_slave

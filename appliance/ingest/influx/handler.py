@@ -26,7 +26,7 @@ from appliance.errors import (
     SequenceTooOld,
     Unauthenticated,
 )
-from appliance.ingest.appender import Appender
+from appliance.ingest.appender import Appender, IngestNode
 from appliance.ingest.batch_builder import too_much_for_a_sequence
 from appliance.ingest.http.bodies import Bodies, TooLarge, Unreadable
 from appliance.ingest.http.gathering import Gathering
@@ -37,7 +37,6 @@ from appliance.ingest.influx.responses import empty_response, json_response, tex
 from appliance.ingest.influx.single_line import read_single_line
 from appliance.ingest.influx.vocabulary import Vocabulary
 from appliance.ingest.influx.write_options import WriteOptions, options_of
-from appliance.ingest.interfaces import IngestNode
 from appliance.ingest.known_fields import KnownFields
 from appliance.ingest.left_out import FORBIDDEN, REFUSED, ROUNDED, TEXT, UNREADABLE, LeftOut, Losses
 from appliance.ingest.readings import Readings

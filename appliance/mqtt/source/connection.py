@@ -83,7 +83,7 @@ class Connection:
 
         self._is_receiving = True
         self._last_request: int | None = None
-        self._published: dict[int, Callable[[str], None]] = {}
+        self._published: dict[int, asyncio.Future[str]] = {}
         self._client = _BoundedClient(
             CallbackAPIVersion.VERSION2,
             client_id=client_id,
@@ -143,16 +143,25 @@ class Connection:
         if self._last_request is None:
             self.close()
 
-    def publish(self, topic: str, payload: bytes, done: Callable[[str], None], *, is_retained: bool) -> None:
-        """Send a message to the broker, then call `done` once: with "" if the broker has it, else with the reason."""
+    async def failure_to_open(self) -> str:
+        """Wait for the connection. Return why there is none, or an empty text."""
+        connected = asyncio.ensure_future(self.connected.wait())
+        either: tuple[asyncio.Future[Any], ...] = (connected, self.ended)
+        try:
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            connected.cancel()
+        return self.ended.result() if self.ended.done() else ""
+
+    async def publish(self, message: Message) -> str:
+        """Send a message with QoS 1. Return why the broker does not have it, or an empty text."""
         if not self.connected.is_set() or self.ended.done():
-            done("there is no connection to the broker")
-            return
-        info = self._client.publish(topic, payload, qos=1, retain=is_retained)
-        if info.rc == MQTTErrorCode.MQTT_ERR_SUCCESS:
-            self._published[info.mid] = done
-        else:
-            done("the connection to the broker is cut")
+            return "there is no connection to the broker"
+        info = self._client.publish(message.topic, message.payload, qos=1, retain=message.retain)
+        if info.rc != MQTTErrorCode.MQTT_ERR_SUCCESS:
+            return "the connection to the broker is cut"
+        answer = self._published[info.mid] = self._loop.create_future()
+        return await answer
 
     def close(self) -> None:
         """Close the connection. The broker keeps the messages that were not acknowledged."""
@@ -221,7 +230,7 @@ class Connection:
         )  # fmt: skip
 
     def _on_publish(self, _client: Client, _data: Any, mid: int, _reason: Any, _properties: Any) -> None:
-        self._call_in_loop(self._settle, mid)
+        self._call_in_loop(self._settle, mid, "")
 
     def _on_disconnect(
         self, _client: Client, _data: Any, _flags: Any, _reason: Any, _properties: Any
@@ -246,19 +255,18 @@ class Connection:
                 socket.socket.shutdown(opened, socket.SHUT_WR)
         self._loop.call_later(LAST_MESSAGES_S, self.close)
 
-    def _settle(self, mid: int) -> None:
-        if done := self._published.pop(mid, None):
-            done("")
+    def _settle(self, mid: int, failure: str) -> None:
+        answer = self._published.pop(mid, None)
+        if answer is not None and not answer.done():
+            answer.set_result(failure)
 
     def _end(self, reason: str) -> None:
         if self.ended.done():
             return
         self.ended.set_result(reason)
         self._inbox.close()
-        unsent = self._published
-        self._published = {}
-        for done in unsent.values():
-            done(reason)
+        for mid in list(self._published):
+            self._settle(mid, reason)
 
 
 def _send_without_delay(_client: Client, _data: Any, opened: Any) -> None:

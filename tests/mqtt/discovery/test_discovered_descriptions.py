@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from appliance import features, limits
-from appliance.daemon.mqtt import Connector, Source
 from appliance.devices.description import Description, Kind, Layer
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import NotApplied, OutcomeUnknown
@@ -20,6 +19,7 @@ from appliance.ingest.left_out import METADATA, LeftOut
 from appliance.mqtt.discovery import keeper
 from appliance.mqtt.discovery.configs import UnreadableConfig
 from appliance.mqtt.discovery.templates import TEMPLATE_CHARACTERS_MAX, shown_by
+from appliance.mqtt.source.reader import Connector, SourceSettings
 from appliance.state.operations import raise_feature_level
 from appliance.util.mqtt_address import Broker
 from tests.fuzz.discovery_messages import MESSAGES, describe_message
@@ -381,7 +381,9 @@ async def test_the_users_broker_sends_its_retained_discovery_unasked(tmp_path: P
     broker.start()
     try:
         broker.publish(CONFIG, "{}", retain=True)
-        connection = Connector(Source(Broker("127.0.0.1", broker.port), ("tank/#",)), "test").connect()
+        connection = Connector(
+            SourceSettings(Broker("127.0.0.1", broker.port), ("tank/#",)), "test"
+        ).connect()
         (arrival,) = await asyncio.wait_for(connection.take(), 30)
         connection.close()
     finally:
@@ -407,7 +409,7 @@ async def test_a_broker_that_forbids_discovery_is_still_read(hangs_up: bool) -> 
     reading, is_second = b"\x30\6\0\3a/b1", False
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server, asyncio.timeout(30):
         connector = Connector(
-            Source(Broker("127.0.0.1", server.sockets[0].getsockname()[1]), ("a/#",)), "test"
+            SourceSettings(Broker("127.0.0.1", server.sockets[0].getsockname()[1]), ("a/#",)), "test"
         )
         connection = connector.connect()
         if hangs_up:

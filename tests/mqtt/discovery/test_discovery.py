@@ -12,7 +12,7 @@ from appliance.mqtt.discovery import configs
 from appliance.mqtt.discovery import topics as discovery
 from appliance.mqtt.discovery.configs import Config, UnreadableConfig, is_discovery
 from appliance.mqtt.discovery.topics import DiscoveredTopics
-from appliance.mqtt.source.recorder import run_steps
+from appliance.mqtt.source.subscriber import run_steps
 from appliance.node.budget import Budget
 from tests.mqtt.recording import FakeNode, received, recorder_for
 

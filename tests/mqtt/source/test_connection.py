@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from paho.mqtt import publish
 
+from appliance.mqtt.message import Message
 from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX
 from appliance.mqtt.source.connection import Connection
 from appliance.util.mqtt_address import Broker
@@ -37,8 +38,9 @@ async def test_several_batches_arrive_over_tls(broker: Broker) -> None:
     received: list[bytes] = []
     async with asyncio.timeout(30):
         await connection.connected.wait()
-        for payload in sent:
-            connection.publish("home/count", payload, lambda _: None, is_retained=False)
+        assert not any(
+            await asyncio.gather(*(connection.publish(Message("home/count", each)) for each in sent))
+        )
         while len(received) < len(sent) and (batch := await connection.take()):
             received += [arrival.payload for arrival in batch]
             connection.acknowledge(batch)

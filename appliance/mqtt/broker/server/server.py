@@ -25,9 +25,9 @@ from appliance.mqtt.broker.server.period import Period
 from appliance.mqtt.broker.server.ports import Port, PortOptions
 from appliance.mqtt.broker.server.strangers import Strangers
 from appliance.mqtt.broker.server.troubles import Troubles
+from appliance.mqtt.broker.sessions.admission import unavailable
 from appliance.mqtt.broker.sessions.counts import Counts
 from appliance.mqtt.broker.sessions.interfaces import Denied
-from appliance.mqtt.broker.sessions.refusal import unavailable
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.node.runtime import Node
 from appliance.node.status.arrivals import Reason, mqtt_sender

@@ -6,8 +6,9 @@ from typing import Final
 
 from appliance.limits import BROKER_PACKET_BYTES_MAX
 from appliance.mqtt.broker.codec import encode
+from appliance.mqtt.broker.codec.decoder import Decoder
 from appliance.mqtt.broker.codec.packets import MQTT_5, Connect
-from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.codec.reasons import PacketError, Reason
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX, Refusal
 from appliance.mqtt.broker.sessions.parts import Parts
 from appliance.mqtt.broker.sessions.receiver import TOPIC_ALIASES_MAX
@@ -106,3 +107,15 @@ def fits(connect: Connect, packet: bytes) -> bool:
 
 def _first_fitting(connect: Connect, *packets: bytes) -> bytes:
     return next((packet for packet in packets if fits(connect, packet)), b"")
+
+
+def unavailable(first_bytes: bytes) -> bytes | None:
+    """Return the bytes to send before the connection is closed, or None until its CONNECT is complete."""
+    decoder = Decoder()
+    decoder.feed(first_bytes)
+    try:
+        if decoder.next_packet() is None:
+            return None
+    except PacketError as error:
+        return encode.refused_connect(decoder.version, error)
+    return encode.connack(decoder.version, Reason.SERVER_UNAVAILABLE)

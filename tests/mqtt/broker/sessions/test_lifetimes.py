@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from appliance.mqtt.broker.sessions.admission import unavailable
 from appliance.mqtt.broker.sessions.counts import Figures, Refusal
 from appliance.mqtt.broker.sessions.interfaces import Denied
-from appliance.mqtt.broker.sessions.refusal import unavailable
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.times.nanoseconds import SECOND_NS
 from tests.mqtt.broker.codec import client_packets as wire

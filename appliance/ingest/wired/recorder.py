@@ -16,13 +16,12 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from appliance.config.sections import WiredOptions
-from appliance.daemon.wired import carried
-from appliance.daemon.wired.sampler import Sampler
 from appliance.errors import CorruptData, NotApplied, StorageFailed
 from appliance.ingest.left_out import LeftOut, Losses
 from appliance.ingest.named_rows import NamedRows
 from appliance.ingest.readings import Row
+from appliance.ingest.wired import carried
+from appliance.ingest.wired.sampler import Sampler
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, WIRED_SENSORS_MAX, WIRED_WAITING_MAX
 from appliance.node.runtime import Node
 from appliance.node.status.status import NodeStatus, Problem
@@ -47,16 +46,17 @@ class WiredRecorder:
 
     def __init__(
         self,
-        options: WiredOptions,
+        sys: Path,
+        every_ns: int,
         node_name: Callable[[], str],
         clock: Clock,
         *,
         waiting_max: int = WIRED_WAITING_MAX,
     ) -> None:
-        self._options = options
+        self._every_ns = every_ns
         self._node_name = node_name
         self._clock = clock
-        self._sampler = Sampler(Path(options.sys), clock, self._wall_ns)
+        self._sampler = Sampler(sys, clock, self._wall_ns)
         self._waiting_max = waiting_max
         self._waiting: deque[Row] = deque(maxlen=waiting_max)
         self._sent_count = 0
@@ -105,7 +105,7 @@ class WiredRecorder:
             await asyncio.wait(tasks)
 
     def fill_in(self, status: NodeStatus) -> NodeStatus:
-        every_seconds = self._options.every_ns / SECOND_NS
+        every_seconds = self._every_ns / SECOND_NS
         return replace(status, wired_sensors=self._sampler.statuses(), wired_every_seconds=every_seconds)
 
     def problems(self) -> list[Problem]:
@@ -134,10 +134,10 @@ class WiredRecorder:
 
     async def _sample_forever(self) -> None:
         due_ns = self._clock.monotonic_ns()
-        while self._options.every_ns:
+        while self._every_ns:
             await self.sample()
             now_ns = self._clock.monotonic_ns()
-            due_ns = max(due_ns + self._options.every_ns, now_ns)
+            due_ns = max(due_ns + self._every_ns, now_ns)
             await asyncio.sleep((due_ns - now_ns) / SECOND_NS)
 
     def _wall_ns(self) -> int:

@@ -14,13 +14,13 @@ from typing import Any, cast
 import pytest
 
 from appliance.config.load import load
-from appliance.config.sections import WiredOptions
-from appliance.daemon.wired import carried, recorder, sampler
-from appliance.daemon.wired.recorder import WiredRecorder
-from appliance.daemon.wired.sampler import Sampler
 from appliance.errors import ConfigurationError, CorruptData, NoLeader, NotApplied
+from appliance.ingest import named_rows
 from appliance.ingest.left_out import LeftOut, Losses
 from appliance.ingest.readings import Readings
+from appliance.ingest.wired import carried, recorder, sampler
+from appliance.ingest.wired.recorder import WiredRecorder
+from appliance.ingest.wired.sampler import Sampler
 from appliance.limits import WIRED_SENSORS_MAX
 from appliance.node.runtime import Node
 from appliance.times.nanoseconds import SECOND_NS
@@ -101,7 +101,7 @@ async def test_values_are_shown_but_not_stored_while_the_clock_is_not_set(fake: 
 
 
 async def test_sensors_beyond_the_limit_are_named_in_the_status(fake: FakeSys) -> None:
-    one = WiredRecorder(WiredOptions(sys=str(fake.root)), lambda: "pi-1", FakeClock())
+    one = WiredRecorder(fake.root, 0, lambda: "pi-1", FakeClock())
     for number in range(WIRED_SENSORS_MAX):
         fake.probe(w1_slave(20), f"28-{number:012x}")
     await one.sample()
@@ -132,7 +132,7 @@ class Cluster:
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     made = Cluster()
-    monkeypatch.setattr(recorder, "Appender", lambda *_: made)
+    monkeypatch.setattr(named_rows, "Appender", lambda *_: made)
     monkeypatch.setattr(recorder, "RETRY_S", 0)
     return made
 
@@ -146,7 +146,7 @@ async def test_readings_wait_for_a_majority_and_an_overflow_is_told(
     fake: FakeSys, cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     clock = FakeClock()
-    one = WiredRecorder(WiredOptions(sys=str(fake.root)), lambda: "pi-1", clock, waiting_max=3)
+    one = WiredRecorder(fake.root, 0, lambda: "pi-1", clock, waiting_max=3)
     left_out = LeftOut()
 
     async def measure(*values: int) -> None:
@@ -178,7 +178,7 @@ async def test_readings_wait_for_a_majority_and_an_overflow_is_told(
 async def test_the_carried_file_stays_until_all_of_it_is_stored(cluster: Cluster, tmp_path: Path) -> None:
     file = carried.path_of(tmp_path, 7)
     file.write_bytes(GOLDEN + carried.encode(RECORD))
-    one = WiredRecorder(WiredOptions(), lambda: "pi-1", FakeClock())
+    one = WiredRecorder(tmp_path, 0, lambda: "pi-1", FakeClock())
     cluster.answers.put_nowait(None)
     async with one.storing(node(), LeftOut(), tmp_path):
         await until(lambda: cluster.asked_count == 2)
@@ -193,7 +193,7 @@ async def test_the_carried_file_stays_until_all_of_it_is_stored(cluster: Cluster
 async def test_a_damaged_carried_file_is_kept_and_named(cluster: Cluster, tmp_path: Path) -> None:
     file = carried.path_of(tmp_path, 7)
     file.write_bytes(GOLDEN + b"\x05")
-    one = WiredRecorder(WiredOptions(), lambda: "pi-1", FakeClock())
+    one = WiredRecorder(tmp_path, 0, lambda: "pi-1", FakeClock())
     cluster.answers.put_nowait(None)
     async with one.storing(node(), LeftOut(), tmp_path):
         await until(one.problems)

@@ -9,14 +9,17 @@ import socket
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from appliance.mqtt import message as mqtt
+from appliance.mqtt.alarms import AlarmPublisher
 from appliance.mqtt.converter import is_notification
 from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.reader import SourceSettings
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
-from appliance.notify.mqtt import MqttSender
+from appliance.state import StateMachine, StateOptions
 from appliance.state.alarms.rules import Target
 from appliance.util.mqtt_address import Broker
 from tests.mqtt.mosquitto import Mosquitto
@@ -41,7 +44,8 @@ async def send(
     port: int, sent: Message, *ringing: str, may_send: bool = True, timeout_s: float = 30
 ) -> Delivery:
     told: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
-    sender = MqttSender(lambda: connection(port), lambda: ringing, timeout_s)
+    state = Mock(settings=StateMachine(StateOptions()).settings, alarms=Mock(told_names=lambda: ringing))
+    sender = AlarmPublisher(SourceSettings(Broker("127.0.0.1", port), ()), lambda: state, Mock(), timeout_s)
     sender.send(sent, lambda: may_send, told.set_result)
     return await told
 

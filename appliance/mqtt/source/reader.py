@@ -1,6 +1,6 @@
 """The user's MQTT broker: the leader reads it. The cluster's setting names it, or else the configuration.
 
-Called by serve.py and assembly.py; loop thread.
+Loop thread only.
 """
 
 from __future__ import annotations
@@ -12,15 +12,13 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from appliance.config.sections import MqttOptions
 from appliance.ingest.left_out import LeftOut
 from appliance.model import ClusterId, Role, hex_id
 from appliance.mqtt.converter import Converter
 from appliance.mqtt.discovery.configs import FILTERS
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.source.connection import Connection
-from appliance.mqtt.source.recorder import SourceRecorder
-from appliance.mqtt.source.subscriber import Subscriber
+from appliance.mqtt.source.subscriber import SourceRecorder, Subscriber
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.node.status.status import Problem
@@ -32,29 +30,29 @@ URL: Final = "mqtt.url"
 TOPICS: Final = "mqtt.topics"
 
 
-def hash_settings(options: MqttOptions, cluster_id: ClusterId) -> dict[str, bytes]:
+@dataclass(frozen=True, slots=True)
+class SourceSettings:
+    broker: Broker
+    topics: tuple[str, ...]
+
+
+def hash_settings(configured: SourceSettings | None, cluster_id: ClusterId) -> dict[str, bytes]:
     """Return hashes of the settings that all nodes must share, by name. They do not reveal the password."""
-    topics = "\n".join(sorted(options.topics)).encode()
+    topics = "\n".join(sorted(configured.topics if configured else ())).encode()
     found = {URL: b"", TOPICS: hashlib.sha256(topics).digest()}
-    if options.url:
-        broker = parse_broker(options.url)
+    if configured:
+        broker = configured.broker
         login = repr((broker.host, broker.port, broker.is_encrypted, broker.user, broker.password)).encode()
         # Slow on purpose: a plain hash would let others try many passwords.
         found[URL] = hashlib.scrypt(login, salt=hex_id(cluster_id).encode(), n=2**14, r=8, p=1, dklen=32)
     return found
 
 
-@dataclass(frozen=True, slots=True)
-class Source:
-    broker: Broker
-    topics: tuple[str, ...]
-
-
-def source_of(options: MqttOptions, settings: SettingsTable) -> Source | None:
+def source_of(configured: SourceSettings | None, settings: SettingsTable) -> SourceSettings | None:
     """Return the user's broker: that of the cluster's setting, else that of the configuration, else None."""
     if (source := settings.source) is not None:
-        return Source(parse_broker(source.url, ca_pem=source.ca), source.topics)
-    return Source(parse_broker(options.url, options.ca), options.topics) if options.url else None
+        return SourceSettings(parse_broker(source.url, ca_pem=source.ca), source.topics)
+    return configured
 
 
 def client_id_of(core: NodeCore) -> str:
@@ -65,7 +63,7 @@ def client_id_of(core: NodeCore) -> str:
 class Connector:
     """Opens the connections to the user's broker. They read discovery messages too, where the broker allows it."""
 
-    def __init__(self, source: Source, client_id: str) -> None:
+    def __init__(self, source: SourceSettings, client_id: str) -> None:
         self._source = source
         self._client_id = client_id
         self._last: Connection | None = None
@@ -83,14 +81,16 @@ class Connector:
 class SourceReader:
     """Reads the user's broker while this node leads, and follows changes of the setting."""
 
-    def __init__(self, options: MqttOptions, core: NodeCore, node: Node, left_out: LeftOut) -> None:
-        self._options = options
+    def __init__(
+        self, configured: SourceSettings | None, core: NodeCore, node: Node, left_out: LeftOut
+    ) -> None:
+        self._configured = configured
         self._core = core
         self._node = node
         self._left_out = left_out
         self._changed = asyncio.Event()
         self._is_finished = False
-        self._source: Source | None = None
+        self._source: SourceSettings | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self.subscriber: Subscriber | None = None
 
@@ -117,14 +117,14 @@ class SourceReader:
         while True:
             await self._changed.wait()
             self._changed.clear()
-            if source_of(self._options, self._node.state.settings) != self._source:
+            if source_of(self._configured, self._node.state.settings) != self._source:
                 if self.subscriber is not None:
                     await self.subscriber.finish()
                 await self._end()
                 self._begin()
 
     def _begin(self) -> None:
-        source = self._source = source_of(self._options, self._node.state.settings)
+        source = self._source = source_of(self._configured, self._node.state.settings)
         if source is None or self._is_finished:
             return
         node = self._node

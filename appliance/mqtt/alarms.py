@@ -1,0 +1,170 @@
+"""Publishes alarms at the cluster's broker and at the user's: one topic for each alarm, which says whether it rings.
+
+A broker retains the last message of each alarm, for clients that connect later. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Callable, Collection, Iterator
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from appliance.model import MemberId
+from appliance.mqtt.broker.server.server import BrokerServer
+from appliance.mqtt.message import Message as ApplicationMessage
+from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.reader import SourceSettings, source_of
+from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.core import NodeCore
+from appliance.node.status.observing import ObservingLinks
+from appliance.notify.requests import is_ringing, plain_json
+from appliance.state import StateMachine
+from appliance.state.alarms.urls import MQTT_PREFIX
+from appliance.util.mqtt_address import Broker
+from raftberry.internal.v1 import peer_pb2
+
+log = logging.getLogger(__name__)
+
+TIMEOUT_S: Final = 10.0
+_FORBIDDEN: Final = str.maketrans({"%": "%25", "+": "%2B", "#": "%23"})
+"""The characters that MQTT forbids in a message's topic: + and #. Names of alarms may contain them."""
+
+NO_BROKER: Final = (
+    "this node knows no MQTT broker: use `raftberry mqtt broker on` or `raftberry mqtt source set`"
+)
+
+
+class BrokerRelay:
+    """Publishes at the cluster's broker. If another node serves it, a frame carries the message there."""
+
+    def __init__(self, core: NodeCore, links: ObservingLinks, broker: BrokerServer) -> None:
+        self._core = core
+        self._links = links
+        self._broker = broker
+        self._waiting: dict[int, asyncio.Future[str]] = {}
+
+    async def publish(self, message: ApplicationMessage) -> str:
+        """Return an empty text when the message is on disk on a majority, or else the reason why it is not."""
+        request = secrets.randbits(64)
+        serving = self._core.state.settings.serving.member_id
+        answer = self._waiting[request] = asyncio.get_running_loop().create_future()
+        try:
+            if self._core.serving.duty.is_serving or serving == self._core.me.member_id:
+                self._broker.publish(
+                    message.topic, message.payload, message.retain, partial(self._settle, request)
+                )
+            else:
+                frame = self._links.frame()
+                frame.broker_publish.CopyFrom(
+                    peer_pb2.BrokerPublish(
+                        request=request, topic=message.topic, payload=message.payload, retain=message.retain
+                    )
+                )
+                if serving not in self._links.peers() or not self._links.send(serving, frame):
+                    return "the node that serves the broker is not reached"
+            return await answer
+        finally:
+            del self._waiting[request]
+
+    def on_frame(self, member: MemberId, frame: peer_pb2.Frame) -> None:
+        if frame.HasField("broker_publish"):
+            asked = frame.broker_publish
+            self._broker.publish(
+                asked.topic, asked.payload, asked.retain, partial(self._answer, member, asked.request)
+            )
+        else:
+            self._settle(frame.broker_publish_reply.request, frame.broker_publish_reply.failure)
+
+    def _settle(self, request: int, failure: str) -> None:
+        answer = self._waiting.get(request)
+        if answer is not None and not answer.done():
+            answer.set_result(failure)
+
+    def _answer(self, member: MemberId, request: int, failure: str) -> None:
+        frame = self._links.frame()
+        frame.broker_publish_reply.CopyFrom(peer_pb2.BrokerPublishReply(request=request, failure=failure))
+        self._links.send(member, frame)
+
+
+class AlarmPublisher:
+    """Sends the messages for targets `mqtt:TOPIC` to each broker that the cluster has at that time."""
+
+    def __init__(
+        self,
+        configured: SourceSettings | None,
+        state: Callable[[], StateMachine],
+        relay: Callable[[], BrokerRelay],
+        timeout_s: float = TIMEOUT_S,
+    ) -> None:
+        """Take functions, because the node is made with this sender."""
+        self._configured = configured
+        self._state = state
+        self._relay = relay
+        self._timeout_s = timeout_s
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
+        task = asyncio.get_running_loop().create_task(self._send(message, may_send, done))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _send(
+        self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]
+    ) -> None:
+        settings = self._state().settings
+        brokers: list[BrokerRelay | Broker] = [self._relay()] if settings.broker.is_on else []
+        if source := source_of(self._configured, settings):
+            brokers.append(source.broker)
+        deliveries = await asyncio.gather(*(self._deliver(each, message, may_send) for each in brokers))
+        unsent = (each for each in deliveries if each.verdict is not Verdict.SENT)
+        done(next(unsent, deliveries[0]) if deliveries else Delivery(Verdict.FAILED, NO_BROKER))
+
+    async def _deliver(
+        self, broker: BrokerRelay | Broker, message: Message, may_send: Callable[[], bool]
+    ) -> Delivery:
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                if isinstance(broker, BrokerRelay):
+                    return await self._publish(broker, message, may_send)
+                # Use a new client id each time: a broker closes a connection when another one has the same id.
+                client_id = f"raftberry-{secrets.token_hex(4)}"
+                with closing(Connection(broker, client_id, (), is_remembered=False)) as connection:
+                    if failure := await connection.failure_to_open():
+                        return Delivery(Verdict.FAILED, failure)
+                    return await self._publish(connection, message, may_send)
+        except TimeoutError:
+            return Delivery(Verdict.FAILED, f"the broker does not answer within {self._timeout_s:g} s")
+        except Exception as error:
+            log.exception("message to %s", message.target.name)
+            return Delivery(Verdict.FAILED, f"internal error: {type(error).__name__}")
+
+    async def _publish(
+        self, broker: BrokerRelay | Connection, message: Message, may_send: Callable[[], bool]
+    ) -> Delivery:
+        if not may_send():
+            return Delivery(Verdict.WITHHELD)
+        for publication in _publications_of(message, self._state().alarms.told_names()):
+            if failure := await broker.publish(publication):
+                return Delivery(Verdict.FAILED, failure)
+        return Delivery(Verdict.SENT)
+
+
+def _publications_of(message: Message, ringing: Collection[str]) -> Iterator[ApplicationMessage]:
+    """Yield the messages to publish: a note at the target's topic, and each alarm with its events at a subtopic.
+
+    An alarm of several series rings until the last of them is over, so its events alone do not show its state.
+    """
+    topic = message.target.url.removeprefix(MQTT_PREFIX)
+    if not message.events:
+        yield ApplicationMessage(topic, plain_json(message, is_ringing(message)).content)
+    pairs = list(zip(message.events, message.ages_ns, strict=True))
+    for name in dict.fromkeys(event.rule.name for event in message.events):
+        events, ages_ns = zip(*(pair for pair in pairs if pair[0].rule.name == name), strict=True)
+        own = replace(message, events=events, ages_ns=ages_ns)
+        payload = plain_json(own, name in ringing).content
+        yield ApplicationMessage(f"{topic}/{name.translate(_FORBIDDEN)}", payload, retain=True)
