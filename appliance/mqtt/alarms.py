@@ -16,8 +16,8 @@ from typing import Final
 
 from appliance.model import MemberId
 from appliance.mqtt.broker.server.server import BrokerServer
-from appliance.mqtt.message import Message as ApplicationMessage
-from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.message import Publication
+from appliance.mqtt.source.connection import SourceConnection
 from appliance.mqtt.source.reader import SourceSettings, source_of
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
 from appliance.node.core import NodeCore
@@ -25,7 +25,7 @@ from appliance.node.status.observing import ObservingLinks
 from appliance.notify.requests import is_ringing, plain_json
 from appliance.state import StateMachine
 from appliance.state.alarms.urls import MQTT_PREFIX
-from appliance.util.mqtt_address import Broker
+from appliance.util.mqtt_address import BrokerAddress
 from raftberry.internal.v1 import peer_pb2
 
 log = logging.getLogger(__name__)
@@ -48,7 +48,7 @@ class BrokerRelay:
         self._broker = broker
         self._waiting: dict[int, asyncio.Future[str]] = {}
 
-    async def publish(self, message: ApplicationMessage) -> str:
+    async def publish(self, message: Publication) -> str:
         """Return an empty text when the message is on disk on a majority, or else the reason why it is not."""
         request = secrets.randbits(64)
         serving = self._core.state.settings.serving.member_id
@@ -117,7 +117,7 @@ class AlarmPublisher:
         self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]
     ) -> None:
         settings = self._state().settings
-        brokers: list[BrokerRelay | Broker] = [self._relay()] if settings.broker.is_on else []
+        brokers: list[BrokerRelay | BrokerAddress] = [self._relay()] if settings.broker.is_on else []
         if source := source_of(self._configured, settings):
             brokers.append(source.broker)
         deliveries = await asyncio.gather(*(self._deliver(each, message, may_send) for each in brokers))
@@ -125,7 +125,7 @@ class AlarmPublisher:
         done(next(unsent, deliveries[0]) if deliveries else Delivery(Verdict.FAILED, NO_BROKER))
 
     async def _deliver(
-        self, broker: BrokerRelay | Broker, message: Message, may_send: Callable[[], bool]
+        self, broker: BrokerRelay | BrokerAddress, message: Message, may_send: Callable[[], bool]
     ) -> Delivery:
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -133,7 +133,7 @@ class AlarmPublisher:
                     return await self._publish(broker, message, may_send)
                 # Use a new client id each time: a broker closes a connection when another one has the same id.
                 client_id = f"raftberry-{secrets.token_hex(4)}"
-                with closing(Connection(broker, client_id, (), is_remembered=False)) as connection:
+                with closing(SourceConnection(broker, client_id, (), is_remembered=False)) as connection:
                     if failure := await connection.failure_to_open():
                         return Delivery(Verdict.FAILED, failure)
                     return await self._publish(connection, message, may_send)
@@ -144,7 +144,7 @@ class AlarmPublisher:
             return Delivery(Verdict.FAILED, f"internal error: {type(error).__name__}")
 
     async def _publish(
-        self, broker: BrokerRelay | Connection, message: Message, may_send: Callable[[], bool]
+        self, broker: BrokerRelay | SourceConnection, message: Message, may_send: Callable[[], bool]
     ) -> Delivery:
         if not may_send():
             return Delivery(Verdict.WITHHELD)
@@ -154,17 +154,17 @@ class AlarmPublisher:
         return Delivery(Verdict.SENT)
 
 
-def _publications_of(message: Message, ringing: Collection[str]) -> Iterator[ApplicationMessage]:
+def _publications_of(message: Message, ringing: Collection[str]) -> Iterator[Publication]:
     """Yield the messages to publish: a note at the target's topic, and each alarm with its events at a subtopic.
 
     An alarm of several series rings until the last of them is over, so its events alone do not show its state.
     """
     topic = message.target.url.removeprefix(MQTT_PREFIX)
     if not message.events:
-        yield ApplicationMessage(topic, plain_json(message, is_ringing(message)).content)
+        yield Publication(topic, plain_json(message, is_ringing(message)).content)
     pairs = list(zip(message.events, message.ages_ns, strict=True))
     for name in dict.fromkeys(event.rule.name for event in message.events):
         events, ages_ns = zip(*(pair for pair in pairs if pair[0].rule.name == name), strict=True)
         own = replace(message, events=events, ages_ns=ages_ns)
         payload = plain_json(own, name in ringing).content
-        yield ApplicationMessage(f"{topic}/{name.translate(_FORBIDDEN)}", payload, retain=True)
+        yield Publication(f"{topic}/{name.translate(_FORBIDDEN)}", payload, retain=True)

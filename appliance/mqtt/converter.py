@@ -21,7 +21,7 @@ from appliance.ingest.left_out import METADATA, MQTT, REFUSED, TEXT, UNREADABLE,
 from appliance.ingest.readings import Row, Series
 from appliance.mqtt.discovery.configs import is_discovery
 from appliance.mqtt.discovery.keeper import Discovery
-from appliance.mqtt.message import Message, Steps
+from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.forms import Forms
 from appliance.mqtt.messages.reader import (
     EXAMPLE_CHARACTERS_MAX,
@@ -33,7 +33,7 @@ from appliance.mqtt.messages.reader import Value as Parsed
 from appliance.mqtt.messages.text_rules import why_no_number
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.problems import MixedSensors, SetAsideTopics, SilentFilters, StaleSeries
-from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, Reading
+from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, TimedNumber
 from appliance.names.spelling import kept_name
 from appliance.node.runtime import Node
 from appliance.node.status.arrivals import Reason
@@ -68,7 +68,7 @@ class _Unstored:
     """Readings that were returned, and that the state may not show yet. Each text is there as its id."""
 
     numbers: dict[SeriesKey, dict[int, float]] = field(default_factory=dict)
-    newest: dict[SeriesKey, Reading] = field(default_factory=dict)
+    newest: dict[SeriesKey, TimedNumber] = field(default_factory=dict)
     new_series_counts: Counter[bool] = field(default_factory=Counter)
     """The number of series that they create, by whether these hold text."""
 
@@ -76,10 +76,10 @@ class _Unstored:
         self.numbers.setdefault(key, {})[time_ns] = number
         newest = self.newest.get(key)
         if newest is None or time_ns >= newest.time_ns:
-            self.newest[key] = Reading(time_ns, number)
+            self.newest[key] = TimedNumber(time_ns, number)
 
 
-class Converter:
+class MessageConverter:
     """Finds the series, times and values of messages, one after the other."""
 
     def __init__(
@@ -141,7 +141,7 @@ class Converter:
         self._marked = _Unstored()
         self._unstored = _Unstored()
 
-    def convert(self, message: Message) -> Steps[list[Row]]:
+    def convert(self, message: Publication) -> Steps[list[Row]]:
         """Return the readings of the next message. It waits for a read of the store or a clock, never a majority."""
         while True:
             try:
@@ -166,12 +166,12 @@ class Converter:
             self._note_empty(message, self._why_empty or "it holds no number, and no text that is stored")
         return rows
 
-    def _note_empty(self, message: Message, why: str) -> None:
+    def _note_empty(self, message: Publication, why: str) -> None:
         if message.sender and not is_discovery(message.topic):
             detail = f"{message.topic[:EXAMPLE_CHARACTERS_MAX]}: {why}"
             self._node.arrivals.note_refusal(message.sender, Reason.NO_READING, detail)
 
-    def _is_read(self, message: Message) -> bool:
+    def _is_read(self, message: Publication) -> bool:
         """Return whether a message is from a device, at a configured topic. A source also sends earlier topics.
 
         A message without a topic passes, so that it is counted.
@@ -184,7 +184,7 @@ class Converter:
             self._note_empty(message, "it is not among the topics that the cluster stores")
         return bool(matching) or not message.topic
 
-    def _parse(self, message: Message, arrival_ns: int) -> Steps[list[Parsed]]:
+    def _parse(self, message: Publication, arrival_ns: int) -> Steps[list[Parsed]]:
         reader = MessageReader(message.topic, message.payload, arrival_ns, self._filters, self._exists)
         topic = message.topic[:EXAMPLE_CHARACTERS_MAX]
         try:
@@ -204,7 +204,7 @@ class Converter:
                 self.mixed.hear(reader.found.values[0].series[0], path, identifier)
         return reader.found.values
 
-    def _rows_of(self, values: list[Parsed], message: Message, arrival_ns: int) -> Steps[list[Row]]:
+    def _rows_of(self, values: list[Parsed], message: Publication, arrival_ns: int) -> Steps[list[Row]]:
         rows: list[Row] = []
         earlier: dict[SeriesKey, int] = {}
         for spelled, content, own_ns in values:
@@ -276,11 +276,11 @@ class Converter:
         self._why_empty = reason
         return False
 
-    def _newest(self, key: SeriesKey) -> Reading | None:
+    def _newest(self, key: SeriesKey) -> TimedNumber | None:
         candidates = [each.newest[key] for each in (self._unstored, self._marked) if key in each.newest]
         stored = self._stored(key)
         if stored is not None and stored.reading_count:
-            candidates.append(Reading(stored.last_time, stored.last_value))
+            candidates.append(TimedNumber(stored.last_time, stored.last_value))
         return max(candidates, default=None)
 
     def _number_at(self, key: SeriesKey, time_ns: int) -> Steps[float | None]:

@@ -25,7 +25,7 @@ Steps = Generator[Future[Any] | None, None, Result]
 """Work on a message that must not block the loop. It yields between short steps, and yields a future to wait for it."""
 
 
-class Message(Struct, gc=False, eq=False):
+class Publication(Struct, gc=False, eq=False):
     topic: str
     """Empty if a source sent one that is not UTF-8."""
 
@@ -69,9 +69,9 @@ class Message(Struct, gc=False, eq=False):
             stored.expires_unix_nano = wall_time(self.expires_ns, clock)
 
 
-def restored_message(stored: MqttMessage, clock: Clock) -> Message:
+def restored_message(stored: MqttMessage, clock: Clock) -> Publication:
     expires_ns = monotonic_time(stored.expires_unix_nano, clock) if stored.expires_unix_nano else None
-    return Message(stored.topic, stored.payload, stored.qos, False, stored.properties, expires_ns)
+    return Publication(stored.topic, stored.payload, stored.qos, False, stored.properties, expires_ns)
 
 
 def expiry_time(expiry_s: int | None, clock: Clock) -> int | None:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from appliance.mqtt.message import Message, Steps
+from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.payload_times import is_plausible
 from appliance.tsdb.encoding.series_keys import SeriesKey
 
@@ -48,7 +48,7 @@ class ArrivalTimes:
         self._known: OrderedDict[int, tuple[int, int]] = OrderedDict()
         self._last_ns = 0
 
-    def time_of(self, message: Message, now_ns: int) -> int:
+    def time_of(self, message: Publication, now_ns: int) -> int:
         """Return the time of a message. Call it in the order of arrival."""
         content = hash((message.topic, message.payload))
         known = self._known.pop(message.packet_id, None)
@@ -66,7 +66,7 @@ class ArrivalTimes:
         return time_ns
 
 
-class Reading(NamedTuple):
+class TimedNumber(NamedTuple):
     """A time and a value. The number of a text is its id."""
 
     time_ns: int
@@ -77,7 +77,7 @@ class Reading(NamedTuple):
 class _History:
     """The earlier messages of a series, as far as they decide the time of the next one."""
 
-    own: Reading | None = None
+    own: TimedNumber | None = None
     """The time and the value of the last message that named a time."""
 
     is_interrupted: bool = False
@@ -103,7 +103,7 @@ class OwnTimes:
 
     def __init__(
         self,
-        newest: Callable[[SeriesKey], Reading | None],
+        newest: Callable[[SeriesKey], TimedNumber | None],
         number_at: Callable[[SeriesKey, int], Steps[float | None]],
     ) -> None:
         self._newest = newest
@@ -117,7 +117,7 @@ class OwnTimes:
         history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
         if own_ns is None:
             return _without_own(history, arrival_ns)
-        own = Reading(own_ns, number)
+        own = TimedNumber(own_ns, number)
         last, history.own = history.own, own
         is_interrupted, history.is_interrupted = history.is_interrupted, False
         if last == own and not is_interrupted:

@@ -17,7 +17,7 @@ TOPIC_BYTES_MAX: Final = 65_535
 
 
 @dataclass(frozen=True, slots=True)
-class Broker:
+class BrokerAddress:
     """An MQTT broker and the login for it.
 
     `ca` is a file with the trusted certificates. `ca_pem` is the text of such a file. If both are empty, those of the
@@ -37,7 +37,7 @@ class Broker:
         return join_address(self.host, self.port)
 
 
-def parse_broker(url: str, ca: str = "", *, ca_pem: str = "") -> Broker:
+def parse_broker(url: str, ca: str = "", *, ca_pem: str = "") -> BrokerAddress:
     """Parse the URL of a broker. Raise ValueError, whose text never quotes the URL."""
     try:
         parts = urlsplit(url.strip())
@@ -55,7 +55,7 @@ def parse_broker(url: str, ca: str = "", *, ca_pem: str = "") -> Broker:
     is_encrypted = parts.scheme == "mqtts"
     if (ca or ca_pem) and not is_encrypted:
         raise ValueError("ca is for TLS: write mqtts://")
-    return Broker(
+    return BrokerAddress(
         host,
         port or _PORTS[parts.scheme],
         is_encrypted,

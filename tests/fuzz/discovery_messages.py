@@ -6,7 +6,7 @@ import json
 from typing import Final
 
 from appliance.devices.discovered import discovery_operations, storable
-from appliance.mqtt.discovery.configs import Config
+from appliance.mqtt.discovery.configs import DiscoveryConfig
 from appliance.mqtt.discovery.layers import describe_entity
 from appliance.state import StateMachine, StateOptions
 
@@ -41,7 +41,7 @@ TEMPLATE_WORDS: Final = [
 
 def describe_message(payload: bytes) -> None:
     """Describe a message as one of each platform. The state must take the result, and then find it unchanged."""
-    config = Config(payload)
+    config = DiscoveryConfig(payload)
     list(config.state_topics())
     entities = config.entities(TOPIC)
     for platform in PLATFORMS:

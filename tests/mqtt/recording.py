@@ -16,8 +16,8 @@ from appliance.mqtt.broker.commits.committer import CommitCounts
 from appliance.mqtt.broker.server.period import Period
 from appliance.mqtt.broker.sessions.counts import Counts
 from appliance.mqtt.broker.sessions.rights import Rights
-from appliance.mqtt.converter import Converter
-from appliance.mqtt.message import Message
+from appliance.mqtt.converter import MessageConverter
+from appliance.mqtt.message import Publication
 from appliance.mqtt.source.subscriber import SourceRecorder
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
@@ -44,13 +44,15 @@ class FakeNode(fake_node.FakeNode):
         return chunks()
 
 
-def received(packet_id: int, qos: int, topic: str, payload: bytes, **fields: Any) -> Message:
+def received(packet_id: int, qos: int, topic: str, payload: bytes, **fields: Any) -> Publication:
     """Return a message that arrives now."""
-    return Message(topic, payload, qos, packet_id=packet_id, **{"arrived_ns": time.monotonic_ns(), **fields})
+    return Publication(
+        topic, payload, qos, packet_id=packet_id, **{"arrived_ns": time.monotonic_ns(), **fields}
+    )
 
 
 def recorder_for(node: FakeNode, left_out: LeftOut, topics: Sequence[str], **options: int) -> SourceRecorder:
-    return SourceRecorder(node, left_out, Converter(node, left_out, topics, **options))
+    return SourceRecorder(node, left_out, MessageConverter(node, left_out, topics, **options))
 
 
 @asynccontextmanager

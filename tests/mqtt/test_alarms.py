@@ -13,15 +13,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance.mqtt import message as mqtt
 from appliance.mqtt.alarms import AlarmPublisher
 from appliance.mqtt.converter import is_notification
-from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.message import Publication
+from appliance.mqtt.source.connection import SourceConnection
 from appliance.mqtt.source.reader import SourceSettings
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
 from appliance.state import StateMachine, StateOptions
 from appliance.state.alarms.rules import Target
-from appliance.util.mqtt_address import Broker
+from appliance.util.mqtt_address import BrokerAddress
 from tests.mqtt.mosquitto import Mosquitto
 from tests.notify.test_requests import message
 
@@ -36,8 +36,10 @@ def broker(tmp_path: Path) -> Iterator[Mosquitto]:
     mosquitto.stop()
 
 
-def connection(port: int, *topics: str) -> Connection:
-    return Connection(Broker("127.0.0.1", port), f"test-{secrets.token_hex(4)}", topics, is_remembered=False)
+def connection(port: int, *topics: str) -> SourceConnection:
+    return SourceConnection(
+        BrokerAddress("127.0.0.1", port), f"test-{secrets.token_hex(4)}", topics, is_remembered=False
+    )
 
 
 async def send(
@@ -45,17 +47,19 @@ async def send(
 ) -> Delivery:
     told: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
     state = Mock(settings=StateMachine(StateOptions()).settings, alarms=Mock(told_names=lambda: ringing))
-    sender = AlarmPublisher(SourceSettings(Broker("127.0.0.1", port), ()), lambda: state, Mock(), timeout_s)
+    sender = AlarmPublisher(
+        SourceSettings(BrokerAddress("127.0.0.1", port), ()), lambda: state, Mock(), timeout_s
+    )
     sender.send(sent, lambda: may_send, told.set_result)
     return await told
 
 
-async def kept(broker: Mosquitto) -> dict[str, mqtt.Message]:
+async def kept(broker: Mosquitto) -> dict[str, Publication]:
     """Return the broker's retained messages by topic. A last message of our own marks their end."""
     reader = connection(broker.port, "home/#")
     await reader.connected.wait()
     await asyncio.to_thread(broker.publish, "home/end", "end")
-    found: dict[str, mqtt.Message] = {}
+    found: dict[str, Publication] = {}
     async with asyncio.timeout(30):
         while "home/end" not in found:
             arrivals = await reader.take()

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from appliance import features
 from appliance.ingest import batch_builder, named_rows
 from appliance.ingest.left_out import LeftOut
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
 from appliance.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
@@ -24,19 +24,19 @@ SECOND_NS = 1_000_000_000
 YESTERDAY_NS = NOW_NS - 86_400 * SECOND_NS
 
 
-def message(topic: str, content: object, mid: int = 1) -> Message:
+def message(topic: str, content: object, mid: int = 1) -> Publication:
     return received(mid, 1, topic, (content if isinstance(content, str) else json.dumps(content)).encode())
 
 
-def power(watts: int, time_ns: int) -> Message:
+def power(watts: int, time_ns: int) -> Publication:
     return message("pump", {"power": watts, "last_seen": time_ns // 1_000_000})
 
 
-def earlier(arrival: Message, seconds: int, since: Message | None = None) -> Message:
+def earlier(arrival: Publication, seconds: int, since: Publication | None = None) -> Publication:
     return replace(arrival, arrived_ns=(since or arrival).arrived_ns - seconds * SECOND_NS)
 
 
-async def recorded(node: FakeNode, *arrivals: Message) -> LeftOut:
+async def recorded(node: FakeNode, *arrivals: Publication) -> LeftOut:
     """Record one batch, as a leader that has seen no message before."""
     left_out = LeftOut()
     await recorder_for(node, left_out, ["#"]).record(arrivals)
@@ -299,7 +299,7 @@ async def test_the_status_names_filters_without_a_message_and_without_a_series()
 
 def arrival_at(
     monotonic_ns: int, mid: int = 1, payload: bytes = b"1", *, is_repeated: bool = False
-) -> Message:
+) -> Publication:
     return received(mid, 1, "a/b", payload, is_repeated=is_repeated, arrived_ns=monotonic_ns)
 
 

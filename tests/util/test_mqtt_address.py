@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.util.mqtt_address import Broker, check_topics, parse_broker, without_login
+from appliance.util.mqtt_address import BrokerAddress, check_topics, parse_broker, without_login
 
 
 def test_a_url_is_parsed() -> None:
-    assert parse_broker("mqtt://pi.local") == Broker("pi.local", 1883)
+    assert parse_broker("mqtt://pi.local") == BrokerAddress("pi.local", 1883)
     url = "mqtts://me:p%2Fa%40ss@10.0.0.1:1"
-    assert parse_broker(url, "ca.pem") == Broker("10.0.0.1", 1, True, "me", "p/a@ss", "ca.pem")
+    assert parse_broker(url, "ca.pem") == BrokerAddress("10.0.0.1", 1, True, "me", "p/a@ss", "ca.pem")
     assert without_login(url) == "mqtts://10.0.0.1:1"
     assert "ass" not in repr(parse_broker(url))
 

@@ -18,13 +18,13 @@ from appliance.cli.output import Row, emit_forever
 from appliance.cli.questions import ask_password
 from appliance.config.load import load
 from appliance.errors import ConfigurationError, NotApplied, RaftberryError
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from appliance.mqtt.messages.reader import MessageRefused, read_message
 from appliance.mqtt.messages.topics import Filters
-from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.connection import SourceConnection
 from appliance.rpc.methods import GET_MQTT_SOURCE
 from appliance.times.text import Instant
-from appliance.util.mqtt_address import Broker, check_topics, parse_broker
+from appliance.util.mqtt_address import BrokerAddress, check_topics, parse_broker
 from appliance.util.units import Duration
 from raftberry.v1 import mqtt_pb2
 
@@ -83,7 +83,7 @@ def preview(
     emit_forever(rows_from(broker, topics), COLUMNS, output)
 
 
-def _source_of_cluster(endpoints: Sequence[str], timeout: Duration) -> tuple[Broker, tuple[str, ...]]:
+def _source_of_cluster(endpoints: Sequence[str], timeout: Duration) -> tuple[BrokerAddress, tuple[str, ...]]:
     """Return the broker and the topics of the cluster's setting. Raises ConfigurationError if there is none."""
     try:
         with connect(endpoints, timeout) as connection:
@@ -99,7 +99,7 @@ def _source_of_cluster(endpoints: Sequence[str], timeout: Duration) -> tuple[Bro
     return broker, tuple(source.topics)
 
 
-def rows_from(broker: Broker, topics: Sequence[str]) -> Iterator[Row]:
+def rows_from(broker: BrokerAddress, topics: Sequence[str]) -> Iterator[Row]:
     """Yield rows until the connection ends. Then raises NotApplied."""
     filters = Filters(topics)
     with asyncio.Runner() as runner:
@@ -114,11 +114,11 @@ def rows_from(broker: Broker, topics: Sequence[str]) -> Iterator[Row]:
         raise NotApplied(f"{broker.address}: {connection.ended.result()}")
 
 
-async def _connection(broker: Broker, topics: Sequence[str]) -> Connection:
-    return Connection(broker, f"raftberry-preview-{secrets.token_hex(2)}", topics, is_remembered=False)
+async def _connection(broker: BrokerAddress, topics: Sequence[str]) -> SourceConnection:
+    return SourceConnection(broker, f"raftberry-preview-{secrets.token_hex(2)}", topics, is_remembered=False)
 
 
-def rows_of(message: Message, now_ns: int, filters: Filters) -> Iterator[Row]:
+def rows_of(message: Publication, now_ns: int, filters: Filters) -> Iterator[Row]:
     """Yield a row for each value of a message, and for each part that would not be stored."""
     empty: Row = {**dict.fromkeys(COLUMNS, ""), "topic": message.topic}
     try:

@@ -76,11 +76,11 @@ def covers(allowed: str, wanted: str) -> bool:
     return len(outer) == len(inner) or outer[len(inner) :] == ["#"]
 
 
-class _Node(Generic[K, V]):
+class _FilterNode(Generic[K, V]):
     __slots__ = ("children", "groups")
 
     def __init__(self) -> None:
-        self.children: dict[str, _Node[K, V]] = {}
+        self.children: dict[str, _FilterNode[K, V]] = {}
         self.groups: dict[str, dict[K, V]] = {}
         """The subscribers of the filter that ends here, by the name of their share, or by an empty text."""
 
@@ -93,7 +93,7 @@ class SubscriptionTree(Generic[K, V]):
 
     def __init__(self, levels_max: int = WILDCARD_LEVELS_MAX) -> None:
         self._exact: dict[str, dict[str, dict[K, V]]] = {}
-        self._root: _Node[K, V] = _Node()
+        self._root: _FilterNode[K, V] = _FilterNode()
         self._free_levels = levels_max
 
     def add(self, topic_filter: str, subscriber: K, value: V) -> bool:
@@ -108,7 +108,7 @@ class SubscriptionTree(Generic[K, V]):
             self._free_levels -= len(missing)
             node = path[-1]
             for level in missing:
-                node = node.children.setdefault(level, _Node())
+                node = node.children.setdefault(level, _FilterNode())
             groups = node.groups
         else:
             groups = self._exact.setdefault(plain, {})
@@ -165,7 +165,7 @@ class SubscriptionTree(Generic[K, V]):
                 found.append(node.children["#"].groups)
         return found
 
-    def _path(self, levels: list[str]) -> list[_Node[K, V]]:
+    def _path(self, levels: list[str]) -> list[_FilterNode[K, V]]:
         """Return the root, and the nodes of these levels as far as they exist."""
         path = [self._root]
         for level in levels:

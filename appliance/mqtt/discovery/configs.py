@@ -125,7 +125,7 @@ class Members:
         return topic if len(topic) <= TOPIC_CHARACTERS_MAX else ""
 
 
-class Config:
+class DiscoveryConfig:
     """A discovery message, for one entity or for a device with components. An empty one has no entity."""
 
     def __init__(self, payload: bytes) -> None:

@@ -20,7 +20,7 @@ from appliance.devices.renames import following_operations
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, OutcomeUnknown, Overloaded
 from appliance.ingest.left_out import METADATA, MQTT, LeftOut
 from appliance.ingest.readings import Series
-from appliance.mqtt.discovery.configs import Config, UnreadableConfig, has_wildcard, is_discovery
+from appliance.mqtt.discovery.configs import DiscoveryConfig, UnreadableConfig, has_wildcard, is_discovery
 from appliance.mqtt.discovery.layers import describe_entity
 from appliance.mqtt.discovery.topics import DiscoveredTopics
 from appliance.mqtt.messages.reader import EXAMPLE_CHARACTERS_MAX
@@ -132,7 +132,7 @@ class Discovery:
 
     def _hear_config(self, topic: str, payload: bytes) -> None:
         try:
-            named = list(Config(payload).state_topics())
+            named = list(DiscoveryConfig(payload).state_topics())
         except UnreadableConfig as error:
             # As in Home Assistant, the last message that could be read still counts.
             self._count(topic, str(error))
@@ -172,7 +172,7 @@ class Discovery:
 
     async def describe(self, topic: str, payload: bytes, budget: Budget) -> Described:
         """Return what a message says of series. Raises UnreadableConfig, InvalidArgument."""
-        config = Config(payload)
+        config = DiscoveryConfig(payload)
         state = self._node.state
         topics_for = partial(self._topics_for, state.descriptions.discovery.of_topic(topic))
         described: dict[Series, Layer] = {}

@@ -19,7 +19,7 @@ from appliance.devices.known.table import RANK_DIAGNOSTIC, Row, table
 from appliance.devices.known.words import readable
 from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import PREFIX, TEXT_CHARACTERS_MAX, Members
-from appliance.mqtt.discovery.templates import Shown, shown_by
+from appliance.mqtt.discovery.templates import ShownValue, shown_by
 from appliance.mqtt.messages.reader import number_of, series_at
 from appliance.names.from_tags import sensor_name
 
@@ -87,7 +87,7 @@ Its second argument says whether their messages are JSON objects.
 
 class _Value(NamedTuple):
     topic: str
-    shown: Shown
+    shown: ShownValue
     row: Row
     name: str
 
@@ -111,9 +111,9 @@ def _values(platform: str, entity: Members, name: str) -> Iterator[_Value]:
     if topic and platform not in ("climate", "water_heater", "button", "scene", "update"):
         if platform == "light" and entity.text("schema") == "json":
             yield _Value(
-                topic, Shown(("brightness",), True), _PARTS["light"][0].row, _joined(name, "Brightness")
+                topic, ShownValue(("brightness",), True), _PARTS["light"][0].row, _joined(name, "Brightness")
             )
-            shown: Shown | None = Shown(("state",), True)
+            shown: ShownValue | None = ShownValue(("state",), True)
         else:
             keys = "state_value_template", "state_template", "value_template"
             shown = shown_by(next(filter(None, map(entity.text, keys)), ""))

@@ -54,16 +54,16 @@ class Choice(NamedTuple):
     other: str
 
 
-class Shown(NamedTuple):
+class ShownValue(NamedTuple):
     path: Path
     is_plain: bool
     choice: Choice | None = None
 
 
-def shown_by(template: str) -> Shown | None:
+def shown_by(template: str) -> ShownValue | None:
     """Return the one value that a template reads. None if it reads none, or several."""
     if not template:
-        return Shown((), is_plain=True)
+        return ShownValue((), is_plain=True)
     if len(template) > TEMPLATE_CHARACTERS_MAX or _VALUE in template:
         return None
     marked, paths = _marked(template)
@@ -72,7 +72,7 @@ def shown_by(template: str) -> Shown | None:
     if path is None or any(each != path[: len(each)] for each in paths):
         return None
     marked = _KEEPING_FILTER.sub("", marked)
-    return Shown(path, _is_plain(marked), _choice_of(marked))
+    return ShownValue(path, _is_plain(marked), _choice_of(marked))
 
 
 def _marked(template: str) -> tuple[str, list[Path]]:

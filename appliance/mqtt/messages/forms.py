@@ -37,7 +37,7 @@ Slot = tuple[Series, int | None, float]
 
 
 @dataclass(slots=True)
-class _Form:
+class _PayloadForm:
     pieces: list[bytes]
     slots: list[Slot] | None = None
     """None until the form comes again. Empty if only the parser can read it."""
@@ -50,7 +50,7 @@ class Forms:
     def __init__(self, filters: Filters, exists: Exists) -> None:
         self._filters = filters
         self._exists = exists
-        self._forms: BoundedCache[str, _Form] = BoundedCache(SIZE_BYTES_MAX)
+        self._forms: BoundedCache[str, _PayloadForm] = BoundedCache(SIZE_BYTES_MAX)
 
     def read(self, topic: str, payload: bytes, now_ns: int) -> list[Value] | None:
         """Return the values of a message, or None if the parser must read it."""
@@ -61,7 +61,7 @@ class Forms:
         form = self._forms.get(topic)
         if form is None or form.pieces != pieces:
             count = len(pieces) + payload.count(b",")
-            self._forms.put(topic, _Form(pieces), len(topic) + len(payload) + count * _PART_BYTES)
+            self._forms.put(topic, _PayloadForm(pieces), len(topic) + len(payload) + count * _PART_BYTES)
             return None
         if form.slots is None:
             form.slots, form.time = self._slots_of(topic, parts, now_ns)

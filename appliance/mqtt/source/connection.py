@@ -17,11 +17,11 @@ from typing import Any, Final
 from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode, MQTTProtocolVersion
 
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX
 from appliance.mqtt.source.inbox import Inbox
 from appliance.node.status.arrivals import NAME_CHARACTERS_MAX, Sender, Way
-from appliance.util.mqtt_address import TOPIC_BYTES_MAX, Broker
+from appliance.util.mqtt_address import TOPIC_BYTES_MAX, BrokerAddress
 
 KEEPALIVE_S: Final = 15
 """A broken connection is detected after twice this time."""
@@ -49,12 +49,12 @@ class _BoundedClient(Client):
         return super()._sock_recv(min(bufsize, RECEIVE_BYTES))
 
 
-class Connection:
+class SourceConnection:
     """A connection that is opened when this object is made. `ended` holds the reason why it ended or failed."""
 
     def __init__(
         self,
-        broker: Broker,
+        broker: BrokerAddress,
         client_id: str,
         topics: Sequence[str],
         *,
@@ -101,11 +101,11 @@ class Connection:
         self._client.on_disconnect = self._on_disconnect
         threading.Thread(target=self._connect, name="mqtt connect", daemon=True).start()
 
-    async def take(self) -> list[Message]:
+    async def take(self) -> list[Publication]:
         """Return the next batch, which the caller must acknowledge. An empty one means that the connection ended."""
         return await self._inbox.next_batch()
 
-    def acknowledge(self, batch: Sequence[Message]) -> None:
+    def acknowledge(self, batch: Sequence[Publication]) -> None:
         """Acknowledge the batch that `take` returned, so that the broker deletes its messages."""
         kept = [message for message in batch if message.qos]
         if kept and self._is_receiving and not self.ended.done():
@@ -153,7 +153,7 @@ class Connection:
             connected.cancel()
         return self.ended.result() if self.ended.done() else ""
 
-    async def publish(self, message: Message) -> str:
+    async def publish(self, message: Publication) -> str:
         """Send a message with QoS 1. Return why the broker does not have it, or an empty text."""
         if not self.connected.is_set() or self.ended.done():
             return "there is no connection to the broker"
@@ -223,7 +223,7 @@ class Connection:
         payload = bytes(message.payload[: PAYLOAD_BYTES_MAX + 1])
         sender = Sender(Way.SOURCE, client=topic[:NAME_CHARACTERS_MAX].partition("/")[0])
         self._inbox.put(
-            Message(
+            Publication(
                 topic, payload, message.qos, message.retain, is_repeated=message.dup, sender=sender,
                 arrived_ns=time.monotonic_ns(), packet_id=message.mid,
             )
@@ -274,7 +274,7 @@ def _send_without_delay(_client: Client, _data: Any, opened: Any) -> None:
     opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
-def _trusting(broker: Broker) -> ssl.SSLContext:
+def _trusting(broker: BrokerAddress) -> ssl.SSLContext:
     try:
         return ssl.create_default_context(cafile=broker.ca or None, cadata=broker.ca_pem or None)
     except OSError as error:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from appliance.mqtt.reading_times import BATCH_MESSAGES_MAX
 
 WAITING_MAX: Final = 1_000
@@ -28,7 +28,7 @@ class Inbox:
 
     def __init__(self, call_in_loop: Callable[[Callable[[], None]], None]) -> None:
         self._call_in_loop = call_in_loop
-        self._waiting: list[Message] = []
+        self._waiting: list[Publication] = []
         self._size_bytes = 0
         self._batch_count = 0
         """The number of messages at the front that were handed out."""
@@ -43,7 +43,7 @@ class Inbox:
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def put(self, message: Message) -> None:
+    def put(self, message: Publication) -> None:
         """Add a message. Blocks while the inbox is full, so that the broker keeps the rest."""
         with self._has_space:
             self._has_space.wait_for(lambda: not self._is_full() or self._is_closed)
@@ -55,7 +55,7 @@ class Inbox:
         if is_awaited:
             self._call_in_loop(self._changed.set)
 
-    async def next_batch(self) -> list[Message]:
+    async def next_batch(self) -> list[Publication]:
         """Return the oldest messages, which stay until `remove_batch`. An empty list means that the inbox is closed.
 
         Waits up to BATCH_DELAY_S after the first message for BATCH_MESSAGES_MAX of them.
@@ -103,14 +103,14 @@ class Inbox:
             self._has_space.notify()
         self._changed.set()
 
-    def _take_batch(self) -> list[Message]:
+    def _take_batch(self) -> list[Publication]:
         with self._has_space:
             repeatable = [index for index, message in enumerate(self._waiting) if message.qos]
             is_too_many = len(repeatable) > BATCH_MESSAGES_MAX
             self._batch_count = repeatable[BATCH_MESSAGES_MAX] if is_too_many else len(self._waiting)
             return self._waiting[: self._batch_count]
 
-    def _keep(self, messages: list[Message]) -> None:
+    def _keep(self, messages: list[Publication]) -> None:
         self._waiting = messages
         self._size_bytes = sum(_size_of(message) for message in messages)
         self._has_space.notify()
@@ -128,6 +128,6 @@ class Inbox:
             await self._changed.wait()
 
 
-def _size_of(message: Message) -> int:
+def _size_of(message: Publication) -> int:
     """Return the memory of topic and payload. A character takes up to four bytes."""
     return len(message.topic) * (1 if message.topic.isascii() else 4) + len(message.payload)

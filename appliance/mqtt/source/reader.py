@@ -14,16 +14,16 @@ from typing import Final
 
 from appliance.ingest.left_out import LeftOut
 from appliance.model import ClusterId, Role, hex_id
-from appliance.mqtt.converter import Converter
+from appliance.mqtt.converter import MessageConverter
 from appliance.mqtt.discovery.configs import FILTERS
 from appliance.mqtt.messages.topics import Filters
-from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.connection import SourceConnection
 from appliance.mqtt.source.subscriber import SourceRecorder, Subscriber
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.node.status.status import Problem
 from appliance.state.settings.table import SettingsTable
-from appliance.util.mqtt_address import Broker, parse_broker
+from appliance.util.mqtt_address import BrokerAddress, parse_broker
 from raftberry.v1 import reading_pb2
 
 URL: Final = "mqtt.url"
@@ -32,7 +32,7 @@ TOPICS: Final = "mqtt.topics"
 
 @dataclass(frozen=True, slots=True)
 class SourceSettings:
-    broker: Broker
+    broker: BrokerAddress
     topics: tuple[str, ...]
 
 
@@ -66,13 +66,13 @@ class Connector:
     def __init__(self, source: SourceSettings, client_id: str) -> None:
         self._source = source
         self._client_id = client_id
-        self._last: Connection | None = None
+        self._last: SourceConnection | None = None
 
-    def connect(self) -> Connection:
+    def connect(self) -> SourceConnection:
         source = self._source
         was_thrown_out = self._last is not None and self._last.awaits_optional_topics
         missing = [each for each in FILTERS if not Filters(source.topics).matching(each)]
-        self._last = Connection(
+        self._last = SourceConnection(
             source.broker, self._client_id, source.topics, optional_topics=() if was_thrown_out else missing
         )
         return self._last
@@ -128,7 +128,7 @@ class SourceReader:
         if source is None or self._is_finished:
             return
         node = self._node
-        converter = Converter(node, self._left_out, source.topics)
+        converter = MessageConverter(node, self._left_out, source.topics)
         self.subscriber = Subscriber(
             node,
             SourceRecorder(node, self._left_out, converter),

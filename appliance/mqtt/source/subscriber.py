@@ -17,9 +17,9 @@ from appliance.errors import RaftberryError
 from appliance.ingest.left_out import MQTT, LeftOut
 from appliance.ingest.named_rows import NamedRows
 from appliance.ingest.readings import Row
-from appliance.mqtt.converter import Converter
-from appliance.mqtt.message import Message, Steps
-from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.converter import MessageConverter
+from appliance.mqtt.message import Publication, Steps
+from appliance.mqtt.source.connection import SourceConnection
 from appliance.node.budget import Budget
 from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.runtime import Node
@@ -44,14 +44,14 @@ PENDING_VALUES_MAX: Final = 1_000
 class SourceRecorder:
     """Turns messages into stored readings."""
 
-    def __init__(self, node: Node, left_out: LeftOut, converter: Converter) -> None:
+    def __init__(self, node: Node, left_out: LeftOut, converter: MessageConverter) -> None:
         self._node = node
         self._left_out = left_out
         self.converter = converter
         self._new_cluster = NewCluster()
         self._named_rows = NamedRows()
 
-    async def record(self, messages: Sequence[Message]) -> None:
+    async def record(self, messages: Sequence[Publication]) -> None:
         """Store the values of messages. Raises NotApplied if the node's clock is not set."""
         await self._new_cluster.wait_for_level(self._node)
         self.converter.note_all_stored()
@@ -94,7 +94,7 @@ class Subscriber:
         recorder: SourceRecorder,
         *,
         host: str,
-        connect: Callable[[], Connection],
+        connect: Callable[[], SourceConnection],
         is_leading: Callable[[], bool],
         confirm: Callable[[], Awaitable[object]],
     ) -> None:
@@ -113,7 +113,7 @@ class Subscriber:
         self._cut_since_s: float | None = None
         self._storing: asyncio.Task[None] | None = None
         self._is_finished = False
-        self.connection: Connection | None = None
+        self.connection: SourceConnection | None = None
         self.message_count = 0
 
     @property
@@ -205,14 +205,14 @@ class Subscriber:
         self._problem = problem
         self._node.arrivals.note_refusal(self._sender, Reason.UNAVAILABLE, problem)
 
-    async def _store_all(self, connection: Connection) -> None:
+    async def _store_all(self, connection: SourceConnection) -> None:
         while messages := await connection.take():
             await self.recorder.record(messages)
             self.message_count += len(messages)
             connection.acknowledge(messages)
 
 
-async def _hand_over(connection: Connection, storing: asyncio.Task[None]) -> None:
+async def _hand_over(connection: SourceConnection, storing: asyncio.Task[None]) -> None:
     """Leave the broker to the next leader. Store the messages with QoS 0 through it, however long that takes."""
     connection.stop_receiving()
     await asyncio.wait([connection.ended], timeout=LEAVE_S_MAX)

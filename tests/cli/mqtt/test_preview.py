@@ -12,7 +12,7 @@ from appliance.cli.mqtt.preview import RETAINED, rows_from, rows_of
 from appliance.config.load import Config, load
 from appliance.errors import ConfigurationError, NotApplied
 from appliance.mqtt.messages.topics import Filters
-from appliance.util.mqtt_address import Broker
+from appliance.util.mqtt_address import BrokerAddress
 from tests.mqtt.mosquitto import Mosquitto
 from tests.mqtt.recording import received
 
@@ -28,7 +28,7 @@ def test_preview_shows_what_would_be_stored_until_the_broker_ends(tmp_path: Path
     broker.start()
     try:
         broker.publish("home/hall/temperature", "19", retain=True)
-        rows = rows_from(Broker("127.0.0.1", broker.port), ["home/#"])
+        rows = rows_from(BrokerAddress("127.0.0.1", broker.port), ["home/#"])
         old = next(rows)
         assert (old["sensor"], old["metric"], old["value"]) == ("home/hall", "temperature", 19.0)
         assert old["remark"] == RETAINED

@@ -7,10 +7,10 @@ import json
 import pytest
 
 from appliance.ingest.left_out import LeftOut
-from appliance.mqtt.converter import Converter
+from appliance.mqtt.converter import MessageConverter
 from appliance.mqtt.discovery import configs
 from appliance.mqtt.discovery import topics as discovery
-from appliance.mqtt.discovery.configs import Config, UnreadableConfig, is_discovery
+from appliance.mqtt.discovery.configs import DiscoveryConfig, UnreadableConfig, is_discovery
 from appliance.mqtt.discovery.topics import DiscoveredTopics
 from appliance.mqtt.source.subscriber import run_steps
 from appliance.node.budget import Budget
@@ -47,7 +47,7 @@ def naming(*topics: str) -> bytes:
     ],
 )
 def test_long_and_short_keys_name_states_but_no_commands(config: object, named: list[str]) -> None:
-    assert list(Config(json.dumps(config).encode()).state_topics()) == named
+    assert list(DiscoveryConfig(json.dumps(config).encode()).state_topics()) == named
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_long_and_short_keys_name_states_but_no_commands(config: object, named: 
 )
 def test_a_broken_message_is_unreadable(payload: bytes) -> None:
     with pytest.raises(UnreadableConfig):
-        Config(payload)
+        DiscoveryConfig(payload)
 
 
 def test_only_the_config_topics_of_home_assistant_are_discovery() -> None:
@@ -94,9 +94,9 @@ def test_a_message_past_a_limit_names_nothing(monkeypatch: pytest.MonkeyPatch) -
     for topics in (many, shapes):
         assert found.hear("a", topics[:-1])
         assert not found.hear("a", topics)
-    assert list(Config(naming("0").ljust(configs.PAYLOAD_BYTES_MAX)).state_topics()) == ["0"]
+    assert list(DiscoveryConfig(naming("0").ljust(configs.PAYLOAD_BYTES_MAX)).state_topics()) == ["0"]
     with pytest.raises(UnreadableConfig):
-        Config(naming("0").ljust(configs.PAYLOAD_BYTES_MAX + 1))
+        DiscoveryConfig(naming("0").ljust(configs.PAYLOAD_BYTES_MAX + 1))
     assert not found.names("0")
     monkeypatch.setattr(discovery, "SIZE_BYTES_MAX", 1_000)
     assert [found.hear(name, ["0"]) for name in "abcd"] == [True, True, True, False]
@@ -106,7 +106,7 @@ async def test_without_filters_text_needs_a_discovery_message_or_a_series_that_e
     node, left_out = FakeNode(), LeftOut()
     await recorder_for(node, left_out, ["#"]).record([received(1, 1, "old/mode", b"cool")])
 
-    converter = Converter(node, left_out, ())
+    converter = MessageConverter(node, left_out, ())
     messages = [("new/mode", b"heat"), (CONFIG, naming("new/mode")), ("new/mode", b"auto")]
     messages += [("old/mode", b"heat"), ("other", b'{"mode":"heat","level":2}')]
     rows = [
@@ -129,7 +129,7 @@ async def test_without_filters_a_word_follows_the_numbers_of_its_name(is_stored:
     if is_stored:
         await recorder_for(node, left_out, ["#"]).record([received(0, 0, *each) for each in before])
 
-    converter = Converter(node, left_out, ())
+    converter = MessageConverter(node, left_out, ())
     messages = after if is_stored else before + after
     rows = [
         row

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 from paho.mqtt import publish
 
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX
-from appliance.mqtt.source.connection import Connection
-from appliance.util.mqtt_address import Broker
+from appliance.mqtt.source.connection import SourceConnection
+from appliance.util.mqtt_address import BrokerAddress
 from tests.mqtt.mosquitto import Mosquitto
 from tests.notify.test_http_post import make_certificate
 
@@ -24,22 +24,22 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def broker(tmp_path: Path) -> Iterator[Broker]:
+def broker(tmp_path: Path) -> Iterator[BrokerAddress]:
     authority, certificate = make_certificate(tmp_path, "127.0.0.1")
     mosquitto = Mosquitto(tmp_path, f"certfile {certificate}\nkeyfile {certificate}\n")
     mosquitto.start()
-    yield Broker("127.0.0.1", mosquitto.port, is_encrypted=True, ca=str(authority))
+    yield BrokerAddress("127.0.0.1", mosquitto.port, is_encrypted=True, ca=str(authority))
     mosquitto.stop()
 
 
-async def test_several_batches_arrive_over_tls(broker: Broker) -> None:
-    connection = Connection(broker, "raftberry-test", ["home/#"])
+async def test_several_batches_arrive_over_tls(broker: BrokerAddress) -> None:
+    connection = SourceConnection(broker, "raftberry-test", ["home/#"])
     sent = [b"%d" % value for value in range(60)]
     received: list[bytes] = []
     async with asyncio.timeout(30):
         await connection.connected.wait()
         assert not any(
-            await asyncio.gather(*(connection.publish(Message("home/count", each)) for each in sent))
+            await asyncio.gather(*(connection.publish(Publication("home/count", each)) for each in sent))
         )
         while len(received) < len(sent) and (batch := await connection.take()):
             received += [arrival.payload for arrival in batch]
@@ -48,13 +48,13 @@ async def test_several_batches_arrive_over_tls(broker: Broker) -> None:
     assert received == sent
 
 
-async def test_a_certificate_of_an_unknown_authority_is_refused(broker: Broker) -> None:
-    connection = Connection(replace(broker, ca=""), "raftberry-test", ["home/#"])
+async def test_a_certificate_of_an_unknown_authority_is_refused(broker: BrokerAddress) -> None:
+    connection = SourceConnection(replace(broker, ca=""), "raftberry-test", ["home/#"])
     assert "certificate verify failed" in await asyncio.wait_for(connection.ended, 30)
 
 
-async def test_a_huge_packet_is_not_held_in_memory(broker: Broker) -> None:
-    connection = Connection(broker, "raftberry-test", ["home/#"])
+async def test_a_huge_packet_is_not_held_in_memory(broker: BrokerAddress) -> None:
+    connection = SourceConnection(broker, "raftberry-test", ["home/#"])
     await asyncio.wait_for(connection.connected.wait(), 30)
     # Another process sends it, so that its memory does not count here.
     sender = (
@@ -77,8 +77,8 @@ async def test_a_huge_packet_is_not_held_in_memory(broker: Broker) -> None:
     assert peak_bytes < 4 << 20
 
 
-async def test_messages_that_are_under_way_arrive_after_receiving_stops(broker: Broker) -> None:
-    connection = Connection(broker, "raftberry-test", ["home/#"])
+async def test_messages_that_are_under_way_arrive_after_receiving_stops(broker: BrokerAddress) -> None:
+    connection = SourceConnection(broker, "raftberry-test", ["home/#"])
     await asyncio.wait_for(connection.connected.wait(), 30)
     sent = [("home/count", b"%d" % value, 0) for value in range(1_200)]
     # The acknowledgement of the last message shows that the broker has all.

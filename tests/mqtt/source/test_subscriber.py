@@ -12,10 +12,10 @@ import pytest
 from appliance import features
 from appliance.errors import NoLeader
 from appliance.ingest.left_out import LeftOut
-from appliance.mqtt.source.connection import Connection
+from appliance.mqtt.source.connection import SourceConnection
 from appliance.mqtt.source.subscriber import Subscriber
 from appliance.state.operations import encode_command, raise_feature_level, set_series
-from appliance.util.mqtt_address import Broker
+from appliance.util.mqtt_address import BrokerAddress
 from tests.mqtt.mosquitto import Mosquitto
 from tests.mqtt.recording import FakeNode, recorder_for
 from tests.system.cluster.proxy import Proxy
@@ -40,13 +40,13 @@ class Leader:
         keepalive_s: int = 1,
     ) -> None:
         self.leads = True
-        address = Broker("127.0.0.1", port or broker.port)
+        address = BrokerAddress("127.0.0.1", port or broker.port)
         self.left_out = LeftOut()
         self.subscriber = Subscriber(
             node,
             recorder_for(node, self.left_out, ["home/#"], series_max=series_max),
             host=address.address,
-            connect=lambda: Connection(address, "raftberry-test", ["home/#"], keepalive_s=keepalive_s),
+            connect=lambda: SourceConnection(address, "raftberry-test", ["home/#"], keepalive_s=keepalive_s),
             is_leading=lambda: self.leads,
             confirm=lambda: asyncio.sleep(0),
         )

@@ -13,7 +13,7 @@ from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import Counts
-from appliance.mqtt.message import Message, Steps
+from appliance.mqtt.message import Publication, Steps
 from appliance.node.writes.outcome import Outcome
 from tests.simulation.mqtt.lan import EVERYTHING
 from tests.simulation.node import Process
@@ -64,7 +64,7 @@ class Period:
     def _abandon(self) -> None:
         self._counts["abandoned_readings"] += len(self.committer.abandon())
 
-    def _convert(self, message: Message) -> Steps[list[Row]]:
+    def _convert(self, message: Publication) -> Steps[list[Row]]:
         """Make the number in a payload a reading at its time of arrival, at once or a little later."""
         time_ns = self._reading_time = max(self._reading_time + 1, self.process.core.clock.wall_ns())
         if self._rng.random() < 0.3:

@@ -7,7 +7,7 @@ from typing import Any, Final
 from appliance.mqtt.broker.codec import properties
 from appliance.mqtt.broker.codec.fields import read_binary, read_text, read_uint16
 from appliance.mqtt.broker.codec.packets import MQTT_5, MQTT_31, MQTT_311, Connect, Will
-from appliance.mqtt.broker.codec.reasons import PacketError, Reason, malformed, protocol_error
+from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode, malformed, protocol_error
 from appliance.mqtt.broker.topics import topic_problem
 
 _NAMES: Final = {MQTT_31: b"MQIsdp", MQTT_311: b"MQTT", MQTT_5: b"MQTT"}
@@ -37,7 +37,7 @@ def read_connect(flags: int, body: bytes) -> Connect:
     name, at = read_binary(body, 0)
     version, is_bridge = body[at] & ~_BRIDGE, bool(body[at] & _BRIDGE)
     if _NAMES.get(version) != name or (is_bridge and version == MQTT_5):
-        raise PacketError(Reason.UNSUPPORTED_PROTOCOL_VERSION, "the version is not MQTT 3.1, 3.1.1 or 5")
+        raise PacketError(ReasonCode.UNSUPPORTED_PROTOCOL_VERSION, "the version is not MQTT 3.1, 3.1.1 or 5")
     wishes = body[at + 1]
     if (flags or wishes & _RESERVED) and version != MQTT_31:
         raise malformed("a reserved flag of CONNECT is set")
@@ -61,7 +61,7 @@ def read_connect(flags: int, body: bytes) -> Connect:
     if at != len(body):
         raise malformed("CONNECT has bytes behind its last field")
     if not connect.client_id and (version == MQTT_31 or (version == MQTT_311 and not connect.clean_start)):
-        raise PacketError(Reason.CLIENT_IDENTIFIER_NOT_VALID, "the client identifier is empty")
+        raise PacketError(ReasonCode.CLIENT_IDENTIFIER_NOT_VALID, "the client identifier is empty")
     return connect
 
 
@@ -86,6 +86,6 @@ def _read_will(body: bytes, at: int, version: int, wishes: int) -> tuple[Will, i
         will.delay_s = values.get(properties.WILL_DELAY, 0)
     will.topic, at = read_text(body, at)
     if problem := topic_problem(will.topic):
-        raise PacketError(Reason.TOPIC_NAME_INVALID, f"the will's topic {problem}")
+        raise PacketError(ReasonCode.TOPIC_NAME_INVALID, f"the will's topic {problem}")
     will.payload, at = read_binary(body, at)
     return will, at

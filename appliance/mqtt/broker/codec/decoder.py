@@ -28,7 +28,7 @@ from appliance.mqtt.broker.codec.packets import (
     Subscribe,
     Unsubscribe,
 )
-from appliance.mqtt.broker.codec.reasons import PacketError, Reason, malformed, protocol_error
+from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode, malformed, protocol_error
 from appliance.mqtt.broker.topics import SHARED_PREFIX, filter_problem, topic_problem
 
 _CONNECT: Final = 1
@@ -82,7 +82,7 @@ class Decoder:
         if end > self._bytes_max:
             text = f"a packet has {end:,} bytes, and the limit is {self._bytes_max:,}"
             topic = _topic_so_far(buffer, start) if first >> 4 == _PUBLISH else ""
-            raise PacketError(Reason.PACKET_TOO_LARGE, text, topic)
+            raise PacketError(ReasonCode.PACKET_TOO_LARGE, text, topic)
         if end > len(buffer):
             return None
         body = bytes(buffer[start:end])
@@ -104,7 +104,7 @@ class Decoder:
         if kind not in _READERS:
             # AUTH is among these: it needs an authentication method, and this server accepts none.
             raise PacketError(
-                Reason.PROTOCOL_ERROR if kind else Reason.MALFORMED_PACKET,
+                ReasonCode.PROTOCOL_ERROR if kind else ReasonCode.MALFORMED_PACKET,
                 f"a client may not send a packet of type {kind}",
             )
         required_flags, read = _READERS[kind]
@@ -154,7 +154,7 @@ def _read_publish(first: int, body: bytes, version: int) -> Publish:
         if not publish.topic_alias:
             raise protocol_error("PUBLISH has neither a topic nor a topic alias")
     elif problem := topic_problem(topic):
-        raise PacketError(Reason.TOPIC_NAME_INVALID, f"the topic {problem}")
+        raise PacketError(ReasonCode.TOPIC_NAME_INVALID, f"the topic {problem}")
     publish.payload = body[at:]
     return publish
 
@@ -175,10 +175,10 @@ def _read_acknowledgement(kind: int, body: bytes, version: int) -> Packet:
 
 def _read_filter(body: bytes, at: int, earlier: int) -> tuple[str, int]:
     if earlier == BROKER_FILTERS_PER_PACKET_MAX:
-        raise PacketError(Reason.QUOTA_EXCEEDED, f"a packet has more than {earlier:,} topic filters")
+        raise PacketError(ReasonCode.QUOTA_EXCEEDED, f"a packet has more than {earlier:,} topic filters")
     topic_filter, at = read_text(body, at)
     if problem := filter_problem(topic_filter):
-        raise PacketError(Reason.TOPIC_FILTER_INVALID, f"a topic filter {problem}")
+        raise PacketError(ReasonCode.TOPIC_FILTER_INVALID, f"a topic filter {problem}")
     return topic_filter, at
 
 

@@ -8,29 +8,29 @@ from typing import Final
 from appliance.mqtt.broker.codec import properties
 from appliance.mqtt.broker.codec.fields import prefixed, varint
 from appliance.mqtt.broker.codec.packets import MQTT_5, MQTT_31
-from appliance.mqtt.broker.codec.reasons import PacketError, Reason
+from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode
 
 PINGRESP: Final = b"\xd0\x00"
 
 _RETURN_CODES: Final[dict[int, int]] = {
-    Reason.SUCCESS: 0,
-    Reason.UNSUPPORTED_PROTOCOL_VERSION: 1,
-    Reason.CLIENT_IDENTIFIER_NOT_VALID: 2,
-    Reason.SERVER_UNAVAILABLE: 3,
-    Reason.SERVER_BUSY: 3,
-    Reason.QUOTA_EXCEEDED: 3,
-    Reason.USE_ANOTHER_SERVER: 3,
-    Reason.SERVER_MOVED: 3,
-    Reason.CONNECTION_RATE_EXCEEDED: 3,
-    Reason.BAD_USER_NAME_OR_PASSWORD: 4,
-    Reason.NOT_AUTHORIZED: 5,
+    ReasonCode.SUCCESS: 0,
+    ReasonCode.UNSUPPORTED_PROTOCOL_VERSION: 1,
+    ReasonCode.CLIENT_IDENTIFIER_NOT_VALID: 2,
+    ReasonCode.SERVER_UNAVAILABLE: 3,
+    ReasonCode.SERVER_BUSY: 3,
+    ReasonCode.QUOTA_EXCEEDED: 3,
+    ReasonCode.USE_ANOTHER_SERVER: 3,
+    ReasonCode.SERVER_MOVED: 3,
+    ReasonCode.CONNECTION_RATE_EXCEEDED: 3,
+    ReasonCode.BAD_USER_NAME_OR_PASSWORD: 4,
+    ReasonCode.NOT_AUTHORIZED: 5,
 }
 """The codes of a CONNACK before MQTT 5."""
 
 
 def connack(
     version: int,
-    reason: int = Reason.SUCCESS,
+    reason: int = ReasonCode.SUCCESS,
     *,
     session_present: bool = False,
     assigned_client_id: str | None = None,
@@ -71,24 +71,24 @@ def disconnect(version: int, reason: int, text: str = "") -> bytes:
 
 def refused_connect(version: int, error: PacketError) -> bytes:
     """Return the answer, if any, to an error of the decoder before it gave a CONNECT."""
-    if not version or error.reason == Reason.MALFORMED_PACKET:
+    if not version or error.reason == ReasonCode.MALFORMED_PACKET:
         return b""
     return connack(version, error.reason)
 
 
-def puback(version: int, packet_id: int, reason: int = Reason.SUCCESS) -> bytes:
+def puback(version: int, packet_id: int, reason: int = ReasonCode.SUCCESS) -> bytes:
     return _acknowledgement(0x40, version, packet_id, reason)
 
 
-def pubrec(version: int, packet_id: int, reason: int = Reason.SUCCESS) -> bytes:
+def pubrec(version: int, packet_id: int, reason: int = ReasonCode.SUCCESS) -> bytes:
     return _acknowledgement(0x50, version, packet_id, reason)
 
 
-def pubrel(version: int, packet_id: int, reason: int = Reason.SUCCESS) -> bytes:
+def pubrel(version: int, packet_id: int, reason: int = ReasonCode.SUCCESS) -> bytes:
     return _acknowledgement(0x62, version, packet_id, reason)
 
 
-def pubcomp(version: int, packet_id: int, reason: int = Reason.SUCCESS) -> bytes:
+def pubcomp(version: int, packet_id: int, reason: int = ReasonCode.SUCCESS) -> bytes:
     return _acknowledgement(0x70, version, packet_id, reason)
 
 

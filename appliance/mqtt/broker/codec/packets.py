@@ -62,24 +62,24 @@ class Publish(Struct, gc=False):
     topic_alias: int = 0
 
 
-class Acknowledgement(Struct, gc=False):
+class AckPacket(Struct, gc=False):
     packet_id: int
     reason: int = 0
 
 
-class PubAck(Acknowledgement):
+class PubAck(AckPacket):
     pass
 
 
-class PubRec(Acknowledgement):
+class PubRec(AckPacket):
     pass
 
 
-class PubRel(Acknowledgement):
+class PubRel(AckPacket):
     pass
 
 
-class PubComp(Acknowledgement):
+class PubComp(AckPacket):
     pass
 
 

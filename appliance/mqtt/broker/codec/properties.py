@@ -14,7 +14,7 @@ from appliance.mqtt.broker.codec.fields import (
     read_uint32,
     read_varint,
 )
-from appliance.mqtt.broker.codec.reasons import PacketError, Reason, malformed, protocol_error
+from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode, malformed, protocol_error
 from appliance.mqtt.broker.topics import topic_problem
 
 PAYLOAD_FORMAT: Final = 0x01
@@ -92,10 +92,10 @@ _READERS: Final[dict[int, Callable[[bytes, int], tuple[Any, int]]]] = {
     MAXIMUM_PACKET_SIZE: read_uint32,
 }
 _REASON_IF_ZERO: Final = {
-    SUBSCRIPTION_ID: Reason.PROTOCOL_ERROR,
-    RECEIVE_MAXIMUM: Reason.PROTOCOL_ERROR,
-    MAXIMUM_PACKET_SIZE: Reason.PROTOCOL_ERROR,
-    TOPIC_ALIAS: Reason.TOPIC_ALIAS_INVALID,
+    SUBSCRIPTION_ID: ReasonCode.PROTOCOL_ERROR,
+    RECEIVE_MAXIMUM: ReasonCode.PROTOCOL_ERROR,
+    MAXIMUM_PACKET_SIZE: ReasonCode.PROTOCOL_ERROR,
+    TOPIC_ALIAS: ReasonCode.TOPIC_ALIAS_INVALID,
 }
 
 
@@ -110,7 +110,7 @@ def read_properties(body: bytes, at: int, allowed: frozenset[int]) -> tuple[dict
         count += 1
         if count > BROKER_PROPERTIES_MAX:
             raise PacketError(
-                Reason.QUOTA_EXCEEDED, f"a packet has more than {BROKER_PROPERTIES_MAX:,} properties"
+                ReasonCode.QUOTA_EXCEEDED, f"a packet has more than {BROKER_PROPERTIES_MAX:,} properties"
             )
         start, identifier = at, body[at]
         if identifier not in allowed:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 
-class Reason(IntEnum):
+class ReasonCode(IntEnum):
     """The codes that this server sends or acts on (MQTT 5, section 2.4)."""
 
     SUCCESS = 0x00
@@ -43,7 +43,7 @@ class Reason(IntEnum):
 class PacketError(Exception):
     """A packet is refused, and the connection must end. The text says why, and quotes nothing of the packet."""
 
-    def __init__(self, reason: Reason, text: str, topic: str = "") -> None:
+    def __init__(self, reason: ReasonCode, text: str, topic: str = "") -> None:
         super().__init__(text)
         self.reason = reason
         self.topic = topic
@@ -52,9 +52,9 @@ class PacketError(Exception):
 
 def malformed(text: str) -> PacketError:
     """Return the error for a packet that cannot be parsed."""
-    return PacketError(Reason.MALFORMED_PACKET, text)
+    return PacketError(ReasonCode.MALFORMED_PACKET, text)
 
 
 def protocol_error(text: str) -> PacketError:
     """Return the error for a packet that can be parsed, but holds something that the standard forbids."""
-    return PacketError(Reason.PROTOCOL_ERROR, text)
+    return PacketError(ReasonCode.PROTOCOL_ERROR, text)

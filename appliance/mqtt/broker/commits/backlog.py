@@ -52,7 +52,7 @@ class Change(Struct, eq=False):
     previous: Change | None = None
 
 
-class Item(Struct, eq=False):
+class BacklogItem(Struct, eq=False):
     """The changes and readings of one `add`, which share an entry."""
 
     ticket: int
@@ -66,7 +66,7 @@ class Backlog:
     def __init__(self, stored: Callable[[], BrokerTable]) -> None:
         """Begin empty. stored: returns the applied state, which has all that was confirmed."""
         self._stored = stored
-        self.items: OrderedDict[int, Item] = OrderedDict()
+        self.items: OrderedDict[int, BacklogItem] = OrderedDict()
         """The items that were not taken yet, by their tickets."""
 
         self._latest: dict[bytes, Change] = {}
@@ -100,9 +100,9 @@ class Backlog:
             self._grow(item, ROW_BYTES * len(item.rows) + text_bytes)
         self._forget_if_empty(item)
 
-    def take(self) -> list[Item]:
+    def take(self) -> list[BacklogItem]:
         """Take the oldest items, as many as fit one operation. Nothing replaces their changes from now on."""
-        group: list[Item] = []
+        group: list[BacklogItem] = []
         size_bytes = weight = 0
         for item in self.items.values():
             size_bytes += item.size_bytes
@@ -114,7 +114,7 @@ class Backlog:
             del self.items[item.ticket]
         return group
 
-    def release(self, group: list[Item]) -> None:
+    def release(self, group: list[BacklogItem]) -> None:
         """Forget items that were taken, because the state has their changes now."""
         for item in group:
             self.size_bytes -= item.size_bytes
@@ -143,13 +143,13 @@ class Backlog:
         for _ in range(count):
             self._frees.popleft()
 
-    def _begin_item(self, is_awaited: bool) -> Item:
+    def _begin_item(self, is_awaited: bool) -> BacklogItem:
         self.last_ticket += 1
-        item = self.items[self.last_ticket] = Item(self.last_ticket, is_awaited, (), {})
+        item = self.items[self.last_ticket] = BacklogItem(self.last_ticket, is_awaited, (), {})
         self.size_bytes += item.size_bytes
         return item
 
-    def _add_change(self, item: Item, message: BrokerChange) -> None:
+    def _add_change(self, item: BacklogItem, message: BrokerChange) -> None:
         kind = message.WhichOneof("kind") or ""
         change = Change(message.SerializeToString(), item.ticket, 1, _key_of(kind, message))
         change.is_delete = kind in FREEING_KINDS
@@ -176,7 +176,7 @@ class Backlog:
         item.changes[change] = None
         self._grow(item, CHANGE_OVERHEAD_BYTES + len(change.body))
 
-    def _remove_latest(self, key: bytes, adding: Item) -> None:
+    def _remove_latest(self, key: bytes, adding: BacklogItem) -> None:
         """Remove the waiting change that sets a record, if a later change may replace it."""
         change = self._latest.get(key)
         item = self.items.get(change.ticket) if change else None
@@ -214,12 +214,12 @@ class Backlog:
             if not self._subscriptions[session]:
                 del self._subscriptions[session]
 
-    def _forget_if_empty(self, item: Item) -> None:
+    def _forget_if_empty(self, item: BacklogItem) -> None:
         if not (item.is_awaited or item.rows or item.changes):
             del self.items[item.ticket]
             self.size_bytes -= item.size_bytes
 
-    def _grow(self, item: Item, size_bytes: int) -> None:
+    def _grow(self, item: BacklogItem, size_bytes: int) -> None:
         item.size_bytes += size_bytes
         self.size_bytes += size_bytes
 

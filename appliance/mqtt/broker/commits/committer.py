@@ -24,8 +24,8 @@ from appliance.ingest.batch_builder import BatchBuilder
 from appliance.ingest.left_out import MQTT, REFUSED, TEXT, LeftOut, Losses
 from appliance.ingest.named_rows import NamedRows
 from appliance.ingest.readings import Row
-from appliance.mqtt.broker.commits.backlog import Backlog, Change, Item
-from appliance.mqtt.broker.commits.timing import Timing
+from appliance.mqtt.broker.commits.backlog import Backlog, BacklogItem, Change
+from appliance.mqtt.broker.commits.timing import CommitTiming
 from appliance.node.access.access import EVERYONE
 from appliance.node.writes.outcome import Outcome
 from appliance.state import StateMachine
@@ -68,7 +68,7 @@ class CommitCounts:
 class _Group:
     """The items of the operation that is next, and what its tries have shown."""
 
-    items: list[Item]
+    items: list[BacklogItem]
     limits_met: dict[int, str] = field(default_factory=dict)
     """The reason why no series can be created, by the kind of series."""
 
@@ -120,7 +120,7 @@ class Committer:
         self._frees: list[Change] = []
         """Changes that were submitted ahead of the group, until the state has them."""
 
-        self._timing = Timing()
+        self._timing = CommitTiming()
         self._retry_ns = 0
         self._is_hurried = False
         self.counts = counts or CommitCounts()

@@ -19,7 +19,7 @@ COMMIT_NS_FIRST: Final = 35 * MILLISECOND_NS
 COMMITS_AVERAGED: Final = 8
 
 
-class Timing:
+class CommitTiming:
     def __init__(self) -> None:
         self._window = Window()
         self._commit_ns = COMMIT_NS_FIRST

@@ -11,11 +11,11 @@ import socket
 from typing import Final, Protocol, cast
 
 from appliance.limits import KIB
-from appliance.mqtt.broker.server.logins import Login
+from appliance.mqtt.broker.server.logins import MqttLogin
 from appliance.mqtt.broker.server.ports import PortOptions
 from appliance.mqtt.broker.server.strangers import Strangers
 from appliance.mqtt.broker.sessions.broker import Broker
-from appliance.mqtt.broker.sessions.connection import Connection
+from appliance.mqtt.broker.sessions.connection import MqttConnection
 from appliance.node.status.arrivals import Arrivals, Reason, Sender, Way
 from appliance.node.status.handshakes import note_failed_handshake
 
@@ -45,15 +45,15 @@ class Host(Protocol):
     @property
     def arrivals(self) -> Arrivals: ...
 
-    def route(self, link: Link) -> None:
+    def route(self, link: SocketLink) -> None:
         """Decide about a link that has no sessions yet. Called when it opens, and when it has received more."""
 
-    def check_login(self, link: Link, user: str | None, password: bytes | None) -> None: ...
+    def check_login(self, link: SocketLink, user: str | None, password: bytes | None) -> None: ...
 
-    def forget(self, link: Link) -> None: ...
+    def forget(self, link: SocketLink) -> None: ...
 
 
-class Link(asyncio.Protocol):
+class SocketLink(asyncio.Protocol):
     """A connection from its acceptance to its end."""
 
     def __init__(self, server: Host, port: PortOptions, host: str, local_host: str) -> None:
@@ -62,11 +62,11 @@ class Link(asyncio.Protocol):
         self.port = port
         self.host = host
         self.local_host = local_host
-        self.connection: Connection | None = None
+        self.connection: MqttConnection | None = None
         self.first_bytes = bytearray()
         """The bytes that came before `attach`."""
 
-        self.login: Login | None = None
+        self.login: MqttLogin | None = None
         self._has_spoken = False
         self._opening: asyncio.Task[object] | None = None
         self._transport: asyncio.Transport | None = None

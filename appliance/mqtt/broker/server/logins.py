@@ -32,7 +32,7 @@ def rights_of(user: MqttUser) -> Rights:
 
 
 @dataclass(slots=True)
-class Login:
+class MqttLogin:
     """The login of one connection, until it is answered."""
 
     host: str
@@ -44,7 +44,7 @@ class Login:
     """Ends the check without an answer."""
 
 
-class Logins:
+class MqttLogins:
     def __init__(self, settings: Callable[[], SettingsTable], checker: PasswordChecker) -> None:
         self._settings = settings
         self._checker = checker
@@ -52,7 +52,7 @@ class Logins:
         self._was_anonymous = False
         self._known_version: tuple[SettingsTable, int] | None = None
 
-    def check(self, login: Login) -> None:
+    def check(self, login: MqttLogin) -> None:
         """Answer a login, at once or later."""
         settings = self._settings()
         user = settings.users.get(login.user or "")

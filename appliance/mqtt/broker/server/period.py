@@ -20,7 +20,7 @@ from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import Counts
 from appliance.mqtt.broker.sessions.rights import Rights
-from appliance.mqtt.converter import Converter
+from appliance.mqtt.converter import MessageConverter
 from appliance.node.runtime import Node
 from appliance.node.writes.outcome import Outcome
 from appliance.times.clock import system_clock
@@ -57,7 +57,7 @@ class Period:
         self._has_failed = False
         self._left_out = left_out
         self._tasks: set[asyncio.Task[Any]] = set()
-        self.converter = Converter(node, left_out, (), start=self._start)
+        self.converter = MessageConverter(node, left_out, (), start=self._start)
         self.committer = Committer(
             lambda: node.state,
             system_clock,

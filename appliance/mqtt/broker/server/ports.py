@@ -37,7 +37,7 @@ class PortOptions:
     """Returns the context for the next connection. Raises OSError. None for a port without TLS."""
 
 
-class Port:
+class BrokerPort:
     def __init__(self, options: PortOptions, take: Callable[[PortOptions, socket.socket, Any], None]) -> None:
         self.options = options
         self._take = take

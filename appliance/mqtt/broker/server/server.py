@@ -18,11 +18,11 @@ from typing import Any, Final
 from appliance.ingest.left_out import LeftOut
 from appliance.model import MemberId
 from appliance.mqtt.broker.commits.committer import CommitCounts
-from appliance.mqtt.broker.server.link import Link
-from appliance.mqtt.broker.server.logins import ANONYMOUS, Login, Logins, rights_of
+from appliance.mqtt.broker.server.link import SocketLink
+from appliance.mqtt.broker.server.logins import ANONYMOUS, MqttLogin, MqttLogins, rights_of
 from appliance.mqtt.broker.server.passwords import PasswordChecker
 from appliance.mqtt.broker.server.period import Period
-from appliance.mqtt.broker.server.ports import Port, PortOptions
+from appliance.mqtt.broker.server.ports import BrokerPort, PortOptions
 from appliance.mqtt.broker.server.strangers import Strangers
 from appliance.mqtt.broker.server.troubles import Troubles
 from appliance.mqtt.broker.sessions.admission import unavailable
@@ -63,11 +63,11 @@ class BrokerServer:
         self._member_id = member_id
         self._source_client_id = source_client_id
         self._loop = asyncio.get_running_loop()
-        self._ports = [Port(options, self._accept) for options in ports]
+        self._ports = [BrokerPort(options, self._accept) for options in ports]
         self._checker = PasswordChecker()
-        self._logins = Logins(lambda: node.state.settings, self._checker)
-        self._links: set[Link] = set()
-        self._held: dict[Link, float] = {}
+        self._logins = MqttLogins(lambda: node.state.settings, self._checker)
+        self._links: set[SocketLink] = set()
+        self._held: dict[SocketLink, float] = {}
         """The open links that have no sessions, with the time at which each is closed."""
 
         self._period: Period | None = None
@@ -220,12 +220,12 @@ class BrokerServer:
     # Connections
 
     def _accept(self, port: PortOptions, accepted: socket.socket, address: Any) -> None:
-        link = Link(self, port, address[0], accepted.getsockname()[0])
+        link = SocketLink(self, port, address[0], accepted.getsockname()[0])
         self._links.add(link)
         link.begin(accepted)
         self.strangers.add(link)
 
-    def route(self, link: Link) -> None:
+    def route(self, link: SocketLink) -> None:
         if self._period is not None:
             self._held.pop(link, None)
             link.attach(self._period.broker)
@@ -238,7 +238,7 @@ class BrokerServer:
             del self._held[link]
             link.close()
 
-    def _route_held(self, links: list[Link] | None = None) -> None:
+    def _route_held(self, links: list[SocketLink] | None = None) -> None:
         links = list(reversed(self._held)) if links is None else links
         is_slice_over = begin_slice()
         while links and not is_slice_over():
@@ -247,21 +247,21 @@ class BrokerServer:
         if links:
             self._loop.call_soon(self._route_held, links)
 
-    def _serves_elsewhere(self, link: Link) -> bool:
+    def _serves_elsewhere(self, link: SocketLink) -> bool:
         settings = self._node.state.settings
         return settings.serving.member_id not in (0, self._member_id) and link.local_host != settings.address
 
-    def check_login(self, link: Link, user: str | None, password: bytes | None) -> None:
+    def check_login(self, link: SocketLink, user: str | None, password: bytes | None) -> None:
         answer = partial(self._answer_login, link)
         if link.connection is not None and link.connection.client_id == self._source_client_id:
             # Each message would be stored twice.
             self._troubles.note_own_source()
             answer(Denied.NOT_AUTHORIZED)
         else:
-            link.login = Login(link.host, user, password, link.port.is_login_required, answer)
+            link.login = MqttLogin(link.host, user, password, link.port.is_login_required, answer)
             self._logins.check(link.login)
 
-    def _answer_login(self, link: Link, answer: Rights | Denied) -> None:
+    def _answer_login(self, link: SocketLink, answer: Rights | Denied) -> None:
         login, link.login = link.login, None
         if isinstance(answer, Rights):
             self.strangers.remove(link)
@@ -270,7 +270,7 @@ class BrokerServer:
         if link.connection is not None:
             link.connection.login(answer)
 
-    def _note_refused(self, login: Login, client_id: str, denied: Denied) -> None:
+    def _note_refused(self, login: MqttLogin, client_id: str, denied: Denied) -> None:
         # A name that is no user's may be a password in the wrong field.
         user = login.user if login.user and login.user in self._node.state.settings.users else ""
         if denied is Denied.BUSY:
@@ -281,7 +281,7 @@ class BrokerServer:
             detail = "the cluster has no MQTT user of its name" if login.user else "it sent no user name"
         self.arrivals.note_refusal(mqtt_sender(user, client_id, login.host), Reason.LOGIN, detail)
 
-    def forget(self, link: Link) -> None:
+    def forget(self, link: SocketLink) -> None:
         self._links.discard(link)
         self._held.pop(link, None)
         self.strangers.remove(link)

@@ -8,18 +8,18 @@ from appliance.limits import BROKER_PACKET_BYTES_MAX
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.decoder import Decoder
 from appliance.mqtt.broker.codec.packets import MQTT_5, Connect
-from appliance.mqtt.broker.codec.reasons import PacketError, Reason
+from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX, Refusal
-from appliance.mqtt.broker.sessions.parts import Parts
+from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.receiver import TOPIC_ALIASES_MAX
 from appliance.mqtt.broker.sessions.rights import Rights
-from appliance.mqtt.broker.sessions.session import Session, session_key
+from appliance.mqtt.broker.sessions.session import ClientSession, session_key
 from appliance.mqtt.message import INTERVAL_S_MAX
 from appliance.node.status.arrivals import Sender
 
 _REASONS: Final = {
-    Refusal.NOT_AUTHORIZED: Reason.NOT_AUTHORIZED,
-    Refusal.CLIENT_PACKET_SIZE: Reason.IMPLEMENTATION_SPECIFIC_ERROR,
+    Refusal.NOT_AUTHORIZED: ReasonCode.NOT_AUTHORIZED,
+    Refusal.CLIENT_PACKET_SIZE: ReasonCode.IMPLEMENTATION_SPECIFIC_ERROR,
 }
 
 
@@ -30,20 +30,23 @@ def expiry_of(connect: Connect) -> int:
     return 0 if connect.clean_start else INTERVAL_S_MAX
 
 
-def problem_of(connect: Connect) -> tuple[Reason, str] | None:
+def problem_of(connect: Connect) -> tuple[ReasonCode, str] | None:
     """Return why a CONNECT is refused whatever its login."""
     if connect.authentication_method is not None:
-        return Reason.BAD_AUTHENTICATION_METHOD, "the broker knows no authentication method; use a password"
+        return (
+            ReasonCode.BAD_AUTHENTICATION_METHOD,
+            "the broker knows no authentication method; use a password",
+        )
     if len(connect.client_id.encode()) > CLIENT_ID_BYTES_MAX:
         return (
-            Reason.CLIENT_IDENTIFIER_NOT_VALID,
+            ReasonCode.CLIENT_IDENTIFIER_NOT_VALID,
             f"the client id has more than {CLIENT_ID_BYTES_MAX:,} bytes",
         )
     return None
 
 
 def refusal_of(
-    parts: Parts, connect: Connect, rights: Rights, assigned_id: str | None, *, has_space: bool
+    parts: BrokerParts, connect: Connect, rights: Rights, assigned_id: str | None, *, has_space: bool
 ) -> Refusal | None:
     """Return why a client is refused. has_space: whether one more connection fits, or this one replaces another."""
     key = session_key(rights.user, connect.client_id)
@@ -60,14 +63,14 @@ def refusal_of(
     return None
 
 
-def refuse(parts: Parts, connect: Connect, refusal: Refusal, sender: Sender) -> bytes:
+def refuse(parts: BrokerParts, connect: Connect, refusal: Refusal, sender: Sender) -> bytes:
     """Count a refusal, and return its CONNACK."""
     topic = connect.will.topic if connect.will and refusal is Refusal.NOT_AUTHORIZED else ""
     parts.counts.refuse(refusal, connect.client_id, topic, sender)
-    return refusing_connack(connect, _REASONS.get(refusal, Reason.QUOTA_EXCEEDED), refusal.text)
+    return refusing_connack(connect, _REASONS.get(refusal, ReasonCode.QUOTA_EXCEEDED), refusal.text)
 
 
-def admit(parts: Parts, connect: Connect, rights: Rights) -> tuple[Session, bool]:
+def admit(parts: BrokerParts, connect: Connect, rights: Rights) -> tuple[ClientSession, bool]:
     """Open the session and take the will of a client that has no other connection. Return whether it is resumed."""
     expiry_s = expiry_of(connect)
     session, is_resumed = parts.registry.open(
@@ -90,13 +93,13 @@ def connack(connect: Connect, assigned_id: str | None, *, is_resumed: bool) -> b
     )
 
 
-def refusing_connack(connect: Connect, reason: Reason, text: str) -> bytes:
+def refusing_connack(connect: Connect, reason: ReasonCode, text: str) -> bytes:
     return _first_fitting(
         connect, *(encode.connack(connect.version, reason, text=each) for each in (text, ""))
     )
 
 
-def disconnect(connect: Connect, reason: Reason, text: str) -> bytes:
+def disconnect(connect: Connect, reason: ReasonCode, text: str) -> bytes:
     return _first_fitting(connect, *(encode.disconnect(connect.version, reason, each) for each in (text, "")))
 
 
@@ -118,4 +121,4 @@ def unavailable(first_bytes: bytes) -> bytes | None:
             return None
     except PacketError as error:
         return encode.refused_connect(decoder.version, error)
-    return encode.connack(decoder.version, Reason.SERVER_UNAVAILABLE)
+    return encode.connack(decoder.version, ReasonCode.SERVER_UNAVAILABLE)

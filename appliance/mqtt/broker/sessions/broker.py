@@ -7,17 +7,17 @@ from enum import Enum, auto
 from typing import Final
 
 from appliance import limits
-from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.codec.reasons import ReasonCode
 from appliance.mqtt.broker.commits.committer import Committer
-from appliance.mqtt.broker.sessions.connection import Connection
+from appliance.mqtt.broker.sessions.connection import MqttConnection
 from appliance.mqtt.broker.sessions.connections import Connections
-from appliance.mqtt.broker.sessions.counts import Counts, Figures, Refusal
-from appliance.mqtt.broker.sessions.interfaces import Convert, Link, RightsOf
-from appliance.mqtt.broker.sessions.parts import Parts
+from appliance.mqtt.broker.sessions.counts import BrokerFigures, Counts, Refusal
+from appliance.mqtt.broker.sessions.interfaces import ClientLink, Convert, RightsOf
+from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import Task
-from appliance.mqtt.broker.sessions.session import Delivery, Place, Session, Subscription
-from appliance.mqtt.message import Message, restored_message
+from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, QueuePlace, Subscription
+from appliance.mqtt.message import Publication, restored_message
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.state.broker.table import BrokerTable
 from appliance.times.clock import Clock
@@ -30,7 +30,7 @@ EXPIRY_SWEEP_NS: Final = 10 * SECOND_NS
 CONNECTIONS_PER_STEP: Final = 10
 
 
-class _Phase(Enum):
+class _BrokerPhase(Enum):
     RESTORING = auto()
     SERVING = auto()
     STOPPING = auto()
@@ -59,7 +59,7 @@ class Broker:
         """
         self.counts = counts
         self._stored_figures = _figures_of(stored)
-        self._parts = Parts(
+        self._parts = BrokerParts(
             clock,
             committer,
             convert=convert,
@@ -69,8 +69,8 @@ class Broker:
             bounds=bounds or BrokerBounds(),
             next_number=stored.next_number,
         )
-        self._connections = Connections[Connection](connections_max, f"auto-{clock.wall_ns():x}-")
-        self._phase = _Phase.RESTORING
+        self._connections = Connections[MqttConnection](connections_max, f"auto-{clock.wall_ns():x}-")
+        self._phase = _BrokerPhase.RESTORING
         self._after_restore: list[Task] = []
         self._running: set[str] = set()
         """The names of the sweeps that have not ended."""
@@ -81,12 +81,12 @@ class Broker:
     @property
     def is_done(self) -> bool:
         """Whether it has stopped, and the committer has all its changes and readings."""
-        return self._phase is _Phase.STOPPED and self._parts.commits.is_empty
+        return self._phase is _BrokerPhase.STOPPED and self._parts.commits.is_empty
 
-    def open(self, link: Link, address: str = "") -> Connection:
-        connection = Connection(self._parts, self._connections, link, address)
-        if self._phase in (_Phase.STOPPING, _Phase.STOPPED):
-            connection.send_away(Reason.SERVER_MOVED, "")
+    def open(self, link: ClientLink, address: str = "") -> MqttConnection:
+        connection = MqttConnection(self._parts, self._connections, link, address)
+        if self._phase in (_BrokerPhase.STOPPING, _BrokerPhase.STOPPED):
+            connection.send_away(ReasonCode.SERVER_MOVED, "")
         return connection
 
     def work(self) -> None:
@@ -99,8 +99,8 @@ class Broker:
 
     def tick(self) -> None:
         """Note that time has passed. Call it at least once per second."""
-        self._parts.commits.tick(is_stopping=self._phase in (_Phase.STOPPING, _Phase.STOPPED))
-        if self._phase is _Phase.SERVING:
+        self._parts.commits.tick(is_stopping=self._phase in (_BrokerPhase.STOPPING, _BrokerPhase.STOPPED))
+        if self._phase is _BrokerPhase.SERVING:
             self._start_once("connections", self._check_connections)
             self._start_once("absent", self._sweep_absent)
             now_ns = self._parts.clock.monotonic_ns()
@@ -117,29 +117,29 @@ class Broker:
         on_durable: Callable[[], None] | None = None,
     ) -> None:
         """Publish a message of the node itself, which holds no readings. If it is not stored, no callback comes."""
-        self._start_when_restored(self._publish(Message(topic, payload, qos, retain), on_durable))
+        self._start_when_restored(self._publish(Publication(topic, payload, qos, retain), on_durable))
 
     def drop_user(self, user: str) -> None:
         """Close the connections of a user that was changed or deleted, and apply its present rights to its sessions."""
         dropped = [each for each in self._connections.all if each.rights and each.rights.user == user]
         for connection in dropped:
-            connection.dismiss(Reason.ADMINISTRATIVE_ACTION, "the user was changed or deleted")
+            connection.dismiss(ReasonCode.ADMINISTRATIVE_ACTION, "the user was changed or deleted")
         self._start_when_restored(self._review(user, dropped))
 
     def stop(self) -> None:
         """Handle the input that has come, and close all connections, without wills. Call `work` until `is_done`."""
-        if self._phase in (_Phase.RESTORING, _Phase.SERVING):
-            self._phase = _Phase.STOPPING
+        if self._phase in (_BrokerPhase.RESTORING, _BrokerPhase.SERVING):
+            self._phase = _BrokerPhase.STOPPING
             self.tick()
             for connection in self._connections.all:
-                connection.send_away(Reason.SERVER_MOVED, "this node serves no longer; connect again")
+                connection.send_away(ReasonCode.SERVER_MOVED, "this node serves no longer; connect again")
             self._finish_when_closed()
 
-    def figures(self) -> Figures:
-        if self._phase is _Phase.RESTORING:
+    def figures(self) -> BrokerFigures:
+        if self._phase is _BrokerPhase.RESTORING:
             return self._stored_figures
         parts = self._parts
-        return Figures(
+        return BrokerFigures(
             connections=len(self._connections.connected),
             persistent_sessions=parts.registry.persistent_count,
             subscriptions=parts.subscriptions.count,
@@ -152,19 +152,19 @@ class Broker:
     def _begin(self, restoring: Task) -> Task:
         for _ in restoring:
             yield
-            if self._phase is not _Phase.RESTORING:
+            if self._phase is not _BrokerPhase.RESTORING:
                 return
-        if self._phase is _Phase.RESTORING:
-            self._phase = _Phase.SERVING
+        if self._phase is _BrokerPhase.RESTORING:
+            self._phase = _BrokerPhase.SERVING
             for task in self._after_restore:
                 self._parts.scheduler.start(task)
             self._after_restore.clear()
             self._connections.open_all()
 
     def _start_when_restored(self, task: Task) -> None:
-        if self._phase is _Phase.RESTORING:
+        if self._phase is _BrokerPhase.RESTORING:
             self._after_restore.append(task)
-        elif self._phase is _Phase.SERVING:
+        elif self._phase is _BrokerPhase.SERVING:
             self._parts.scheduler.start(task)
 
     def _start_once(self, name: str, sweep: Callable[[], Task]) -> None:
@@ -172,7 +172,7 @@ class Broker:
             try:
                 for _ in sweep():
                     yield
-                    if self._phase is not _Phase.SERVING:
+                    if self._phase is not _BrokerPhase.SERVING:
                         return
             finally:
                 self._running.discard(name)
@@ -181,7 +181,7 @@ class Broker:
             self._running.add(name)
             self._parts.scheduler.start(run())
 
-    def _publish(self, message: Message, on_durable: Callable[[], None] | None) -> Task:
+    def _publish(self, message: Publication, on_durable: Callable[[], None] | None) -> Task:
         router = self._parts.router
         is_storable = router.can_store(message.qos) and (
             not message.retain or self._parts.retained.fits(message)
@@ -194,9 +194,9 @@ class Broker:
             router.route(message, has_readings=False)
         yield
 
-    def _review(self, user: str, dropped: list[Connection]) -> Task:
+    def _review(self, user: str, dropped: list[MqttConnection]) -> Task:
         for connection in dropped:
-            connection.end(Reason.ADMINISTRATIVE_ACTION, "the user was changed or deleted")
+            connection.end(ReasonCode.ADMINISTRATIVE_ACTION, "the user was changed or deleted")
             yield
         yield from self._parts.registry.review(user, self._parts.rights_of)
 
@@ -226,16 +226,16 @@ class Broker:
 
     def _finish(self) -> Task:
         yield from self._sweep_absent(is_stopping=True)
-        self._phase = _Phase.STOPPED
+        self._phase = _BrokerPhase.STOPPED
         # The garbage collector would free all this much later, and in one turn.
         yield from self._parts.registry.forget_all()
         yield from self._parts.retained.forget_all()
 
 
 def restore(
-    parts: Parts, contents: Iterable[BrokerChange], on_restored: Callable[[str, bytes], None]
+    parts: BrokerParts, contents: Iterable[BrokerChange], on_restored: Callable[[str, bytes], None]
 ) -> Task:
-    sessions: dict[int, Session] = {}
+    sessions: dict[int, ClientSession] = {}
     for change in contents:
         match change.WhichOneof("kind"):
             case "set_session":
@@ -259,31 +259,31 @@ def restore(
         yield from parts.registry.review(user, parts.rights_of)
 
 
-def _subscribe(parts: Parts, session: Session, stored: MqttSubscription) -> None:
+def _subscribe(parts: BrokerParts, session: ClientSession, stored: MqttSubscription) -> None:
     subscription = Subscription(stored.options, (stored.identifier,) if stored.identifier else ())
     if not parts.subscriptions.put(session, stored.filter, subscription):
         parts.counts.refuse(Refusal.SUBSCRIPTIONS, session.client_id, stored.filter)
         parts.commits.add(BrokerChange(unsubscribe=stored))
 
 
-def _enqueue(parts: Parts, sessions: dict[int, Session], enqueue: MqttEnqueue) -> None:
+def _enqueue(parts: BrokerParts, sessions: dict[int, ClientSession], enqueue: MqttEnqueue) -> None:
     message = restored_message(enqueue.message, parts.clock)
     for stored in enqueue.places:
         session = sessions[stored.session]
-        place = Place(
+        place = QueuePlace(
             message, stored.qos, stored.retain, tuple(stored.subscription_identifiers), stored.number
         )
         parts.queues.count_stored(session, place)
         if stored.packet_id and stored.packet_id not in session.in_flight:
             place.packet_id = session.last_packet_id = stored.packet_id
-            place.phase = Delivery.RELEASED if stored.is_released else Delivery.SENT
+            place.phase = DeliveryPhase.RELEASED if stored.is_released else DeliveryPhase.SENT
             session.in_flight[place.packet_id] = place
         else:
             session.queue.append(place)
 
 
-def _figures_of(stored: BrokerTable) -> Figures:
-    return Figures(
+def _figures_of(stored: BrokerTable) -> BrokerFigures:
+    return BrokerFigures(
         persistent_sessions=len(stored.sessions),
         subscriptions=len(stored.sessions.subscriptions),
         retained_messages=len(stored.retained),

@@ -18,7 +18,7 @@ from appliance.limits import KIB, MIB
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.interfaces import Convert
 from appliance.mqtt.broker.sessions.scheduler import Scheduler
-from appliance.mqtt.message import Message, Steps
+from appliance.mqtt.message import Publication, Steps
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange
@@ -79,7 +79,7 @@ class CommitQueue:
     def add(
         self,
         *changes: BrokerChange,
-        message: Message | None = None,
+        message: Publication | None = None,
         on_durable: Callable[[], None] | None = None,
     ) -> None:
         """Add changes that share an entry with the readings of `message`. With a callback they are stored at once."""

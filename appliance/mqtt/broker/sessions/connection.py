@@ -12,19 +12,19 @@ from typing import Final
 
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import Connect
-from appliance.mqtt.broker.codec.reasons import PacketError, Reason
+from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode
 from appliance.mqtt.broker.sessions import admission
 from appliance.mqtt.broker.sessions.connections import Connections
 from appliance.mqtt.broker.sessions.conversation import Conversation, Parting
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.input import Input
-from appliance.mqtt.broker.sessions.interfaces import Denied, Link
+from appliance.mqtt.broker.sessions.interfaces import ClientLink, Denied
 from appliance.mqtt.broker.sessions.output import Output
-from appliance.mqtt.broker.sessions.parts import Parts
+from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.receiver import LimitReached
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import advance
-from appliance.mqtt.broker.sessions.session import Place, session_key
+from appliance.mqtt.broker.sessions.session import QueuePlace, session_key
 from appliance.mqtt.broker.topics import TOO_DEEP
 from appliance.node.status.arrivals import Sender, mqtt_sender
 from appliance.times.nanoseconds import SECOND_NS
@@ -34,16 +34,16 @@ LOGIN_NS: Final = 60 * SECOND_NS
 """The time for the CONNECT to arrive, and for its login to be judged."""
 
 _LOGIN_REASONS: Final = {
-    Denied.BAD_LOGIN: Reason.BAD_USER_NAME_OR_PASSWORD,
-    Denied.NOT_AUTHORIZED: Reason.NOT_AUTHORIZED,
+    Denied.BAD_LOGIN: ReasonCode.BAD_USER_NAME_OR_PASSWORD,
+    Denied.NOT_AUTHORIZED: ReasonCode.NOT_AUTHORIZED,
 }
 _PACKET_LIMITS: Final = {
-    Reason.PACKET_TOO_LARGE: Refusal.PACKET_SIZE,
-    Reason.QUOTA_EXCEEDED: Refusal.PACKET_ITEMS,
+    ReasonCode.PACKET_TOO_LARGE: Refusal.PACKET_SIZE,
+    ReasonCode.QUOTA_EXCEEDED: Refusal.PACKET_ITEMS,
 }
 
 
-class Phase(Enum):
+class LinkPhase(Enum):
     OPENED = auto()
     """It waits for its CONNECT."""
 
@@ -60,13 +60,15 @@ class Phase(Enum):
     CLOSED = auto()
 
 
-class Connection:
+class MqttConnection:
     __slots__ = (
         "_address", "_connect", "_connections", "_conversation", "_ending", "_input", "_link", "_number", "_on_closed",
         "_output", "_parts", "phase", "rights",
     )  # fmt: skip
 
-    def __init__(self, parts: Parts, connections: Connections[Connection], link: Link, address: str) -> None:
+    def __init__(
+        self, parts: BrokerParts, connections: Connections[MqttConnection], link: ClientLink, address: str
+    ) -> None:
         self._address = address
         self._parts = parts
         self._connections = connections
@@ -76,11 +78,11 @@ class Connection:
         self._connect = Connect(0, "")
         self._number = 0
         self._conversation: Conversation | None = None
-        self._ending: tuple[Parting, Reason | None, str] | None = None
+        self._ending: tuple[Parting, ReasonCode | None, str] | None = None
         """How it ends behind the input that it has, and what the client is told. No reason: the socket is gone."""
 
         self._on_closed: list[Callable[[], None]] = []
-        self.phase = Phase.OPENED
+        self.phase = LinkPhase.OPENED
         self.rights: Rights | None = None
         connections.all[self] = 0
 
@@ -96,28 +98,28 @@ class Connection:
 
     @property
     def can_receive(self) -> bool:
-        return self.phase is Phase.CONNECTED and not self._is_lost
+        return self.phase is LinkPhase.CONNECTED and not self._is_lost
 
     # The server calls these.
 
     def receive(self, data: bytes) -> None:
-        if self._ending is not None or self.phase is Phase.CLOSED:
+        if self._ending is not None or self.phase is LinkPhase.CLOSED:
             return
         self._input.feed(data)
-        if self.phase is Phase.CONNECTED:
+        if self.phase is LinkPhase.CONNECTED:
             self._input.hear()
         self._count_input()
         self._resume()
         while largest := self._connections.largest_over_limit():
             self._parts.counts.refuse(Refusal.INPUT_MEMORY, largest.client_id)
-            largest.dismiss(Reason.QUOTA_EXCEEDED, Refusal.INPUT_MEMORY.text)
+            largest.dismiss(ReasonCode.QUOTA_EXCEEDED, Refusal.INPUT_MEMORY.text)
 
     def login(self, verdict: Rights | Denied) -> None:
-        if self.phase is not Phase.LOGGING_IN:
+        if self.phase is not LinkPhase.LOGGING_IN:
             return
         if isinstance(verdict, Rights):
             self.rights = verdict
-            self.phase = Phase.LOGGED_IN
+            self.phase = LinkPhase.LOGGED_IN
             self._resume()
             return
         self._parts.counts.refuse(Refusal.LOGIN, self.client_id, self._connect.user or "")
@@ -142,25 +144,25 @@ class Connection:
     def wake(self) -> None:
         self._parts.scheduler.add_output(self._write)
 
-    def proceed(self, place: Place) -> None:
+    def proceed(self, place: QueuePlace) -> None:
         assert self._conversation is not None
         self._conversation.sender.proceed(place)
         self.wake()
 
-    def end(self, reason: Reason, text: str, parting: Parting = Parting.LOST) -> None:
+    def end(self, reason: ReasonCode, text: str, parting: Parting = Parting.LOST) -> None:
         """Close the connection now, and tell the client why, if it has had its CONNACK."""
         last = admission.disconnect(self._connect, reason, text) if self._conversation else b""
         self._close(parting, last)
 
-    def dismiss(self, reason: Reason, text: str) -> None:
+    def dismiss(self, reason: ReasonCode, text: str) -> None:
         """Drop the input, and close the connection in its next step."""
-        if self.phase is not Phase.CLOSED:
-            self.phase = Phase.DISMISSED
+        if self.phase is not LinkPhase.CLOSED:
+            self.phase = LinkPhase.DISMISSED
             self._connections.count_input(self, 0)
             self._input.drop()
             self._end_behind_input(Parting.LOST, reason, text)
 
-    def send_away(self, reason: Reason, text: str) -> None:
+    def send_away(self, reason: ReasonCode, text: str) -> None:
         """Close the connection behind the input that it has, without a will."""
         if self._ending is None:
             self._end_behind_input(Parting.SENT_AWAY, reason, text)
@@ -171,16 +173,16 @@ class Connection:
     def check(self) -> None:
         """Close the connection if its time is up."""
         if self._conversation is not None and self._conversation.receiver.wants_repeat:
-            self.send_away(Reason.SERVER_BUSY, Refusal.NOT_STORED.text)
-        if self.phase is Phase.CONNECTED:
+            self.send_away(ReasonCode.SERVER_BUSY, Refusal.NOT_STORED.text)
+        if self.phase is LinkPhase.CONNECTED:
             allowed_ns = self._connect.keepalive_s * SECOND_NS * 3 // 2
             if not self._input.is_reading and not self._output.is_clogged:
                 self._input.hear()
         else:
-            allowed_ns = {Phase.OPENED: CONNECT_NS, Phase.LOGGING_IN: LOGIN_NS}.get(self.phase, 0)
+            allowed_ns = {LinkPhase.OPENED: CONNECT_NS, LinkPhase.LOGGING_IN: LOGIN_NS}.get(self.phase, 0)
         if allowed_ns and self._input.is_silent_for(allowed_ns):
             self._parts.counts.refuse(Refusal.TIMEOUT, self.client_id)
-            self.end(Reason.KEEP_ALIVE_TIMEOUT, Refusal.TIMEOUT.text)
+            self.end(ReasonCode.KEEP_ALIVE_TIMEOUT, Refusal.TIMEOUT.text)
 
     # Input.
 
@@ -190,11 +192,11 @@ class Connection:
     def _step(self) -> bool:
         try:
             match self.phase:
-                case Phase.CONNECTED:
+                case LinkPhase.CONNECTED:
                     return self._converse()
-                case Phase.OPENED:
+                case LinkPhase.OPENED:
                     return self._take_connect()
-                case Phase.LOGGED_IN:
+                case LinkPhase.LOGGED_IN:
                     return self._admit()
                 case _:
                     return self._end_if_due()
@@ -210,12 +212,12 @@ class Connection:
         self._number = self._connections.next_number()
         self._input.hear()
         if problem := admission.problem_of(connect):
-            is_limit = problem[0] is Reason.CLIENT_IDENTIFIER_NOT_VALID
+            is_limit = problem[0] is ReasonCode.CLIENT_IDENTIFIER_NOT_VALID
             refusal, detail = (Refusal.CLIENT_ID_SIZE, "") if is_limit else (Refusal.PROTOCOL, problem[1])
             self._parts.counts.refuse(refusal, self.client_id, detail, self.sender)
             self._close(Parting.LOST, admission.refusing_connack(connect, *problem))
             return False
-        self.phase = Phase.LOGGING_IN
+        self.phase = LinkPhase.LOGGING_IN
         password, connect.password = connect.password, None
         self._link.check_login(connect.user, password)
         return True
@@ -245,14 +247,14 @@ class Connection:
             return False
         if previous is not None:
             previous.end(
-                Reason.SESSION_TAKEN_OVER, "another connection has this client id", Parting.TAKEN_OVER
+                ReasonCode.SESSION_TAKEN_OVER, "another connection has this client id", Parting.TAKEN_OVER
             )
         session, is_resumed = admission.admit(parts, connect, rights)
         session.sender = sender
         parts.counts.arrivals.note_contact(sender)
         session.client = connections.connected[session.key] = self
         self._conversation = Conversation(parts, session, connect, self._output, self._answer)
-        self.phase = Phase.CONNECTED
+        self.phase = LinkPhase.CONNECTED
         self._input.hear()
         self._answer(admission.connack(connect, assigned_id, is_resumed=is_resumed))
         return True
@@ -295,7 +297,7 @@ class Connection:
             self.wake()
         else:
             self._parts.counts.refuse(Refusal.CLIENT_PACKET_SIZE, self.client_id)
-            self.dismiss(Reason.PACKET_TOO_LARGE, Refusal.CLIENT_PACKET_SIZE.text)
+            self.dismiss(ReasonCode.PACKET_TOO_LARGE, Refusal.CLIENT_PACKET_SIZE.text)
 
     def _write(self) -> bool:
         output = self._output
@@ -315,14 +317,14 @@ class Connection:
     def _is_lost(self) -> bool:
         return self._ending is not None and self._ending[1] is None
 
-    def _end_behind_input(self, parting: Parting, reason: Reason | None, text: str) -> None:
+    def _end_behind_input(self, parting: Parting, reason: ReasonCode | None, text: str) -> None:
         self._ending = (parting, reason, text)
         self._resume()
 
     def _end_if_due(self) -> bool:
         if self._ending is not None:
             parting, reason, text = self._ending
-            self.end(reason or Reason.UNSPECIFIED_ERROR, text, parting)
+            self.end(reason or ReasonCode.UNSPECIFIED_ERROR, text, parting)
         return False
 
     def _fail(self, error: PacketError) -> None:
@@ -333,15 +335,15 @@ class Connection:
             refusal = Refusal.TOPIC_LEVELS
         detail = f"{error.topic}: {error}" if error.topic else str(error)
         self._parts.counts.refuse(refusal, self.client_id, detail, self.sender)
-        if self.phase is Phase.OPENED:
+        if self.phase is LinkPhase.OPENED:
             self._close(Parting.LOST, encode.refused_connect(self._input.decoder.version, error))
         else:
             self.end(error.reason, str(error))
 
     def _close(self, parting: Parting, last: bytes) -> None:
-        if self.phase is Phase.CLOSED:
+        if self.phase is LinkPhase.CLOSED:
             return
-        self.phase = Phase.CLOSED
+        self.phase = LinkPhase.CLOSED
         self._connections.remove(self)
         self._input.drop()
         if self._is_lost:

@@ -11,7 +11,7 @@ from appliance.mqtt.broker.codec.packets import (
     QOS_BITS,
     RETAINED_IF_NEW,
     RETAINED_NEVER,
-    Acknowledgement,
+    AckPacket,
     Connect,
     Disconnect,
     Packet,
@@ -21,16 +21,16 @@ from appliance.mqtt.broker.codec.packets import (
     Subscribe,
     Unsubscribe,
 )
-from appliance.mqtt.broker.codec.reasons import Reason, protocol_error
+from appliance.mqtt.broker.codec.reasons import ReasonCode, protocol_error
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.output import Output
-from appliance.mqtt.broker.sessions.parts import Parts
-from appliance.mqtt.broker.sessions.receiver import Receiver
+from appliance.mqtt.broker.sessions.parts import BrokerParts
+from appliance.mqtt.broker.sessions.receiver import PublishReceiver
 from appliance.mqtt.broker.sessions.scheduler import Task
-from appliance.mqtt.broker.sessions.sender import Sender
-from appliance.mqtt.broker.sessions.session import Replay, Session, Subscription
+from appliance.mqtt.broker.sessions.sender import PublishSender
+from appliance.mqtt.broker.sessions.session import ClientSession, Replay, Subscription
 from appliance.mqtt.broker.topics import SHARED_PREFIX
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 
 
 class Parting(Enum):
@@ -54,8 +54,8 @@ class Conversation:
 
     def __init__(
         self,
-        parts: Parts,
-        session: Session,
+        parts: BrokerParts,
+        session: ClientSession,
         connect: Connect,
         output: Output,
         answer: Callable[[bytes], None],
@@ -64,8 +64,8 @@ class Conversation:
         self._version = connect.version
         self._answer = answer
         self.session = session
-        self.sender = Sender(parts, session, connect, output)
-        self.receiver = Receiver(parts, session, connect.version, answer)
+        self.sender = PublishSender(parts, session, connect, output)
+        self.receiver = PublishReceiver(parts, session, connect.version, answer)
         self.task: Task | None = None
         """The rest of the last packet's work, which comes before the next packet."""
 
@@ -80,7 +80,7 @@ class Conversation:
                 self.receiver.publish(packet)
             case PubRel():
                 self.receiver.release(packet.packet_id)
-            case Acknowledgement():
+            case AckPacket():
                 self.sender.acknowledge(packet)
                 assert session.client is not None
                 session.client.wake()
@@ -115,7 +115,7 @@ class Conversation:
             if packet.session_expiry_s and not self.session.expiry_s:
                 raise protocol_error("DISCONNECT has a session expiry, but CONNECT had none")
             self._parts.registry.set_expiry(self.session, packet.session_expiry_s)
-        return Parting.ORDERLY if packet.reason == Reason.SUCCESS else Parting.LOST
+        return Parting.ORDERLY if packet.reason == ReasonCode.SUCCESS else Parting.LOST
 
 
 FILTER_BYTES: Final = 200
@@ -123,7 +123,11 @@ FILTER_BYTES: Final = 200
 
 
 def subscribe(
-    parts: Parts, session: Session, packet: Subscribe, version: int, answer: Callable[[bytes], None]
+    parts: BrokerParts,
+    session: ClientSession,
+    packet: Subscribe,
+    version: int,
+    answer: Callable[[bytes], None],
 ) -> Task:
     ids = (packet.subscription_id,) if packet.subscription_id else ()
     reasons: list[int] = []
@@ -137,10 +141,10 @@ def subscribe(
         unwanted = RETAINED_NEVER if old is None else RETAINED_NEVER | RETAINED_IF_NEW
         if not session.rights.may_subscribe(topic_filter):
             parts.counts.refuse(Refusal.NOT_AUTHORIZED, session.client_id, topic_filter, session.sender)
-            reasons.append(Reason.NOT_AUTHORIZED)
+            reasons.append(ReasonCode.NOT_AUTHORIZED)
         elif not parts.subscriptions.subscribe(session, topic_filter, subscription):
             parts.counts.refuse(Refusal.SUBSCRIPTIONS, session.client_id, topic_filter, session.sender)
-            reasons.append(Reason.QUOTA_EXCEEDED)
+            reasons.append(ReasonCode.QUOTA_EXCEEDED)
         else:
             reasons.append(options & QOS_BITS)
             is_changed |= old != subscription
@@ -151,17 +155,21 @@ def subscribe(
         parts.commits.hasten()
     answer(encode.suback(version, packet.packet_id, reasons))
     if wanted and len(parts.retained):
-        stand_in = Message(wanted[0][0], b"")
+        stand_in = Publication(wanted[0][0], b"")
         stand_in.size_bytes = sum([FILTER_BYTES + len(topic_filter) for topic_filter, _, _ in wanted])
         parts.queues.append(session, Replay(stand_in, 0, False, (), places=parts.retained.places(wanted)))
 
 
 def unsubscribe(
-    parts: Parts, session: Session, packet: Unsubscribe, version: int, answer: Callable[[bytes], None]
+    parts: BrokerParts,
+    session: ClientSession,
+    packet: Unsubscribe,
+    version: int,
+    answer: Callable[[bytes], None],
 ) -> Task:
     reasons = []
     for topic_filter in packet.filters:
         existed = parts.subscriptions.unsubscribe(session, topic_filter)
-        reasons.append(Reason.SUCCESS if existed else Reason.NO_SUBSCRIPTION_EXISTED)
+        reasons.append(ReasonCode.SUCCESS if existed else ReasonCode.NO_SUBSCRIPTION_EXISTED)
         yield
     answer(encode.unsuback(version, packet.packet_id, reasons))

@@ -115,7 +115,7 @@ class Counts:
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class BrokerFigures:
     """The current counts and sizes of a broker's state."""
 
     connections: int = 0

@@ -6,7 +6,7 @@ from typing import Final
 
 from appliance.limits import KIB
 from appliance.mqtt.broker.codec.decoder import Decoder
-from appliance.mqtt.broker.sessions.interfaces import Link
+from appliance.mqtt.broker.sessions.interfaces import ClientLink
 from appliance.times.clock import Clock
 
 READ_AHEAD_BYTES: Final = 16 * KIB
@@ -16,7 +16,7 @@ READ_AHEAD_BYTES: Final = 16 * KIB
 class Input:
     __slots__ = ("_clock", "_heard_ns", "_is_overdue", "_link", "decoder", "is_reading")
 
-    def __init__(self, link: Link, clock: Clock) -> None:
+    def __init__(self, link: ClientLink, clock: Clock) -> None:
         self._link = link
         self._clock = clock
         self._heard_ns = clock.monotonic_ns()

@@ -10,7 +10,7 @@ from collections import deque
 from typing import Final
 
 from appliance.limits import KIB
-from appliance.mqtt.broker.sessions.interfaces import Link
+from appliance.mqtt.broker.sessions.interfaces import ClientLink
 
 CHUNK_BYTES: Final = 16 * KIB
 PIECE_BYTES: Final = 48
@@ -23,7 +23,7 @@ ANSWER_BYTES_MAX: Final = 64 * KIB
 class Output:
     __slots__ = ("_answer_bytes", "_link", "_pieces", "is_paused", "size_bytes")
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: ClientLink) -> None:
         self._link = link
         self._pieces: deque[bytes | memoryview] = deque()
         self._answer_bytes = 0

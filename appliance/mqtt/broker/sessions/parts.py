@@ -20,7 +20,7 @@ from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
 
 
-class Parts:
+class BrokerParts:
     """Each part uses only those above it."""
 
     def __init__(

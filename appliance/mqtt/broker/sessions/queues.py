@@ -10,12 +10,12 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.codec.reasons import ReasonCode
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import Counts, Refusal
 from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
-from appliance.mqtt.broker.sessions.session import Delivery, Numbers, Place, Session
-from appliance.mqtt.message import Message
+from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, Numbers, QueuePlace
+from appliance.mqtt.message import Publication
 from appliance.state.broker.bounds import BrokerBounds, place_bytes
 from appliance.times.clock import Clock
 from raftberry.internal.v1.broker_pb2 import BrokerChange
@@ -43,7 +43,7 @@ class Queues:
         self._scheduler = scheduler
         self._clock = clock
         self._counts = counts
-        self._holders: dict[Session, None] = {}
+        self._holders: dict[ClientSession, None] = {}
         """The sessions that have volatile bytes."""
 
         self._is_shedding = False
@@ -51,7 +51,9 @@ class Queues:
         self.stored_bytes = 0
         self.volatile_bytes = 0
 
-    def store(self, message: Message, targets: Iterable[tuple[Session, Place]]) -> list[BrokerChange]:
+    def store(
+        self, message: Publication, targets: Iterable[tuple[ClientSession, QueuePlace]]
+    ) -> list[BrokerChange]:
         """Give numbers to the places of a message that fit the durable state. Return the change, if any."""
         if self._commits.is_full:
             return []
@@ -77,13 +79,13 @@ class Queues:
         message.write_to(change.enqueue.message, self._clock)
         return [change]
 
-    def count_stored(self, session: Session, place: Place) -> None:
+    def count_stored(self, session: ClientSession, place: QueuePlace) -> None:
         self.stored_bytes += _stored_bytes(place)
         place.message.stored_count += 1
         session.place_count += 1
         self.place_count += 1
 
-    def count_volatile(self, session: Session, place: Place) -> None:
+    def count_volatile(self, session: ClientSession, place: QueuePlace) -> None:
         # The packet id of QoS 2 must outlive a move, or the client may take a later message for this one.
         if place.qos == 2 and session.number:
             place.qos = 1
@@ -91,7 +93,7 @@ class Queues:
         self.place_count += 1
         self.hold(session, place)
 
-    def append(self, session: Session, place: Place) -> None:
+    def append(self, session: ClientSession, place: QueuePlace) -> None:
         """Put a place at the end of a queue. One that `store` gave no number needs a client, and space."""
         if place.number:
             if session.is_ended:
@@ -109,7 +111,7 @@ class Queues:
         if session.client is not None:
             session.client.wake()
 
-    def finish(self, session: Session, place: Place) -> None:
+    def finish(self, session: ClientSession, place: QueuePlace) -> None:
         """End a place that is in no queue, here and in the durable state."""
         if place.packet_id:
             del session.in_flight[place.packet_id]
@@ -117,8 +119,8 @@ class Queues:
             self._commits.add(BrokerChange(dequeue=place.number))
         self.free(session, place)
 
-    def free(self, session: Session, place: Place) -> None:
-        place.phase = Delivery.DONE
+    def free(self, session: ClientSession, place: QueuePlace) -> None:
+        place.phase = DeliveryPhase.DONE
         session.place_count -= 1
         self.place_count -= 1
         if place.number:
@@ -127,7 +129,7 @@ class Queues:
         else:
             self.let_go(session, place)
 
-    def hold(self, session: Session, place: Place) -> None:
+    def hold(self, session: ClientSession, place: QueuePlace) -> None:
         """Count the memory of a place as volatile, until `let_go`."""
         message = place.message
         size_bytes = VOLATILE_PLACE_BYTES + 8 * len(place.subscription_ids)
@@ -139,7 +141,7 @@ class Queues:
             self._is_shedding = True
             self._scheduler.start(self._shed())
 
-    def let_go(self, session: Session, place: Place) -> None:
+    def let_go(self, session: ClientSession, place: QueuePlace) -> None:
         message = place.message
         size_bytes = VOLATILE_PLACE_BYTES + 8 * len(place.subscription_ids)
         message.volatile_count -= 1
@@ -148,7 +150,7 @@ class Queues:
         if not session.volatile_bytes:
             del self._holders[session]
 
-    def remove(self, session: Session, is_unwanted: Callable[[Place], bool]) -> Task:
+    def remove(self, session: ClientSession, is_unwanted: Callable[[QueuePlace], bool]) -> Task:
         """Take places out of a queue at once. The task finishes them."""
         unwanted = [place for place in session.queue if is_unwanted(place)]
         if unwanted:
@@ -156,10 +158,10 @@ class Queues:
             session.queue = deque([place for place in session.queue if place not in gone])
         return self._each(self.finish, session, unwanted)
 
-    def expire(self, session: Session) -> Task:
+    def expire(self, session: ClientSession) -> Task:
         now_ns = self._clock.monotonic_ns()
 
-        def is_expired(place: Place) -> bool:
+        def is_expired(place: QueuePlace) -> bool:
             expires_ns = place.message.expires_ns
             if expires_ns is None or expires_ns > now_ns:
                 return False
@@ -168,14 +170,19 @@ class Queues:
 
         return self.remove(session, is_expired)
 
-    def clear(self, session: Session) -> Task:
+    def clear(self, session: ClientSession) -> Task:
         """Take all places from a session that has ended. The task frees them."""
         places = [*session.in_flight.values(), *session.queue]
         session.in_flight.clear()
         session.queue.clear()
         return self._each(self.free, session, places)
 
-    def _each(self, end: Callable[[Session, Place], None], session: Session, places: list[Place]) -> Task:
+    def _each(
+        self,
+        end: Callable[[ClientSession, QueuePlace], None],
+        session: ClientSession,
+        places: list[QueuePlace],
+    ) -> Task:
         for count, place in enumerate(places, 1):
             end(session, place)
             if not count % PLACES_PER_STEP:
@@ -191,7 +198,7 @@ class Queues:
             session = max(self._holders, key=lambda each: each.volatile_bytes)
             if session.client is not None:
                 self._counts.refuse(Refusal.SLOW_SUBSCRIBER, session.client_id)
-                session.client.end(Reason.QUOTA_EXCEEDED, Refusal.SLOW_SUBSCRIBER.text)
+                session.client.end(ReasonCode.QUOTA_EXCEEDED, Refusal.SLOW_SUBSCRIBER.text)
             for place in [each for each in session.in_flight.values() if not each.number]:
                 self.finish(session, place)
             yield from self.remove(session, lambda place: not place.number)
@@ -199,7 +206,7 @@ class Queues:
         self._is_shedding = False
 
 
-def _stored_bytes(place: Place) -> int:
+def _stored_bytes(place: QueuePlace) -> int:
     """Return the size that a place adds to the stored ones, which do not include it."""
     message = place.message
     return place_bytes(len(place.subscription_ids)) + (0 if message.stored_count else message.size_bytes)

@@ -12,11 +12,11 @@ from typing import Final
 
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import MQTT_5, Publish
-from appliance.mqtt.broker.codec.reasons import PacketError, Reason, protocol_error
+from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode, protocol_error
 from appliance.mqtt.broker.sessions.counts import Refusal
-from appliance.mqtt.broker.sessions.parts import Parts
-from appliance.mqtt.broker.sessions.session import Session
-from appliance.mqtt.message import Message, expiry_time
+from appliance.mqtt.broker.sessions.parts import BrokerParts
+from appliance.mqtt.broker.sessions.session import ClientSession
+from appliance.mqtt.message import Publication, expiry_time
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
 TOPIC_ALIASES_MAX: Final = 100
@@ -26,11 +26,11 @@ class LimitReached(PacketError):
     """A limit ends a connection, because its version of MQTT cannot refuse a single message."""
 
     def __init__(self, refusal: Refusal, topic: str) -> None:
-        super().__init__(Reason.QUOTA_EXCEEDED, topic)
+        super().__init__(ReasonCode.QUOTA_EXCEEDED, topic)
         self.refusal = refusal
 
 
-class Receiver:
+class PublishReceiver:
     __slots__ = (
         "_aliases", "_answer", "_is_withholding", "_parts", "_session", "_unanswered_count",
         "_version", "alias_bytes",
@@ -38,8 +38,8 @@ class Receiver:
 
     def __init__(
         self,
-        parts: Parts,
-        session: Session,
+        parts: BrokerParts,
+        session: ClientSession,
         version: int,
         answer: Callable[[bytes], None],
     ) -> None:
@@ -61,7 +61,7 @@ class Receiver:
         """Take a PUBLISH. Raises PacketError."""
         parts, session, qos = self._parts, self._session, packet.qos
         topic = self._topic_of(packet) if packet.topic_alias else packet.topic
-        message = Message(
+        message = Publication(
             topic, packet.payload, qos, packet.retain, packet.properties, expiry_time(packet.expiry_s, parts.clock),
             packet.dup and qos == 1, session.sender,
         )  # fmt: skip
@@ -69,13 +69,13 @@ class Receiver:
         if qos == 2 and packet.packet_id in session.held_ids:
             self._answer_when_durable(encode.pubrec(self._version, packet.packet_id))
         elif not session.rights.may_publish(topic):
-            self._refuse(packet, topic, Refusal.NOT_AUTHORIZED, Reason.NOT_AUTHORIZED)
+            self._refuse(packet, topic, Refusal.NOT_AUTHORIZED, ReasonCode.NOT_AUTHORIZED)
         elif not qos:
             parts.router.route(message, session)
         elif packet.retain and not parts.retained.fits(message):
-            self._refuse(packet, topic, Refusal.RETAINED, Reason.QUOTA_EXCEEDED)
+            self._refuse(packet, topic, Refusal.RETAINED, ReasonCode.QUOTA_EXCEEDED)
         elif qos == 2 and not parts.registry.can_hold_id:
-            self._refuse(packet, topic, Refusal.PACKET_IDS, Reason.QUOTA_EXCEEDED)
+            self._refuse(packet, topic, Refusal.PACKET_IDS, ReasonCode.QUOTA_EXCEEDED)
         elif self._is_withholding or not parts.router.can_store(qos):
             parts.counts.refuse(Refusal.NOT_STORED, session.client_id, topic, session.sender)
             self._is_withholding = True
@@ -100,7 +100,7 @@ class Receiver:
     def _topic_of(self, packet: Publish) -> str:
         alias = packet.topic_alias
         if alias > TOPIC_ALIASES_MAX:
-            raise PacketError(Reason.TOPIC_ALIAS_INVALID, f"a topic alias is above {TOPIC_ALIASES_MAX}")
+            raise PacketError(ReasonCode.TOPIC_ALIAS_INVALID, f"a topic alias is above {TOPIC_ALIASES_MAX}")
         if packet.topic:
             self.alias_bytes += 4 * (len(packet.topic) - len(self._aliases.get(alias, "")))
             self._aliases[alias] = packet.topic
@@ -108,8 +108,8 @@ class Receiver:
             raise protocol_error("a topic alias was not given a topic")
         return self._aliases[alias]
 
-    def _refuse(self, packet: Publish, topic: str, refusal: Refusal, reason: Reason) -> None:
-        if reason is Reason.QUOTA_EXCEEDED and self._version != MQTT_5:
+    def _refuse(self, packet: Publish, topic: str, refusal: Refusal, reason: ReasonCode) -> None:
+        if reason is ReasonCode.QUOTA_EXCEEDED and self._version != MQTT_5:
             raise LimitReached(refusal, topic)
         self._parts.counts.refuse(refusal, self._session.client_id, topic, self._session.sender)
         if packet.qos:
@@ -120,7 +120,7 @@ class Receiver:
         if qos == 2:
             self._send_awaited(encode.pubrec(self._version, packet_id))
         else:
-            reason = Reason.SUCCESS if had_subscribers else Reason.NO_MATCHING_SUBSCRIBERS
+            reason = ReasonCode.SUCCESS if had_subscribers else ReasonCode.NO_MATCHING_SUBSCRIBERS
             self._send_awaited(encode.puback(self._version, packet_id, reason))
 
     def _answer_in_order(self, packet: bytes) -> None:

@@ -7,7 +7,7 @@ from appliance.mqtt.broker.sessions.interfaces import RightsOf
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
-from appliance.mqtt.broker.sessions.session import Numbers, Replay, Session, session_key
+from appliance.mqtt.broker.sessions.session import ClientSession, Numbers, Replay, session_key
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
 from appliance.mqtt.broker.sessions.wills import ABSENCE_NS
 from appliance.mqtt.message import INTERVAL_S_MAX, time_of_leaving, wall_time
@@ -35,8 +35,8 @@ class Registry:
         self._commits = commits
         self._scheduler = scheduler
         self._clock = clock
-        self.sessions: dict[str, Session] = {}
-        self._expiring: dict[Session, bool] = {}
+        self.sessions: dict[str, ClientSession] = {}
+        self._expiring: dict[ClientSession, bool] = {}
         """The sessions without a client that expire, and whether it is stored since when."""
 
         self._held_count = 0
@@ -47,7 +47,9 @@ class Registry:
         old = self.sessions.get(key)
         return self.persistent_count < self._bounds.sessions_max or (old is not None and old.number > 0)
 
-    def open(self, client_id: str, rights: Rights, expiry_s: int, *, is_clean: bool) -> tuple[Session, bool]:
+    def open(
+        self, client_id: str, rights: Rights, expiry_s: int, *, is_clean: bool
+    ) -> tuple[ClientSession, bool]:
         """Return the session for a new connection, and whether it existed. It must have no other connection."""
         session = self.sessions.get(session_key(rights.user, client_id))
         if session is not None and (is_clean or self._is_expired(session)):
@@ -55,26 +57,26 @@ class Registry:
             session = None
         is_resumed = session is not None
         if session is None:
-            session = self._add(Session(client_id, rights, self._numbers.take() if expiry_s else 0))
+            session = self._add(ClientSession(client_id, rights, self._numbers.take() if expiry_s else 0))
         session.rights = rights
         self._expiring.pop(session, None)
         self.set_expiry(session, expiry_s)
         return session, is_resumed
 
-    def restore(self, stored: MqttSession, rights: Rights) -> Session:
-        session = self._add(Session(stored.client_id, rights, stored.number))
+    def restore(self, stored: MqttSession, rights: Rights) -> ClientSession:
+        session = self._add(ClientSession(stored.client_id, rights, stored.number))
         session.expiry_s = stored.expiry_seconds
         session.left_ns = time_of_leaving(stored.disconnected_unix_nano, self._clock)
         if session.expiry_s != INTERVAL_S_MAX:
             self._expiring[session] = stored.disconnected_unix_nano != 0
         return session
 
-    def set_expiry(self, session: Session, expiry_s: int) -> None:
+    def set_expiry(self, session: ClientSession, expiry_s: int) -> None:
         session.expiry_s = expiry_s
         if session.number:
             self._store(session, 0)
 
-    def leave(self, session: Session) -> None:
+    def leave(self, session: ClientSession) -> None:
         """Note that the connection of a session has ended."""
         session.client = None
         session.left_ns = self._clock.monotonic_ns()
@@ -87,7 +89,7 @@ class Registry:
             stale = self._queues.remove(session, lambda place: not place.qos and type(place) is not Replay)
             self._scheduler.start(stale)
 
-    def end(self, session: Session) -> None:
+    def end(self, session: ClientSession) -> None:
         if session.number:
             self._commits.add(BrokerChange(end_session=session.number))
         self._forget(session)
@@ -98,7 +100,7 @@ class Registry:
             self._forget(next(iter(self.sessions.values())))
             yield
 
-    def _forget(self, session: Session) -> None:
+    def _forget(self, session: ClientSession) -> None:
         session.is_ended = True
         del self.sessions[session.key]
         self._expiring.pop(session, None)
@@ -113,7 +115,7 @@ class Registry:
     def can_hold_id(self) -> bool:
         return self._held_count < self._bounds.held_ids_max
 
-    def hold_id(self, session: Session, packet_id: int) -> list[BrokerChange]:
+    def hold_id(self, session: ClientSession, packet_id: int) -> list[BrokerChange]:
         """Note a new message with QoS 2 from a client. Return the change, if the session is persistent."""
         session.held_ids.add(packet_id)
         self._held_count += 1
@@ -121,7 +123,7 @@ class Registry:
             return []
         return [BrokerChange(hold_id=MqttPacketId(session=session.number, packet_id=packet_id))]
 
-    def release_id(self, session: Session, packet_id: int) -> list[BrokerChange]:
+    def release_id(self, session: ClientSession, packet_id: int) -> list[BrokerChange]:
         if packet_id not in session.held_ids:
             return []
         session.held_ids.remove(packet_id)
@@ -155,16 +157,16 @@ class Registry:
                 self._store(session, wall_time(session.left_ns, self._clock))
             yield
 
-    def _add(self, session: Session) -> Session:
+    def _add(self, session: ClientSession) -> ClientSession:
         self.sessions[session.key] = session
         self.persistent_count += session.number > 0
         return session
 
-    def _is_expired(self, session: Session) -> bool:
+    def _is_expired(self, session: ClientSession) -> bool:
         end_ns = session.left_ns + session.expiry_s * SECOND_NS
         return session in self._expiring and self._clock.monotonic_ns() >= end_ns
 
-    def _store(self, session: Session, disconnected_unix_nano: int) -> None:
+    def _store(self, session: ClientSession, disconnected_unix_nano: int) -> None:
         stored = MqttSession(
             number=session.number,
             client_id=session.client_id,

@@ -9,9 +9,9 @@ from msgspec import Struct, structs
 from appliance.mqtt.broker.codec.packets import QOS_BITS
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.scheduler import Task
-from appliance.mqtt.broker.sessions.session import Place, Subscription
+from appliance.mqtt.broker.sessions.session import QueuePlace, Subscription
 from appliance.mqtt.broker.topics import RetainedTree, has_wildcard
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
 from raftberry.internal.v1.broker_pb2 import BrokerChange
@@ -20,7 +20,7 @@ from raftberry.internal.v1.broker_pb2 import BrokerChange
 class _Slot(Struct, gc=False):
     """The message of one topic. A search holds slots, so it keeps no replaced message in memory."""
 
-    message: Message | None
+    message: Publication | None
     version: int
 
 
@@ -38,7 +38,7 @@ class Retained:
     def __len__(self) -> int:
         return len(self._tree)
 
-    def fits(self, message: Message) -> bool:
+    def fits(self, message: Publication) -> bool:
         if not message.payload:
             return True
         old = self._message_of(message.topic)
@@ -47,7 +47,7 @@ class Retained:
         size_bytes = self.size_bytes + message.size_bytes - (old.size_bytes if old else 0)
         return size_bytes <= self._bounds.retained_bytes_max
 
-    def replace(self, message: Message) -> BrokerChange:
+    def replace(self, message: Publication) -> BrokerChange:
         """Retain a message that fits. An empty one only deletes."""
         if not message.payload:
             return self.delete(message.topic)
@@ -56,7 +56,7 @@ class Retained:
         message.write_to(change.set_retained, self._clock)
         return change
 
-    def put(self, message: Message) -> None:
+    def put(self, message: Publication) -> None:
         self.version += 1
         slot = self._tree.get(message.topic)
         if slot is None:
@@ -76,7 +76,7 @@ class Retained:
         self._expiring.pop(topic, None)
         return BrokerChange(delete_retained=topic)
 
-    def places(self, wanted: Sequence[tuple[str, Subscription, int]]) -> Iterator[Place | None]:
+    def places(self, wanted: Sequence[tuple[str, Subscription, int]]) -> Iterator[QueuePlace | None]:
         """Yield the places for new subscriptions, and None after each slice of a search.
 
         Each subscription comes with its filter and the `version` at its beginning. It got later messages as they came.
@@ -92,7 +92,7 @@ class Retained:
                         # This place may be stored, with a message of its own.
                         message = structs.replace(message, stored_count=0, volatile_count=0)
                     if not message.is_expired(self._clock):
-                        yield Place(message, qos, True, subscription.ids)
+                        yield QueuePlace(message, qos, True, subscription.ids)
                 if is_search:
                     yield None
 
@@ -112,6 +112,6 @@ class Retained:
                 self.delete(slot.message.topic)
             yield
 
-    def _message_of(self, topic: str) -> Message | None:
+    def _message_of(self, topic: str) -> Publication | None:
         slot = self._tree.get(topic)
         return slot.message if slot else None

@@ -10,9 +10,9 @@ from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import Counts, Refusal
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.retained import Retained
-from appliance.mqtt.broker.sessions.session import Place, Session
+from appliance.mqtt.broker.sessions.session import ClientSession, QueuePlace
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
 DEFERRED_PLACES_MAX: Final = 100_000
@@ -41,8 +41,8 @@ class Router:
 
     def route(
         self,
-        message: Message,
-        publisher: Session | None = None,
+        message: Publication,
+        publisher: ClientSession | None = None,
         *,
         changes: Sequence[BrokerChange] = (),
         has_readings: bool = True,
@@ -68,19 +68,19 @@ class Router:
         if changes or has_readings or callback:
             self._commits.add(*changes, message=message if has_readings else None, on_durable=callback)
 
-    def _retain(self, message: Message, publisher: Session | None) -> BrokerChange:
+    def _retain(self, message: Publication, publisher: ClientSession | None) -> BrokerChange:
         if self._retained.fits(message):
             return self._retained.replace(message)
         self._counts.refuse(Refusal.RETAINED, publisher.client_id if publisher else "", message.topic)
         # The older value would pass for the newest.
         return self._retained.delete(message.topic)
 
-    def _deliver(self, targets: list[tuple[Session, Place]]) -> None:
+    def _deliver(self, targets: list[tuple[ClientSession, QueuePlace]]) -> None:
         for session, place in targets:
             self._queues.append(session, place)
 
     def _deliver_deferred(
-        self, targets: list[tuple[Session, Place]], on_durable: Callable[[bool], None]
+        self, targets: list[tuple[ClientSession, QueuePlace]], on_durable: Callable[[bool], None]
     ) -> None:
         self._deferred_count -= len(targets)
         on_durable(bool(targets))

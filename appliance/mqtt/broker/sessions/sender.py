@@ -11,12 +11,12 @@ from functools import partial
 from typing import Final
 
 from appliance.mqtt.broker.codec import encode
-from appliance.mqtt.broker.codec.packets import Acknowledgement, Connect, PubAck, PubRec
-from appliance.mqtt.broker.codec.reasons import Reason, protocol_error
+from appliance.mqtt.broker.codec.packets import AckPacket, Connect, PubAck, PubRec
+from appliance.mqtt.broker.codec.reasons import ReasonCode, protocol_error
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.output import CHUNK_BYTES, Output
-from appliance.mqtt.broker.sessions.parts import Parts
-from appliance.mqtt.broker.sessions.session import Delivery, Place, Replay, Session
+from appliance.mqtt.broker.sessions.parts import BrokerParts
+from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, QueuePlace, Replay
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttProgress
 
 WINDOW_MAX: Final = 1_000
@@ -26,13 +26,13 @@ PACKET_ID_MAX: Final = 0xFFFF
 PLACES_PER_STEP: Final = 50
 
 
-class Sender:
+class PublishSender:
     __slots__ = (
         "_behind_window", "_large", "_output", "_packet_bytes_max", "_parts", "_proceeding", "_session", "_version",
         "_window", "_window_max",
     )  # fmt: skip
 
-    def __init__(self, parts: Parts, session: Session, connect: Connect, output: Output) -> None:
+    def __init__(self, parts: BrokerParts, session: ClientSession, connect: Connect, output: Output) -> None:
         self._parts = parts
         self._session = session
         self._output = output
@@ -45,10 +45,10 @@ class Sender:
         self._behind_window = deque(session.in_flight.values())
         """The places that wait for space in the window. Those of the last connection come first."""
 
-        self._proceeding: deque[Place] = deque()
+        self._proceeding: deque[QueuePlace] = deque()
         """The places in the window whose next packet is due."""
 
-        self._large: Place | None = None
+        self._large: QueuePlace | None = None
         """The place whose payload is being written, in several chunks."""
 
     def fill(self) -> bool:
@@ -76,14 +76,14 @@ class Sender:
                 return True
         return True
 
-    def proceed(self, place: Place) -> None:
+    def proceed(self, place: QueuePlace) -> None:
         if place.packet_id in self._window:
             self._proceeding.append(place)
 
-    def acknowledge(self, packet: Acknowledgement) -> None:
+    def acknowledge(self, packet: AckPacket) -> None:
         """Take a PUBACK, PUBREC or PUBCOMP. Raises PacketError."""
         place = self._session.in_flight.get(packet.packet_id)
-        is_accepted = packet.reason < Reason.UNSPECIFIED_ERROR
+        is_accepted = packet.reason < ReasonCode.UNSPECIFIED_ERROR
         if place is None:
             # After a move, a client may know of a packet that the durable state does not have.
             if isinstance(packet, PubRec) and is_accepted:
@@ -94,7 +94,7 @@ class Sender:
             self._finish(place)
         elif isinstance(packet, PubRec):
             self._release(place)
-        elif place.phase is Delivery.RELEASED:
+        elif place.phase is DeliveryPhase.RELEASED:
             self._finish(place)
         else:
             raise protocol_error("a PUBCOMP came before its PUBREL")
@@ -102,7 +102,7 @@ class Sender:
     def close(self) -> None:
         """Give the places that were not sent back to the session."""
         self._let_go()
-        unsent = [place for place in self._behind_window if place.phase is Delivery.QUEUED]
+        unsent = [place for place in self._behind_window if place.phase is DeliveryPhase.QUEUED]
         self._session.queue.extendleft(reversed(unsent))
 
     def _replay(self, replay: Replay) -> bool:
@@ -119,71 +119,71 @@ class Sender:
             self._begin(place)
         return place is not None
 
-    def _begin(self, place: Place) -> None:
+    def _begin(self, place: QueuePlace) -> None:
         if place.qos:
             self._behind_window.append(place)
         elif not self._is_dropped(place):
             self._send_publish(place)
             self._parts.queues.free(self._session, place)
 
-    def _enter_window(self, place: Place) -> None:
-        if place.phase is Delivery.QUEUED:
+    def _enter_window(self, place: QueuePlace) -> None:
+        if place.phase is DeliveryPhase.QUEUED:
             if self._is_dropped(place):
                 return
             self._give_packet_id(place)
-        elif place.number and place.qos == 2 and place.phase in (Delivery.NUMBERED, Delivery.SENT):
+        elif place.number and place.qos == 2 and place.phase in (DeliveryPhase.NUMBERED, DeliveryPhase.SENT):
             # The client may have completed this message with another node. A commit proves that it has not.
-            self._store_phase(place, Delivery.STORING_ID, place.phase)
-        if place.phase is not Delivery.DONE:
+            self._store_phase(place, DeliveryPhase.STORING_ID, place.phase)
+        if place.phase is not DeliveryPhase.DONE:
             self._window.add(place.packet_id)
             self._send(place)
 
-    def _is_dropped(self, place: Place) -> bool:
+    def _is_dropped(self, place: QueuePlace) -> bool:
         """Finish a place that must not be sent any more, and return whether it was one."""
         if place.message.is_expired(self._parts.clock):
             self._count(Refusal.EXPIRED, place)
             self._finish(place)
-        return place.phase is Delivery.DONE
+        return place.phase is DeliveryPhase.DONE
 
-    def _give_packet_id(self, place: Place) -> None:
+    def _give_packet_id(self, place: QueuePlace) -> None:
         session = self._session
         packet_id = session.last_packet_id % PACKET_ID_MAX + 1
         while packet_id in session.in_flight:
             packet_id = packet_id % PACKET_ID_MAX + 1
         place.packet_id = session.last_packet_id = packet_id
         session.in_flight[packet_id] = place
-        place.phase = Delivery.NUMBERED
+        place.phase = DeliveryPhase.NUMBERED
         if place.number and place.qos == 2:
-            self._store_phase(place, Delivery.STORING_ID, Delivery.NUMBERED)
+            self._store_phase(place, DeliveryPhase.STORING_ID, DeliveryPhase.NUMBERED)
         elif place.number:
             self._parts.commits.add(
                 BrokerChange(advance=MqttProgress(place=place.number, packet_id=packet_id))
             )
 
-    def _release(self, place: Place) -> None:
-        if place.number and place.phase is Delivery.SENT:
-            self._store_phase(place, Delivery.STORING_RELEASE, Delivery.RELEASED)
-        elif place.phase in (Delivery.SENT, Delivery.RELEASED):
-            place.phase = Delivery.RELEASED
+    def _release(self, place: QueuePlace) -> None:
+        if place.number and place.phase is DeliveryPhase.SENT:
+            self._store_phase(place, DeliveryPhase.STORING_RELEASE, DeliveryPhase.RELEASED)
+        elif place.phase in (DeliveryPhase.SENT, DeliveryPhase.RELEASED):
+            place.phase = DeliveryPhase.RELEASED
             self._output.add_answer(encode.pubrel(self._version, place.packet_id))
 
-    def _store_phase(self, place: Place, meanwhile: Delivery, then: Delivery) -> None:
+    def _store_phase(self, place: QueuePlace, meanwhile: DeliveryPhase, then: DeliveryPhase) -> None:
         place.phase = meanwhile
-        is_released = then is Delivery.RELEASED
+        is_released = then is DeliveryPhase.RELEASED
         progress = MqttProgress(place=place.number, packet_id=place.packet_id, is_released=is_released)
         on_durable = partial(_enter_phase, self._session, place, then)
         self._parts.commits.add(BrokerChange(advance=progress), on_durable=on_durable)
 
-    def _send(self, place: Place) -> None:
-        if place.phase is Delivery.RELEASED:
+    def _send(self, place: QueuePlace) -> None:
+        if place.phase is DeliveryPhase.RELEASED:
             self._output.add_answer(encode.pubrel(self._version, place.packet_id))
-        elif place.phase in (Delivery.NUMBERED, Delivery.SENT):
+        elif place.phase in (DeliveryPhase.NUMBERED, DeliveryPhase.SENT):
             if self._send_publish(place):
-                place.phase = Delivery.SENT
+                place.phase = DeliveryPhase.SENT
             else:
                 self._finish(place)
 
-    def _send_publish(self, place: Place) -> bool:
+    def _send_publish(self, place: QueuePlace) -> bool:
         """Add a PUBLISH to the output. Return False if the client must not get it."""
         parts, message = self._parts, place.message
         if not self._session.rights.may_receive(message.topic):
@@ -191,7 +191,7 @@ class Sender:
             return False
         header = encode.publish_header(
             self._version, message.topic, len(message.payload), place.qos, place.retain, place.packet_id,
-            place.phase is Delivery.SENT, message.properties, message.remaining_s(parts.clock),
+            place.phase is DeliveryPhase.SENT, message.properties, message.remaining_s(parts.clock),
             place.subscription_ids,
         )  # fmt: skip
         size_bytes = len(header) + len(message.payload)
@@ -205,7 +205,7 @@ class Sender:
             parts.queues.hold(self._session, place)
         return True
 
-    def _finish(self, place: Place) -> None:
+    def _finish(self, place: QueuePlace) -> None:
         self._window.discard(place.packet_id)
         self._parts.queues.finish(self._session, place)
 
@@ -214,13 +214,13 @@ class Sender:
             self._parts.queues.let_go(self._session, self._large)
             self._large = None
 
-    def _count(self, refusal: Refusal, place: Place) -> None:
+    def _count(self, refusal: Refusal, place: QueuePlace) -> None:
         self._parts.counts.refuse(refusal, self._session.client_id, place.message.topic)
 
 
-def _enter_phase(session: Session, place: Place, phase: Delivery) -> None:
+def _enter_phase(session: ClientSession, place: QueuePlace, phase: DeliveryPhase) -> None:
     """Let a place go on when its phase is durable. The session may have another connection by then, or none."""
-    if place.phase is not Delivery.DONE:
+    if place.phase is not DeliveryPhase.DONE:
         place.phase = phase
         if session.client is not None:
             session.client.proceed(place)

@@ -9,13 +9,13 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.codec.reasons import ReasonCode
 from appliance.mqtt.broker.sessions.rights import Rights
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from appliance.node.status.arrivals import Sender
 
 
-class Delivery(Enum):
+class DeliveryPhase(Enum):
     """The phases of a place. Only one that is stored and has QoS 2 passes through the two that wait for the disk."""
 
     QUEUED = auto()
@@ -31,10 +31,10 @@ class Delivery(Enum):
     DONE = auto()
 
 
-class Place(Struct, gc=False, eq=False):
+class QueuePlace(Struct, gc=False, eq=False):
     """A message on its way to one session."""
 
-    message: Message
+    message: Publication
     qos: int
     retain: bool
     subscription_ids: Sequence[int]
@@ -42,13 +42,13 @@ class Place(Struct, gc=False, eq=False):
     """Its number in the durable state. 0: it is volatile, that is, in memory only."""
 
     packet_id: int = 0
-    phase: Delivery = Delivery.QUEUED
+    phase: DeliveryPhase = DeliveryPhase.QUEUED
 
 
-class Replay(Place, gc=True, kw_only=True):
+class Replay(QueuePlace, gc=True, kw_only=True):
     """Stands in a queue for the retained messages of one SUBSCRIBE, which are looked up as the client takes them."""
 
-    places: Iterator[Place | None]
+    places: Iterator[QueuePlace | None]
     """None ends a slice of the search."""
 
 
@@ -68,10 +68,10 @@ class Client(Protocol):
     def wake(self) -> None:
         """Send what is queued."""
 
-    def proceed(self, place: Place) -> None:
+    def proceed(self, place: QueuePlace) -> None:
         """Send the next packet of a place, whose phase has become durable."""
 
-    def end(self, reason: Reason, text: str) -> None: ...
+    def end(self, reason: ReasonCode, text: str) -> None: ...
 
 
 def session_key(user: str, client_id: str) -> str:
@@ -79,7 +79,7 @@ def session_key(user: str, client_id: str) -> str:
     return f"{user}\0{client_id}"
 
 
-class Session:
+class ClientSession:
     __slots__ = (
         "client", "client_id", "expiry_s", "held_ids", "in_flight", "is_ended", "key", "last_packet_id", "left_ns",
         "number", "place_count", "queue", "rights", "sender", "subscriptions", "volatile_bytes",
@@ -102,10 +102,10 @@ class Session:
 
         self.is_ended = False
         self.subscriptions: dict[str, Subscription] = {}
-        self.queue: deque[Place] = deque()
+        self.queue: deque[QueuePlace] = deque()
         """The places without a packet id."""
 
-        self.in_flight: dict[int, Place] = {}
+        self.in_flight: dict[int, QueuePlace] = {}
         self.last_packet_id = 0
         self.place_count = 0
         self.volatile_bytes = 0

@@ -7,9 +7,9 @@ from typing import Final
 from appliance.mqtt.broker.codec.packets import NO_LOCAL, QOS_BITS, RETAIN_AS_PUBLISHED
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.scheduler import Task
-from appliance.mqtt.broker.sessions.session import Place, Session, Subscription
+from appliance.mqtt.broker.sessions.session import ClientSession, QueuePlace, Subscription
 from appliance.mqtt.broker.topics import SHARED_PREFIX, SubscriptionTree, has_wildcard
-from appliance.mqtt.message import Message
+from appliance.mqtt.message import Publication
 from appliance.state.broker.bounds import BrokerBounds
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttSubscription
 
@@ -27,13 +27,13 @@ class Subscriptions:
     def __init__(self, bounds: BrokerBounds, commits: CommitQueue) -> None:
         self._bounds = bounds
         self._commits = commits
-        self._tree: SubscriptionTree[Session, Subscription] = SubscriptionTree()
+        self._tree: SubscriptionTree[ClientSession, Subscription] = SubscriptionTree()
         self._size_bytes = 0
         self._wildcard_count = 0
         self._shared_count = 0
         self.count = 0
 
-    def subscribe(self, session: Session, topic_filter: str, subscription: Subscription) -> bool:
+    def subscribe(self, session: ClientSession, topic_filter: str, subscription: Subscription) -> bool:
         """Add or replace a subscription. Return False, and change nothing, at a limit."""
         is_known = session.subscriptions.get(topic_filter) == subscription
         if not self.put(session, topic_filter, subscription):
@@ -48,7 +48,7 @@ class Subscriptions:
             self._commits.add(BrokerChange(subscribe=stored))
         return True
 
-    def put(self, session: Session, topic_filter: str, subscription: Subscription) -> bool:
+    def put(self, session: ClientSession, topic_filter: str, subscription: Subscription) -> bool:
         """Like `subscribe`, but in memory only."""
         is_new = topic_filter not in session.subscriptions
         if (is_new and not self._fits(topic_filter)) or not self._tree.add(
@@ -60,7 +60,7 @@ class Subscriptions:
             self._count(topic_filter, 1)
         return True
 
-    def unsubscribe(self, session: Session, topic_filter: str) -> bool:
+    def unsubscribe(self, session: ClientSession, topic_filter: str) -> bool:
         """Remove a subscription, and return whether it existed."""
         if session.subscriptions.pop(topic_filter, None) is None:
             return False
@@ -71,7 +71,7 @@ class Subscriptions:
             self._commits.add(BrokerChange(unsubscribe=stored))
         return True
 
-    def remove_unwanted(self, session: Session) -> Task:
+    def remove_unwanted(self, session: ClientSession) -> Task:
         """Remove the subscriptions that the user may not have, or all of a session that has ended."""
         if session.rights.subscribe is None and not session.is_ended:
             return
@@ -80,10 +80,12 @@ class Subscriptions:
                 self.unsubscribe(session, topic_filter)
             yield
 
-    def targets(self, message: Message, publisher: Session | None) -> list[tuple[Session, Place]]:
+    def targets(
+        self, message: Publication, publisher: ClientSession | None
+    ) -> list[tuple[ClientSession, QueuePlace]]:
         """Return a place for each session that has subscribed, and one for a member of each share."""
-        places: dict[Session, Place] = {}
-        shared: list[tuple[Session, Place]] = []
+        places: dict[ClientSession, QueuePlace] = {}
+        shared: list[tuple[ClientSession, QueuePlace]] = []
         for groups in self._tree.match(message.topic):
             for group, members in groups.items():
                 if group:
@@ -114,13 +116,13 @@ class Subscriptions:
         self._shared_count += step * topic_filter.startswith(SHARED_PREFIX)
 
 
-def _place(message: Message, subscription: Subscription) -> Place:
+def _place(message: Publication, subscription: Subscription) -> QueuePlace:
     options = subscription.options
     retain = message.retain and options & RETAIN_AS_PUBLISHED != 0
-    return Place(message, min(message.qos, options & QOS_BITS), retain, subscription.ids)
+    return QueuePlace(message, min(message.qos, options & QOS_BITS), retain, subscription.ids)
 
 
-def _merge(place: Place, subscription: Subscription) -> None:
+def _merge(place: QueuePlace, subscription: Subscription) -> None:
     """Let a place serve one more subscription of its session: it has the highest QoS, and all identifiers."""
     options = subscription.options
     if options & QOS_BITS > place.qos:
@@ -133,7 +135,7 @@ def _merge(place: Place, subscription: Subscription) -> None:
         place.subscription_ids = [*place.subscription_ids, *subscription.ids]
 
 
-def _next_member(members: dict[Session, Subscription]) -> Session | None:
+def _next_member(members: dict[ClientSession, Subscription]) -> ClientSession | None:
     """Return the member of a share whose turn it is, and move it to the end. Absent and slow ones are passed over."""
     chosen = next((each for each in members if each.client and each.place_count < BUSY_PLACES), None) or min(
         (each for each in members if not each.is_ended),

@@ -15,7 +15,7 @@ from appliance.mqtt.broker.sessions.counts import Counts, Refusal
 from appliance.mqtt.broker.sessions.interfaces import RightsOf
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.mqtt.broker.sessions.scheduler import Task
-from appliance.mqtt.message import Message, expiry_time, time_of_leaving, wall_time
+from appliance.mqtt.message import Publication, expiry_time, time_of_leaving, wall_time
 from appliance.state.broker.bounds import BrokerBounds, message_bytes
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -31,7 +31,7 @@ ABSENCE_NS: Final = 60 * SECOND_NS
 """The time after which it is stored that a client has left. A shorter absence writes nothing."""
 
 
-class _Phase(Enum):
+class _WillPhase(Enum):
     ARMED = auto()
     """The client is connected."""
 
@@ -51,7 +51,7 @@ class _Entry:
     user: str
     will: Will
     keepalive_s: int
-    phase: _Phase = _Phase.ARMED
+    phase: _WillPhase = _WillPhase.ARMED
     due_ns: int = 0
     left_ns: int | None = None
     """The time at which the client was lost, until it is stored."""
@@ -105,7 +105,7 @@ class Wills:
         former = None if will is None else self._by_device.get((_client_id(key), will.topic))
         if former is not None and former is not old:
             # The device has another user now. Its former will must not follow what it publishes next.
-            if former.phase in (_Phase.ARMED, _Phase.DELAYED):
+            if former.phase in (_WillPhase.ARMED, _WillPhase.DELAYED):
                 self._publish(former)
             else:
                 self._delete(former)
@@ -113,7 +113,7 @@ class Wills:
             # Some clients have another id for each connection. Their will tells that they have returned.
             if will is not None and (twins := self._in_doubt.get((user, will.topic, will.payload))):
                 self._delete(next(iter(twins)))
-        elif old.phase in (_Phase.ARMED, _Phase.DELAYED) and not is_resumed:
+        elif old.phase in (_WillPhase.ARMED, _WillPhase.DELAYED) and not is_resumed:
             self._publish(old)
         elif will is None:
             self._delete(old)
@@ -132,23 +132,23 @@ class Wills:
             stored.delay_seconds,
         )  # fmt: skip
         entry = self._remember(_Entry(stored.client_id, stored.user, will, stored.keepalive_seconds))
-        phase = _Phase.DELAYED if stored.disconnected_unix_nano else _Phase.IN_DOUBT
+        phase = _WillPhase.DELAYED if stored.disconnected_unix_nano else _WillPhase.IN_DOUBT
         self._await_return(entry, phase, time_of_leaving(stored.disconnected_unix_nano, self._clock))
 
     def withdraw(self, key: str) -> None:
         if entry := self._entries.get(key):
-            self._wait(entry, _Phase.WITHDRAWN, self._clock.monotonic_ns() + WITHDRAWAL_NS)
+            self._wait(entry, _WillPhase.WITHDRAWN, self._clock.monotonic_ns() + WITHDRAWAL_NS)
 
     def doubt(self, key: str) -> None:
         if entry := self._entries.get(key):
-            self._await_return(entry, _Phase.IN_DOUBT, self._clock.monotonic_ns())
+            self._await_return(entry, _WillPhase.IN_DOUBT, self._clock.monotonic_ns())
 
     def lose(self, key: str, session_expiry_s: int) -> None:
         """Publish the will of a client that is gone, now or after its delay."""
         if entry := self._entries.get(key):
             if delay_s := min(entry.will.delay_s, session_expiry_s):
                 entry.left_ns = self._clock.monotonic_ns()
-                self._wait(entry, _Phase.DELAYED, entry.left_ns + delay_s * SECOND_NS)
+                self._wait(entry, _WillPhase.DELAYED, entry.left_ns + delay_s * SECOND_NS)
             else:
                 self._publish(entry)
 
@@ -158,7 +158,7 @@ class Wills:
             now_ns = self._clock.monotonic_ns()
             if self._waiting.get(entry.key) is not entry:
                 continue
-            if entry.phase is _Phase.WITHDRAWN:
+            if entry.phase is _WillPhase.WITHDRAWN:
                 if is_stopping or now_ns >= entry.due_ns:
                     self._delete(entry)
             elif now_ns >= entry.due_ns and not is_stopping:
@@ -168,15 +168,15 @@ class Wills:
                 entry.left_ns = None
             yield
 
-    def _await_return(self, entry: _Entry, phase: _Phase, left_ns: int) -> None:
+    def _await_return(self, entry: _Entry, phase: _WillPhase, left_ns: int) -> None:
         return_ns = self._clock.monotonic_ns() + max(RETURN_S, entry.keepalive_s) * SECOND_NS
         self._wait(entry, phase, max(return_ns, left_ns + entry.will.delay_s * SECOND_NS))
 
-    def _wait(self, entry: _Entry, phase: _Phase, due_ns: int) -> None:
+    def _wait(self, entry: _Entry, phase: _WillPhase, due_ns: int) -> None:
         entry.phase = phase
         entry.due_ns = due_ns
         self._waiting[entry.key] = entry
-        if phase is _Phase.IN_DOUBT:
+        if phase is _WillPhase.IN_DOUBT:
             self._in_doubt.setdefault(entry.content, {})[entry] = None
 
     def _publish(self, entry: _Entry) -> None:
@@ -189,7 +189,7 @@ class Wills:
             return
         self._forget(entry)
         expires_ns = expiry_time(will.expiry_s, self._clock)
-        message = Message(will.topic, will.payload, will.qos, will.retain, will.properties, expires_ns)
+        message = Publication(will.topic, will.payload, will.qos, will.retain, will.properties, expires_ns)
         self._router.route(message, changes=[BrokerChange(delete_will=entry.key)])
         if will.qos:
             self._commits.hasten()
@@ -224,7 +224,7 @@ class Wills:
         del self._entries[entry.key]
         self._by_device.pop((entry.client_id, entry.will.topic), None)
         self._waiting.pop(entry.key, None)
-        if entry.phase is _Phase.IN_DOUBT:
+        if entry.phase is _WillPhase.IN_DOUBT:
             del self._in_doubt[entry.content][entry]
             if not self._in_doubt[entry.content]:
                 del self._in_doubt[entry.content]

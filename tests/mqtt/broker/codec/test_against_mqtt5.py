@@ -10,7 +10,7 @@ import pytest
 
 from appliance.mqtt.broker.codec import encode, packets
 from appliance.mqtt.broker.codec.decoder import Decoder
-from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.codec.reasons import ReasonCode
 from tests.mqtt.broker.codec.client_packets import connect
 
 ROUNDS: Final = 300
@@ -168,10 +168,10 @@ def test_a_disconnect_is_read_and_written() -> None:
     codes = mqtt5.DisconnectReasonCode
     assert ours(mqtt5.DisconnectPacket()) == packets.Disconnect()
     sent = mqtt5.DisconnectPacket(reason_code=codes(4), session_expiry_interval=0, reason_str="ä")
-    assert ours(sent) == packets.Disconnect(Reason.DISCONNECT_WITH_WILL, 0)
+    assert ours(sent) == packets.Disconnect(ReasonCode.DISCONNECT_WITH_WILL, 0)
     for why in (None, "ä" * 100):
         sent = mqtt5.DisconnectPacket(reason_code=codes.SERVER_MOVED, reason_str=why)
-        assert theirs(encode.disconnect(5, Reason.SERVER_MOVED, why or "")) == sent
+        assert theirs(encode.disconnect(5, ReasonCode.SERVER_MOVED, why or "")) == sent
 
 
 def test_the_answers_of_the_server_are_understood() -> None:

@@ -13,7 +13,7 @@ from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
 
 from appliance.mqtt.broker.codec import encode, packets
 from appliance.mqtt.broker.codec.decoder import Decoder
-from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.codec.reasons import ReasonCode
 
 
 class Conversation:
@@ -61,9 +61,9 @@ def talk(request: pytest.FixtureRequest) -> Iterator[Conversation]:
 
 
 @pytest.mark.parametrize(
-    "reason", [Reason.SERVER_UNAVAILABLE, Reason.BAD_USER_NAME_OR_PASSWORD, Reason.NOT_AUTHORIZED]
+    "reason", [ReasonCode.SERVER_UNAVAILABLE, ReasonCode.BAD_USER_NAME_OR_PASSWORD, ReasonCode.NOT_AUTHORIZED]
 )
-def test_a_refusal_means_the_same_in_every_version(talk: Conversation, reason: Reason) -> None:
+def test_a_refusal_means_the_same_in_every_version(talk: Conversation, reason: ReasonCode) -> None:
     talk.send(encode.connack(talk.version, reason))
     assert talk.events[0][1].value == reason
 
@@ -75,11 +75,11 @@ def test_a_session_runs_through_every_packet(talk: Conversation) -> None:
 
     client.subscribe([("a/+", 2), ("#", 0)])
     assert talk.receive() == packets.Subscribe(1, [("a/+", 2), ("#", 0)])
-    talk.send(encode.suback(version, 1, [2, Reason.NOT_AUTHORIZED]))
+    talk.send(encode.suback(version, 1, [2, ReasonCode.NOT_AUTHORIZED]))
     assert talk.events.pop() == [2, 0x87 if version == packets.MQTT_5 else 0x80]
     client.unsubscribe(["a/+", "#"])
     assert talk.receive() == packets.Unsubscribe(2, ["a/+", "#"])
-    talk.send(encode.unsuback(version, 2, [0, Reason.NO_SUBSCRIPTION_EXISTED]))
+    talk.send(encode.unsuback(version, 2, [0, ReasonCode.NO_SUBSCRIPTION_EXISTED]))
     assert talk.events.pop() == 2
 
     for number in range(3, 100):
@@ -88,7 +88,7 @@ def test_a_session_runs_through_every_packet(talk: Conversation) -> None:
         client.publish(topic, payload, qos, retain)
         assert talk.receive() == packets.Publish(topic, payload, qos, retain, packet_id=number if qos else 0)
         if qos == 1:
-            talk.send(encode.puback(version, number, Reason.NO_MATCHING_SUBSCRIBERS))
+            talk.send(encode.puback(version, number, ReasonCode.NO_MATCHING_SUBSCRIBERS))
         elif qos == 2:
             talk.send(encode.pubrec(version, number))
             assert talk.receive() == packets.PubRel(number)

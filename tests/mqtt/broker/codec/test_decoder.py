@@ -16,7 +16,7 @@ from appliance.limits import (
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.decoder import Decoder
 from appliance.mqtt.broker.codec.packets import Connect, Packet, PingReq, Publish, PubRel, Subscribe
-from appliance.mqtt.broker.codec.reasons import PacketError, Reason
+from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode
 from tests.mqtt.broker.codec.client_packets import (
     PINGREQ,
     connect,
@@ -30,8 +30,8 @@ from tests.mqtt.broker.codec.client_packets import (
     varint,
 )
 
-MALFORMED: Final = Reason.MALFORMED_PACKET
-PROTOCOL: Final = Reason.PROTOCOL_ERROR
+MALFORMED: Final = ReasonCode.MALFORMED_PACKET
+PROTOCOL: Final = ReasonCode.PROTOCOL_ERROR
 ID: Final = b"\0\1"
 
 
@@ -50,7 +50,7 @@ def decoded(version: int, data: bytes) -> Packet | None:
     return decoder.next_packet()
 
 
-def refusal(version: int, data: bytes) -> Reason:
+def refusal(version: int, data: bytes) -> ReasonCode:
     with pytest.raises(PacketError) as raised:
         decoded(version, data)
     return raised.value.reason
@@ -66,19 +66,23 @@ REFUSED: Final = {
     "TLS on the plain port": (0, b"\x16\x03\x01\x02\x00", MALFORMED),
     "a second CONNECT": (4, connect("c"), PROTOCOL),
     "another protocol": (0, connect_with(4, 2, string("c"), name="MQTX"), MALFORMED),
-    "version 6": (0, connect("c", version=6), Reason.UNSUPPORTED_PROTOCOL_VERSION),
-    "version 3 by the new name": (0, connect_with(3, 2, string("c")), Reason.UNSUPPORTED_PROTOCOL_VERSION),
+    "version 6": (0, connect("c", version=6), ReasonCode.UNSUPPORTED_PROTOCOL_VERSION),
+    "version 3 by the new name": (
+        0,
+        connect_with(3, 2, string("c")),
+        ReasonCode.UNSUPPORTED_PROTOCOL_VERSION,
+    ),
     "flags of CONNECT": (0, connect_with(4, 2, string("c"), first=0x12), MALFORMED),
     "the reserved flag": (0, connect_with(4, 3, string("c")), MALFORMED),
     "QoS without a will": (0, connect_with(4, 0x0A, string("c")), MALFORMED),
     "retain without a will": (0, connect_with(4, 0x22, string("c")), MALFORMED),
     "a will of QoS 3": (0, connect_with(4, 0x1E, string("c"), string("t"), string("")), MALFORMED),
-    "a will with a wildcard": (0, connect("c", will=("#", b"")), Reason.TOPIC_NAME_INVALID),
+    "a will with a wildcard": (0, connect("c", will=("#", b"")), ReasonCode.TOPIC_NAME_INVALID),
     "a password alone": (0, connect_with(4, 0x42, string("c"), string("p")), MALFORMED),
     "a missing user": (0, connect_with(4, 0x82, string("c")), MALFORMED),
     "bytes behind CONNECT": (0, connect_with(4, 2, string("c"), b"x"), MALFORMED),
-    "no identifier in 3.1": (0, connect("", version=3), Reason.CLIENT_IDENTIFIER_NOT_VALID),
-    "no identifier for a session": (0, connect("", is_clean=False), Reason.CLIENT_IDENTIFIER_NOT_VALID),
+    "no identifier in 3.1": (0, connect("", version=3), ReasonCode.CLIENT_IDENTIFIER_NOT_VALID),
+    "no identifier for a session": (0, connect("", is_clean=False), ReasonCode.CLIENT_IDENTIFIER_NOT_VALID),
     "receive maximum 0": (0, connect("c", version=5, properties=b"\x21\0\0"), PROTOCOL),
     "packet size 0": (0, connect("c", version=5, properties=b"\x27\0\0\0\0"), PROTOCOL),
     "data without a method": (0, connect("c", version=5, properties=b"\x16\0\0"), PROTOCOL),
@@ -91,7 +95,7 @@ REFUSED: Final = {
     "DUP with QoS 0": (4, packet(0x38, string("t")), MALFORMED),
     "packet identifier 0": (4, publish("t", qos=1, packet_id=0), PROTOCOL),
     "no topic": (5, publish("", properties=b""), PROTOCOL),
-    "a wildcard in a topic": (4, publish("a/+"), Reason.TOPIC_NAME_INVALID),
+    "a wildcard in a topic": (4, publish("a/+"), ReasonCode.TOPIC_NAME_INVALID),
     "a topic past the end": (4, packet(0x30, b"\0\5a"), MALFORMED),
     "no length of properties": (5, publish("t"), MALFORMED),
     "properties past the end": (5, packet(0x30, string("t"), b"\5\1\1"), MALFORMED),
@@ -100,14 +104,14 @@ REFUSED: Final = {
     "an unknown property": (5, publish("t", properties=b"\x7f\0"), MALFORMED),
     "another packet's property": (5, publish("t", properties=b"\x21\0\1"), MALFORMED),
     "payload format 2": (5, publish("t", properties=b"\1\2"), PROTOCOL),
-    "topic alias 0": (5, publish("t", properties=b"\x23\0\0"), Reason.TOPIC_ALIAS_INVALID),
+    "topic alias 0": (5, publish("t", properties=b"\x23\0\0"), ReasonCode.TOPIC_ALIAS_INVALID),
     "a wildcard to respond to": (5, publish("t", properties=b"\x08" + string("#")), PROTOCOL),
     "a subscription identifier in PUBLISH": (5, publish("t", properties=b"\x0b\1"), PROTOCOL),
     "a reason code in 3.1.1": (4, packet(0x40, ID, b"\0"), MALFORMED),
     "an unknown reason code": (5, packet(0x40, ID, b"\x92"), PROTOCOL),
     "flags of PUBREL": (4, packet(0x60, ID), MALFORMED),
     "no filter": (4, subscribe([]), PROTOCOL),
-    "an invalid filter": (5, subscribe(["a#"], properties=b""), Reason.TOPIC_FILTER_INVALID),
+    "an invalid filter": (5, subscribe(["a#"], properties=b""), ReasonCode.TOPIC_FILTER_INVALID),
     "options in 3.1.1": (4, subscribe(["a"], 0x04), MALFORMED),
     "reserved options": (5, subscribe(["a"], 0x40, properties=b""), MALFORMED),
     "a subscription of QoS 3": (4, subscribe(["a"], 3), PROTOCOL),
@@ -159,25 +163,40 @@ def test_a_packet_is_given_when_its_last_byte_arrives() -> None:
 def test_a_packet_past_the_limit_is_refused_at_its_header() -> None:
     header_bytes = 4
     assert decoded(4, b"\x30" + varint(BROKER_PACKET_BYTES_MAX - header_bytes)) is None
-    assert refusal(4, b"\x30" + varint(BROKER_PACKET_BYTES_MAX - header_bytes + 1)) == Reason.PACKET_TOO_LARGE
+    assert (
+        refusal(4, b"\x30" + varint(BROKER_PACKET_BYTES_MAX - header_bytes + 1))
+        == ReasonCode.PACKET_TOO_LARGE
+    )
 
 
-LIMITS: Final[list[tuple[Callable[[int], bytes], int, Reason]]] = [
-    (lambda n: publish("t", bytes(n - 8), properties=b""), BROKER_PACKET_BYTES_MAX, Reason.PACKET_TOO_LARGE),
+LIMITS: Final[list[tuple[Callable[[int], bytes], int, ReasonCode]]] = [
+    (
+        lambda n: publish("t", bytes(n - 8), properties=b""),
+        BROKER_PACKET_BYTES_MAX,
+        ReasonCode.PACKET_TOO_LARGE,
+    ),
     (
         lambda n: publish("t", properties=user_property("", "") * n),
         BROKER_PROPERTIES_MAX,
-        Reason.QUOTA_EXCEEDED,
+        ReasonCode.QUOTA_EXCEEDED,
     ),
-    (lambda n: subscribe("a" * n, properties=b""), BROKER_FILTERS_PER_PACKET_MAX, Reason.QUOTA_EXCEEDED),
-    (lambda n: unsubscribe("a" * n, properties=b""), BROKER_FILTERS_PER_PACKET_MAX, Reason.QUOTA_EXCEEDED),
-    (lambda n: publish("/".join("a" * n), properties=b""), TOPIC_LEVELS_MAX, Reason.TOPIC_NAME_INVALID),
-    (lambda n: subscribe(["/".join("+" * n)], properties=b""), TOPIC_LEVELS_MAX, Reason.TOPIC_FILTER_INVALID),
+    (lambda n: subscribe("a" * n, properties=b""), BROKER_FILTERS_PER_PACKET_MAX, ReasonCode.QUOTA_EXCEEDED),
+    (
+        lambda n: unsubscribe("a" * n, properties=b""),
+        BROKER_FILTERS_PER_PACKET_MAX,
+        ReasonCode.QUOTA_EXCEEDED,
+    ),
+    (lambda n: publish("/".join("a" * n), properties=b""), TOPIC_LEVELS_MAX, ReasonCode.TOPIC_NAME_INVALID),
+    (
+        lambda n: subscribe(["/".join("+" * n)], properties=b""),
+        TOPIC_LEVELS_MAX,
+        ReasonCode.TOPIC_FILTER_INVALID,
+    ),
 ]
 
 
 @pytest.mark.parametrize(("make", "limit", "reason"), LIMITS)
-def test_a_limit_holds_exactly(make: Callable[[int], bytes], limit: int, reason: Reason) -> None:
+def test_a_limit_holds_exactly(make: Callable[[int], bytes], limit: int, reason: ReasonCode) -> None:
     assert decoded(5, make(limit - 1))
     assert decoded(5, make(limit))
     assert refusal(5, make(limit + 1)) == reason

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from appliance.mqtt.broker.codec import encode
-from appliance.mqtt.broker.codec.reasons import Reason
+from appliance.mqtt.broker.codec.reasons import ReasonCode
 from tests.mqtt.broker.codec.client_packets import publish
 
 
@@ -19,5 +19,5 @@ def test_subscribers_share_a_packet_only_if_it_is_the_same() -> None:
 
 
 def test_an_older_client_gets_no_packet_that_its_version_lacks() -> None:
-    assert encode.disconnect(4, Reason.SERVER_MOVED) == b""
-    assert encode.connack(4, Reason.PROTOCOL_ERROR) == b""
+    assert encode.disconnect(4, ReasonCode.SERVER_MOVED) == b""
+    assert encode.connack(4, ReasonCode.PROTOCOL_ERROR) == b""

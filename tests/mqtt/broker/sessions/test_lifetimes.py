@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from appliance.mqtt.broker.sessions.admission import unavailable
-from appliance.mqtt.broker.sessions.counts import Figures, Refusal
+from appliance.mqtt.broker.sessions.counts import BrokerFigures, Refusal
 from appliance.mqtt.broker.sessions.interfaces import Denied
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.times.nanoseconds import SECOND_NS
@@ -280,7 +280,7 @@ def test_a_broker_that_has_stopped_holds_no_memory_and_the_state_keeps_all() -> 
     rig.connect().publish("a", qos=1, retain=True)
     contents = list(rig.stored.contents())
     rig.stop()
-    assert (rig.broker.figures(), list(rig.stored.contents())) == (Figures(), contents)
+    assert (rig.broker.figures(), list(rig.stored.contents())) == (BrokerFigures(), contents)
 
 
 def test_a_client_gets_no_answer_above_its_packet_size() -> None:
