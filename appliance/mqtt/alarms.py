@@ -52,7 +52,7 @@ class BrokerRelay:
         """Return an empty text when the message is on disk on a majority, or else the reason why it is not."""
         request = secrets.randbits(64)
         serving = self._core.state.settings.serving.member_id
-        answer = self._waiting[request] = asyncio.get_running_loop().create_future()
+        self._waiting[request] = asyncio.get_running_loop().create_future()
         try:
             if self._core.serving.duty.is_serving or serving == self._core.me.member_id:
                 self._broker.publish(
@@ -67,7 +67,7 @@ class BrokerRelay:
                 )
                 if serving not in self._links.peers() or not self._links.send(serving, frame):
                     return "the node that serves the broker is not reached"
-            return await answer
+            return await self._waiting[request]
         finally:
             del self._waiting[request]
 

@@ -160,8 +160,8 @@ class SourceConnection:
         info = self._client.publish(message.topic, message.payload, qos=1, retain=message.retain)
         if info.rc != MQTTErrorCode.MQTT_ERR_SUCCESS:
             return "the connection to the broker is cut"
-        answer = self._published[info.mid] = self._loop.create_future()
-        return await answer
+        self._published[info.mid] = self._loop.create_future()
+        return await self._published[info.mid]
 
     def close(self) -> None:
         """Close the connection. The broker keeps the messages that were not acknowledged."""
