@@ -18,12 +18,13 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+import numpy as np
+
 from appliance import __version__, features
-from appliance.api.write.request import WriteRequests
 from appliance.consensus import ConsensusOptions
 from appliance.errors import NoLeader, NotApplied
 from appliance.model import ClusterId, Member, MemberId
-from appliance.node.access.access import EVERYONE
+from appliance.names.origins import Origin, encode_origin
 from appliance.node.alarms.interfaces import Delivery, Message, Verdict
 from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
@@ -36,9 +37,11 @@ from appliance.node.writes.outcome import Done
 from appliance.state import Applied, OperationResult, StateOptions
 from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.encoding.batch import Batch, name_id
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, TEXT_KIND
+from appliance.tsdb.encoding.series_keys import key_of, text_key
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2, peer_pb2
-from raftberry.v1 import reading_pb2
 
 NOW_NS = 1_767_607_200 * SECOND_NS
 """2026-01-05T10:00:00Z"""
@@ -80,9 +83,14 @@ class MemoryNode(Node):
     """A Node with the means to look at it, and to make it fail."""
 
     def __init__(
-        self, member: Member, founders: tuple[Member, ...], options: NodeOptions, state_options: StateOptions
+        self,
+        member: Member,
+        founders: tuple[Member, ...],
+        options: NodeOptions,
+        state_options: StateOptions,
+        clock: SettableClock,
     ) -> None:
-        self.clock = SettableClock()
+        self.clock = clock
         self.outbox = Outbox()
         self.operations: list[command_pb2.Operation] = []
         """The committed operations of callers, also those that the state machine refused."""
@@ -111,19 +119,23 @@ class MemoryNode(Node):
 
     # what a test does ------------------------------------------------------------------------------------
 
-    async def commit(self, operation: command_pb2.Operation) -> OperationResult:
-        return await self.write(operation, deadline_ns=None)
-
-    async def store(self, sensor: str, metric: str, readings: Mapping[int, Any]) -> OperationResult:
+    async def store(
+        self, sensor: str, metric: str, readings: Mapping[int, Any], *origins: Origin
+    ) -> OperationResult:
         """Write values by their times. The first value's type decides between floats, integers and text."""
         values = list(readings.values())
-        column = {float: "value", int: "int_value", str: "text_value"}[type(values[0])]
-        element: dict[str, Any] = {"time_unix_nano": list(readings), column: values}
-        request = reading_pb2.WriteRequest(
-            readings=[reading_pb2.Readings(sensor=sensor, metric=metric, **element)]
+        kind = {float: FLOAT_KIND, int: INTEGER_KIND, str: TEXT_KIND}[type(values[0])]
+        key = key_of(sensor, metric)
+        if kind == TEXT_KIND:
+            key, texts, bits = text_key(key), list(map(str.encode, values)), np.arange(len(values))
+        else:
+            texts, bits = [], np.array(values, type(values[0])).view(np.int64)
+        series = name_id(0, kind)
+        encoded = [(series, encode_origin(origin)) for origin in origins]
+        batch = Batch(
+            np.full(len(values), series), np.fromiter(readings, np.int64), bits, [key], texts, encoded
         )
-        steps = WriteRequests(self).steps(request.SerializeToString(), EVERYONE)
-        return await self.commit(next(filter(None, steps)))
+        return await self.commit(self.state.write_operation(batch))
 
     async def readings(self, sensor: str, metric: str, *, is_text: bool = False) -> dict[int, Any]:
         """Return the stored values of a series by their times."""
@@ -136,12 +148,29 @@ class MemoryNode(Node):
             for time_ns, value in zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
         }
 
+    async def wait(self, duration_ns: int = 0) -> None:
+        """Pass time, and return when the leader has committed what is due. To silence alarms, 10 s are an outage."""
+        self.pass_time(duration_ns)
+        index = None
+        while index != self.core.log.last_index:
+            index = self.core.log.last_index
+            await until(lambda: self.state.position.index == self.core.log.last_index)
+            self.guarded(self.core.upkeep)
+            await asyncio.sleep(0)
+
     def pass_time(self, duration_ns: int) -> None:
         """Move both clocks forward. The deadlines of calls that have begun pass too."""
         self.clock.skipped_ns += duration_ns
         if self.clock.now_ns is not None:
             self.clock.now_ns += duration_ns
         self._cycle()
+
+    async def trim_log(self) -> int:
+        """Write a checkpoint and drop the log up to it, as a node does whose log has grown. Return its index."""
+        index = (await self.checkpoint()).index
+        self.core.log.trim_to(index)
+        self.core.housekeeping.sizes.trimmed_to(index)
+        return index
 
     @contextmanager
     def without_majority(self) -> Iterator[None]:
@@ -195,16 +224,26 @@ async def until(condition: Callable[[], object]) -> None:
 
 @asynccontextmanager
 async def memory_cluster(
-    size: int, *, level: int = features.LEVEL, options: NodeOptions | None = None, **bounds: Any
+    size: int,
+    *,
+    level: int = features.LEVEL,
+    now_ns: int | None = NOW_NS,
+    options: NodeOptions | None = None,
+    **bounds: Any,
 ) -> AsyncIterator[list[MemoryNode]]:
-    """Run node-1, which leads, node-2 and so on. `level` is that of their software. `bounds` are StateOptions."""
+    """Run node-1, which leads, node-2 and so on. The feature level stays at `level`. `bounds` are StateOptions."""
     founders = tuple(
         Member(MemberId(number), f"node-{number}", number, f"node-{number}:7441")
         for number in range(1, size + 1)
     )
-    state_options = StateOptions(feature_level_max=level, **bounds)
-    nodes = [MemoryNode(member, founders, options or NodeOptions(), state_options) for member in founders]
+    state_options = StateOptions(**bounds)
+    nodes = [
+        MemoryNode(member, founders, options or NodeOptions(), state_options, SettableClock(now_ns))
+        for member in founders
+    ]
     pairs = [(node, other) for node in nodes for other in nodes if other is not node]
+    for node in nodes:
+        node.core.levels._own = level
     for node, other in pairs:
         assert other.core.check_hello(node.core.hello(other.core.me.member_id)) is None
         node.links[other.core.me.member_id] = CoreLinks(other.core, other)

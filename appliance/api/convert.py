@@ -13,11 +13,12 @@ from typing import Final
 
 from appliance.api import readings_bytes
 from appliance.api.columns import pieces, text_pieces
-from appliance.api.interfaces import ConsensusEvent, NodeStatus, PeerStatus
 from appliance.api.readings_bytes import TIME_TAG, VALUE_TAGS
 from appliance.limits import KIB
 from appliance.model import INTEGER_TYPE, TEXT_TYPE, Member, Role, hex_id
 from appliance.names.origin_sets import origins_of
+from appliance.node.status.events import NamedEvent
+from appliance.node.status.status import NodeStatus, PeerStatus
 from appliance.state import KeyEvent, KeyEventKind, KeyRecord, SeriesInfo, SeriesLatest
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, kind_of
 from appliance.tsdb.encoding.series_keys import key_of
@@ -182,7 +183,7 @@ def member_message(member: Member, peers: Sequence[PeerStatus], *, own_name: str
     return message
 
 
-def event_message(event: ConsensusEvent) -> cluster_pb2.ConsensusEvent:
+def event_message(event: NamedEvent) -> cluster_pb2.ConsensusEvent:
     return cluster_pb2.ConsensusEvent(
         node=event.node,
         kind=event.kind,

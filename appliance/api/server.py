@@ -21,12 +21,12 @@ from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
 from appliance.api.call_counts import Tally, counter_of
 from appliance.api.calls import Service, log
-from appliance.api.interfaces import ApiNode
 from appliance.api.services import cluster, devices, key_value, mqtt, policy, reading, sample, tokens
 from appliance.api.write.arrivals import note_end
 from appliance.errors import ConfigurationError
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import NO_FINGERPRINT
+from appliance.node.standby import AnyNode
 from appliance.rpc import Call, Server
 from appliance.rpc.channels import keepalive
 
@@ -80,7 +80,7 @@ class ClientServer:
 
     def __init__(
         self,
-        node: ApiNode,
+        node: AnyNode,
         address: str,
         *,
         credentials: grpc.ServerCredentials | None = None,

@@ -14,11 +14,11 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from appliance.api.interfaces import ApiNode
 from appliance.api.slices import in_slices, unchanged
 from appliance.errors import ConditionFailed
 from appliance.model import TEXT_TYPE, Position
 from appliance.names.globs import matcher
+from appliance.node.standby import AnyNode
 from appliance.state import SeriesInfo
 from appliance.state.retention.roll_up_windows import RollUpWindows, first_whole
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
@@ -39,7 +39,7 @@ class Deleted(NamedTuple):
 
 
 async def delete_span(
-    node: ApiNode, sensor: str, metric: str, span: Span, *, deadline_ns: int | None
+    node: AnyNode, sensor: str, metric: str, span: Span, *, deadline_ns: int | None
 ) -> Deleted:
     """Delete the numbers and texts of matching series, and their roll-ups. The caller has passed a read barrier."""
     series_count = 0
@@ -52,7 +52,7 @@ async def delete_span(
     return Deleted(node.state.position, series_count, reading_count)
 
 
-async def _spans(node: ApiNode, sensor: str, metric: str, span: Span) -> list[tuple[SeriesInfo, Span, bool]]:
+async def _spans(node: AnyNode, sensor: str, metric: str, span: Span) -> list[tuple[SeriesInfo, Span, bool]]:
     """Return the matching series that have readings in the span (True), and their roll-ups (False).
 
     Roll-up windows that lie wholly in the span are deleted; the others are computed again. All series are listed
@@ -87,7 +87,7 @@ async def _spans(node: ApiNode, sensor: str, metric: str, span: Span) -> list[tu
     return found
 
 
-async def _delete(node: ApiNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None) -> int:
+async def _delete(node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None) -> int:
     """Delete the readings and return their number."""
     is_text = info.value_type is TEXT_TYPE
     for tries_left in reversed(range(TRIES_MAX)):
@@ -127,14 +127,14 @@ async def _delete(node: ApiNode, info: SeriesInfo, span: Span, *, deadline_ns: i
     raise AssertionError("the last try returns or raises")
 
 
-async def _count(node: ApiNode, info: SeriesInfo, span: Span) -> int:
+async def _count(node: AnyNode, info: SeriesInfo, span: Span) -> int:
     end = None if span.last == TIME_MAX else span.last + 1
     chunk = await _first(node, replace(_query(info, span.first, end), aggregations=(Aggregation.COUNT,)))
     return 0 if chunk is None else int(chunk.values.sum())
 
 
 async def _end(
-    node: ApiNode, info: SeriesInfo, start: int | None, end: int | None, *, descending: bool
+    node: AnyNode, info: SeriesInfo, start: int | None, end: int | None, *, descending: bool
 ) -> QueryChunk | None:
     """Return the first or the last reading between two times, or None if there is none."""
     return await _first(node, replace(_query(info, start, end), limit=1, descending=descending))
@@ -146,7 +146,7 @@ def _query(info: SeriesInfo, start: int | None, end: int | None) -> QuerySpec:
     return QuerySpec(info.sensor, info.metric, start, end, include_text=is_text, include_numbers=not is_text)
 
 
-async def _first(node: ApiNode, spec: QuerySpec) -> QueryChunk | None:
+async def _first(node: AnyNode, spec: QuerySpec) -> QueryChunk | None:
     result = await node.query(spec)
     try:
         async for chunks in result:

@@ -8,18 +8,19 @@ from __future__ import annotations
 from itertools import product
 
 from appliance.api.access import present_caller
-from appliance.api.interfaces import ApiNode, State
 from appliance.names.spelling import kept_name, spellings
 from appliance.node.reads.scan import capture
 from appliance.node.reads.series_search import Search, is_one, search_for
+from appliance.node.standby import AnyNode
+from appliance.state import StateMachine
 
 
-def readable(state: State, sensor: str, metric: str) -> Search:
+def readable(state: StateMachine, sensor: str, metric: str) -> Search:
     """Return the search for the series that the present caller asks for and may read. Raises PermissionDenied."""
     return search_for(state.keeps_spelling, present_caller().check_read, sensor, metric)
 
 
-async def stored_globs(node: ApiNode, sensor: str, metric: str) -> list[tuple[str, str]]:
+async def stored_globs(node: AnyNode, sensor: str, metric: str) -> list[tuple[str, str]]:
     """Return the globs by which a change reaches all series that are meant: the composed ones last.
 
     Before them comes each other spelling that matches a stored series.
@@ -30,7 +31,7 @@ async def stored_globs(node: ApiNode, sensor: str, metric: str) -> list[tuple[st
     return [*[globs for globs in others if await _is_stored(node, *globs)], last]
 
 
-async def _is_stored(node: ApiNode, sensor: str, metric: str) -> bool:
+async def _is_stored(node: AnyNode, sensor: str, metric: str) -> bool:
     with await node.reserve_listing(sensor, metric) as reservation:
         found = node.state.begin_series(sensor, metric, include_text=True)
         await capture(found)

@@ -15,9 +15,9 @@ from numpy.typing import NDArray
 
 from appliance.api import readings_bytes
 from appliance.api.columns import MESSAGE_BYTES_TARGET, READINGS_PER_PIECE_MAX, text_pieces
-from appliance.api.interfaces import AppliedEffects
 from appliance.limits import KIB, MIB
 from appliance.node.reads.series_search import SeriesFilter
+from appliance.node.reads.watches import AppliedEffects
 from appliance.state.written import Run, WrittenBatch
 from appliance.tsdb.encoding.batch import KIND_MASK
 from appliance.tsdb.encoding.kinds import TEXT_KIND

@@ -17,9 +17,10 @@ from google.protobuf.message import Message
 
 from appliance.api.access import present_caller
 from appliance.api.calls import Context
-from appliance.api.interfaces import ApiNode, AppliedEffects
 from appliance.errors import Unauthenticated
 from appliance.limits import KIB, MIB, STREAM_STALL_S_MAX
+from appliance.node.reads.watches import AppliedEffects
+from appliance.node.standby import AnyNode
 from appliance.rpc import CallOver
 from appliance.util.bounded_cache import BoundedCache
 
@@ -162,7 +163,7 @@ class _Outbox:
 
 
 async def run_watch(
-    node: ApiNode, context: Context, *, after_index: int | None, responses: Responses, progress: Progress
+    node: AnyNode, context: Context, *, after_index: int | None, responses: Responses, progress: Progress
 ) -> None:
     """Serve one watch until the client leaves.
 

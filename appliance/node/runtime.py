@@ -13,6 +13,7 @@ from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 from functools import partial
 
+from appliance import features
 from appliance.errors import CorruptData, NotApplied, Overloaded, Quarantined, RaftberryError
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, LISTED_SERIES_MAX, SCANS_MAX
 from appliance.model import Configuration, Position, Role
@@ -20,6 +21,7 @@ from appliance.names.globs import is_pattern
 from appliance.node.alarms.interfaces import Delivery
 from appliance.node.core import NodeCore
 from appliance.node.integrity.comparison import REPORT_AFTER_NS, Comparison, compare_states
+from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.membership.transfer import transfer_leadership
 from appliance.node.reads.indexing import keep_index
 from appliance.node.reads.live_watches import LiveWatches, Watcher
@@ -293,6 +295,14 @@ class Node:
         future: asyncio.Future[OperationResult] = self._loop.create_future()
         self.submit(operation, partial(settle, future), deadline_ns=deadline_ns)
         return future
+
+    async def commit(
+        self, operation: command_pb2.Operation, *, deadline_ns: int | None = None
+    ) -> OperationResult:
+        """Write an operation. In a new cluster, first wait for the feature level that it needs."""
+        if self.state.feature_level == features.FIRST and operation.WhichOneof("kind") in features.REQUIRED:
+            await NewCluster().wait_for_level(self)
+        return await self.write(operation, deadline_ns=deadline_ns)
 
     def wall_ns(self) -> int:
         """Return the time for a reading without one. Raises NotApplied while this machine's clock is not set.

@@ -9,7 +9,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from typing import NoReturn
+from typing import NoReturn, TypeAlias
 
 from appliance.consensus import EventLog
 from appliance.errors import NoLeader, Quarantined
@@ -18,6 +18,7 @@ from appliance.node.alarms.interfaces import Delivery
 from appliance.node.integrity.comparison import Comparison
 from appliance.node.reads.live_watches import Watcher
 from appliance.node.reads.scan import Reservation, RunningScan
+from appliance.node.runtime import Node
 from appliance.node.status.arrival_reports import ArrivalReports
 from appliance.node.status.arrivals import Arrivals
 from appliance.node.status.events import EventSubscription
@@ -33,7 +34,7 @@ from raftberry.internal.v1 import command_pb2
 
 
 class StandbyNode:
-    """The interface of floor 6 without a running node."""
+    """The methods of Node that the ports call, without a running node."""
 
     def __init__(self, status: NodeStatus) -> None:
         assert status.role in (Role.FOUNDING, Role.QUARANTINED, Role.REMOVED, Role.JOINING)
@@ -71,6 +72,9 @@ class StandbyNode:
     def write(
         self, operation: command_pb2.Operation, *, deadline_ns: int | None
     ) -> asyncio.Future[OperationResult]:
+        self._refuse()
+
+    async def commit(self, operation: command_pb2.Operation, *, deadline_ns: int | None) -> OperationResult:
         self._refuse()
 
     async def read_barrier(self, consistency: int, *, deadline_ns: int | None) -> Position:
@@ -124,3 +128,7 @@ class StandbyNode:
     def _refuse(self) -> NoReturn:
         reason = "; ".join(self._status.alarms)
         raise NoLeader(reason) if self._status.role in (Role.FOUNDING, Role.JOINING) else Quarantined(reason)
+
+
+AnyNode: TypeAlias = Node | StandbyNode
+"""The node behind a port. Its deadlines are absolute, on time.monotonic_ns()."""

@@ -1,40 +1,65 @@
-"""Helpers for the tests of the API: a client of the server under test, and functions that read errors."""
+"""Helpers for the tests of the API: the client port of a node in memory with a client, and a reader of errors."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
 from typing import Any
+from uuid import uuid4
 
 import grpc
-from google.protobuf.message import Message
+import pytest
 from google.rpc import error_details_pb2, status_pb2
 from grpc import aio
 
 from appliance.api.server import ClientServer
-from tests.api.fake_node import FakeNode
+from appliance.rpc.methods import Method
+from tests.memory_node import MemoryNode
 
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """A node, its server, and a channel to it."""
+    """A node, its server, and a channel to it. A request is given by its fields."""
 
-    node: FakeNode
+    node: MemoryNode
     server: ClientServer
-    channel: aio.Channel
     address: str
+    channel: aio.Channel
+    metadata: tuple[tuple[str, str], ...] = ()
 
-    async def call(self, method: str, request: Message | bytes, response: type[Any]) -> Any:
-        return await self.channel.unary_unary(f"/{method}", to_bytes, response.FromString)(request)
+    def using(self, token: str) -> Api:
+        return replace(self, metadata=(("authorization", f"Bearer {token}"),))
 
-    def stream(self, method: str, request: Message, response: type[Any]) -> aio.UnaryStreamCall[Any, Any]:
-        return self.channel.unary_stream(f"/{method}", to_bytes, response.FromString)(request)
+    def stream(self, method: Method, /, **fields: Any) -> aio.UnaryStreamCall[Any, Any]:
+        begin = self.channel.unary_stream(
+            method.path, method.request.SerializeToString, method.response.FromString
+        )
+        return begin(method.request(**fields), metadata=self.metadata)
 
-    async def collect(self, method: str, request: Message, response: type[Any]) -> list[Any]:
-        return [message async for message in self.stream(method, request, response)]
+    async def call(self, method: Method, /, **fields: Any) -> Any:
+        """Return the response, or the list of them if the method streams."""
+        responses = [one async for one in self.stream(method, **fields)]
+        return responses if method.descriptor.server_streaming else responses[0]
+
+    async def refusal(self, method: Method, /, **fields: Any) -> aio.AioRpcError:
+        with pytest.raises(aio.AioRpcError) as caught:
+            await self.call(method, **fields)
+        return caught.value
+
+    async def send_bytes(self, path: str, request: bytes, **options: Any) -> bytes:
+        return await self.channel.unary_unary(path)(request, metadata=self.metadata, **options)
 
 
-def to_bytes(request: Message | bytes) -> bytes:
-    return request if isinstance(request, bytes) else request.SerializeToString()
+@asynccontextmanager
+async def serving(node: MemoryNode, **options: Any) -> AsyncIterator[Api]:
+    """Serve a node on a Unix socket, with the options of ClientServer."""
+    address = f"unix-abstract:{uuid4()}"
+    server = ClientServer(node, address, **options)
+    await server.start()
+    async with aio.insecure_channel(address) as channel:
+        yield Api(node, server, address, channel)
+    await server.stop(0)
 
 
 def reason_of(error: grpc.RpcError) -> tuple[str, dict[str, str]]:

@@ -2,39 +2,37 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
-from appliance.model import ValueType
 from appliance.node.reads.series_search import series_filter
-from appliance.state import SeriesInfo
-from raftberry.v1 import alarm_pb2, policy_pb2, reading_pb2
+from appliance.rpc.methods import (
+    DELETE_POLICY,
+    DELETE_SERIES,
+    LIST_POLICIES,
+    LIST_SERIES,
+    SET_ALARM,
+    SET_POLICY,
+    SET_SERIES,
+    WRITE,
+)
 from tests.api.harness import Api
+from tests.memory_node import NOW_NS
+from tests.state.fakes import write
 
-READING, POLICY, ALARM = (f"raftberry.v1.{name}Service" for name in ("Reading", "Policy", "Alarm"))
+KEEP_NS = 10**18
 SPELLED, COMPOSED = "Tu\u0308r", "T\u00fcr"
 
 
-def info(sensor: str) -> SeriesInfo:
-    return SeriesInfo(
-        sensor=sensor,
-        metric="t",
-        value_type=ValueType.FLOAT,
-        unit="",
-        labels={},
-        reading_count=1,
-        first_time=1,
-        last_time=1,
-        size_bytes=5,
-    )
+async def store(api: Api, *sensors: str) -> None:
+    """Store series as they are spelled, as an earlier version did."""
+    for sensor in sensors:
+        await api.node.commit(write([1], [1.0], sensor, "t"))
+    api.node.operations.clear()
 
 
 async def listed(api: Api, sensor: str) -> list[str]:
-    request = reading_pb2.ListSeriesRequest(sensor=sensor, metric="t")
-    stream = api.channel.unary_stream(f"/{READING}/ListSeries")(request.SerializeToString(), timeout=10)
     return [
-        one.sensor async for raw in stream for one in reading_pb2.ListSeriesResponse.FromString(raw).series
+        one.sensor for each in await api.call(LIST_SERIES, sensor=sensor, metric="t") for one in each.series
     ]
 
 
@@ -51,23 +49,19 @@ async def listed(api: Api, sensor: str) -> list[str]:
 async def test_reads_find_a_series_in_either_spelling(
     api: Api, stored: list[str], asked: str, found: list[str]
 ) -> None:
-    api.node.state.series_list = [info(sensor) for sensor in stored]
-    assert await listed(api, asked) == found
+    await store(api, *stored)
+    assert sorted(await listed(api, asked)) == sorted(found)
 
 
 @pytest.mark.parametrize(("stored", "written"), [([], COMPOSED), ([SPELLED], SPELLED)])
 async def test_a_write_goes_to_the_stored_series_or_to_a_composed_name(
     api: Api, stored: list[str], written: str
 ) -> None:
-    api.node.state.series_list = [info(sensor) for sensor in stored]
-    readings = reading_pb2.Readings(sensor=SPELLED, metric="t", value=[1])
-    request = reading_pb2.WriteRequest(readings=[readings])
-    await api.call(f"{READING}/Write", request, reading_pb2.WriteResponse)
-    unit = reading_pb2.SetSeriesRequest(sensor=SPELLED, metric="t", unit="A\u030a")
-    await api.call(f"{READING}/SetSeries", unit, reading_pb2.SetSeriesResponse)
-    write, attributes = api.node.operations
-    assert write.write.columns[0].sensor == attributes.set_series.sensor == written
-    assert attributes.set_series.unit == "\u00c5"
+    await store(api, *stored)
+    await api.call(WRITE, readings=[{"sensor": SPELLED, "metric": "t", "value": [1]}])
+    await api.call(SET_SERIES, sensor=SPELLED, metric="t", unit="A\u030a")
+    (series,) = api.node.state.series("*", "*")
+    assert (series.sensor, series.last_time, series.unit) == (written, NOW_NS, "\u00c5")
 
 
 @pytest.mark.parametrize(
@@ -76,25 +70,23 @@ async def test_a_write_goes_to_the_stored_series_or_to_a_composed_name(
 async def test_changes_reach_both_spellings_only_by_a_pattern(
     api: Api, asked: str, reached: list[str]
 ) -> None:
-    api.node.state.series_list = [info(COMPOSED), info(SPELLED)]
-    deletion = reading_pb2.DeleteSeriesRequest(sensor=asked, metric="t", producer_id="p", sequence=4)
-    await api.call(f"{READING}/DeleteSeries", deletion, reading_pb2.DeleteSeriesResponse)
+    await store(api, COMPOSED, SPELLED)
+    await api.call(SET_POLICY, policy={"sensor": asked, "metric": "t", "keep_nano": KEEP_NS})
+    assert [one.set_policy.policy.sensor for one in api.node.operations] == reached
+    api.node.operations.clear()
+    await api.call(DELETE_SERIES, sensor=asked, metric="t", producer_id="p", sequence=4)
     assert [one.delete_series.sensor for one in api.node.operations] == reached
     assert [one.sequence for one in api.node.operations] == [0, 4][-len(reached) :]
-    api.node.operations.clear()
-    policy = policy_pb2.Policy(sensor=asked, metric="t", keep_nano=60)
-    request = policy_pb2.SetPolicyRequest(policy=policy)
-    await api.call(f"{POLICY}/SetPolicy", request, policy_pb2.SetPolicyResponse)
-    assert [one.set_policy.policy.sensor for one in api.node.operations] == reached
 
 
 async def test_policies_and_alarms_of_new_series_have_composed_names(api: Api) -> None:
-    alarm = alarm_pb2.Alarm(name="a", sensor=SPELLED + "*", metric="t", above=3)
-    await api.call(f"{ALARM}/SetAlarm", alarm_pb2.SetAlarmRequest(alarm=alarm), alarm_pb2.SetAlarmResponse)
-    request = policy_pb2.DeletePolicyRequest(sensor=SPELLED + "*", metric="t")
-    await api.call(f"{POLICY}/DeletePolicy", request, policy_pb2.DeletePolicyResponse)
-    setting, deletion = api.node.operations
-    assert setting.set_alarm.rule.sensor == deletion.delete_policy.sensor == COMPOSED + "*"
+    globs = {"sensor": SPELLED + "*", "metric": "t"}
+    assert (
+        await api.call(SET_ALARM, alarm={"name": "a", "above": 3, **globs})
+    ).alarm.sensor == COMPOSED + "*"
+    await api.call(SET_POLICY, policy={"sensor": COMPOSED + "*", "metric": "t", "keep_nano": KEEP_NS})
+    await api.call(DELETE_POLICY, **globs)
+    assert not (await api.call(LIST_POLICIES)).policies
 
 
 def test_a_watch_by_a_pattern_sees_either_spelling() -> None:
@@ -104,11 +96,8 @@ def test_a_watch_by_a_pattern_sees_either_spelling() -> None:
     assert not is_wanted("Tur", "t")
 
 
-@pytest.mark.parametrize(("given", "proposed"), [("\u03bcg", "\u00b5g"), ("mg", "mg")])
-async def test_a_unit_with_the_greek_mu_is_the_stored_one_with_the_micro_sign(
-    api: Api, given: str, proposed: str
-) -> None:
-    api.node.state.series_list = [replace(info("air"), unit="\u00b5g")]
-    request = reading_pb2.SetSeriesRequest(sensor="air", metric="t", unit=given)
-    await api.call(f"{READING}/SetSeries", request, reading_pb2.SetSeriesResponse)
-    assert api.node.operations[0].set_series.unit == proposed
+async def test_a_unit_with_the_greek_mu_is_the_stored_one_with_the_micro_sign(api: Api) -> None:
+    for unit in ("\u00b5g", "\u03bcg"):
+        await api.call(SET_SERIES, sensor="air", metric="t", unit=unit)
+    assert api.node.operations[-1].set_series.unit == "\u00b5g"
+    assert "set already" in (await api.refusal(SET_SERIES, sensor="air", metric="t", unit="mg")).details()

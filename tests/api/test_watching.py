@@ -12,15 +12,20 @@ import pytest
 
 from appliance.api import watching
 from appliance.api.calls import Context
-from appliance.api.interfaces import AppliedEffects
 from appliance.api.watching import WAITING_BYTES_MAX, WAITING_MAX
 from appliance.errors import RateLimited, Unauthenticated
 from appliance.node.access.access import Everyone
+from appliance.node.reads.watches import AppliedEffects
 from appliance.rpc import CallOver
-from appliance.state import EntryEffects, KeyEvent, KeyEventKind
+from appliance.rpc.methods import (
+    WATCH,
+    WATCH_KEYS,
+)
+from appliance.state import EntryEffects
 from raftberry.v1 import key_value_pb2, reading_pb2
-from tests.api.fake_node import Effects
 from tests.api.harness import Api
+from tests.memory_node import until
+from tests.node.harness import put
 
 START = 7
 
@@ -75,7 +80,7 @@ class Watch:
         )
 
     def take(self, *indexes: int) -> list[bool]:
-        return [self.outbox.take(cast(AppliedEffects, Effects(index, EntryEffects()))) for index in indexes]
+        return [self.outbox.take(AppliedEffects(index, EntryEffects())) for index in indexes]
 
     def _responses(self, applied: AppliedEffects) -> list[bytes]:
         return [bytes((applied.index,)) * self.size_bytes] * self.wants(applied.index)
@@ -254,13 +259,9 @@ async def test_a_watch_at_its_rate_limit_still_sends_the_entries_below_the_limit
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watching, "present_caller", lambda: Limited(3))
-    events = (KeyEvent(KeyEventKind.PUT, "k", 4, b"v", 4, 1),)
-    api.node.entries = [Effects(index, EntryEffects(key_events=events)) for index in range(8, 14)]
-    request = key_value_pb2.KeyValueServiceWatchRequest(is_prefix=True, after_index=7)
-    call = api.stream(
-        "raftberry.v1.KeyValueService/Watch", request, key_value_pb2.KeyValueServiceWatchResponse
-    )
-    assert [(await call.read()).index for _ in range(3)] == [8, 9, 10]
+    written = [(await api.node.commit(put())).index for _ in range(6)]
+    call = api.stream(WATCH_KEYS, is_prefix=True, after_index=1)
+    assert [(await call.read()).index for _ in range(3)] == written[:3]
     assert await call.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 
@@ -274,19 +275,15 @@ async def test_a_watch_that_ends_by_a_bug_still_sends_its_waiting_messages(
         finished.append(error)
         await finish(outbox, error)
 
-    def fail(applied: Effects, _is_wanted: object) -> list[key_value_pb2.KeyValueServiceWatchResponse]:
-        if applied.index > 9:
+    def fail(applied: AppliedEffects, _is_wanted: object) -> list[key_value_pb2.KeyValueServiceWatchResponse]:
+        if applied.index > 3:
             raise AssertionError("a bug")
         return [key_value_pb2.KeyValueServiceWatchResponse(index=applied.index)]
 
     monkeypatch.setattr(watching._Outbox, "finish", counted)
     monkeypatch.setattr("appliance.api.services.key_value.key_messages", fail)
-    api.node.entries = [Effects(index, EntryEffects()) for index in range(8, 12)]
-    request = key_value_pb2.KeyValueServiceWatchRequest(is_prefix=True, after_index=7)
-    call = api.stream(
-        "raftberry.v1.KeyValueService/Watch", request, key_value_pb2.KeyValueServiceWatchResponse
-    )
-    assert [(await call.read()).index for _ in range(2)] == [8, 9]
+    call = api.stream(WATCH_KEYS, is_prefix=True, after_index=1)
+    assert [(await call.read()).index for _ in range(2)] == [2, 3]
     assert await call.code() is grpc.StatusCode.INTERNAL
     assert [type(error) for error in finished] == [AssertionError]
 
@@ -300,10 +297,8 @@ async def test_a_watch_that_ends_leaves_no_timer(api: Api, monkeypatch: pytest.M
             made.append(self)
 
     monkeypatch.setattr(watching, "_Outbox", Remembered)
-    request = reading_pb2.WatchRequest()
-    call = api.stream("raftberry.v1.ReadingService/Watch", request, reading_pb2.WatchResponse)
+    call = api.stream(WATCH)
     await call.read()
     call.cancel()
-    while api.node.watches_open:
-        await asyncio.sleep(0)
+    await until(lambda: api.node.live_watches.count == 0)
     assert [outbox._timer.cancelled() for outbox in made] == [True]

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Iterator
+from functools import partial
 from typing import Any, Final
 
 import pytest
+from anyio.from_thread import start_blocking_portal
 from google.protobuf import json_format
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -16,11 +17,11 @@ from appliance.api.page_calls import PageCalls
 from appliance.api.server import ClientServer
 from appliance.node.access.access import EVERYONE
 from appliance.rpc.methods import PAGE_METHODS
-from tests.api.fake_node import FakeNode
 from tests.fuzz.mutation import damaged, examples, messages
+from tests.memory_node import memory_node
 
-SERVICES: Final = ClientServer(FakeNode(), "").handlers
-METHODS: Final = sorted(name for name, one in PAGE_METHODS.items() if one.path in SERVICES)
+OF_THE_PROCESS: Final = ("AddressService", "LocalService", "LoginService")
+METHODS: Final = sorted(name for name in PAGE_METHODS if not name.startswith(OF_THE_PROCESS))
 
 _SCALARS: Final = st.one_of(
     st.none(),
@@ -32,9 +33,9 @@ _SCALARS: Final = st.one_of(
 
 
 @pytest.fixture(scope="module")
-def runner() -> Iterator[asyncio.Runner]:
-    with asyncio.Runner() as one:
-        yield one
+def call() -> Iterator[Any]:
+    with start_blocking_portal() as portal, portal.wrap_async_context_manager(memory_node()) as node:
+        yield partial(portal.call, PageCalls(ClientServer(node, "").handlers).call)
 
 
 def objects_for(descriptor: Any) -> st.SearchStrategy[object]:
@@ -52,7 +53,7 @@ def objects_for(descriptor: Any) -> st.SearchStrategy[object]:
 
 
 @pytest.mark.parametrize("method", METHODS)
-def test_a_call_is_answered_or_refused_with_a_reason(runner: asyncio.Runner, method: str) -> None:
+def test_a_call_is_answered_or_refused_with_a_reason(call: Any, method: str) -> None:
     described = PAGE_METHODS[method].descriptor
     valid = messages(described.input_type).map(lambda message: json_format.MessageToJson(message).encode())
     mistyped = objects_for(described.input_type).map(lambda found: json.dumps(found).encode())
@@ -64,7 +65,7 @@ def test_a_call_is_answered_or_refused_with_a_reason(runner: asyncio.Runner, met
     @example(b'{"a":' * 5_000)
     @examples(12)
     def run(body: bytes) -> None:
-        status, answer = runner.run(PageCalls(SERVICES).call(method, body, EVERYONE))
+        status, answer = call(method, body, EVERYONE)
         found = json.loads(answer)
         assert status == 200 or (status < 500 and found["reason"] and found["error"]), found
 

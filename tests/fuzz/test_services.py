@@ -6,13 +6,13 @@ ErrorInfo; INTERNAL and UNKNOWN are defects. New services are covered automatica
 
 from __future__ import annotations
 
-import asyncio
-import threading
 from collections.abc import Iterator
 from typing import Any, Final
+from unittest.mock import AsyncMock, patch
 
 import grpc
 import pytest
+from anyio.from_thread import start_blocking_portal
 from google.protobuf import descriptor_pool
 from google.protobuf.descriptor import MethodDescriptor
 from google.rpc import error_details_pb2, status_pb2
@@ -21,10 +21,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from appliance import limits
-from appliance.api.server import ClientServer
+from appliance.errors import NoLeader
 from raftberry.v1 import reading_pb2
-from tests.api.fake_node import FakeNode
+from tests.api.harness import serving
 from tests.fuzz.mutation import damaged, examples, messages
+from tests.memory_node import memory_node
 
 PATIENCE_S: Final = 60.0
 OURS: Final = ("raftberry.", "api.v1.")
@@ -34,29 +35,19 @@ MESSAGES_READ_MAX: Final = 1
 
 
 @pytest.fixture(scope="module")
-def channel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[grpc.Channel]:
-    """Serve a fake node's client port in a thread, and yield a channel to it."""
-    address = f"unix:{tmp_path_factory.mktemp('fuzz')}/client.sock"
-    started, stopping = threading.Event(), threading.Event()
-    thread = threading.Thread(target=lambda: asyncio.run(_serve(address, started, stopping)))
-    thread.start()
-    assert started.wait(PATIENCE_S)
-    with grpc.insecure_channel(address) as opened:
+def channel() -> Iterator[grpc.Channel]:
+    """Serve a node in a thread, and yield a channel to it. Calls that would wait for others end at once."""
+    with (
+        start_blocking_portal() as portal,
+        portal.wrap_async_context_manager(memory_node()) as node,
+        portal.wrap_async_context_manager(serving(node)) as api,
+        patch.object(node, "serve_watch"),
+        patch.object(node, "transfer_leadership", side_effect=NoLeader("no other voter")),
+        patch.object(node, "events", return_value=AsyncMock()),
+        patch("appliance.node.integrity.comparison.WAIT_SHARE", 0),
+        grpc.insecure_channel(api.address) as opened,
+    ):
         yield opened
-    stopping.set()
-    thread.join(PATIENCE_S)
-    assert not thread.is_alive()
-
-
-async def _serve(address: str, started: threading.Event, stopping: threading.Event) -> None:
-    node = FakeNode()
-    node.watch_ends.set()
-    server = ClientServer(node, address)
-    await server.start()
-    started.set()
-    while not stopping.is_set():
-        await asyncio.sleep(0.05)
-    await server.stop(0)
 
 
 def methods(channel: grpc.Channel) -> list[MethodDescriptor]:

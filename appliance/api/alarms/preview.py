@@ -11,7 +11,6 @@ from typing import Final
 
 from appliance.api.alarms.listing import in_turns
 from appliance.api.alarms.messages import alarm_message
-from appliance.api.interfaces import ApiNode
 from appliance.errors import InvalidArgument
 from appliance.limits import ALARM_INSTANCES_MAX
 from appliance.model import ValueType
@@ -19,6 +18,7 @@ from appliance.names.from_tags import switch_value
 from appliance.node.alarms.blind_spots import BlindSpots, is_placeholder
 from appliance.node.alarms.wording import Wordings
 from appliance.node.reads.scan import capture
+from appliance.node.standby import AnyNode
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.spec import QuerySpec
@@ -43,7 +43,7 @@ _PLAIN_METRICS: Final = frozenset(("state", "status", "value"))
 class RulePreview:
     """The series that the globs of one rule mean, sorted by name. Make it with `preview_of`."""
 
-    def __init__(self, node: ApiNode, rule: Rule, numbers: list[Names], texts: list[Names]) -> None:
+    def __init__(self, node: AnyNode, rule: Rule, numbers: list[Names], texts: list[Names]) -> None:
         self._node = node
         self._state = node.state
         self._wordings = Wordings(node.state)
@@ -225,7 +225,7 @@ class RulePreview:
         return message
 
 
-async def preview_of(node: ApiNode, rule: Rule) -> RulePreview:
+async def preview_of(node: AnyNode, rule: Rule) -> RulePreview:
     """Search the series of a rule, and read its text as a state where it is one. Raises InvalidArgument."""
     numbers: list[Names] = []
     texts: list[Names] = []

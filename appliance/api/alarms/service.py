@@ -12,11 +12,10 @@ from appliance.api.alarms.listing import AlarmListing
 from appliance.api.alarms.messages import alarm_message, rule_from
 from appliance.api.alarms.preview import preview_of
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.interfaces import ApiNode
 from appliance.api.spelled_globs import stored_globs
 from appliance.names.spelling import kept_name
 from appliance.node.alarms.interfaces import Verdict
-from appliance.node.membership.new_cluster import NewCluster
+from appliance.node.standby import AnyNode
 from appliance.state.alarms.operations import delete_alarm, mute_alarm, set_alarm
 from appliance.state.alarms.rules import Rule, rule_message, rule_of
 from raftberry.v1 import alarm_pb2, reading_pb2
@@ -29,7 +28,7 @@ class AlarmService(Service):
 
     descriptor = alarm_pb2.DESCRIPTOR.services_by_name["AlarmService"]
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
 
     async def SetAlarm(
@@ -43,8 +42,7 @@ class AlarmService(Service):
             )
             preview = await preview_of(self._node, rule)
             rule, remark = preview.rule, preview.remark
-        await NewCluster().wait_for_level(self._node)
-        outcome = await self._node.write(set_alarm(rule), deadline_ns=deadline_ns(context))
+        outcome = await self._node.commit(set_alarm(rule), deadline_ns=deadline_ns(context))
         return alarm_pb2.SetAlarmResponse(
             index=outcome.index, term=outcome.term, alarm=alarm_message(rule), remark=remark
         )
@@ -78,7 +76,7 @@ class AlarmService(Service):
         self, request: alarm_pb2.DeleteAlarmRequest, context: Context
     ) -> alarm_pb2.DeleteAlarmResponse:
         name = validate.name("name", request.name)
-        outcome = await self._node.write(delete_alarm(name), deadline_ns=deadline_ns(context))
+        outcome = await self._node.commit(delete_alarm(name), deadline_ns=deadline_ns(context))
         return alarm_pb2.DeleteAlarmResponse(index=outcome.index, term=outcome.term)
 
     async def MuteAlarm(
@@ -96,7 +94,7 @@ class AlarmService(Service):
             for_ns=request.for_nano,
             unmute=request.unmute,
         )
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
         return alarm_pb2.MuteAlarmResponse(index=outcome.index, term=outcome.term)
 
     async def TestAlarmTarget(

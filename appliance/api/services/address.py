@@ -13,7 +13,6 @@ from typing import Final
 
 from appliance.api.calls import Context, Service, deadline_ns
 from appliance.errors import ConditionFailed, NotFound
-from appliance.node.membership.new_cluster import NewCluster
 from appliance.node.runtime import Node
 from appliance.node.serving.interfaces import Reply, Result
 from appliance.state.settings.operations import delete_address, set_address
@@ -51,8 +50,7 @@ class AddressService(Service):
         await node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=end_ns)
         if address != node.state.settings.address:
             await self._check_free(address)
-            await NewCluster().wait_for_level(self._node)
-            await node.write(set_address(address), deadline_ns=end_ns)
+            await node.commit(set_address(address), deadline_ns=end_ns)
         # The address is set. The answer must not miss the caller's deadline for the sake of naming a holder.
         end_ns = min(time.monotonic_ns() + HOLDER_WITHIN_NS, end_ns - SECOND_NS // 2)
         while not self._state().holder and time.monotonic_ns() < end_ns:
@@ -66,7 +64,7 @@ class AddressService(Service):
         address = self._node.state.settings.address
         if not address:
             raise NotFound("the cluster has no shared address: nothing was changed")
-        await self._node.write(delete_address(), deadline_ns=deadline_ns(context))
+        await self._node.commit(delete_address(), deadline_ns=deadline_ns(context))
         return address_pb2.DeleteAddressResponse(address=address)
 
     async def _check_free(self, address: str) -> None:

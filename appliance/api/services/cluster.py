@@ -23,9 +23,9 @@ from appliance.api.calls import (
     deadline_ns,
     live_stream,
 )
-from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument, NoLeader, PermissionDenied
 from appliance.model import Configuration, Member
+from appliance.node.standby import AnyNode
 from appliance.state.membership import (
     AddLearner,
     Change,
@@ -80,7 +80,7 @@ class ClusterService(Service):
 
     descriptor = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"]
 
-    def __init__(self, node: ApiNode, ask_peers: AskPeers | None = None) -> None:
+    def __init__(self, node: AnyNode, ask_peers: AskPeers | None = None) -> None:
         """ask_peers is None for a node that has no connections to peers."""
         self._node = node
         self._ask_peers = ask_peers
@@ -202,7 +202,7 @@ class ClusterService(Service):
     async def WatchEvents(
         self, request: cluster_pb2.WatchEventsRequest, context: Context
     ) -> AsyncIterator[cluster_pb2.WatchEventsResponse]:
-        subscription: Any = self._node.events()
+        subscription = self._node.events()
         try:
             # The client learns that it is subscribed before the first event.
             await context.send_initial_metadata(())
@@ -221,7 +221,7 @@ class MaintenanceService(Service):
 
     descriptor = maintenance_pb2.DESCRIPTOR.services_by_name["MaintenanceService"]
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
 
     async def Checkpoint(

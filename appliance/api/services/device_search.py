@@ -9,7 +9,6 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Final
 
-from appliance.api.interfaces import ApiNode
 from appliance.devices.description import Description
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
@@ -19,6 +18,7 @@ from appliance.names.spelling import composed
 from appliance.node.budget import Budget
 from appliance.node.reads.scan import capture
 from appliance.node.reads.series_search import CheckRead, search_for
+from appliance.node.standby import AnyNode
 from appliance.tsdb.encoding.series_keys import Names
 
 AMBIGUOUS_NAMED_MAX: Final = 5
@@ -26,7 +26,7 @@ AMBIGUOUS_NAMED_MAX: Final = 5
 
 
 class DeviceSearch:
-    def __init__(self, node: ApiNode, check_read: CheckRead = lambda _sensor, _metric: None) -> None:
+    def __init__(self, node: AnyNode, check_read: CheckRead = lambda _sensor, _metric: None) -> None:
         """Search the series that `check_read` allows. Without it, search all: an operator may change any."""
         self._node = node
         self._check_read = check_read

@@ -17,7 +17,6 @@ from appliance import limits
 from appliance.api import validate
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.interfaces import ApiNode
 from appliance.api.services.device_edits import (
     DEVICE_FIELDS,
     KINDS,
@@ -36,7 +35,7 @@ from appliance.errors import InvalidArgument, NotApplied, NotFound, OutcomeUnkno
 from appliance.names.roll_ups import rolled_from
 from appliance.names.spelling import composed
 from appliance.node.budget import Budget
-from appliance.node.membership.new_cluster import NewCluster
+from appliance.node.standby import AnyNode
 from appliance.state import OperationResult
 from appliance.state.descriptions.layer import EMPTY, check_text
 from appliance.tsdb.encoding.series_keys import Names
@@ -53,7 +52,7 @@ SORTED_PER_TURN: Final = 2_000
 class DeviceService(Service):
     descriptor = device_pb2.DESCRIPTOR.services_by_name["DeviceService"]
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._changing = asyncio.Lock()
         """Held during a change, so that one entry never holds the operations of many."""
@@ -137,7 +136,6 @@ class DeviceService(Service):
             names = await self._sources(sensor, metric)
             await self._resolve_move(change.series_edit)
             parts = await self._checked_parts(change, names)
-            await NewCluster().wait_for_level(self._node)
             outcome = await self._write_parts(parts, end_ns)
         return device_pb2.SetDescriptionResponse(
             index=outcome.index,
@@ -162,8 +160,7 @@ class DeviceService(Service):
         if self._node.state.descriptions.owner.of_device(device) is EMPTY:
             device = await _device_id(DeviceSearch(self._node), device)
         change = SetOwnerFields(devices=[device], device_edit=edit, replace=True)
-        await NewCluster().wait_for_level(self._node)
-        outcome = await self._node.write(Operation(set_owner_fields=change), deadline_ns=end_ns)
+        outcome = await self._node.commit(Operation(set_owner_fields=change), deadline_ns=end_ns)
         return device_pb2.SetDeviceResponse(index=outcome.index, term=outcome.term, device=device)
 
     async def _sources(self, sensor: str, metric: str) -> list[Names]:
@@ -231,7 +228,7 @@ class DeviceService(Service):
         changed_count = 0
         for part in parts:
             try:
-                outcome = await self._node.write(Operation(set_owner_fields=part), deadline_ns=end_ns)
+                outcome = await self._node.commit(Operation(set_owner_fields=part), deadline_ns=end_ns)
             except NotApplied as error:
                 if not changed_count:
                     raise

@@ -11,11 +11,12 @@ from appliance.api import convert, validate
 from appliance.api.access import present_caller, with_token
 from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.columns import grouped
-from appliance.api.interfaces import ApiNode, AppliedEffects
 from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.api.watching import FanOut, KeyFilter, run_watch
 from appliance.errors import NotFound
 from appliance.node.reads.scan import capture
+from appliance.node.reads.watches import AppliedEffects
+from appliance.node.standby import AnyNode
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import key_value_pb2
 
@@ -25,7 +26,7 @@ class KeyValueService(Service):
 
     descriptor = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"]
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._fan_out = FanOut()
 
@@ -41,7 +42,7 @@ class KeyValueService(Service):
             ),
         )
         present_caller().check_key_write(operation.put.key)
-        outcome = await self._node.write(
+        outcome = await self._node.commit(
             with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
         )
         return key_value_pb2.PutResponse(
@@ -76,7 +77,7 @@ class KeyValueService(Service):
             ),
         )
         present_caller().check_key_write(operation.delete.key)
-        outcome = await self._node.write(
+        outcome = await self._node.commit(
             with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
         )
         return key_value_pb2.DeleteResponse(

@@ -7,11 +7,10 @@ from typing import Protocol
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.alarms.heartbeats import check_interval
 from appliance.node.alarms.interfaces import Verdict
-from appliance.node.membership.new_cluster import NewCluster
+from appliance.node.standby import AnyNode
 from appliance.state.alarms.operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.urls import check_url, guess_kind, shown
@@ -50,7 +49,7 @@ class LocalService(Service):
 
     descriptor = local_pb2.DESCRIPTOR.services_by_name["LocalService"]
 
-    def __init__(self, desk: LocalDesk, node: ApiNode) -> None:
+    def __init__(self, desk: LocalDesk, node: AnyNode) -> None:
         self._desk = desk
         self._node = node
 
@@ -93,15 +92,14 @@ class LocalService(Service):
         target = Target(name, kind, url, request.heartbeat_nano, not request.no_node_problems)
         if target.heartbeat_ns:
             await self._check_heartbeat(target)
-        await NewCluster().wait_for_level(self._node)
-        outcome = await self._node.write(set_alarm_target(target), deadline_ns=deadline_ns(context))
+        outcome = await self._node.commit(set_alarm_target(target), deadline_ns=deadline_ns(context))
         return local_pb2.SetAlarmTargetResponse(kind=kind, index=outcome.index, term=outcome.term)
 
     async def DeleteAlarmTarget(
         self, request: local_pb2.DeleteAlarmTargetRequest, context: Context
     ) -> local_pb2.DeleteAlarmTargetResponse:
         operation = delete_alarm_target(validate.name("name", request.name))
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
         return local_pb2.DeleteAlarmTargetResponse(index=outcome.index, term=outcome.term)
 
     async def _check_heartbeat(self, target: Target) -> None:

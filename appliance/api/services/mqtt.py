@@ -13,12 +13,11 @@ from typing import Any, Final
 
 from appliance import limits
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.interfaces import ApiNode
 from appliance.api.services.cluster import AskPeers
 from appliance.errors import InvalidArgument, NotFound
 from appliance.node.access.passwords import PASSWORD_BYTES_MAX, hash_password, parse_hash
 from appliance.node.budget import Budget
-from appliance.node.membership.new_cluster import NewCluster
+from appliance.node.standby import AnyNode
 from appliance.state.settings import operations
 from appliance.state.settings.table import SettingsTable
 from appliance.state.settings.values import BrokerSwitches, MqttUser, Source
@@ -37,7 +36,7 @@ class MqttService(Service):
 
     descriptor = mqtt_pb2.DESCRIPTOR.services_by_name["MqttService"]
 
-    def __init__(self, node: ApiNode, describe: DescribeBroker, ask_peers: AskPeers | None) -> None:
+    def __init__(self, node: AnyNode, describe: DescribeBroker, ask_peers: AskPeers | None) -> None:
         self._node = node
         self._describe = describe
         self._ask_peers = ask_peers
@@ -156,8 +155,7 @@ class MqttService(Service):
     async def _write(self, operation: command_pb2.Operation, context: Context) -> dict[str, Any]:
         """Apply an operation. Return the fields of a response that say where."""
         await self._settings(context)  # After the read barrier, a follower knows the current level.
-        await NewCluster().wait_for_level(self._node)
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
         return {"index": outcome.index, "term": outcome.term}
 
     async def _status_of(self, name: str) -> Mapping[str, Any] | None:

@@ -8,14 +8,13 @@ from itertools import product
 
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.interfaces import ApiNode
 from appliance.api.spelled_globs import stored_globs
 from appliance.errors import InvalidArgument
 from appliance.limits import ROLL_UPS_MAX
 from appliance.model import Position
 from appliance.names.roll_ups import CalendarWidth, Width
 from appliance.names.spelling import spellings
-from appliance.node.membership.new_cluster import NewCluster
+from appliance.node.standby import AnyNode
 from appliance.state.retention.policies import Policy, RollUp, check_policy, delete_policy, set_policy
 from appliance.state.retention.roll_up_forecast import RollUpForecast
 from appliance.state.retention.zones import set_zone
@@ -30,7 +29,7 @@ class PolicyService(Service):
 
     descriptor = policy_pb2.DESCRIPTOR.services_by_name["PolicyService"]
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
 
     async def SetPolicy(
@@ -39,7 +38,7 @@ class PolicyService(Service):
         response = policy_pb2.SetPolicyResponse()
         for policy in await self._spelled(request.policy):
             await self._set_zone(policy, context)
-            outcome = await self._node.write(set_policy(policy), deadline_ns=deadline_ns(context))
+            outcome = await self._node.commit(set_policy(policy), deadline_ns=deadline_ns(context))
             response.index = outcome.index
             response.term = outcome.term
         return response
@@ -86,7 +85,7 @@ class PolicyService(Service):
         policies = self._node.state.retention.policies.policies
         response = policy_pb2.DeletePolicyResponse()
         for globs in [globs for globs in (*others, last) if globs in policies] or [last]:
-            outcome = await self._node.write(delete_policy(*globs), deadline_ns=deadline_ns(context))
+            outcome = await self._node.commit(delete_policy(*globs), deadline_ns=deadline_ns(context))
             response.index = outcome.index
             response.term = outcome.term
         return response
@@ -109,8 +108,7 @@ class PolicyService(Service):
         if name and name not in self._node.state.retention.policies.zones.offsets:
             check_policy(policy)
             zone = await asyncio.to_thread(ZoneOffsets.of, find_zone(name))
-            await NewCluster().wait_for_level(self._node)
-            await self._node.write(set_zone(zone), deadline_ns=deadline_ns(context))
+            await self._node.commit(set_zone(zone), deadline_ns=deadline_ns(context))
 
 
 def _width(roll_up: policy_pb2.RollUp, time_zone: str) -> Width:

@@ -24,7 +24,6 @@ from appliance.api.calls import (
     immediate_stream,
 )
 from appliance.api.columns import grouped
-from appliance.api.interfaces import ApiNode
 from appliance.api.slices import in_slices, unchanged
 from appliance.api.span_deletes import delete_span
 from appliance.api.spelled_globs import readable, stored_globs
@@ -38,6 +37,7 @@ from appliance.limits import UNIT_BYTES_MAX
 from appliance.names.spelling import composed, is_same_unit, kept_name
 from appliance.node.access.access import token_of
 from appliance.node.reads.series_search import Search, series_filter
+from appliance.node.standby import AnyNode
 from appliance.node.status.arrivals import Sender
 from appliance.node.writes.outcome import Done
 from appliance.state import OperationResult
@@ -54,7 +54,7 @@ class ReadingService(Service):
 
     descriptor = reading_pb2.DESCRIPTOR.services_by_name["ReadingService"]
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._conversions = Conversions(node)
         self._fan_out = FanOut()
@@ -209,7 +209,7 @@ class ReadingService(Service):
             sequence=request.sequence,
             set_series=attributes,
         )
-        outcome = await self._node.write(
+        outcome = await self._node.commit(
             with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
         )
         return reading_pb2.SetSeriesResponse(
@@ -225,12 +225,12 @@ class ReadingService(Service):
         *others, last = await stored_globs(self._node, sensor, metric)
         series_count = 0
         for globs in others:
-            outcome = await self._node.write(_delete_series(*globs), deadline_ns=deadline_ns(context))
+            outcome = await self._node.commit(_delete_series(*globs), deadline_ns=deadline_ns(context))
             series_count += outcome.series_count
         operation = _delete_series(*last)
         operation.producer_id = producer_id
         operation.sequence = request.sequence
-        outcome = await self._node.write(
+        outcome = await self._node.commit(
             with_token(present_caller(), operation), deadline_ns=deadline_ns(context)
         )
         return reading_pb2.DeleteSeriesResponse(

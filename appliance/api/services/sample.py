@@ -11,9 +11,9 @@ from typing import Final
 from api.v1 import key_value_pb2, raft_pb2
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, NotApplied
 from appliance.model import Member
+from appliance.node.standby import AnyNode
 from appliance.state.membership import RemoveMember
 from appliance.state.operations import put_key
 from raftberry.v1 import reading_pb2
@@ -27,7 +27,7 @@ class KeyValueService(Service):
 
     descriptor = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"]
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
 
     async def Set(
@@ -37,7 +37,7 @@ class KeyValueService(Service):
         present_caller().check_key_write(VALUE_KEY)
         operation = put_key(VALUE_KEY, request.value.to_bytes(_VALUE_BYTES, "little"))
         try:
-            outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+            outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
         except NotApplied as error:
             return key_value_pb2.SetValueResponse(ok=False, message=str(error))
         return key_value_pb2.SetValueResponse(ok=True, message=f"committed at index {outcome.index}")
@@ -63,7 +63,7 @@ class RaftService(Service):
 
     descriptor = raft_pb2.DESCRIPTOR.services_by_name["RaftService"]
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
 
     async def Add(self, request: raft_pb2.NodeRequest, context: Context) -> raft_pb2.NodeResponse:

@@ -14,9 +14,9 @@ from typing import Final, Protocol
 from appliance import limits
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.interfaces import ApiNode
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.access.tokens import SECRET_BYTES, Secret, format_token, hash_token
+from appliance.node.standby import AnyNode
 from appliance.state.access import TokenRecord, token_message
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import access_pb2, reading_pb2
@@ -42,7 +42,7 @@ class AccessService(Service):
 
     descriptor = access_pb2.DESCRIPTOR.services_by_name["AccessService"]
 
-    def __init__(self, node: ApiNode, fingerprint: bytes, inviter: Inviter | None = None) -> None:
+    def __init__(self, node: AnyNode, fingerprint: bytes, inviter: Inviter | None = None) -> None:
         self._node = node
         self._fingerprint = fingerprint
         self._inviter = inviter
@@ -71,7 +71,7 @@ class AccessService(Service):
                 "key_read and operator",
             )
         operation = command_pb2.Operation(create_token=token_message(record))
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
         return access_pb2.CreateTokenResponse(token=text, index=outcome.index, term=outcome.term)
 
     async def ListTokens(
@@ -90,7 +90,7 @@ class AccessService(Service):
     ) -> access_pb2.RevokeTokenResponse:
         revoke = command_pb2.RevokeToken(name=validate.name("name", request.name))
         operation = command_pb2.Operation(revoke_token=revoke)
-        outcome = await self._node.write(operation, deadline_ns=deadline_ns(context))
+        outcome = await self._node.commit(operation, deadline_ns=deadline_ns(context))
         return access_pb2.RevokeTokenResponse(index=outcome.index, term=outcome.term)
 
     async def CreateInvite(

@@ -13,11 +13,11 @@ from typing import Final, NamedTuple
 
 from appliance import features, limits
 from appliance.api.access import with_token
-from appliance.api.interfaces import ApiNode
 from appliance.api.write.request import Steps, WriteRequests
 from appliance.errors import ConditionFailed, Overloaded
 from appliance.node.access.access import Caller
 from appliance.node.membership import new_cluster
+from appliance.node.standby import AnyNode
 from appliance.times.time_slice import begin_slice
 from raftberry.internal.v1 import command_pb2
 
@@ -43,7 +43,7 @@ class _Waiting(NamedTuple):
 class Conversions:
     """The conversions of one node's writes."""
 
-    def __init__(self, node: ApiNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._requests = WriteRequests(node)
         self._waiting: deque[_Waiting] = deque()

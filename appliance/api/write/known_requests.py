@@ -17,12 +17,12 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.interfaces import WriteTarget
 from appliance.api.write.elements import Column
 from appliance.api.write.layout import at_each_byte, join, layout_of, reading_places
 from appliance.api.write.message_parts import field_sizes
 from appliance.api.write.numbers import read_rest
 from appliance.node.access.access import Caller
+from appliance.node.standby import AnyNode
 from appliance.tsdb.encoding.batch import Batch, SeriesIds
 from appliance.tsdb.encoding.series_keys import SeriesKey
 from appliance.tsdb.series.fingerprints import series_checksum, with_values
@@ -79,7 +79,7 @@ class _Seen:
 
 
 class KnownRequests:
-    def __init__(self, node: WriteTarget) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._seen: BoundedCache[_Likeness, _Seen] = BoundedCache(KNOWN_BYTES_MAX)
         self._ref_generation: object = None

@@ -13,7 +13,6 @@ from numpy.typing import NDArray
 
 from appliance import limits
 from appliance.api import validate
-from appliance.api.interfaces import WriteTarget
 from appliance.api.write.elements import Column, Elements, read_elements
 from appliance.api.write.known_requests import KnownRequests
 from appliance.api.write.layout import read_together
@@ -22,6 +21,7 @@ from appliance.api.write.numbers import read_few, read_rest, read_single
 from appliance.api.write.series import WrittenSeries
 from appliance.errors import InvalidArgument
 from appliance.node.access.access import Caller
+from appliance.node.standby import AnyNode
 from appliance.state.write_operations import one_operation
 from appliance.tsdb.encoding.batch import KIND_MASK, Batch, SeriesIds
 from appliance.tsdb.encoding.kinds import TEXT_KIND
@@ -37,7 +37,7 @@ Steps = Iterator[command_pb2.Operation | None]
 class WriteRequests:
     """The conversion of one node's writes."""
 
-    def __init__(self, node: WriteTarget) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._series = WrittenSeries(node)
         self._known = KnownRequests(node)

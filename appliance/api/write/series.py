@@ -11,12 +11,13 @@ from typing import Final
 import numpy as np
 
 from appliance.api import validate
-from appliance.api.interfaces import State, WriteTarget
 from appliance.api.write.elements import Column, in_element
 from appliance.errors import InvalidArgument
 from appliance.limits import KIB, MIB
 from appliance.names.spelling import kept_name
 from appliance.node.access.access import Caller
+from appliance.node.standby import AnyNode
+from appliance.state import StateMachine
 from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, SeriesIds
 from appliance.tsdb.encoding.columns import find
 from appliance.tsdb.encoding.series_keys import (
@@ -38,7 +39,7 @@ ALLOWED_BYTES_MAX: Final = 4 * MIB
 class WrittenSeries:
     """The look-up of series for one node's writes."""
 
-    def __init__(self, node: WriteTarget) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._allowed: BoundedCache[object, SeriesIds] = BoundedCache(ALLOWED_BYTES_MAX)
         """The sorted ids of series that a token is known to be allowed to write. Refs are never reused."""
@@ -85,7 +86,9 @@ class WrittenSeries:
             self._allowed.put(caller, checked, KIB + checked.nbytes)
 
 
-def _check_names(state: State, keys: list[SeriesKey], positions: Column) -> Generator[None, None, bool]:
+def _check_names(
+    state: StateMachine, keys: list[SeriesKey], positions: Column
+) -> Generator[None, None, bool]:
     """Check and compose the keys at some positions. Return whether one of them was replaced."""
     stored: dict[SeriesKey, SeriesKey] = {}
     is_respelled = False
@@ -102,7 +105,7 @@ def _check_names(state: State, keys: list[SeriesKey], positions: Column) -> Gene
     return is_respelled
 
 
-def _stored_key(state: State, key: SeriesKey, position: int) -> SeriesKey:
+def _stored_key(state: StateMachine, key: SeriesKey, position: int) -> SeriesKey:
     sensor, metric = encoded_names_of(key)
     try:
         names = validate.name_bytes("sensor", sensor), validate.name_bytes("metric", metric)

@@ -19,11 +19,11 @@ from appliance import limits
 from appliance.api import failures
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, log
-from appliance.api.interfaces import ApiNode
 from appliance.api.write.arrivals import note_refusal, note_write, sender_of
 from appliance.api.write.conversions import Conversions
 from appliance.api.write.elements import sequence_of
 from appliance.errors import Fatal, NotApplied, OutcomeUnknown
+from appliance.node.standby import AnyNode
 from appliance.rpc import EOF
 from appliance.state import OperationResult
 from raftberry.internal.v1 import command_pb2
@@ -46,7 +46,7 @@ class StreamWriter:
     """The state of one StreamWrite call. `fail` ends the call with an error that concerns the whole stream."""
 
     def __init__(
-        self, node: ApiNode, conversions: Conversions, call: Context, fail: Callable[[Exception], None]
+        self, node: AnyNode, conversions: Conversions, call: Context, fail: Callable[[Exception], None]
     ) -> None:
         self._node = node
         self._conversions = conversions

@@ -1,4 +1,4 @@
-"""Previews, words of states and episodes, as a client sees them over the real replicated state."""
+"""Previews, words of states and episodes, as a client sees them."""
 
 from __future__ import annotations
 
@@ -10,41 +10,45 @@ import pytest
 from grpc import aio
 
 from appliance import limits
+from appliance.node.alarms.interfaces import Delivery, Verdict
 from appliance.node.alarms.wording import Wordings
-from appliance.state.alarms.operations import close_notices, delete_alarm, mute_alarm, set_alarm, take_notices
+from appliance.rpc.methods import LIST_ALARMS, PREVIEW_ALARM, SET_ALARM
+from appliance.state.alarms.operations import (
+    close_notices,
+    delete_alarm,
+    mute_alarm,
+    set_alarm,
+    set_alarm_target,
+)
 from appliance.state.alarms.rules import Condition, Rule, rule_of
 from appliance.state.alarms.texts import Wording, sentence
 from raftberry.v1 import alarm_pb2
 from tests.api.harness import Api
-from tests.state.alarms.batches import Reading, write_batch
-from tests.state.alarms.home import LEADER, MINUTE, NOW, DatedHome
+from tests.memory_node import NOW_NS, MemoryNode
+from tests.state.alarms.home import MINUTE, PHONE
 
-SERVICE = "raftberry.v1.AlarmService"
 DOOR = "zigbee2mqtt/Front door"
 OPEN = Rule("door", DOOR, "contact", Condition.BELOW, 1.0, 1.0, repeat_ns=10 * MINUTE)
 
 
-def write(home: DatedHome, *readings: tuple[str, str, float | str]) -> None:
-    home.time += 1
-    batch = [Reading(sensor, metric, NOW + home.time, value) for sensor, metric, value in readings]
-    home.done(home.apply(write_batch(home.state, batch)))
+async def write(node: MemoryNode, *readings: tuple[str, str, float | str]) -> None:
+    for sensor, metric, value in readings:
+        await node.store(sensor, metric, {node.wall_ns() + node.state.position.index: value})
+    await node.wait()
 
 
-@pytest.fixture
-def home(api: Api) -> DatedHome:
-    made = DatedHome()
-    write(made, (DOOR, "contact", 1.0), (DOOR, "battery", 80.0), ("gate", "state", 1.0))
-    write(made, ("zigbee2mqtt/Cellar", "temperature", 21.5), ("zigbee2mqtt/Attic", "temperature", 35.0))
-    api.node.state = made.state  # type: ignore[assignment]
-    return made
+@pytest.fixture(autouse=True)
+async def home(node: MemoryNode) -> None:
+    await node.commit(set_alarm_target(PHONE))
+    await write(node, (DOOR, "contact", 1.0), (DOOR, "battery", 80.0), ("gate", "state", 1.0))
+    await write(node, ("zigbee2mqtt/Cellar", "temperature", 21.5), ("zigbee2mqtt/Attic", "temperature", 35.0))
 
 
 async def preview(api: Api, sensor: str, metric: str, **fields: Any) -> alarm_pb2.PreviewAlarmResponse:
-    request = alarm_pb2.PreviewAlarmRequest(alarm=alarm_pb2.Alarm(sensor=sensor, metric=metric, **fields))
-    return await api.call(f"{SERVICE}/PreviewAlarm", request, alarm_pb2.PreviewAlarmResponse)
+    return await api.call(PREVIEW_ALARM, alarm={"sensor": sensor, "metric": metric, **fields})
 
 
-async def test_a_preview_names_what_the_alarm_would_watch(api: Api, home: DatedHome) -> None:
+async def test_a_preview_names_what_the_alarm_would_watch(api: Api) -> None:
     answer = await preview(api, "zigbee2mqtt/*", "temperature", above=30)
     assert [(one.display_name, one.display_value, one.bad) for one in answer.watched] == [
         ("Attic Temperature", "35 °C", True),
@@ -52,11 +56,11 @@ async def test_a_preview_names_what_the_alarm_would_watch(api: Api, home: DatedH
     ]
     silence = await preview(api, "zigbee2mqtt/*", "*", silent_nano=MINUTE)
     assert [one.display_name for one in silence.watched] == ["Attic", "Cellar", "Front door"]
-    write(home, ("tele/plug/SENSOR", "ENERGY.Power", 1.0))
+    await write(api.node, ("tele/plug/SENSOR", "ENERGY.Power", 1.0))
     part = await preview(api, "tele/*", "*", silent_nano=MINUTE)
     assert part.watched[0].display_name == "Plug (tele/plug/SENSOR)"
     assert (await preview(api, "never", "*", silent_nano=MINUTE)).watched_count == 1
-    assert api.node.operations == []
+    assert not api.node.state.alarms.rules
 
 
 @pytest.mark.parametrize(
@@ -69,7 +73,7 @@ async def test_a_preview_names_what_the_alarm_would_watch(api: Api, home: DatedH
     ],
 )
 async def test_a_preview_refuses_what_setting_would(
-    api: Api, home: DatedHome, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], said: str
+    api: Api, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any], said: str
 ) -> None:
     monkeypatch.setattr(limits, "ALARM_INSTANCES_MAX", 4)
     with pytest.raises(aio.AioRpcError, match=said):
@@ -91,19 +95,17 @@ async def test_a_preview_refuses_what_setting_would(
     ],
 )
 async def test_a_word_of_state_means_the_number_that_the_series_stores_for_it(
-    api: Api, home: DatedHome, series: tuple[str, str], fields: dict[str, Any], condition: Condition
+    api: Api, series: tuple[str, str], fields: dict[str, Any], condition: Condition
 ) -> None:
-    write(home, ("gate", "sensed", 0.0))
+    await write(api.node, ("gate", "sensed", 0.0))
     alarm = alarm_pb2.Alarm(name="a", sensor=series[0], metric=series[1], **fields)
-    answer = await api.call(
-        f"{SERVICE}/SetAlarm", alarm_pb2.SetAlarmRequest(alarm=alarm), alarm_pb2.SetAlarmResponse
-    )
+    answer = await api.call(SET_ALARM, alarm=alarm)
     assert rule_of(api.node.operations[-1].set_alarm.rule).condition is condition
     assert answer.remark
 
 
-async def test_text_decides_only_where_it_holds_the_states(api: Api, home: DatedHome) -> None:
-    write(home, (DOOR, "contact", "unavailable"), ("gate", "state", "closed"))
+async def test_text_decides_only_where_it_holds_the_states(api: Api) -> None:
+    await write(api.node, (DOOR, "contact", "unavailable"), ("gate", "state", "closed"))
     assert (await preview(api, DOOR, "contact", is_text="open")).alarm.WhichOneof("condition") == "below"
     gate = await preview(api, "gate", "state", is_text="open")
     assert (gate.alarm.is_text, gate.watched[0].display_value) == ("open", '"closed"')
@@ -115,7 +117,7 @@ async def test_text_decides_only_where_it_holds_the_states(api: Api, home: Dated
     [(DOOR, "*", "battery has no such state"), ("*", "*ta?*", "as 1, but .*contact as 0")],
 )
 async def test_a_word_that_does_not_mean_the_same_in_all_series_is_refused(
-    api: Api, home: DatedHome, sensor: str, metric: str, said: str
+    api: Api, sensor: str, metric: str, said: str
 ) -> None:
     with pytest.raises(aio.AioRpcError, match=said):
         await preview(api, sensor, metric, is_text="open")
@@ -133,44 +135,46 @@ async def test_a_word_that_does_not_mean_the_same_in_all_series_is_refused(
     ],
 )
 async def test_a_preview_warns_of_an_alarm_that_may_never_ring(
-    api: Api, home: DatedHome, values: list[float | str], fields: dict[str, Any], said: str
+    api: Api, values: list[float | str], fields: dict[str, Any], said: str
 ) -> None:
     for value in values:
-        write(home, ("a", "b", value))
+        await write(api.node, ("a", "b", value))
     assert re.search(said, (await preview(api, "a", "b", **fields)).remark)
 
 
-async def test_the_list_warns_of_alarms_that_may_never_ring(api: Api, home: DatedHome) -> None:
+async def test_the_list_warns_of_alarms_that_may_never_ring(api: Api) -> None:
     async def warnings() -> dict[str, str]:
-        request = alarm_pb2.ListAlarmsRequest()
-        answer = await api.call(f"{SERVICE}/ListAlarms", request, alarm_pb2.ListAlarmsResponse)
+        answer = await api.call(LIST_ALARMS)
         return {one.alarm.name: one.warning for one in answer.alarms if one.warning}
 
     lock = Rule("lock", "lock", "bolt", Condition.IS, text="unlocked")
     warm = Rule("warm", "zigbee2mqtt/*", "temperature", Condition.ABOVE, 50.0, 50.0)
-    home.done(home.apply(*map(set_alarm, (OPEN, lock, warm))))
+    for rule in (OPEN, lock, warm):
+        await api.node.commit(set_alarm(rule))
     assert await warnings() == {"lock": "alarm lock watches nothing: no series of text matches lock/bolt"}
-    write(home, ("lock", "bolt", "UNLOCK"), (DOOR, "contact", "unavailable"))
+    await write(api.node, ("lock", "bolt", "UNLOCK"), (DOOR, "contact", "unavailable"))
     found = await warnings()
     assert found.keys() == {"lock", "door"}
     assert 'exactly "unlocked", but lock/bolt sends "UNLOCK"' in found["lock"]
     assert 'contact is "unavailable" now' in found["door"]
-    home.wait(25 * 60 * MINUTE)
+    await api.node.wait(25 * 60 * MINUTE)
     assert "has had no reading for 1 d" in (await warnings())["warm"]
-    home.read_at(home.unix_ns, 20, "zigbee2mqtt/Attic")
+    await write(api.node, ("zigbee2mqtt/Attic", "temperature", 20.0))
     assert "warm" not in await warnings()
 
 
-def test_messages_say_states_and_devices_in_words(home: DatedHome) -> None:
+async def test_messages_say_states_and_devices_in_words(api: Api) -> None:
     silent = Rule("gone", DOOR, "*", Condition.SILENT, for_ns=15 * MINUTE)
-    home.done(home.apply(set_alarm(OPEN), set_alarm(silent)))
-    write(home, (DOOR, "contact", 0.0))
-    home.wait(10 * MINUTE)
-    write(home, (DOOR, "contact", 1.0))
-    home.wait(MINUTE)
-    home.wait(14 * MINUTE)
-    events = home.state.alarms.events.by_id.values()
-    wordings = Wordings(home.state).of_message(events)
+    await api.node.commit(set_alarm(OPEN))
+    await api.node.commit(set_alarm(silent))
+    await write(api.node, (DOOR, "contact", 0.0))
+    await api.node.wait(10 * MINUTE)
+    await write(api.node, (DOOR, "contact", 1.0))
+    await api.node.wait(MINUTE)
+    for _ in range(14 * 12):
+        await api.node.wait(MINUTE // 12)
+    events = api.node.state.alarms.events.by_id.values()
+    wordings = Wordings(api.node.state).of_message(events)
     name = wordings[1].subject
     assert name.startswith("Front door")
     assert [sentence(event, wordings[event.id]) for event in events] == [
@@ -186,31 +190,32 @@ def test_bytes_are_said_in_a_larger_unit() -> None:
     assert said == ["999 B", "1 kB", "4.988 GB"]
 
 
-async def test_episodes_say_when_an_alarm_rang_and_what_became_of_its_messages(
-    api: Api, home: DatedHome
-) -> None:
-    home.done(home.apply(set_alarm(OPEN)))
-    write(home, (DOOR, "contact", 0.0))
-    home.done(home.apply(take_notices([(1, "phone")], LEADER, "it answered 500")))
-    home.done(home.apply(close_notices([(1, "phone")], is_given_up=True)))
-    home.wait(10 * MINUTE)
-    home.wait(10 * MINUTE)
-    home.done(home.apply(mute_alarm("door")))
-    write(home, (DOOR, "contact", 1.0))
-    home.wait(MINUTE)
-    write(home, (DOOR, "contact", 0.0))
-    home.wait(MINUTE)
-    home.done(home.apply(delete_alarm("door"), set_alarm(replace(OPEN, repeat_ns=0))))
-    home.wait(MINUTE)
-    request = alarm_pb2.ListAlarmsRequest(episode_limit=10)
-    answer = await api.call(f"{SERVICE}/ListAlarms", request, alarm_pb2.ListAlarmsResponse)
+async def test_episodes_say_when_an_alarm_rang_and_what_became_of_its_messages(api: Api) -> None:
+    api.node.outbox.delivery = Delivery(Verdict.FAILED, "it answered 500")
+    await api.node.commit(set_alarm(OPEN))
+    await write(api.node, (DOOR, "contact", 0.0))
+    # The leader takes the message, sends it, and records its failure.
+    for _ in range(4):
+        await api.node.wait(MINUTE // 4)
+    await api.node.commit(close_notices([(1, "phone")], is_given_up=True))
+    await api.node.wait(9 * MINUTE)
+    await api.node.wait(10 * MINUTE)
+    await api.node.commit(mute_alarm("door"))
+    await write(api.node, (DOOR, "contact", 1.0))
+    await api.node.wait(MINUTE)
+    await write(api.node, (DOOR, "contact", 0.0))
+    await api.node.wait(MINUTE)
+    await api.node.commit(delete_alarm("door"))
+    await api.node.commit(set_alarm(replace(OPEN, repeat_ns=0)))
+    await api.node.wait(MINUTE)
+    answer = await api.call(LIST_ALARMS, episode_limit=10)
     assert [
         (one.began_unix_nano, one.ended_unix_nano, one.ringing, one.muted, one.reminder_count)
         for one in answer.episodes
     ] == [
-        (NOW + 23 * MINUTE, 0, True, False, 0),
-        (NOW + 21 * MINUTE, NOW + 22 * MINUTE, False, False, 0),
-        (NOW, NOW + 21 * MINUTE, False, True, 2),
+        (NOW_NS + 22 * MINUTE, 0, True, False, 0),
+        (NOW_NS + 21 * MINUTE, NOW_NS + 22 * MINUTE, False, False, 0),
+        (NOW_NS, NOW_NS + 21 * MINUTE, False, True, 2),
     ]
     (notice,) = answer.episodes[-1].notices
     assert (notice.outcome, notice.failure) == (alarm_pb2.AlarmNotice.OUTCOME_GIVEN_UP, "it answered 500")
@@ -221,8 +226,8 @@ async def test_episodes_say_when_an_alarm_rang_and_what_became_of_its_messages(
     )
 
 
-async def test_a_word_whose_number_never_comes_is_refused(api: Api, home: DatedHome) -> None:
-    write(home, (DOOR, "window", 0.0), (DOOR, "window", "OPENED"))
+async def test_a_word_whose_number_never_comes_is_refused(api: Api) -> None:
+    await write(api.node, (DOOR, "window", 0.0), (DOOR, "window", "OPENED"))
     with pytest.raises(aio.AioRpcError, match="never sends"):
         await preview(api, DOOR, "window", is_text="open")
     assert (await preview(api, DOOR, "window", is_text="OPENED")).watched[0].bad

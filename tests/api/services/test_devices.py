@@ -1,9 +1,9 @@
-"""DeviceService in front of a real state machine."""
+"""DeviceService as a client sees it."""
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
+from unittest.mock import patch
 
 import grpc
 import pytest
@@ -12,16 +12,21 @@ from grpc import aio
 from appliance import features, limits
 from appliance.api.services.devices import SERIES_PER_OPERATION
 from appliance.errors import NoLeader
-from appliance.state import OperationResult
-from appliance.state.operations import set_series
-from raftberry.internal.v1.command_pb2 import Operation
-from raftberry.v1 import device_pb2, reading_pb2
-from tests.api.fake_node import FakeNode
-from tests.api.harness import Api
-from tests.api.test_access import Client, client  # noqa: F401 a fixture
-from tests.tsdb.index.test_search import Store
+from appliance.node.membership import new_cluster
+from appliance.rpc.methods import (
+    LIST_DESCRIPTIONS,
+    LIST_DEVICES,
+    SET_DESCRIPTION,
+    SET_DEVICE,
+    SET_SERIES,
+)
+from appliance.state.operations import raise_feature_level, set_series
+from raftberry.v1 import device_pb2
+from tests.api.harness import Api, serving
+from tests.api.test_access import secured  # noqa: F401 a fixture
+from tests.memory_node import memory_node
+from tests.tsdb.index.test_search import write_lines
 
-SERVICE = "raftberry.v1.DeviceService"
 HOUSE = (
     "temperature,sensor=zigbee2mqtt/Hall value=1",
     "humidity,sensor=zigbee2mqtt/Hall value=1",
@@ -32,49 +37,28 @@ HOUSE = (
 )
 
 
-def give_state(node: FakeNode, store: Store, *, writes_max: int = 100) -> None:
-    """Let a fake node read a real state, and apply its operations to it."""
-
-    def write(operation: Operation, *, deadline_ns: int | None) -> asyncio.Future[OperationResult]:
-        node.operations.append(operation)
-        if len(node.operations) > writes_max:
-            raise NoLeader("no leader")
-        (result,) = store.apply(operation).results
-        if result.error:
-            raise result.error
-        future = asyncio.get_running_loop().create_future()
-        future.set_result(result)
-        return future
-
-    vars(node).update(state=store.state, write=write)
-
-
 @pytest.fixture
-def house(api: Api) -> Api:
-    give_state(api.node, Store(*HOUSE))
+async def house(api: Api) -> Api:
+    await api.node.commit(write_lines(api.node.state, *HOUSE))
+    api.node.operations.clear()
     return api
 
 
 async def described(api: Api, **fields: Any) -> list[device_pb2.Description]:
-    request = device_pb2.ListDescriptionsRequest(**fields)
-    responses = await api.collect(f"{SERVICE}/ListDescriptions", request, device_pb2.ListDescriptionsResponse)
-    return [one for response in responses for one in response.descriptions]
+    return [one for response in await api.call(LIST_DESCRIPTIONS, **fields) for one in response.descriptions]
 
 
 async def devices(api: Api, search: str = "") -> list[tuple[str, str, int]]:
-    request = device_pb2.ListDevicesRequest(search=search)
-    responses = await api.collect(f"{SERVICE}/ListDevices", request, device_pb2.ListDevicesResponse)
+    responses = await api.call(LIST_DEVICES, search=search)
     return [(one.name, one.room, one.series_count) for response in responses for one in response.devices]
 
 
 async def describe(api: Api, sensor: str, metric: str, /, **fields: Any) -> Any:
-    request = device_pb2.SetDescriptionRequest(sensor=sensor, metric=metric, **fields)
-    return await api.call(f"{SERVICE}/SetDescription", request, device_pb2.SetDescriptionResponse)
+    return await api.call(SET_DESCRIPTION, sensor=sensor, metric=metric, **fields)
 
 
 async def set_device(api: Api, device: str, **fields: Any) -> Any:
-    request = device_pb2.SetDeviceRequest(device=device, **fields)
-    return await api.call(f"{SERVICE}/SetDevice", request, device_pb2.SetDeviceResponse)
+    return await api.call(SET_DEVICE, device=device, **fields)
 
 
 async def test_devices_count_each_name_once_and_no_roll_ups(house: Api) -> None:
@@ -147,9 +131,10 @@ async def test_a_large_change_is_checked_whole_and_says_how_far_it_came(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     count = SERIES_PER_OPERATION + 1
-    store = Store(*(f"m,sensor=s{number:03} value=1" for number in range(count)))
-    store.apply(set_series(f"s{count - 1}", "m", unit="C", labels={}))
-    give_state(api.node, store, writes_max=3)
+    await api.node.commit(write_lines(api.node.state, *(f"m,sensor=s{n:03} value=1" for n in range(count))))
+    await api.node.commit(set_series(f"s{count - 1}", "m", unit="C", labels={}))
+    api.node.operations.clear()
+    api.node.write_errors += [None, None, None, NoLeader("no leader")]
     with pytest.raises(aio.AioRpcError, match="--replace"):
         await describe(api, "*", "*", unit="K")
     monkeypatch.setattr(limits, "OWNER_DESCRIPTIONS_MAX", count - 1)
@@ -165,46 +150,33 @@ async def test_a_large_change_is_checked_whole_and_says_how_far_it_came(
 
 async def test_set_series_minds_the_owners_unit_only_when_asked(house: Api) -> None:
     await describe(house, "greenhouse", "*", unit="K")
-    request = reading_pb2.SetSeriesRequest(sensor="greenhouse", metric="temperature", unit="C")
-    await house.call("raftberry.v1.ReadingService/SetSeries", request, reading_pb2.SetSeriesResponse)
-    request.check_owner_unit = True
-    with pytest.raises(aio.AioRpcError, match="has unit set already"):
-        await house.call("raftberry.v1.ReadingService/SetSeries", request, reading_pb2.SetSeriesResponse)
-
-
-async def test_a_token_sees_the_devices_of_the_series_that_it_may_read(client: Client) -> None:  # noqa: F811
-    store = Store(*HOUSE)
-    store.state.access.__dict__.update(vars(client.node.state.access))
-    give_state(client.node, store)
-    request = device_pb2.ListDevicesRequest()
-    (response,) = await client.collect(
-        "reader", f"{SERVICE}/ListDevices", request, device_pb2.ListDevicesResponse
-    )
-    assert [one.device for one in response.devices] == ["greenhouse"]
-    other = device_pb2.ListDescriptionsRequest(device="Hall")
-    assert await client.code("reader", f"{SERVICE}/ListDescriptions", other) is grpc.StatusCode.NOT_FOUND
-    change = device_pb2.SetDescriptionRequest(sensor="greenhouse", metric="temperature", name="N")
+    fields = {"sensor": "greenhouse", "metric": "temperature", "unit": "C"}
+    await house.call(SET_SERIES, **fields)
     assert (
-        await client.code("writer", f"{SERVICE}/SetDescription", change) is grpc.StatusCode.PERMISSION_DENIED
+        "has unit set already" in (await house.refusal(SET_SERIES, check_owner_unit=True, **fields)).details()
     )
-    assert await client.code("operator", f"{SERVICE}/SetDescription", change) is grpc.StatusCode.OK
 
 
-async def test_a_change_waits_for_the_level_of_a_new_cluster(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    store = Store(*HOUSE)
-    give_state(api.node, store)
-    asked: list[int] = []
+async def test_a_token_sees_the_devices_of_the_series_that_it_may_read(secured: Api) -> None:  # noqa: F811
+    await secured.node.commit(write_lines(secured.node.state, *HOUSE))
+    reader = secured.using("reader")
+    (response,) = await reader.call(LIST_DEVICES)
+    assert [one.device for one in response.devices] == ["greenhouse"]
+    assert (await reader.refusal(LIST_DESCRIPTIONS, device="Hall")).code() is grpc.StatusCode.NOT_FOUND
+    change = {"sensor": "greenhouse", "metric": "temperature", "name": "N"}
+    refusal = await secured.using("writer").refusal(SET_DESCRIPTION, **change)
+    assert refusal.code() is grpc.StatusCode.PERMISSION_DENIED
+    await secured.using("operator").call(SET_DESCRIPTION, **change)
 
-    def feature_level(_state: object) -> int:
-        asked.append(len(api.node.operations))
-        return features.FIRST if len(asked) < 3 else features.LEVEL
 
-    monkeypatch.setattr(type(store.state), "feature_level", property(feature_level))
-    request = device_pb2.SetDeviceRequest(device="greenhouse", name="Glass house")
-    await api.call(f"{SERVICE}/SetDevice", request, device_pb2.SetDeviceResponse)
-    assert asked[:3] == [0, 0, 0], "nothing is written before the level has risen"
+async def test_a_change_waits_for_the_level_of_a_new_cluster() -> None:
+    async with memory_node(level=features.FIRST) as node, serving(node) as api:
+        await node.store("greenhouse", "temperature", {1: 1.0})
+        with patch.object(
+            new_cluster, "asyncio", sleep=lambda _: node.commit(raise_feature_level(features.LEVEL))
+        ):
+            await set_device(api, "greenhouse", name="Glass house")
+        assert await devices(api) == [("Glass house", "", 1)]
 
 
 async def test_the_owner_corrects_the_words_of_a_state(house: Api) -> None:

@@ -2,51 +2,49 @@
 
 from __future__ import annotations
 
-import pytest
-from grpc import StatusCode, aio
+from unittest.mock import patch
 
-from appliance.state.retention.policies import Policy, RollUp, policy_of
+import pytest
+from grpc import StatusCode
+
+from appliance.rpc.methods import (
+    DELETE_POLICY,
+    LIST_POLICIES,
+    SET_POLICY,
+)
+from appliance.state.retention.policies import Policy, RollUp
 from raftberry.v1 import policy_pb2
 from tests.api.harness import Api, reason_of
 
-SERVICE = "raftberry.v1.PolicyService"
+HOUR = 3_600 * 10**9
 
 
 async def test_a_policy_is_set_listed_and_deleted(api: Api) -> None:
-    roll_ups = [policy_pb2.RollUp(width_nano=5, keep_nano=6), policy_pb2.RollUp(width_nano=3)]
-    wanted = policy_pb2.Policy(sensor="greenhouse", metric="*", keep_nano=90, roll_ups=roll_ups)
-    request = policy_pb2.SetPolicyRequest(policy=wanted)
-    answer = await api.call(f"{SERVICE}/SetPolicy", request, policy_pb2.SetPolicyResponse)
-    assert (answer.index, answer.term) == (7, 2)
-    (operation,) = api.node.operations
-    expected = Policy("greenhouse", "*", 90, (RollUp(3, 0), RollUp(5, 6)))
-    assert policy_of(operation.set_policy.policy) == expected
+    roll_ups = [{"width_nano": 5 * HOUR, "keep_nano": 600 * HOUR}, {"width_nano": 3 * HOUR}]
+    wanted = policy_pb2.Policy(sensor="greenhouse", metric="*", keep_nano=90 * HOUR, roll_ups=roll_ups)
+    await api.call(SET_POLICY, policy=wanted)
+    answer = await api.call(SET_POLICY, policy={"sensor": "*", "metric": "*", "keep_nano": 60 * HOUR})
+    assert (answer.index, answer.term) == (api.node.state.position.index, 1)
+    expected = Policy("greenhouse", "*", 90 * HOUR, (RollUp(3 * HOUR, 0), RollUp(5 * HOUR, 600 * HOUR)))
+    assert api.node.state.retention.policies.policies["greenhouse", "*"] == expected
 
-    table = api.node.state.retention.policies.policies
-    table["greenhouse", "*"] = expected
-    table["*", "*"] = Policy("*", "*", 60)
-    api.node.doubt = "clocks"
-    listed = await api.call(
-        f"{SERVICE}/ListPolicies", policy_pb2.ListPoliciesRequest(), policy_pb2.ListPoliciesResponse
-    )
+    with patch.object(api.node, "retention_doubt", return_value="clocks"):
+        listed = await api.call(LIST_POLICIES)
     assert [(one.sensor, one.keep_nano, len(one.roll_ups)) for one in listed.policies] == [
-        ("*", 60, 0),
-        ("greenhouse", 90, 2),
+        ("*", 60 * HOUR, 0),
+        ("greenhouse", 90 * HOUR, 2),
     ]
-    assert (listed.held, listed.index) == ("clocks", 7)
+    assert (listed.held, listed.index) == ("clocks", answer.index)
 
-    deleting = policy_pb2.DeletePolicyRequest(sensor="greenhouse", metric="*")
-    await api.call(f"{SERVICE}/DeletePolicy", deleting, policy_pb2.DeletePolicyResponse)
-    assert api.node.operations[-1].delete_policy.sensor == "greenhouse"
+    await api.call(DELETE_POLICY, sensor="greenhouse", metric="*")
+    assert [one.sensor for one in (await api.call(LIST_POLICIES)).policies] == ["*"]
 
 
 async def test_a_policy_names_its_globs(api: Api) -> None:
-    request = policy_pb2.SetPolicyRequest(policy=policy_pb2.Policy(sensor="a", keep_nano=1))
-    with pytest.raises(aio.AioRpcError) as caught:
-        await api.call(f"{SERVICE}/SetPolicy", request, policy_pb2.SetPolicyResponse)
-    assert caught.value.code() is StatusCode.INVALID_ARGUMENT
-    assert "policy.metric" in str(caught.value.details())
-    assert reason_of(caught.value)[0]
+    error = await api.refusal(SET_POLICY, policy={"sensor": "a", "keep_nano": 1})
+    assert error.code() is StatusCode.INVALID_ARGUMENT
+    assert "policy.metric" in error.details()
+    assert reason_of(error)[0]
 
 
 @pytest.mark.parametrize(
@@ -63,8 +61,5 @@ async def test_a_wrong_calendar_writes_nothing(
     api: Api, roll_up: policy_pb2.RollUp, zone: str, words: str
 ) -> None:
     wanted = policy_pb2.Policy(sensor="a", metric="b", roll_ups=[roll_up], time_zone=zone)
-    with pytest.raises(aio.AioRpcError, match=words):
-        await api.call(
-            f"{SERVICE}/SetPolicy", policy_pb2.SetPolicyRequest(policy=wanted), policy_pb2.SetPolicyResponse
-        )
+    assert words in (await api.refusal(SET_POLICY, policy=wanted)).details()
     assert not api.node.operations

@@ -2,50 +2,52 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
+from collections.abc import AsyncIterator
+from unittest.mock import patch
 
-import numpy as np
 import pytest
 from grpc import StatusCode, aio
 
 from appliance import errors, limits
 from appliance.api import calls
-from appliance.model import ValueType
-from appliance.state import EntryEffects, SeriesInfo, SeriesLatest
-from appliance.state.written import run_of
-from appliance.tsdb.encoding.columns import encode_columns
-from appliance.tsdb.query.spec import Aggregation, QueryChunk
+from appliance.rpc.methods import (
+    DELETE_SERIES,
+    GET_LATEST,
+    GET_PRODUCER,
+    LIST_SERIES,
+    QUERY,
+    SET_SERIES,
+    STREAM_WRITE,
+    WATCH,
+    WRITE,
+    Method,
+)
 from raftberry.v1 import reading_pb2
-from tests.api.fake_node import Effects, Outcome, Result
 from tests.api.harness import Api, reason_of
+from tests.memory_node import until
 
-SERVICE = "raftberry.v1.ReadingService"
 READINGS = reading_pb2.Readings(sensor="greenhouse", metric="temperature", time_unix_nano=[1], value=[21.5])
 
 
 async def test_a_write_answers_with_index_term_and_duplicate(api: Api) -> None:
-    api.node.outcomes = [Outcome(index=41, term=3, is_duplicate=True)]
-    request = reading_pb2.WriteRequest(readings=[READINGS], producer_id="p", sequence=5)
-    response = await api.call(f"{SERVICE}/Write", request, reading_pb2.WriteResponse)
-    assert (response.index, response.term, response.duplicate) == (41, 3, True)
-    assert api.node.operations[0].write.columns[0].sensor == "greenhouse"
+    first = await api.call(WRITE, readings=[READINGS], producer_id="p", sequence=5)
+    assert (first.index, first.term, first.duplicate) == (api.node.state.position.index, 1, False)
+    assert (await api.call(WRITE, readings=[READINGS], producer_id="p", sequence=5)).duplicate
+    assert [one.WhichOneof("kind") for one in api.node.operations] == ["write_batch", "write_one"]
+    assert await api.node.readings("greenhouse", "temperature") == {1: 21.5}
 
 
-async def test_a_call_without_a_deadline_gets_the_servers_default(api: Api) -> None:
-    request = reading_pb2.WriteRequest(readings=[READINGS])
-    await api.call(f"{SERVICE}/Write", request, reading_pb2.WriteResponse)
-    (deadline_ns,) = api.node.deadlines
-    assert deadline_ns is not None
-    assert 9e9 < deadline_ns - time.monotonic_ns() < 10.5e9
-
-
-async def test_a_clients_deadline_reaches_the_node(api: Api) -> None:
-    write = api.channel.unary_unary(f"/{SERVICE}/Write")
-    await write(reading_pb2.WriteRequest(readings=[READINGS]).SerializeToString(), timeout=3)
-    (deadline_ns,) = api.node.deadlines
-    assert deadline_ns is not None
-    assert 2e9 < deadline_ns - time.monotonic_ns() < 3.5e9
+@pytest.mark.parametrize(("timeout_s", "least_s", "most_s"), [(None, 10, 10), (300, 290, 310)])
+async def test_the_node_gets_the_clients_deadline_or_the_default(
+    api: Api, timeout_s: int | None, least_s: int, most_s: int
+) -> None:
+    request = reading_pb2.WriteRequest(readings=[READINGS]).SerializeToString()
+    before_ns = time.monotonic_ns()
+    with patch.object(api.node, "submit", wraps=api.node.submit) as submit:
+        await api.send_bytes(WRITE.path, request, timeout=timeout_s)
+    deadline_ns = submit.call_args.kwargs["deadline_ns"]
+    assert before_ns + least_s * 10**9 <= deadline_ns <= time.monotonic_ns() + most_s * 10**9
 
 
 @pytest.mark.parametrize(
@@ -61,127 +63,104 @@ async def test_a_clients_deadline_reaches_the_node(api: Api) -> None:
 async def test_a_failed_write_says_whether_it_may_have_happened(
     api: Api, error: Exception, code: StatusCode, reason: str, outcome: str
 ) -> None:
-    api.node.outcomes = [error]  # type: ignore[list-item]
-    with pytest.raises(aio.AioRpcError) as caught:
-        await api.call(
-            f"{SERVICE}/Write", reading_pb2.WriteRequest(readings=[READINGS]), reading_pb2.WriteResponse
-        )
-    assert caught.value.code() is code
-    assert reason_of(caught.value) == (reason, {"outcome": outcome})
+    api.node.write_errors.append(error)
+    refusal = await api.refusal(WRITE, readings=[READINGS])
+    assert refusal.code() is code
+    assert reason_of(refusal) == (reason, {"outcome": outcome})
 
 
 async def test_bytes_that_do_not_parse_are_an_invalid_argument(api: Api) -> None:
-    for method in ("Write", "SetSeries", "DeleteSeries", "GetProducer"):
-        with pytest.raises(aio.AioRpcError) as caught:
-            await api.call(f"{SERVICE}/{method}", b"\xff\xff\xff", reading_pb2.WriteResponse)
+    for method in (WRITE, SET_SERIES, DELETE_SERIES, GET_PRODUCER):
+        with pytest.raises(aio.AioRpcError, match=r"not a raftberry\.v1\.") as caught:
+            await api.send_bytes(method.path, b"\xff\xff\xff")
         assert caught.value.code() is StatusCode.INVALID_ARGUMENT
-        assert "not a raftberry.v1." in (caught.value.details() or "")
 
 
 async def test_a_message_above_the_bound_is_resource_exhausted(api: Api) -> None:
     with pytest.raises(aio.AioRpcError) as caught:
-        await api.call(f"{SERVICE}/Write", bytes(5_000_000), reading_pb2.WriteResponse)
+        await api.send_bytes(WRITE.path, bytes(5_000_000))
     assert caught.value.code() is StatusCode.RESOURCE_EXHAUSTED
     assert "larger than max (5000000 vs. 4194304)" in (caught.value.details() or "")
 
 
 async def test_a_stream_is_answered_in_order_and_outlives_a_refusal(api: Api) -> None:
-    api.node.outcomes = [Outcome(index=1), errors.ConditionFailed("holds integers"), Outcome(index=3)]
-    requests = [
-        reading_pb2.StreamWriteRequest(readings=[READINGS], producer_id="p", sequence=n) for n in (1, 2, 4)
-    ]
-    requests.insert(2, reading_pb2.StreamWriteRequest(producer_id="p", sequence=3))
+    integers = reading_pb2.Readings(sensor="greenhouse", metric="count", int_value=[1])
+    floats = reading_pb2.Readings(sensor="greenhouse", metric="count", value=[1.5])
     call = api.channel.stream_stream(
-        f"/{SERVICE}/StreamWrite",
-        reading_pb2.StreamWriteRequest.SerializeToString,
-        reading_pb2.StreamWriteResponse.FromString,
-    )(iter(requests))
+        STREAM_WRITE.path, STREAM_WRITE.request.SerializeToString, STREAM_WRITE.response.FromString
+    )(
+        STREAM_WRITE.request(readings=readings, producer_id="p", sequence=sequence)
+        for sequence, readings in enumerate(([integers], [floats], [], [integers]), start=1)
+    )
     responses = [response async for response in call]
-    assert [response.sequence for response in responses] == [1, 2, 3, 4]
-    assert [response.status.code for response in responses] == [
-        0,
-        StatusCode.FAILED_PRECONDITION.value[0],
-        StatusCode.INVALID_ARGUMENT.value[0],
-        0,
+    assert [(one.sequence, one.status.code, one.index > 0) for one in responses] == [
+        (1, 0, True),
+        (2, StatusCode.FAILED_PRECONDITION.value[0], False),
+        (3, StatusCode.INVALID_ARGUMENT.value[0], False),
+        (4, 0, True),
     ]
-    assert [response.index for response in responses] == [1, 0, 0, 3]
     assert await call.code() is StatusCode.OK
 
 
 async def test_the_latest_readings_come_as_ordinary_messages(api: Api) -> None:
-    api.node.state.latest_list = [
-        SeriesLatest("attic", "temperature", ValueType.FLOAT, 5, 1.5),
-        SeriesLatest("greenhouse", "count", ValueType.INTEGER, -6, 7),
-        SeriesLatest("greenhouse", "temperature", ValueType.FLOAT, 7, 2.5),
-    ]
-    (response,) = await api.collect(
-        f"{SERVICE}/GetLatest",
-        reading_pb2.GetLatestRequest(sensor="green*"),
-        reading_pb2.GetLatestResponse,
-    )
+    await api.node.store("attic", "temperature", {5: 1.5})
+    await api.node.store("greenhouse", "count", {-6: 7})
+    last = await api.node.store("greenhouse", "temperature", {7: 2.5})
+    (response,) = await api.call(GET_LATEST, sensor="green*")
     count, temperature = response.readings
     assert (count.metric, list(count.time_unix_nano), list(count.int_value)) == ("count", [-6], [7])
     assert (temperature.metric, list(temperature.value)) == ("temperature", [2.5])
-    assert (response.index, response.term) == (7, 2)
-    assert api.node.barriers == [reading_pb2.CONSISTENCY_LINEARIZABLE]
+    assert (response.index, response.term) == (last.index, last.term)
 
 
-async def test_an_empty_read_still_has_its_index(api: Api) -> None:
-    for method, request, response in (
-        ("GetLatest", reading_pb2.GetLatestRequest(consistency=2), reading_pb2.GetLatestResponse),
-        ("Query", reading_pb2.QueryRequest(consistency=2), reading_pb2.QueryResponse),
-        ("ListSeries", reading_pb2.ListSeriesRequest(consistency=2), reading_pb2.ListSeriesResponse),
-    ):
-        (only,) = await api.collect(f"{SERVICE}/{method}", request, response)
-        assert (only.index, only.term) == (7, 2)
-    assert api.node.barriers == [reading_pb2.CONSISTENCY_LOCAL] * 3
+@pytest.mark.parametrize("method", [GET_LATEST, QUERY, LIST_SERIES])
+async def test_only_a_local_read_needs_no_majority_and_an_empty_one_has_its_index(
+    api: Api, method: Method
+) -> None:
+    with api.node.without_majority():
+        assert (await api.refusal(method)).code() is StatusCode.UNAVAILABLE
+        (only,) = await api.call(method, consistency=reading_pb2.CONSISTENCY_LOCAL)
+    assert (only.index, only.term) == (api.node.state.position.index, 1)
 
 
 async def test_a_query_streams_its_chunks_by_aggregation_and_closes_its_reader(api: Api) -> None:
-    times, values = np.arange(100_000), np.arange(100_000) / 8
-    ends = np.array([5]), np.array([9])
-    api.node.result = Result(
-        [
-            [QueryChunk("s", "m", ValueType.FLOAT, times, values)],
-            [
-                QueryChunk("s", "m", ValueType.FLOAT, ends[0], ends[1] / 2, Aggregation.MIN),
-                QueryChunk("s", "m", ValueType.INTEGER, ends[0], ends[1], Aggregation.COUNT),
-            ],
-        ]
+    stored = {time: time / 8 for time in range(-5, 100_000)}
+    await api.node.store("s", "m", stored)
+    responses = await api.call(QUERY, sensor="s")
+    assert [value for each in responses for one in each.readings for value in one.value] == list(
+        stored.values()
     )
-    request = reading_pb2.QueryRequest(
-        sensor="s", start_time_unix_nano=-1, limit=9, aggregations=[1, 5], step_nano=60
-    )
-    responses = await api.collect(f"{SERVICE}/Query", request, reading_pb2.QueryResponse)
-    raw = [each for each in responses if each.aggregation == 0]
-    got = [value for each in raw for readings in each.readings for value in readings.value]
-    assert got == values.tolist()
     assert all(each.ByteSize() <= limits.MIB for each in responses)
-    assert [each.aggregation for each in responses[-2:]] == [1, 5]
-    assert list(responses[-1].readings[0].int_value) == [9]
-    assert api.node.result.is_closed
-    (spec,) = api.node.specs
-    assert (spec.sensor, spec.metric, spec.start, spec.end) == ("s", "*", -1, None)
-    assert (spec.limit, spec.aggregations, spec.step_ns) == (9, (Aggregation.MIN, Aggregation.COUNT), 60)
+    wanted = [reading_pb2.AGGREGATION_MIN, reading_pb2.AGGREGATION_COUNT]
+    least, count = await api.call(
+        QUERY, sensor="s", start_time_unix_nano=-1, limit=3, aggregations=wanted, step_nano=60
+    )
+    assert [least.aggregation, count.aggregation] == wanted
+    assert (least.readings[0].value, count.readings[0].int_value) == ([-1 / 8, 0, 60 / 8], [1, 60, 60])
+    assert api.node._scan_capacity.taken_count == 0
 
 
+async def stalled_query(api: Api, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[object]:
+    """Begin a query of more than gRPC buffers, and take one message of it."""
+    monkeypatch.setattr(calls, "STREAM_STALL_S_MAX", 0.2)
+    readings = dict.fromkeys(range(100_000), 1.5)
+    for metric in "abcdefgh":
+        await api.node.store("s", metric, readings)
+    responses = aiter(api.stream(QUERY))
+    assert (await anext(responses)).readings
+    return responses
+
+
+@pytest.mark.slow
 async def test_a_stalled_query_is_ended_with_advice_how_to_go_on(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A running query keeps old pages of the store in use, so that deletes and rewrites can't reuse their space."""
-    monkeypatch.setattr(calls, "STREAM_STALL_S_MAX", 0.2)
-    times, values = np.arange(60_000), np.arange(60_000) / 8
-    api.node.result = Result([[QueryChunk("s", "m", ValueType.FLOAT, times, values)]] * 50)
-    call = api.stream(f"{SERVICE}/Query", reading_pb2.QueryRequest(), reading_pb2.QueryResponse)
-    responses = aiter(call)
-    assert (await anext(responses)).readings
-    async with asyncio.timeout(10):
-        while not api.node.result.is_closed:
-            await asyncio.sleep(0.01)
-    with pytest.raises(aio.AioRpcError) as caught:
+    responses = await stalled_query(api, monkeypatch)
+    await until(lambda: api.node._scan_capacity.taken_count == 0)
+    with pytest.raises(aio.AioRpcError, match=r"taken nothing for 0\.2 s: the read was ended") as caught:
         [response async for response in responses]
     assert caught.value.code() is StatusCode.ABORTED
-    assert "taken nothing for 0.2 s: the read was ended" in str(caught.value.details())
     assert "a query from the last time that was received" in str(caught.value.details())
     assert reason_of(caught.value) == ("CLIENT_STALLED", {"outcome": "NOT_APPLIED"})
 
@@ -194,61 +173,48 @@ async def test_messages_that_a_stalled_client_never_takes_are_freed(
 
     If clients leaked here, the node's memory would leak.
     """
-    monkeypatch.setattr(calls, "STREAM_STALL_S_MAX", 0.2)
-    times, values = np.arange(60_000), np.arange(60_000) / 8
-    api.node.result = Result([[QueryChunk("s", "m", ValueType.FLOAT, times, values)]] * 50)
-    call = api.stream(f"{SERVICE}/Query", reading_pb2.QueryRequest(), reading_pb2.QueryResponse)
-    await call.read()
-    assert api.server._server is not None
+    responses = await stalled_query(api, monkeypatch)
     assert api.server._server._calls
-    async with asyncio.timeout(10):
-        while api.server._server._calls:
-            await asyncio.sleep(0.01)
-    call.cancel()
+    await until(lambda: not api.server._server._calls)
+    await responses.aclose()
 
 
 async def test_an_unknown_consistency_is_named(api: Api) -> None:
-    with pytest.raises(aio.AioRpcError) as caught:
-        await api.collect(
-            f"{SERVICE}/GetLatest", reading_pb2.GetLatestRequest(consistency=7), reading_pb2.GetLatestResponse
-        )
-    assert caught.value.code() is StatusCode.INVALID_ARGUMENT
-    assert (caught.value.details() or "").startswith("consistency: 7 is not known")
-
-
-def entry(index: int, *series: tuple[str, int]) -> Effects:
-    columns = tuple(
-        encode_columns(sensor, "m", np.arange(count), np.arange(count), value_type=ValueType.INTEGER)
-        for sensor, count in series
-    )
-    return Effects(index, EntryEffects(readings=tuple(map(run_of, columns))))
+    error = await api.refusal(GET_LATEST, consistency=7)
+    assert error.code() is StatusCode.INVALID_ARGUMENT
+    assert error.details().startswith("consistency: 7 is not known")
 
 
 async def test_a_watch_starts_now_and_filters_and_sends_the_index_with_the_last_part(api: Api) -> None:
-    api.node.entries = [entry(8, ("b", 1)), entry(9, ("a", 150_000), ("b", 1)), entry(10, ("a", 2))]
-    call = api.stream(f"{SERVICE}/Watch", reading_pb2.WatchRequest(sensor="a*"), reading_pb2.WatchResponse)
+    before = await api.node.store("a", "m", {-1: -1})
+    call = api.stream(WATCH, sensor="a*")
     start = await call.read()
-    assert (start.index, start.progress) == (7, True)
+    assert (start.index, start.progress) == (before.index, True)
+    await api.node.store("b", "m", {1: 1})
+    many = range(100_000)
+    both = [
+        reading_pb2.Readings(sensor="a", metric="m", time_unix_nano=many, int_value=many),
+        reading_pb2.Readings(sensor="b", metric="m", int_value=[1]),
+    ]
+    large = await api.call(WRITE, readings=both)
+    last = await api.node.store("a", "m", {0: 1})
     got: list[reading_pb2.WatchResponse] = []
-    while not got or got[-1].index < 10:
+    while not got or got[-1].index < last.index:
         got.append(await call.read())
-    assert [each.index for each in got] == [0] * (len(got) - 2) + [9, 10]
+    assert [each.index for each in got] == [0] * (len(got) - 2) + [large.index, last.index]
     assert len(got) > 3
-    readings = [value for each in got[:-1] for columns in each.readings for value in columns.int_value]
-    assert readings == list(range(150_000))
+    assert [value for each in got[:-1] for columns in each.readings for value in columns.int_value] == list(
+        many
+    )
     assert {columns.sensor for each in got for columns in each.readings} == {"a"}
-    assert api.node.watched_after == [7]
     call.cancel()
-    while api.node.watches_open:
-        await asyncio.sleep(0)
+    await until(lambda: api.node.live_watches.count == 0)
 
 
 async def test_a_resumed_watch_sends_no_initial_progress_message(api: Api) -> None:
-    api.node.entries = [entry(4, ("a", 1))]
-    request = reading_pb2.WatchRequest(after_index=0)
-    call = api.stream(f"{SERVICE}/Watch", request, reading_pb2.WatchResponse)
-    assert (await call.read()).index == 4
-    assert api.node.watched_after == [0]
+    written = await api.node.store("a", "m", {1: 1})
+    call = api.stream(WATCH, after_index=1)
+    assert (await call.read()).index == written.index
     call.cancel()
 
 
@@ -256,69 +222,35 @@ async def test_progress_says_how_far_a_watch_that_matches_nothing_has_looked(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("appliance.api.watching.PROGRESS_SECONDS", 0.01)
-    api.node.entries = [entry(8, ("b", 1)), entry(9, ("b", 1))]
-    call = api.stream(
-        f"{SERVICE}/Watch", reading_pb2.WatchRequest(sensor="a", after_index=7), reading_pb2.WatchResponse
-    )
-    progress = await call.read()
-    assert (progress.index, progress.progress, len(progress.readings)) == (9, True, 0)
+    written = await api.node.store("b", "m", {1: 1})
+    call = api.stream(WATCH, sensor="a", after_index=written.index - 1)
+    assert await call.read() == reading_pb2.WatchResponse(index=written.index, progress=True)
     call.cancel()
 
 
 async def test_a_watch_after_a_deleted_index_says_where_history_begins(api: Api) -> None:
-    api.node.watch_error = errors.HistoryGone("index 2 is gone; the earliest kept is 4", 4)
-    with pytest.raises(aio.AioRpcError) as caught:
-        await api.collect(
-            f"{SERVICE}/Watch", reading_pb2.WatchRequest(after_index=2), reading_pb2.WatchResponse
-        )
-    assert caught.value.code() is StatusCode.OUT_OF_RANGE
-    assert reason_of(caught.value) == ("HISTORY_GONE", {"outcome": "NOT_APPLIED", "earliest_index": "4"})
+    earliest = str(await api.node.trim_log())
+    error = await api.refusal(WATCH, after_index=1)
+    assert error.code() is StatusCode.OUT_OF_RANGE
+    assert reason_of(error) == ("HISTORY_GONE", {"outcome": "NOT_APPLIED", "earliest_index": earliest})
 
 
 async def test_a_watch_after_a_future_index_says_where_the_log_ends(api: Api) -> None:
-    api.node.watch_error = errors.IndexNotReached("the log ends at index 3", 3)
-    with pytest.raises(aio.AioRpcError) as caught:
-        await api.collect(
-            f"{SERVICE}/Watch", reading_pb2.WatchRequest(after_index=9), reading_pb2.WatchResponse
-        )
-    assert caught.value.code() is StatusCode.OUT_OF_RANGE
-    assert reason_of(caught.value) == ("INDEX_NOT_REACHED", {"outcome": "NOT_APPLIED", "last_index": "3"})
+    error = await api.refusal(WATCH, after_index=99)
+    last = str(api.node.state.position.index)
+    assert error.code() is StatusCode.OUT_OF_RANGE
+    assert reason_of(error) == ("INDEX_NOT_REACHED", {"outcome": "NOT_APPLIED", "last_index": last})
 
 
 async def test_series_are_listed_set_deleted_and_producers_asked(api: Api) -> None:
-    api.node.state.series_list = [
-        SeriesInfo("s", "m", ValueType.INTEGER, "°C", {"room": "1"}, 5, 1, 9, 80),
-        SeriesInfo("t", "m", None, "", {}, 0, None, None, 0),
-    ]
-    (response,) = await api.collect(
-        f"{SERVICE}/ListSeries", reading_pb2.ListSeriesRequest(), reading_pb2.ListSeriesResponse
-    )
+    await api.node.store("s", "m", {1: 1, 9: 2})
+    await api.call(SET_SERIES, sensor="s", metric="m", unit="°C", labels={"room": "1"})
+    await api.call(SET_SERIES, sensor="still empty", metric="m", unit="K")
+    (response,) = await api.call(LIST_SERIES)
     first, second = response.series
-    assert (first.unit, dict(first.labels), first.reading_count, first.integer) == (
-        "°C",
-        {"room": "1"},
-        5,
-        True,
-    )
+    assert (first.unit, first.labels, first.reading_count, first.integer) == ("°C", {"room": "1"}, 2, True)
     assert (second.reading_count, second.first_time_unix_nano) == (0, 0)
-
-    request = reading_pb2.SetSeriesRequest(sensor="s", metric="m", unit="°C", labels={"room": "1"})
-    await api.call(f"{SERVICE}/SetSeries", request, reading_pb2.SetSeriesResponse)
-    assert api.node.operations[-1].set_series.labels["room"] == "1"
-
-    api.node.outcomes = [Outcome(series_count=2)]
-    deleted = await api.call(
-        f"{SERVICE}/DeleteSeries",
-        reading_pb2.DeleteSeriesRequest(sensor="s*", metric="*", producer_id="p", sequence=1),
-        reading_pb2.DeleteSeriesResponse,
-    )
+    deleted = await api.call(DELETE_SERIES, sensor="s*", metric="*", producer_id="p", sequence=44)
     assert deleted.series_count == 2
-    assert api.node.operations[-1].sequence == 1
-
-    api.node.state.producers["p"] = 44
-    producer = await api.call(
-        f"{SERVICE}/GetProducer",
-        reading_pb2.GetProducerRequest(producer_id="p"),
-        reading_pb2.GetProducerResponse,
-    )
-    assert (producer.highest_sequence, producer.index) == (44, 7)
+    producer = await api.call(GET_PRODUCER, producer_id="p")
+    assert (producer.highest_sequence, producer.index) == (44, deleted.index)

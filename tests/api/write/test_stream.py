@@ -14,8 +14,12 @@ from appliance.api.write import conversions
 from appliance.api.write.conversions import Conversions
 from appliance.api.write.stream import STREAM_IN_FLIGHT_BYTES_MAX, StreamWriter
 from appliance.errors import Fatal, OutcomeUnknown
+from appliance.model import Verdict
+from appliance.node.writes.outcome import Done
+from appliance.state import OperationResult
+from appliance.tsdb.encoding.batch_codec import decode_batch
 from raftberry.v1 import reading_pb2
-from tests.api.fake_node import FakeNode, Outcome
+from tests.memory_node import MemoryNode, until
 
 
 class Client:
@@ -38,9 +42,9 @@ class Client:
     def peer(self) -> str:
         return "ipv4:127.0.0.1:50000"
 
-    def start(self, node: FakeNode) -> None:
-        self.conversions = Conversions(node)  # type: ignore[arg-type]
-        StreamWriter(node, self.conversions, self, self.errors.append).start()  # type: ignore[arg-type]
+    def start(self, node: MemoryNode) -> None:
+        self.conversions = Conversions(node)
+        StreamWriter(node, self.conversions, self, self.errors.append).start()
 
     def receive(self, then: Callable[[bytes | None], None]) -> None:
         def give() -> None:
@@ -67,82 +71,86 @@ async def settle(client: Client) -> None:
 
 
 @pytest.fixture
-def node() -> FakeNode:
-    node = FakeNode()
-    node.holds_back = True
-    return node
+def pending(node: MemoryNode, monkeypatch: pytest.MonkeyPatch) -> list[Done]:
+    """The callbacks of the writes that reached the node. The test decides their outcomes."""
+    callbacks: list[Done] = []
+    monkeypatch.setattr(node, "submit", lambda _operation, tell, deadline_ns: callbacks.append(tell))
+    return callbacks
 
 
-async def test_reading_pauses_at_the_limit_of_requests_in_flight(node: FakeNode) -> None:
+def applied_at(index: int) -> OperationResult:
+    return OperationResult(Verdict.APPLIED, index=index, term=1)
+
+
+async def test_reading_pauses_at_the_limit_of_requests_in_flight(
+    node: MemoryNode, pending: list[Done]
+) -> None:
     client = Client()
     client.start(node)
     await settle(client)
-    assert client.read_count == len(node.pending) == limits.STREAM_IN_FLIGHT_MAX
-    for future in node.pending[:10]:
-        future.set_result(Outcome())
+    assert client.read_count == len(pending) == limits.STREAM_IN_FLIGHT_MAX
+    for tell in pending[:10]:
+        tell(applied_at(7))
     await settle(client)
     assert client.read_count == limits.STREAM_IN_FLIGHT_MAX + 10
     assert len(client.responses) == 10
 
 
-async def test_reading_pauses_at_the_limit_of_bytes_in_flight(node: FakeNode) -> None:
+async def test_reading_pauses_at_the_limit_of_bytes_in_flight(node: MemoryNode, pending: list[Done]) -> None:
     client = Client(reading_count=100_000)
     client.start(node)
     await settle(client)
     assert client.read_count == -(-STREAM_IN_FLIGHT_BYTES_MAX // len(client.raw))
 
 
-async def test_responses_keep_the_order_of_requests(node: FakeNode) -> None:
+async def test_responses_keep_the_order_of_requests(node: MemoryNode, pending: list[Done]) -> None:
     client = Client()
     client.start(node)
     await settle(client)
-    node.pending[1].set_result(Outcome(index=11))
+    pending[1](applied_at(11))
     await settle(client)
     assert not client.responses
-    node.pending[0].set_result(Outcome(index=10))
+    pending[0](applied_at(10))
     await settle(client)
     assert [response.index for response in client.responses] == [10, 11]
 
 
 async def test_requests_in_flight_go_on_when_the_client_leaves(
-    node: FakeNode, caplog: pytest.LogCaptureFixture
+    node: MemoryNode, caplog: pytest.LogCaptureFixture
 ) -> None:
     client = Client()
-    client.start(node)
-    await settle(client)
-    assert client.on_abandon is not None
-    client.on_abandon()
-    assert client.is_finished
-    await asyncio.sleep(0)
-    assert not any(future.cancelled() for future in node.pending)
-    for future in node.pending:
-        future.set_exception(OutcomeUnknown("late"))
-    node.pending.clear()
-    await asyncio.sleep(0)
-    assert "never retrieved" not in caplog.text
+    node.write_errors.append(OutcomeUnknown("late"))
+    with node.stalled_disk():
+        client.start(node)
+        await settle(client)
+        client.on_abandon()
+        assert client.is_finished
+    await until(lambda: len(node.operations) == limits.STREAM_IN_FLIGHT_MAX)
+    assert caplog.records == []
 
 
-async def test_a_fatal_error_ends_the_call(node: FakeNode) -> None:
+async def test_a_fatal_error_ends_the_call(node: MemoryNode, pending: list[Done]) -> None:
     client = Client()
     client.start(node)
     await settle(client)
-    node.pending[0].set_exception(Fatal("the disk failed"))
+    pending[0](Fatal("the disk failed"))
     await settle(client)
     assert [str(error) for error in client.errors] == ["the disk failed"]
     assert not client.responses
 
 
-async def test_a_small_request_does_not_overtake_a_large_one(node: FakeNode, monkeypatch) -> None:
+async def test_a_small_request_does_not_overtake_a_large_one(node: MemoryNode, monkeypatch) -> None:
     monkeypatch.setattr(conversions, "SLICE_NS", 0)
     client = Client(100_000)
     client.start(node)
     await asyncio.sleep(0)
     client.raw = Client().raw
-    await settle(client)
-    assert [operation.write.columns[0].count for operation in node.operations[:2]] == [100_000, 1]
+    await until(lambda: len(node.operations) >= 2)
+    client.on_abandon()
+    assert len(decode_batch(node.operations[0].write_batch).batch.times) == 100_000
 
 
-async def test_a_refused_request_is_freed_without_the_garbage_collector(node: FakeNode) -> None:
+async def test_a_refused_request_is_freed_without_the_garbage_collector(node: MemoryNode) -> None:
     client = Client()
     client.raw = reading_pb2.StreamWriteRequest(producer_id="p" * 100_000).SerializeToString()
     held_before = sys.getrefcount(client.raw)
