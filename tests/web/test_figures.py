@@ -21,12 +21,7 @@ def said(folder: Path, expression: str, **environment: str) -> object:
     script = f"""
       import * as format from "./format.js";
       import {{ countedToday, isSwitch, midnight, silence }} from "./series.js";
-      import {{ activity, bridged, drawCurve, rises }} from "./home/curve.js";
-      const drawn = (means, isSwitch) => {{
-        let found = "";
-        drawCurve({{ setAttribute: (_, text) => (found = text) }}, means, isSwitch);
-        return found;
-      }};
+      import {{ activity, bridged, pathOf, rises }} from "./home/curve.js";
       const answer = () => {expression};
     """
     found = run_script(folder, script, **(environment or AMERICAN))
@@ -119,13 +114,13 @@ def test_curves_of_slow_sensors_meters_and_states(tmp_path: Path) -> None:
 
 
 def test_curve_has_gaps_dashes_and_a_flat_line_in_the_middle(tmp_path: Path) -> None:
-    assert said(tmp_path, "drawn([0, 1, null, 1])") == "M12.0 22.0L36.0 2.0M82.0 2.0h3"
-    assert said(tmp_path, "drawn([5, 5])") == "M24.0 12.0L72.0 12.0"
-    assert said(tmp_path, "drawn([null, null])") == ""
+    assert said(tmp_path, "pathOf([0, 1, null, 1])") == "M12.0 22.0L36.0 2.0M82.0 2.0h3"
+    assert said(tmp_path, "pathOf([5, 5])") == "M24.0 12.0L72.0 12.0"
+    assert said(tmp_path, "pathOf([null, null])") == ""
 
 
 def test_curve_of_a_door_has_steps(tmp_path: Path) -> None:
-    assert said(tmp_path, "drawn([0, 1, null, 1], true)") == "M0.0 22.0H24.0V2.0H48.0M72.0 2.0H96.0"
+    assert said(tmp_path, "pathOf([0, 1, null, 1], true)") == "M0.0 22.0H24.0V2.0H48.0M72.0 2.0H96.0"
 
 
 @pytest.mark.parametrize(

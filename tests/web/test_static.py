@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from appliance import limits
 from appliance.web.views.static_files import load_static
 
 STATIC = Path(__file__).resolve().parents[2] / "appliance" / "web" / "static"
@@ -111,3 +112,9 @@ async def test_a_file_that_is_known_already_is_not_sent_again(http) -> None:
     plain = await http.get("/app.js", headers={"accept-encoding": "identity"})
     assert (again.status_code, again.content) == (304, b"")
     assert plain.text == first.text == read(STATIC / "app.js")
+
+
+def test_the_forms_of_series_and_devices_check_the_limits_of_the_node() -> None:
+    found = dict(re.findall(r"const (\w+)_BYTES_MAX = (\d+);", read(STATIC / "home" / "edit.js")))
+    assert int(found["NAME"]) == limits.NAME_BYTES_MAX == limits.DISPLAY_NAME_BYTES_MAX
+    assert int(found["UNIT"]) == limits.UNIT_BYTES_MAX

@@ -25,19 +25,10 @@ export const chartLink = (...keys) => `#/chart?${new URLSearchParams(keys.map((k
 const AT_ONCE = 20;
 const URL_BYTES_MAX = 3500;
 
-/** @param {string[]} keys */
+/** Return the first keys that fit into one request, and at least one. @param {string[]} keys */
 export function firstOf(keys) {
-  const parameters = new URLSearchParams();
-  const taken = [];
-  for (const key of keys.slice(0, AT_ONCE)) {
-    parameters.append("s", key);
-    if (taken.length && parameters.toString().length > URL_BYTES_MAX) {
-      parameters.delete("s", key);
-      break;
-    }
-    taken.push(key);
-  }
-  return { taken, parameters };
+  const fits = (/** @type {number} */ count) => chartLink(...keys.slice(0, count)).length <= URL_BYTES_MAX;
+  return keys.slice(0, AT_ONCE).filter((_, place) => place === 0 || fits(place + 1));
 }
 
 /** @type {(row: SeriesRow, now: number) => number} */

@@ -127,6 +127,8 @@ def device_form(tour: Tour) -> None:
         save(page)
         expect(page.locator(".room h2")).to_have_text(["Devices"])
         expect(card_of(page, "Kitchen")).to_be_attached()
+        press(page, "Close")
+        expect(page.get_by_role("button", name="All of Kitchen")).to_be_focused()
 
 
 def series_form(tour: Tour) -> None:

@@ -3,6 +3,7 @@
 import { badText, linkTo, lists, MuteButton, RINGING_SHOWN, sinceText, useFirstRinging } from "../alarms/ringing.js";
 import { get } from "../call.js";
 import * as format from "../format.js";
+import { useSteadyCards } from "../places.js";
 import { useAnswer } from "../ui/hooks.js";
 import { classes, ErrorLine } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
@@ -33,6 +34,7 @@ function sentence(alarm, series, now) {
 export function AlarmBox({ onChange }) {
   const { answer, reload } = useAnswer(() => get("/api/v1/alarms/ringing"), [], { every_ms: REFRESH_MS });
   const [error, setError] = useState("");
+  useSteadyCards();
   const { shown, more } = useFirstRinging(answer?.ringing ?? [], answer?.ringing_count ?? 0);
   const failing = answer?.targets.filter(({ failure }) => failure).map(({ name }) => `“${name}”`) ?? [];
   const changed = () => Promise.all([reload(), onChange?.()]);

@@ -1,12 +1,25 @@
-// @ts-nocheck
 // The card of a device, the tile of a pinned series, and the row of a value.
 
-import { breakable, h } from "../dom.js";
 import * as format from "../format.js";
-import { icon } from "../icons.js";
-import { chartLink, isActive, keyOf } from "../series.js";
+import { Icon } from "../icons.js";
+import { chartLink, countedToday, isActive, isSilent, keyOf, midnight } from "../series.js";
+import { useId, useRedraw } from "../ui/hooks.js";
+import { breakable, classes } from "../ui/parts.js";
+import { html } from "../ui/preact.js";
+import { Curve } from "./curve.js";
+import { curveOf } from "./curves.js";
+import { AgeWarning, Newest, useRow } from "./rows.js";
 
-// The first pattern that fits the class of a device's main value, or else its unit or its metric, gives the icon.
+/**
+ * @import { Children } from "../ui/preact.js"
+ * @import { Row } from "./rows.js"
+ * @typedef {{ row: Row, onCurve?: () => void, children: Children }} ValueProps the children stand at the end of the row
+ */
+
+/**
+ * The first pattern that fits the class of a device's main value, or else its unit or its metric, gives the icon.
+ * @type {[string, RegExp][]}
+ */
 const ICONS = [
   ["temperature", /temperature|^°[CF]$|climate|cold|heat/],
   ["water", /humidity|moisture|water|precipitation/],
@@ -21,100 +34,89 @@ const ICONS = [
   ["computer", /data_|cpu|mem|disk|load/],
 ];
 
-let cardCount = 0;
-
-function iconOf(each) {
-  for (const hint of [each.class, each.unit, each.metric]) {
+/** @param {Row} row */
+function iconOf(row) {
+  for (const hint of [row.class, row.unit, row.metric]) {
     const found = hint && ICONS.find(([, pattern]) => pattern.test(hint));
     if (found) return found[0];
   }
   return "gauge";
 }
 
-// The part of a series that decides how its row is built. Values change without that.
-export const shapeOf = (each) => [keyOf(each), each.title, each.name, each.kind, each.class, each.diagnostic];
-
-// after: an element at the end of the row.
-export function valueRow(rows, each, { after, onShow } = {}) {
-  const parts = rows.parts();
-  const link = h("a", { class: "whole", href: chartLink(keyOf(each)) }, breakable(each.name));
-  const element = h(
-    "li",
-    {},
-    h("span", { class: "label" }, link, parts.note, parts.age),
-    parts.curve.svg,
-    parts.range,
-    h("span", { class: "num" }, parts.value, parts.today),
-    after,
-  );
-  return rows.add(parts, each, element, { look: "value", onShow });
+/** Return the amount and the note of a row. A meter shows what it counted today, and notes its total. @param {Row} row */
+function figuresOf(row) {
+  const value = countedToday(row, curveOf(row)?.today, row.now_ms);
+  if (value === null) return { amount: html`<span class="num"><${Newest} row=${row} /></span>` };
+  const first_ms = row.first_ms ?? 0;
+  const span = first_ms > midnight(row.now_ms) ? ` since\u00a0${format.since(first_ms, row.now_ms)}` : " today";
+  return {
+    amount: html`<span class="num"><${Newest} row=${{ ...row, value }} /><span class="today">${span}</span></span>`,
+    note: html`<span class="note">${format.newest(row)} total</span>`,
+  };
 }
 
-// The top of a card: icon, heading, and one value in large type.
-function mainValue(rows, each, heading, { label, after, onShow }) {
-  const parts = rows.parts();
-  const badge = h("span", { class: `badge ${iconOf(each)}-badge` }, icon(iconOf(each)));
-  const link = h(
-    "a",
-    { class: "whole", href: chartLink(keyOf(each)) },
-    h("span", { class: "num" }, parts.value, parts.today),
-    " ",
-    h("span", { class: label ? "of" : "sr" }, breakable(label || each.title)),
-  );
-  const element = h(
-    "div",
-    {},
-    badge,
-    heading,
-    h("span", { class: "label" }, link, parts.note, parts.age),
-    parts.curve.svg,
-    parts.range,
-    after,
-  );
-  function show(now, old) {
-    badge.classList.toggle("active", isActive(format.newest(now)));
-    onShow?.(now, old);
-  }
-  return rows.add(parts, each, element, { look: "first", onShow: show });
+/** @param {ValueProps} props */
+export function ValueRow({ row, onCurve, children }) {
+  const { curve, warning, attributes } = useRow(row, { look: "value", countsToday: true, onCurve });
+  const { amount, note } = figuresOf(row);
+  return html`<li ...${attributes}>
+    <span class="label">
+      <a class="whole" href=${chartLink(keyOf(row))} data-key=${`chart ${keyOf(row)}`}>${breakable(row.name)}</a>
+      ${note}<${AgeWarning} warning=${warning} />
+    </span>
+    <${Curve} row=${row} curve=${curve} />
+    ${amount}${children}
+  </li>`;
 }
 
-// onOpen: called to show all of the device.
-export function deviceCard(rows, { name, series, more_count: moreCount }, onOpen) {
-  const id = `device-${(cardCount += 1)}`;
-  const [first, ...others] = series;
-  const more = h(
-    "button",
-    {
-      type: "button",
-      class: "quiet open",
-      title: moreCount ? `${format.count(moreCount)} more` : null,
-      "aria-label": `All of ${name}`,
-      onclick: onOpen,
-    },
-    icon("more"),
-  );
+/** Show the top of a card: icon, heading, and one value in large type. @param {ValueProps & { heading: Children, label?: string }} props */
+function MainValue({ row, onCurve, heading, label, children }) {
+  const { curve, warning, attributes } = useRow(row, { look: "first", countsToday: true, onCurve });
+  const { amount, note } = figuresOf(row);
+  const icon = iconOf(row);
+  return html`<div ...${attributes}>
+    <span class=${classes("badge", `${icon}-badge`, isActive(format.newest(row)) && "active")}><${Icon} name=${icon} /></span>
+    ${heading}
+    <span class="label">
+      <a class="whole" href=${chartLink(keyOf(row))} data-key=${`chart ${keyOf(row)}`}>
+        ${amount} <span class=${label ? "of" : "sr"}>${breakable(label || row.title)}</span>
+      </a>
+      ${note}<${AgeWarning} warning=${warning} />
+    </span>
+    <${Curve} row=${row} curve=${curve} />
+    ${children}
+  </div>`;
+}
+
+/** @param {object} attributes */
+const MoreButton = (attributes) =>
+  html`<button type="button" class="quiet open" ...${attributes}><${Icon} name="more" /></button>`;
+
+/** @param {{ card: import("#api").DeviceCard, now_ms: number, onOpen: () => void }} props `onOpen` shows all of the device */
+export function DeviceCard({ card, now_ms, onOpen }) {
+  const { device, name, heard_ms, offline_ms, more_count } = card;
+  const id = useId();
+  const redraw = useRedraw();
+  const rows = card.series.map((row) => ({ ...row, heard_ms, offline_ms, now_ms }));
+  const [first, ...others] = rows;
   // One warning on top is enough for a device that is silent as a whole.
-  const warnings = new Map();
-  function onShow(each, old) {
-    if (each.text === undefined) warnings.set(keyOf(each), old);
-    const isSilent = warnings.has(keyOf(first)) && [...warnings.values()].every((text) => text.startsWith("silent"));
-    card.classList.toggle("silent", isSilent || Boolean(each.offline_ms));
-  }
-  const label = first.title === name ? "" : first.name;
-  const card = h(
-    "section",
-    { class: "card group", "aria-labelledby": id },
-    mainValue(rows, first, h("h3", { id }, breakable(name)), { label, after: more, onShow }),
-    others.length ? h("ul", { class: "values" }, ...others.map((each) => valueRow(rows, each, { onShow }))) : null,
-  );
-  return card;
+  const judged = [first, ...others.filter((row) => row.text === undefined)];
+  const isQuiet = offline_ms || judged.every((row) => isSilent(row, curveOf(row)?.usual_ms, now_ms));
+  const heading = html`<h3 id=${id}>${breakable(name)}</h3>`;
+  const more = more_count ? { title: `${format.count(more_count)} more` } : {};
+  const values = others.map((row) => html`<${ValueRow} key=${keyOf(row)} row=${row} onCurve=${redraw} />`);
+  return html`<section class=${classes("card group", isQuiet && "silent")} aria-labelledby=${id}>
+    <${MainValue} row=${first} onCurve=${redraw} heading=${heading} label=${first.title === name ? "" : first.name}>
+      <${MoreButton} aria-label=${`All of ${name}`} data-key=${device} onClick=${onOpen} ...${more} />
+    <//>
+    ${values.length > 0 && html`<ul class="values">${values}</ul>`}
+  </section>`;
 }
 
-export function pinnedTile(rows, each, onOpen) {
-  const more = h(
-    "button",
-    { type: "button", class: "quiet open", "aria-label": `Options of ${each.title}`, onclick: onOpen },
-    icon("more"),
-  );
-  return h("li", { class: "card" }, mainValue(rows, each, h("h3", {}, breakable(each.title)), { after: more }));
-}
+/** @param {{ row: Row, onOpen: () => void }} props */
+export const PinnedTile = ({ row, onOpen }) =>
+  html`<li class="card">
+    <${MainValue} row=${row} heading=${html`<h3>${breakable(row.title)}</h3>`}>
+      <${MoreButton} aria-label=${`Options of ${row.title}`} onClick=${onOpen} />
+    <//>
+  </li>`;

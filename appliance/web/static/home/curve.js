@@ -1,7 +1,14 @@
-// @ts-nocheck
 // The small curve beside a value: 24 hours, scaled to its own lowest and highest mean, with gaps.
 
-import { s } from "../dom.js";
+import * as format from "../format.js";
+import { isActive } from "../series.js";
+import { html } from "../ui/preact.js";
+
+/**
+ * @import { SeriesCurve } from "#api"
+ * @import { SeriesRow } from "../series.js"
+ * @typedef {SeriesCurve["mean"]} Means
+ */
 
 const WIDTH = 96;
 const HEIGHT = 24;
@@ -9,35 +16,29 @@ const EDGE = 2;
 const WINDOW_MS = 1800e3;
 const GAP_AFTER = 3;
 
-export function makeCurve() {
-  const path = s("path", {});
-  const svg = s(
-    "svg",
-    { class: "curve", viewBox: `0 0 ${WIDTH} ${HEIGHT}`, "aria-hidden": "true", preserveAspectRatio: "none" },
-    path,
-  );
-  return { svg, path };
-}
+const known = (/** @type {Means} */ means) => means.filter((each) => each !== null);
 
-export const known = (means) => means.filter((each) => each !== null);
-
-// Joins the windows of a sensor that writes less often than once in each. usual_ms: its time between two readings.
+/** Join the windows of a sensor that writes less often than once in each. @param {Means} means @param {number} usual_ms */
 export function bridged(means, usual_ms) {
   const joined = [...means];
-  let last = null;
+  let last = -1;
   means.forEach((mean, place) => {
     if (mean === null) return;
-    if (last !== null && (place - last - 1) * WINDOW_MS <= GAP_AFTER * usual_ms)
+    const before = means[last] ?? null;
+    if (before !== null && (place - last - 1) * WINDOW_MS <= GAP_AFTER * usual_ms)
       for (let between = last + 1; between < place; between += 1)
-        joined[between] = means[last] + ((mean - means[last]) * (between - last)) / (place - last);
+        joined[between] = before + ((mean - before) * (between - last)) / (place - last);
     last = place;
   });
   return joined;
 }
 
-// 1 for each window in which a state had its active value, else 0. Without a reading, an unmixed window's state holds.
+/**
+ * Return 1 for each window in which a state had its active value, else 0. Without a reading, an unmixed window's state holds.
+ * @param {Means} means @param {number} active
+ */
 export function activity(means, active) {
-  let held = null;
+  let held = /** @type {number | null} */ (null);
   return means.map((mean) => {
     if (mean === null) return held;
     held = Number(mean === active);
@@ -45,23 +46,24 @@ export function activity(means, active) {
   });
 }
 
-// How much a total rose from each window to the next. A fall is a restart, and leaves a gap.
+/** Return how much a total rose from each window to the next. A fall is a restart, and leaves a gap. @param {Means} means */
 export const rises = (means) =>
   means.map((mean, place) => {
     const before = means[place - 1] ?? null;
     return mean === null || before === null || mean < before ? null : mean - before;
   });
 
-// isSwitch: what is only on or off goes up and down in steps.
-export function drawCurve(path, means, isSwitch = false) {
+/** Return the path of an SVG through the means. @param {Means} means */
+export function pathOf(means, hasSteps = false) {
   const low = Math.min(...known(means));
   const span = Math.max(...known(means)) - low;
-  const x = (place) => ((place + 0.5) * WIDTH) / means.length;
-  const y = (mean) => (span > 0 ? HEIGHT - EDGE - ((mean - low) / span) * (HEIGHT - 2 * EDGE) : HEIGHT / 2);
+  const x = (/** @type {number} */ place) => ((place + 0.5) * WIDTH) / means.length;
+  const y = (/** @type {number} */ mean) =>
+    span > 0 ? HEIGHT - EDGE - ((mean - low) / span) * (HEIGHT - 2 * EDGE) : HEIGHT / 2;
   const parts = means.map((mean, place) => {
     if (mean === null) return "";
     const isFirst = place === 0 || means[place - 1] === null;
-    if (isSwitch) {
+    if (hasSteps) {
       const [begin, end] = [place - 0.5, place + 0.5].map((each) => x(each).toFixed(1));
       return `${isFirst ? `M${begin} ` : "V"}${y(mean).toFixed(1)}H${end}`;
     }
@@ -69,5 +71,33 @@ export function drawCurve(path, means, isSwitch = false) {
     if (isFirst && (means[place + 1] ?? null) === null) return `M${(x(place) - 2).toFixed(1)} ${y(mean).toFixed(1)}h3`;
     return `${isFirst ? "M" : "L"}${x(place).toFixed(1)} ${y(mean).toFixed(1)}`;
   });
-  path.setAttribute("d", parts.join(""));
+  return parts.join("");
 }
+
+/** @param {SeriesRow} row @param {SeriesCurve} curve */
+function drawing({ kind, words }, { mean, is_switch, usual_ms }) {
+  // A total only rises, so its curve shows by how much.
+  if (kind === "meter") return pathOf(rises(bridged(mean, usual_ms ?? 0)), true);
+  if (!is_switch) return pathOf(bridged(mean, usual_ms ?? 0));
+  return pathOf(words ? activity(mean, isActive(words[0]) ? 0 : 1) : mean, true);
+}
+
+/** Return the curve in words, for a screen reader. @param {SeriesRow} row @param {SeriesCurve} curve */
+function range(row, curve) {
+  const means = known(curve.mean);
+  if (!means.length) return row.text === undefined ? "24 hours: no readings" : "";
+  // A mean of 0 and 1 is no state.
+  if (row.words && curve.is_switch) {
+    const words = row.words.filter((word, number) => word && means.some((value) => value !== 1 - number));
+    return `24 hours: ${words.join(" and ")}`;
+  }
+  const ends = [Math.min(...means), Math.max(...means)];
+  return `24 hours: ${ends.map((value) => format.described(value, { ...row, words: null })).join(" to ")}`;
+}
+
+/** @param {{ row: SeriesRow, curve?: SeriesCurve }} props */
+export const Curve = ({ row, curve }) =>
+  html`<svg class="curve" viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} aria-hidden="true" preserveAspectRatio="none">
+      <path d=${curve && drawing(row, curve)} />
+    </svg>
+    <span class="sr">${curve && range(row, curve)}</span>`;

@@ -1,102 +1,74 @@
-// @ts-nocheck
 // The dialog with all series of one device: main values, diagnostics and hidden ones, and the ways to change them.
 
-import { shapeOf, valueRow } from "./cards.js";
-import { h, setText } from "../dom.js";
-import { editDevice, editSeries } from "./edit.js";
+import { get } from "../call.js";
 import * as format from "../format.js";
-import { button, dialog, ownerNotice } from "../forms.js";
-import { icon } from "../icons.js";
-import { getJson } from "../call.js";
-import { SeriesRows } from "./series-rows.js";
+import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
+import { Dialog, openDialog } from "../ui/dialogs.js";
+import { useAnswer } from "../ui/hooks.js";
+import { Button, ErrorLine, OwnerNotice } from "../ui/parts.js";
+import { html, useRef } from "../ui/preact.js";
+import { ValueRow } from "./cards.js";
+import { editDevice, editSeries } from "./edit.js";
+import { EditButton, useKeptFocus } from "./rows.js";
+
+/**
+ * @import { DeviceAnswer, HomeRow } from "#api"
+ * @typedef {{ device: string, name: string, onChange: () => void }} DeviceProps `onChange`: the reader has changed something
+ */
 
 const REFRESH_MS = 5000;
 const SHELVES = ["Values", "Diagnostics and constants", "Hidden"];
 
-// Where the whole device is hidden, its series stay on their shelves.
-const shelfOf = (each) => (each.hidden && !each.device_hidden ? 2 : Number(each.diagnostic || each.is_constant));
+/** Where the whole device is hidden, its series stay on their shelves. @param {HomeRow} row */
+const shelfOf = (row) => (row.hidden && !row.device_hidden ? 2 : Number(row.diagnostic || row.is_constant));
 
-// onChange: called after the reader has changed something.
-export function openDevice({ device, name }, onChange) {
-  const rows = new SeriesRows({ showsToday: true });
-  const error = h("p", { class: "error", role: "alert" });
-  const content = h("div", { class: "device" });
-  const opened = dialog(name, error, content);
-  let shape = "";
-  let isAsking = false;
+/** @param {DeviceProps} props */
+export const openDevice = (props) => openDialog(html`<${DeviceDialog} ...${props} />`);
 
-  async function load() {
-    isAsking = true;
-    try {
-      const answer = await getJson(`/api/v1/device?${new URLSearchParams({ id: device })}`);
-      setText(error, "");
-      if (opened.element.open) show(answer);
-    } catch (failure) {
-      setText(error, `The device could not be read: ${failure.message}`);
-    } finally {
-      isAsking = false;
-    }
-  }
-
-  async function edit(change) {
-    if (!(await change)) return;
-    onChange();
-    await load();
-  }
-
-  function show(answer) {
-    const { series, heard_ms } = answer;
-    const { device_name, room, device_hidden } = series[0] ?? {};
-    const now = JSON.stringify([device_name, room, device_hidden, series.map((each) => [shapeOf(each), each.hidden])]);
-    if (now !== shape) {
-      const focused = content.contains(document.activeElement) && document.activeElement.dataset.edits;
-      content.replaceChildren(...(series.length ? build(answer) : ["This device has no series any more."]));
-      [...content.querySelectorAll("[data-edits]")].find((each) => each.dataset.edits === focused)?.focus();
-      rows.prune();
-    }
-    shape = now;
-    rows.update(
-      series.map((each) => ({ ...each, heard_ms })),
-      answer.now_ms,
-    );
-    if (!series.length) return;
-    const heard = heard_ms && `last heard ${format.ago(heard_ms, answer.now_ms)}`;
-    setText(
-      content.querySelector(".about"),
-      [room || "No room", device_hidden && "hidden", heard].filter(Boolean).join(" · "),
-    );
-  }
-
-  function build({ series, series_count: count }) {
-    setText(opened.element.querySelector("h2"), series[0].device_name);
-    const change = isOwner() && button("Edit device", () => edit(editDevice(device)), { "data-edits": "device" });
-    const shelves = SHELVES.flatMap((title, shelf) => {
-      const own = series.filter((each) => shelfOf(each) === shelf);
-      return own.length ? [h("h3", {}, title), h("ul", { class: "values" }, ...own.map(row))] : [];
-    });
-    const rest = h(
-      "a",
-      { href: `#/sensors?${new URLSearchParams({ q: series[0].device_name })}` },
-      `${format.count(count - series.length)} more on Sensors`,
-    );
-    return [
-      h("div", { class: "device-top" }, h("span", { class: "about muted" }), change),
-      ...shelves,
-      count > series.length ? h("p", {}, rest) : "",
-      isOwner() ? "" : ownerNotice("rename, hide or move this"),
-    ];
-  }
-
-  function row(each) {
-    const attributes = { look: "quiet open", "aria-label": `Edit ${each.name}`, "data-edits": shapeOf(each)[0] };
-    return valueRow(rows, each, { after: isOwner() && button(icon("edit"), () => edit(editSeries(each)), attributes) });
-  }
-
-  const timer = setInterval(() => document.hidden || isAsking || load(), REFRESH_MS);
-  opened.closed.then(() => {
-    clearInterval(timer);
-    rows.end();
+/** @param {DeviceProps} props */
+function DeviceDialog({ device, name, onChange }) {
+  const { answer, error, reload } = useAnswer(() => get("/api/v1/device", { id: device }), [], {
+    every_ms: REFRESH_MS,
   });
-  load();
+  const content = useRef(null);
+  useKeptFocus(content);
+  /** @param {Promise<boolean>} editing */
+  async function onEdit(editing) {
+    if (!(await editing)) return;
+    onChange();
+    await reload();
+  }
+  return html`<${Dialog} title=${answer?.series[0]?.device_name ?? name}>
+    <${ErrorLine} error=${error && `The device could not be read: ${error.message}`} />
+    <div class="device" ref=${content}>${answer && html`<${Shelves} answer=${answer} onEdit=${onEdit} />`}</div>
+  <//>`;
+}
+
+/** @param {{ answer: DeviceAnswer, onEdit: (editing: Promise<boolean>) => unknown }} props */
+function Shelves({ answer: { series, series_count, heard_ms, now_ms }, onEdit }) {
+  if (!series.length) return "This device has no series any more.";
+  const { device, device_name, room, device_hidden } = series[0];
+  const about = [
+    room || "No room",
+    device_hidden && "hidden",
+    heard_ms && `last heard ${format.ago(heard_ms, now_ms)}`,
+  ];
+  /** @param {HomeRow} row */
+  const item = (row) =>
+    html`<${ValueRow} key=${keyOf(row)} row=${{ ...row, heard_ms, now_ms }}>
+      ${isOwner() && html`<${EditButton} label=${row.name} data-key=${keyOf(row)} onPress=${() => onEdit(editSeries(row))} />`}
+    <//>`;
+  const shelves = SHELVES.map((title, shelf) => {
+    const own = series.filter((row) => shelfOf(row) === shelf);
+    return own.length > 0 && html`<h3>${title}</h3><ul class="values">${own.map(item)}</ul>`;
+  });
+  const rest = series_count - series.length;
+  return html`<div class="device-top">
+      <span class="about muted">${about.filter(Boolean).join(" · ")}</span>
+      ${isOwner() && html`<${Button} onPress=${() => onEdit(editDevice(device))}>Edit device<//>`}
+    </div>
+    ${shelves}
+    ${rest > 0 && html`<p><a href=${`#/sensors?${new URLSearchParams({ q: device_name })}`}>${format.count(rest)} more on Sensors</a></p>`}
+    ${!isOwner() && html`<${OwnerNotice} purpose="rename, hide or move this" />`}`;
 }

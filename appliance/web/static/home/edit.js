@@ -1,218 +1,203 @@
-// @ts-nocheck
 // The owner's forms for a series and for a device.
 //
 // A form shows the values in force, and sends only those that were changed. A value that equals the automatic one is
 // reset, so that it follows names and discovery again.
 
-import { call } from "../call.js";
-import { breakable, h } from "../dom.js";
-import { button, checkbox, dialog, field, FieldError, formDialog, ownerNotice, row, select, toast } from "../forms.js";
-import { getJson } from "../call.js";
+import { call, get } from "../call.js";
 import { isPinned, mayPin, togglePin, unpinHere } from "../pins.js";
 import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
+import { Dialog, FormDialog, openDialog, useClose } from "../ui/dialogs.js";
+import { Checkbox, Field, FieldError, Row, Select, useForm } from "../ui/forms.js";
+import { Button, breakable, OwnerNotice, toast } from "../ui/parts.js";
+import { html, useState } from "../ui/preact.js";
 
-const KINDS = [
-  ["measurement", "Measurement"],
-  ["meter", "Meter"],
-  ["state", "State"],
-];
+/** @import { DescribedSeries, DescriptionAnswer, DeviceAnswer, DeviceCard } from "#api" */
+
+const NAME_BYTES_MAX = 200;
+const UNIT_BYTES_MAX = 40;
+
+const KINDS = Object.entries({ measurement: "Measurement", meter: "Meter", state: "State" });
+const REQUEST_KINDS = /** @type {const} */ ({
+  measurement: "KIND_MEASUREMENT",
+  meter: "KIND_METER",
+  state: "KIND_STATE",
+});
 const UNITS = ["°C", "°F", "%", "hPa", "W", "kW", "Wh", "kWh", "V", "A", "m³", "L", "lx", "ppm", "B", "s"];
 
-const valueOf = (part) => part.meant?.() ?? (typeof part.value === "string" ? part.value.trim() : part.value);
+/** @type {(one: string, other: string) => boolean} */
 const isAlike = (one, other) => one.normalize().toLowerCase() === other.normalize().toLowerCase();
 
-// Returns the fields of a request. parts, now and automatic have the request's fields as their keys.
-function changes(parts, now, automatic) {
-  const request = { reset: [] };
-  for (const [name, part] of Object.entries(parts)) {
-    if (valueOf(part) === now[name]) continue;
-    if (valueOf(part) === automatic[name]) request.reset.push(name);
-    else request[name] = valueOf(part);
+/**
+ * A room that exists keeps its spelling, except the device's own: the owner means to correct that.
+ * @param {string} typed @param {string} own @param {string[]} rooms
+ */
+const roomMeant = (typed, own, rooms) =>
+  rooms.includes(typed) ? typed : (rooms.find((room) => room !== own && isAlike(room, typed)) ?? typed);
+
+/**
+ * Return the state of a form, the values that it means, the props of its fields, and the fields of its request.
+ * @template {{ room: string } & Record<string, string | boolean>} V
+ * @param {V} now @param {Partial<V>} automatic @param {string[]} rooms
+ */
+function useEdit(now, automatic, rooms) {
+  const form = useForm(now);
+  const typed = { ...form.values };
+  for (const [name, value] of Object.entries(typed))
+    if (typeof value === "string") Object.assign(typed, { [name]: value.trim() });
+  const meant = { ...typed, room: roomMeant(typed.room, now.room, rooms) };
+  /** @param {keyof V} name @param {string | false} remark */
+  function field(name, remark = false, bytes_max = NAME_BYTES_MAX) {
+    const hints = [meant[name] !== automatic[name] && `Automatic: ${automatic[name] || "none"}`, remark];
+    const check = () =>
+      meant[name] !== now[name] &&
+      new Blob([`${meant[name]}`]).size > bytes_max &&
+      `This is too long. Use at most ${bytes_max} letters; one such as ü counts as two or more.`;
+    return { name, check, hint: hints.filter(Boolean).join(". ") };
   }
-  return request;
-}
-
-// Sends a request unless it changes nothing. A refusal that names a field is shown beside it.
-async function send(method, subject, changed, parts) {
-  if (!changed.reset.length && Object.keys(changed).length === 1) return;
-  try {
-    await call(`DeviceService/${method}`, { ...subject, ...changed });
-  } catch (refusal) {
-    if (!Object.hasOwn(parts, refusal.field ?? "")) throw refusal;
-    const [, most] = /\d+ bytes; at most (\d+)/.exec(refusal.message) ?? [];
-    const tooLong = most && `This is too long. Use at most ${most} letters; one such as ü counts as two or more.`;
-    throw new FieldError(parts[refusal.field], tooLong || refusal.message);
+  const roomRemark = meant.room !== typed.room && `Saved as “${meant.room}”, a room that you have already.`;
+  const room = { ...field("room", roomRemark), suggestions: rooms, autocapitalize: "sentences" };
+  /** Return the changes of these values. @template {keyof V & string} K @param {K[]} names */
+  function changes(names) {
+    const changed = names.filter((name) => meant[name] !== now[name]);
+    /** @type {string[]} */
+    const reset = changed.filter((name) => meant[name] === automatic[name]);
+    const set = changed.filter((name) => !reset.includes(name)).map((name) => [name, meant[name]]);
+    return { reset, .../** @type {Partial<Pick<V, K>>} */ (Object.fromEntries(set)) };
   }
+  return { form, meant, field, room, changes };
 }
 
-// Tells the automatic value below each text that differs from it, and the part's remark() if it has one.
-// Returns the button that fills them all in.
-// kept: the names of the parts that it leaves alone.
-function offerAutomatic(parts, automatic, kept = []) {
-  const showers = Object.entries(parts)
-    .filter(([, part]) => part.input.type !== "checkbox")
-    .map(([name, part]) => {
-      const show = () =>
-        part.setHint(
-          [valueOf(part) !== automatic[name] && `Automatic: ${automatic[name] || "none"}`, part.remark?.()]
-            .filter(Boolean)
-            .join(". "),
-        );
-      part.input.addEventListener("input", show);
-      show();
-      return show;
-    });
-  function fill() {
-    for (const [name, part] of Object.entries(parts)) {
-      if (!kept.includes(name) && !part.input.disabled) part.value = automatic[name];
-      part.setError("");
-    }
-    showers.forEach((show) => show());
-  }
-  return button("Use automatic", fill, { look: "quiet" });
+/** @param {{ reset: string[] }} request */
+const changesNothing = ({ reset, ...set }) => !reset.length && !Object.keys(set).length;
+
+/** @param {() => void} onPress */
+const automaticButton = (onPress) => html`<${Button} class="quiet" onPress=${onPress}>Use automatic<//>`;
+
+/** @param {Error} failure */
+const tellUnread = (failure) => toast(`The form could not be read: ${failure.message}`, "bad");
+
+/** @param {{ series: DescribedSeries }} props */
+const StoredAs = ({ series }) =>
+  html`<p class="stored-as">Stored as ${breakable(series.sensor)} ${breakable(series.metric)}, which does not change.</p>`;
+
+/** Open the form of a series. Resolve to whether something may have changed. @param {import("../series.js").SeriesName} name */
+export async function editSeries(name) {
+  const answer = await get("/api/v1/description", { s: keyOf(name) }).catch(tellUnread);
+  return Boolean(answer && (await openDialog(html`<${isOwner() ? SeriesForm : PinOffer} answer=${answer} />`)));
 }
 
-async function read(path, parameters) {
-  try {
-    return await getJson(`/api/v1/${path}?${new URLSearchParams(parameters)}`);
-  } catch (failure) {
-    toast(`The form could not be read: ${failure.message}`, "bad");
-    return null;
-  }
+/** The field `words` has the word for 1, and shows a refusal of both. @param {DescribedSeries} series */
+function valuesOf({ name, device_name: device, room, unit, kind, words: both, diagnostic, hidden }) {
+  const [zero, words] = both ?? ["", ""];
+  return { name, device, room, unit, kind, zero, words, diagnostic, hidden };
 }
 
-const words = (label, value, more) => field(label, { value, autocapitalize: "sentences", ...more });
-// A room that exists keeps its spelling, except the device's own: the owner means to correct that.
-function roomField(label, own, rooms) {
-  const made = words(label, own, { suggestions: rooms });
-  const typed = () => made.value.trim();
-  const meant = () =>
-    rooms.includes(typed()) ? typed() : (rooms.find((room) => room !== own && isAlike(room, typed())) ?? typed());
-  const remark = () => meant() !== typed() && `Saved as “${meant()}”, a room that you have already.`;
-  return Object.assign(made, { meant, remark });
-}
+/** @param {{ answer: DescriptionAnswer }} props */
+function SeriesForm({ answer }) {
+  const { series, is_text, rooms } = answer;
+  const now = { ...valuesOf(series), pinned: isPinned(series), which: "" };
+  const automatic = valuesOf(answer.automatic);
+  if (series.device === answer.automatic.device) automatic.device = now.device;
+  const { form, meant, field, room, changes } = useEdit(now, automatic, rooms);
+  const [twins, setTwins] = useState(/** @type {DeviceCard[]} */ ([]));
+  const asksWhich = twins.length > 1 && isAlike(twins[0].name, meant.device);
 
-// The list that asks which device is meant, where several have the name in the field.
-function deviceChoice(named) {
-  const list = select("Which one?", []);
-  list.element.hidden = true;
-  named.input.addEventListener("input", () => (list.element.hidden = true));
-  // Returns the id that was chosen, or the name if it needs no choice.
-  async function resolve(name) {
-    if (!list.element.hidden && list.value) return list.value;
-    const { groups } = await getJson(`/api/v1/home?${new URLSearchParams({ q: name })}`);
-    const alike = groups.filter((group) => isAlike(group.name, name));
+  /** Return the id that was chosen, or the name if only one device has it. @param {string} name */
+  async function deviceCalled(name) {
+    if (asksWhich && meant.which) return meant.which;
+    const alike = (await get("/api/v1/home", { q: name })).groups.filter((card) => isAlike(card.name, name));
     if (alike.length < 2) return name;
-    const choices = alike.map(({ device, room }) => [device, room ? `${device} (${room})` : device]);
-    list.setChoices([["", "Choose…"], ...choices], "");
-    list.element.hidden = false;
-    throw new FieldError(list, `Several devices are called “${name}”. Choose one.`);
+    setTwins(alike);
+    form.set({ which: "" });
+    throw new FieldError("which", `Several devices are called “${name}”. Choose one.`);
   }
-  return { element: list.element, resolve };
-}
-
-const wordsOf = (series) => ({ zero: series.words?.[0] ?? "", one: series.words?.[1] ?? "" });
-const storedAs = ({ sensor, metric }) =>
-  h("p", { class: "stored-as" }, "Stored as ", breakable(sensor), " ", breakable(metric), ", which does not change.");
-
-// Opens the form of a series. Resolves to whether something may have changed.
-export async function editSeries(names) {
-  const answer = await read("description", { s: keyOf(names) });
-  if (!answer) return false;
-  const { series, rooms } = answer;
-  if (!isOwner()) return offerPin(series);
-  const now = { ...series, ...wordsOf(series), device: series.device_name, pinned: isPinned(series) };
-  const isMoved = series.device !== answer.automatic.device;
-  const { name, unit, kind, diagnostic, hidden, room, device_name: deviceName } = answer.automatic;
-  const automatic = { name, unit, kind, diagnostic, hidden, room, device: isMoved ? deviceName : now.device };
-  Object.assign(automatic, wordsOf(answer.automatic));
-  const parts = {
-    name: words("Name", now.name, { placeholder: name }),
-    device: words("Device", now.device, { placeholder: automatic.device }),
-    room: roomField("Room of the device", now.room, rooms),
-    unit: field("Unit", { value: now.unit, suggestions: UNITS }),
-    kind: select("Kind", KINDS, { value: now.kind, disabled: answer.is_text }),
-    zero: field("Word for 0", { value: now.zero }),
-    one: field("Word for 1", { value: now.one }),
-    pinned: checkbox("Pin to the top of Home", { value: now.pinned }),
-    diagnostic: checkbox("Fold away as a diagnostic", { value: now.diagnostic }),
-    hidden: checkbox("Hide from Home", {
-      value: now.hidden,
-      disabled: series.device_hidden,
-      hint: series.device_hidden ? "Its whole device is hidden." : "",
-    }),
-  };
-  parts.unit.remark = () => valueOf(parts.unit) !== now.unit && "Only the label changes. Numbers are not converted.";
-  const which = deviceChoice(parts.device);
-  async function onSubmit() {
-    const { zero, one, ...others } = parts;
-    const changed = changes(others, now, automatic);
-    if (changed.device) changed.device = await which.resolve(changed.device);
-    const isAs = (values) => valueOf(zero) === values.zero && valueOf(one) === values.one;
-    if (parts.kind.value === "state" && !isAs(now)) {
-      if (isAs(automatic)) changed.reset.push("words");
-      else changed.words = [valueOf(zero), valueOf(one)];
+  /** @param {{ zero: string, words: string }} values */
+  const hasWordsOf = ({ zero, words }) => meant.zero === zero && meant.words === words;
+  async function save() {
+    const { kind, ...changed } = changes(["name", "device", "room", "unit", "kind", "pinned", "diagnostic", "hidden"]);
+    /** @type {import("#api").Methods["DeviceService/SetDescription"]["request"] & typeof changed} */
+    const request = kind ? { ...changed, kind: REQUEST_KINDS[kind] } : changed;
+    if (request.device) request.device = await deviceCalled(request.device);
+    if (meant.kind !== "state") {
+      // The owner's words make a state, so they go when it becomes something else.
+      if (now.kind === "state") request.reset.push("words");
+    } else if (!hasWordsOf(now)) {
+      if (hasWordsOf(automatic)) request.reset.push("words");
+      else request.words = [meant.zero, meant.words];
     }
-    // The owner's words make a state, so they go when it becomes something else.
-    if (now.kind === "state" && parts.kind.value !== "state") changed.reset.push("words");
-    if (changed.kind) changed.kind = `KIND_${changed.kind.toUpperCase()}`;
-    const subject = { sensor: series.sensor, metric: series.metric, replace: true };
-    await send("SetDescription", subject, changed, { ...parts, words: one });
-    if (changed.pinned === false) unpinHere(series);
+    if (changesNothing(request)) return;
+    const { sensor, metric } = series;
+    await call("DeviceService/SetDescription", { sensor, metric, replace: true, ...request });
+    if (request.pinned === false) unpinHere(series);
   }
-  const stateWords = h("div", {}, row(parts.zero, parts.one));
-  const showWords = () => (stateWords.hidden = answer.is_text || parts.kind.value !== "state");
-  parts.kind.input.addEventListener("change", showWords);
-  showWords();
-  const useAutomatic = offerAutomatic(parts, automatic, ["room", "pinned"]);
-  useAutomatic.addEventListener("click", showWords);
-  const switches = h("div", {}, parts.pinned.element, parts.diagnostic.element, parts.hidden.element);
-  return formDialog(
-    series.title,
-    [
-      storedAs(series),
-      parts.name,
-      row(parts.device, parts.room),
-      which,
-      row(parts.unit, parts.kind),
-      stateWords,
-      switches,
-    ],
-    { onSubmit, buttons: [useAutomatic] },
-  );
+  function fillIn() {
+    const { kind } = is_text ? now : automatic;
+    const { hidden } = series.device_hidden ? now : automatic;
+    form.set({ ...automatic, kind, hidden, room: form.values.room });
+  }
+
+  const choices = twins.map(({ device, room }) => [device, room ? `${device} (${room})` : device]);
+  const unitRemark = meant.unit !== now.unit && "Only the label changes. Numbers are not converted.";
+  return html`<${FormDialog} title=${series.title} form=${form} onSubmit=${save} buttons=${automaticButton(fillIn)}>
+    <${StoredAs} series=${series} />
+    <${Field} label="Name" placeholder=${automatic.name} autocapitalize="sentences" ...${field("name")} />
+    <${Row}>
+      <${Field} label="Device" placeholder=${automatic.device} autocapitalize="sentences" ...${field("device")} />
+      <${Field} label="Room of the device" ...${room} />
+    <//>
+    ${asksWhich && html`<${Select} label="Which one?" name="which" choices=${[["", "Choose…"], ...choices]} />`}
+    <${Row}>
+      <${Field} label="Unit" suggestions=${UNITS} ...${field("unit", unitRemark, UNIT_BYTES_MAX)} />
+      <${Select} label="Kind" choices=${KINDS} disabled=${is_text} ...${field("kind")} />
+    <//>
+    <div hidden=${is_text || meant.kind !== "state"}>
+      <${Row}>
+        <${Field} label="Word for 0" ...${field("zero")} />
+        <${Field} label="Word for 1" ...${field("words")} />
+      <//>
+    </div>
+    <div>
+      <${Checkbox} label="Pin to the top of Home" name="pinned" />
+      <${Checkbox} label="Fold away as a diagnostic" name="diagnostic" />
+      <${Checkbox} label="Hide from Home" name="hidden" disabled=${series.device_hidden}
+        hint=${series.device_hidden && "Its whole device is hidden."} />
+    </div>
+  <//>`;
 }
 
-// A reader who is not the owner can only pin, in this browser.
-async function offerPin(series) {
-  const before = isPinned(series);
-  async function toggle() {
-    await togglePin(series);
-    opened.close();
-  }
-  const pin = mayPin(series) && h("p", {}, button(before ? "Unpin" : "Pin to Home in this browser", toggle));
-  const opened = dialog(series.title, storedAs(series), pin, ownerNotice("rename, hide or move this"));
-  await opened.closed;
-  return isPinned(series) !== before;
+/** A reader who is not the owner can only pin, in this browser. @param {{ answer: DescriptionAnswer }} props */
+function PinOffer({ answer: { series } }) {
+  const close = useClose();
+  const toggle = () => togglePin(series).then(() => close(true));
+  const text = isPinned(series) ? "Unpin" : "Pin to Home in this browser";
+  return html`<${Dialog} title=${series.title}>
+    <${StoredAs} series=${series} />
+    ${mayPin(series) && html`<p><${Button} onPress=${toggle}>${text}<//></p>`}
+    <${OwnerNotice} purpose="rename, hide or move this" />
+  <//>`;
 }
 
-// Opens the form of the device with this id. Resolves to whether something may have changed.
+/** Open the form of a device. Resolve to whether something may have changed. @param {string} id */
 export async function editDevice(id) {
-  const answer = await read("device", { id });
+  const answer = await get("/api/v1/device", { id }).catch(tellUnread);
   if (!answer?.series.length) return Boolean(answer);
-  const { device_name: name, room, device_hidden: hidden } = answer.series[0];
-  const parts = {
-    name: words("Name", name, { placeholder: answer.automatic.name }),
-    room: roomField("Room", room, answer.rooms),
-    hidden: checkbox("Hide from Home", {
-      value: hidden,
-      hint: "Its readings are still stored, and its alarms still ring.",
-    }),
-  };
-  const onSubmit = () =>
-    send("SetDevice", { device: id }, changes(parts, { name, room, hidden }, answer.automatic), parts);
-  return formDialog(`Edit ${name}`, Object.values(parts), {
-    onSubmit,
-    buttons: [offerAutomatic(parts, answer.automatic)],
-  });
+  return Boolean(await openDialog(html`<${DeviceForm} answer=${answer} />`));
+}
+
+/** @param {{ answer: DeviceAnswer }} props */
+function DeviceForm({ answer: { series, automatic, rooms } }) {
+  const [first] = series;
+  const now = { name: first.device_name, room: first.room, hidden: first.device_hidden };
+  const { form, field, room, changes } = useEdit(now, automatic, rooms);
+  async function save() {
+    const request = changes(["name", "room", "hidden"]);
+    if (!changesNothing(request)) await call("DeviceService/SetDevice", { device: first.device, ...request });
+  }
+  const buttons = automaticButton(() => form.set(automatic));
+  return html`<${FormDialog} title=${`Edit ${now.name}`} form=${form} onSubmit=${save} buttons=${buttons}>
+    <${Field} label="Name" placeholder=${automatic.name} autocapitalize="sentences" ...${field("name")} />
+    <${Field} label="Room" ...${room} />
+    <${Checkbox} label="Hide from Home" name="hidden" hint="Its readings are still stored, and its alarms still ring." />
+  <//>`;
 }

@@ -1,288 +1,145 @@
-// @ts-nocheck
 // The first page: what rings, whether the readings are safe, and a card for each device, by room.
 
-import { html, render } from "../ui/preact.js";
-import { AlarmBox } from "./alarm-box.js";
-import { deviceCard, pinnedTile, shapeOf } from "./cards.js";
-import { clusterLine } from "./cluster-line.js";
-import { h, setClass, setText } from "../dom.js";
+import { get } from "../call.js";
 import * as format from "../format.js";
-import { getJson } from "../call.js";
+import { live, useLive } from "../live.js";
 import { pins } from "../pins.js";
-import { searchKeys } from "./search-keys.js";
-import { firstOf } from "../series.js";
-import { SeriesRows } from "./series-rows.js";
+import { useSteadyCards } from "../places.js";
+import { firstOf, keyOf } from "../series.js";
+import { useAnswer, useListener } from "../ui/hooks.js";
+import { classes, ErrorLine, toast } from "../ui/parts.js";
+import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
+import { AlarmBox } from "./alarm-box.js";
+import { DeviceCard, PinnedTile } from "./cards.js";
+import { ClusterLine } from "./cluster-line.js";
+import { Pager, Search, SearchBar, useAddress } from "./list-controls.js";
+import { refocus, useKeptFocus } from "./rows.js";
+
+/** @typedef {import("#api").HomeAnswer & { q: string, showsHidden: boolean }} Cards an answer, with what was asked */
 
 const REFRESH_MS = 5000;
 const BEHIND_MS = 1000;
 const NOW_MS = 15000;
-const SEARCH_AFTER_MS = 150;
 // A room with more cards gets the whole width. Smaller ones stand side by side.
 const SMALL_ROOM_CARDS = 4;
 
-export function homePage(root, live, parameters) {
-  const page = new HomePage(live, parameters);
-  root.append(page.element);
-  page.begin();
-  return () => page.end();
-}
+const isWhole = (/** @type {Cards} */ cards) => !cards.q && !cards.showsHidden;
+const tellUnsent = () => toast("The node did not send this dialog. Reload the page.", "bad");
 
-class HomePage {
-  constructor(live, parameters) {
-    this.live = live;
-    this.showsHidden = parameters.has("hidden");
-    this.linked = parameters.has("device") && { device: parameters.get("device"), name: parameters.get("q") ?? "" };
-    // The offset of this page comes last, after those of the pages before it.
-    this.offsets = [0];
-    this.asked = 0;
-    this.isAsking = false;
-    this.rows = new SeriesRows({ showsToday: true, onConstant: () => this.loadIn(0) });
-    this.made = new Map();
-    this.shape = "";
-    this.alarms = h("div", {});
-    render(html`<${AlarmBox} onChange=${() => this.load()} />`, this.alarms);
-    this.line = h("a", { href: "#/cluster", class: "cluster-line" });
-    this.newest = h("span", { class: "newest-reading" });
-    this.search = h("input", {
-      type: "search",
-      id: "search",
-      placeholder: "Search devices and rooms",
-      value: parameters.get("q") ?? "",
-      autocomplete: "off",
-    });
-    this.bar = h(
-      "form",
-      { class: "bar", role: "search", onsubmit: (event) => event.preventDefault() },
-      this.line,
-      this.newest,
-      h("label", { class: "sr", for: "search" }, "Search sensors"),
-      this.search,
-    );
-    this.error = h("p", { class: "error", role: "alert" });
-    this.remark = h("p", { class: "muted remark", role: "status" });
-    this.content = h("div", {});
-    this.back = h("button", { type: "button", onclick: () => this.turn(this.offsets.slice(0, -1)) }, "‹ Previous");
-    this.on = h("button", { type: "button", onclick: () => this.turn([...this.offsets, this.next]) }, "Next ›");
-    this.pages = h("span", { class: "together", hidden: true }, this.back, this.on);
-    this.hiddenLink = h("a", { href: "#/home?hidden", hidden: true });
-    this.title = this.showsHidden
-      ? h("div", { class: "bar" }, h("h1", {}, "Hidden"), h("a", { href: "#/home" }, "Back to Home"))
-      : h("h1", { class: "sr" }, "Home");
-    this.element = h(
-      "div",
-      { class: "home" },
-      this.title,
-      this.alarms,
-      this.bar,
-      this.error,
-      this.remark,
-      this.content,
-      h("div", { class: "bar after" }, this.pages, this.hiddenLink),
-    );
-    this.onStatus = () => this.showLine();
+/** @param {{ parameters: URLSearchParams }} props */
+export default function HomePage({ parameters }) {
+  const showsHidden = parameters.has("hidden");
+  // The offset of this page comes first, and those of the pages before it follow.
+  const [{ q, offsets }, setQuery] = useState({ q: parameters.get("q") ?? "", offsets: [0] });
+  async function ask() {
+    const asked = { s: firstOf(pins()), q, offset: offsets[0], hidden: Number(showsHidden) };
+    return { ...(await get("/api/v1/home", asked)), q, showsHidden };
   }
+  const every_ms = (/** @type {Cards | undefined} */ cards) => (cards?.is_behind ? BEHIND_MS : REFRESH_MS);
+  const { answer: cards, error, reload } = useAnswer(ask, [q, offsets], { every_ms });
+  useListener(document, "constant", reload);
+  useAddress("home", { q, hidden: showsHidden && "1" });
+  useSteadyCards();
+  const content = useRef(null);
+  useKeptFocus(content);
 
-  begin() {
-    this.search.addEventListener("input", () => {
-      clearTimeout(this.waiting);
-      this.waiting = setTimeout(() => this.renew(), SEARCH_AFTER_MS);
-    });
-    this.live.addEventListener("status", this.onStatus);
-    this.live.addEventListener("state", this.onStatus);
-    this.endKeys = searchKeys(this.search, () => this.renew());
-    const refresh = () => document.hidden || this.isAsking || this.load();
-    this.timers = [setInterval(refresh, REFRESH_MS), setInterval(this.onStatus, 1000)];
-    this.showLine();
-    this.load();
-    if (this.linked) this.openDevice(this.linked);
+  /** @param {{ device: string, name: string }} card */
+  async function openDevice({ device, name }) {
+    await (await import("./device.js").catch(tellUnsent))?.openDevice({ device, name, onChange: reload });
+    refocus(content.current, device);
   }
-
-  end() {
-    this.isLeft = true;
-    render(null, this.alarms);
-    this.asked += 1;
-    this.timers.forEach(clearInterval);
-    clearTimeout(this.waiting);
-    clearTimeout(this.again);
-    this.rows.end();
-    this.live.removeEventListener("status", this.onStatus);
-    this.live.removeEventListener("state", this.onStatus);
-    this.endKeys();
-    this.endConnect?.();
+  /** @param {import("#api").HomeRow} row */
+  async function openSeries(row) {
+    if (await (await import("./edit.js").catch(tellUnsent))?.editSeries(row)) reload();
   }
-
-  turn(offsets) {
-    this.offsets = offsets;
-    this.load();
-    scrollTo(0, 0);
-  }
-
-  // From the first card. The address keeps the search, for the way back from a chart.
-  renew() {
-    const kept = new URLSearchParams(this.search.value ? { q: this.search.value } : {});
-    if (this.showsHidden) kept.set("hidden", "");
-    history.replaceState(null, "", `#/home${kept.toString() && `?${kept}`}`);
-    this.offsets = [0];
-    this.load();
-  }
-
-  loadIn(delay_ms) {
-    clearTimeout(this.again);
-    this.again = setTimeout(() => this.load(), delay_ms);
-  }
-
-  async load() {
-    if (this.isLeft) return;
-    this.asked += 1;
-    const mine = this.asked;
-    this.isAsking = true;
-    const { parameters } = firstOf(pins());
-    const asked = { q: this.search.value, offset: this.offsets.at(-1), hidden: Number(this.showsHidden) };
-    for (const [name, value] of Object.entries(asked)) parameters.set(name, value);
-    try {
-      const answer = await getJson(`/api/v1/home?${parameters}`);
-      if (mine !== this.asked) return;
-      setText(this.error, "");
-      this.inPlace(() => this.show(answer));
-    } catch (failure) {
-      if (mine === this.asked && this.live.state === "open")
-        setText(this.error, `The sensors could not be read: ${failure.message}`);
-    } finally {
-      if (mine === this.asked) this.isAsking = false;
-    }
-  }
-
-  // Keeps what the reader looks at in its place while things above it come and go. In columns, browsers do not.
-  inPlace(change) {
-    const topOf = (element) => element.getBoundingClientRect().top;
-    const isInView = (element) => this.content.contains(element) && topOf(element) >= 0 && topOf(element) < innerHeight;
-    const anchor = scrollY > 0 && [document.activeElement, ...this.content.querySelectorAll(".group")].find(isInView);
-    const before = anchor && topOf(anchor);
-    change();
-    if (anchor?.isConnected) scrollBy(0, topOf(anchor) - before);
-  }
-
-  show(answer) {
-    const isEmpty = !(answer.series_count || answer.hidden_count || this.search.value || this.showsHidden);
-    if (this.endConnect || (isEmpty && !answer.is_behind)) return this.showConnect(isEmpty);
-    const pinned = this.showsHidden || this.search.value ? [] : answer.pinned;
-    this.arrange(pinned, answer.groups);
-    const series = answer.groups.flatMap((group) =>
-      group.series.map((each) => ({ ...each, heard_ms: group.heard_ms, offline_ms: group.offline_ms })),
-    );
-    this.rows.update([...pinned, ...series], answer.now_ms);
-    this.next = answer.next_offset;
-    this.back.disabled = this.offsets.length === 1;
-    this.on.disabled = this.next === null;
-    this.pages.hidden = this.back.disabled && this.on.disabled;
-    this.hiddenLink.hidden = this.showsHidden || !answer.hidden_count;
-    setText(this.hiddenLink, `${format.count(answer.hidden_count)} hidden series`);
-    setText(this.remark, this.remarkOn(answer));
-    this.showNewest(series, answer);
-    if (answer.is_behind) this.loadIn(BEHIND_MS);
-  }
-
-  remarkOn({ is_behind: isBehind, groups, more_pinned_count: morePinned }) {
-    if (isBehind) return "The node is still sorting its series. More may follow.";
-    if (morePinned) return `${format.count(morePinned)} more series are pinned than Home shows.`;
-    if (groups.length) return "";
-    if (this.search.value) return "No device, room or series has that in its name.";
-    return this.showsHidden ? "Nothing is hidden." : "There is no reading to show.";
-  }
+  useLayoutEffect(() => {
+    const device = parameters.get("device");
+    if (device !== null) openDevice({ device, name: q });
+  }, []);
 
   // Connect stays when the first readings arrive, because the owner may be reading its values.
-  async showConnect(isEmpty) {
-    if (!isEmpty && !this.remark.firstChild) {
-      const show = () => dispatchEvent(new Event("hashchange"));
-      this.remark.append(
-        "Readings have arrived. ",
-        h("button", { type: "button", class: "primary", onclick: show }, "Show them"),
-      );
-    }
-    if (this.endConnect) return;
-    this.endConnect = () => {};
-    this.title.hidden = true;
-    this.bar.hidden = true;
-    this.remark.replaceChildren();
-    this.content.replaceChildren();
-    const connect = await import("../connect/connect.js").catch(() => null);
-    if (!connect) setText(this.error, "The node did not send this page. Reload it.");
-    else if (!this.isLeft) {
-      render(html`<${connect.default} parameters=${new URLSearchParams({ first: 1 })} />`, this.content);
-      this.endConnect = () => render(null, this.content);
-    }
-  }
+  const isEmpty = cards && isWhole(cards) && !cards.series_count && !cards.hidden_count;
+  const [wasEmpty, setWasEmpty] = useState(false);
+  const showsConnect = wasEmpty || Boolean(isEmpty && !cards.is_behind);
+  useLayoutEffect(() => setWasEmpty(showsConnect), [showsConnect]);
+  const arrived = html`Readings have arrived.${" "}
+    <button type="button" class="primary" onClick=${() => setWasEmpty(false)}>Show them</button>`;
+  const shown = showsConnect ? undefined : cards;
 
-  // An age is told only if no device that is left off this page can have a newer reading.
-  showNewest(series, { now_ms, groups, group_count: count }) {
-    const times = series.flatMap((each) => [each.time_ms, each.heard_ms]);
-    const newest_ms = Math.max(...times.filter((time_ms) => time_ms && time_ms <= now_ms + NOW_MS));
-    const hasAll = !this.search.value && !this.showsHidden && groups.length === count;
-    if (now_ms - newest_ms < NOW_MS) setText(this.newest, "Newest reading: now.");
-    else
-      setText(this.newest, hasAll && newest_ms > -Infinity ? `Newest reading: ${format.ago(newest_ms, now_ms)}.` : "");
-  }
-
-  // Cards that have not changed are kept, and so is the keyboard's focus in them.
-  arrange(pinned, groups) {
-    const tileShapes = pinned.map((each) => JSON.stringify(shapeOf(each)));
-    const cardShapes = groups.map((group) => JSON.stringify([group.device, group.name, group.series.map(shapeOf)]));
-    const shape = JSON.stringify([tileShapes, cardShapes, groups.map((group) => group.room)]);
-    if (shape === this.shape) return;
-    this.shape = shape;
-    const before = this.made;
-    this.made = new Map();
-    const kept = (key, make) => this.made.set(key, before.get(key) ?? make()).get(key);
-    const focused = document.activeElement;
-    const tiles = pinned.map((each, place) =>
-      kept(tileShapes[place], () => pinnedTile(this.rows, each, () => this.openSeries(each))),
-    );
-    const rooms = new Map();
-    groups.forEach((group, place) => {
-      const card = kept(cardShapes[place], () => deviceCard(this.rows, group, () => this.openDevice(group)));
-      rooms.set(group.room, [...(rooms.get(group.room) ?? []), card]);
-    });
-    this.content.replaceChildren(
-      tiles.length ? h("section", { class: "pinned" }, h("h2", {}, "Pinned"), h("ul", { class: "pins" }, tiles)) : "",
-      h(
-        "div",
-        { class: "rooms" },
-        ...[...rooms].map(([room, cards]) => roomOf(room, cards, rooms.size + tiles.length)),
-      ),
-    );
-    this.rows.prune();
-    if (this.content.contains(focused)) focused.focus({ preventScroll: true });
-  }
-
-  async openDevice(group) {
-    (await this.loaded(import("./device.js")))?.openDevice(group, () => this.load());
-  }
-
-  async openSeries(each) {
-    if (await (await this.loaded(import("./edit.js")))?.editSeries(each)) this.load();
-  }
-
-  loaded(module) {
-    return module.catch(() => setText(this.error, "The node did not send this dialog. Reload the page."));
-  }
-
-  showLine() {
-    const { text, look = "", link = "#/cluster" } = clusterLine(this.live);
-    if (this.line.hash !== link) this.line.href = link;
-    setText(this.line, text);
-    this.newest.hidden = look === "bad";
-    setClass(this.line, `cluster-line ${look}`);
-    setClass(this.element, this.live.isCutOff ? "home unheard" : "home");
-  }
+  const search = (/** @type {{ q: string }} */ { q }) => setQuery({ q, offsets: [0] });
+  const turn = (/** @type {{ offset: number }} */ { offset }) =>
+    setQuery({ q, offsets: [offset, ...offsets.filter((each) => each < offset)] });
+  const title = showsHidden
+    ? html`<div class="bar"><h1>Hidden</h1><a href="#/home">Back to Home</a></div>`
+    : html`<h1 class="sr">Home</h1>`;
+  return html`<${GreyWhenCutOff}>
+    ${!showsConnect && title}
+    <${AlarmBox} onChange=${reload} />
+    <${SearchBar} hidden=${showsConnect}>
+      <${ClusterLine} />
+      <span class="newest-reading">${shown && newestReading(shown)}</span>
+      <${Search} label="Search sensors" placeholder="Search devices and rooms" first=${q} onSearch=${search} />
+    <//>
+    <${ErrorLine} error=${error && live.state === "open" && `The sensors could not be read: ${error.message}`} />
+    <p class="muted remark" role="status">${shown ? remarkOn(shown) : showsConnect && !isEmpty && arrived}</p>
+    <div ref=${content}>
+      ${showsConnect && html`<${FirstConnect} />`}
+      ${shown && html`<${Rooms} cards=${shown} onDevice=${openDevice} onSeries=${openSeries} />`}
+    </div>
+    <div class="bar after">
+      <${Pager} class="together" previous=${offsets[1] ?? null} next=${shown?.next_offset ?? null} onTurn=${turn} />
+      ${shown && shown.hidden_count > 0 && !showsHidden && html`<a href="#/home?hidden">${format.count(shown.hidden_count)} hidden series</a>`}
+    </div>
+  <//>`;
 }
 
-// sectionCount: 1 if the page has nothing but this room.
-function roomOf(room, cards, sectionCount) {
-  const isAlone = sectionCount === 1;
-  return h(
-    "div",
-    { class: isAlone || cards.length > SMALL_ROOM_CARDS ? "room large" : "room" },
-    h("h2", { class: !room && isAlone ? "sr" : null }, room || (isAlone ? "Devices" : "Other devices")),
-    h("div", { class: "cards" }, cards),
+/** This renders each second, and Preact skips the children, which stay the same. @param {{ children: unknown }} props */
+const GreyWhenCutOff = ({ children }) =>
+  html`<div class=${classes("home", useLive().isCutOff && "unheard")}>${children}</div>`;
+
+function FirstConnect() {
+  const { answer: module, error } = useAnswer(() => import("../connect/connect.js"));
+  if (error) return html`<${ErrorLine} error="The node did not send this page. Reload it." />`;
+  return module && html`<${module.default} parameters=${new URLSearchParams("first=1")} />`;
+}
+
+/** @param {Cards} cards */
+function remarkOn({ is_behind, more_pinned_count, groups, q, showsHidden }) {
+  if (is_behind) return "The node is still sorting its series. More may follow.";
+  if (more_pinned_count) return `${format.count(more_pinned_count)} more series are pinned than Home shows.`;
+  if (groups.length) return null;
+  if (q) return "No device, room or series has that in its name.";
+  return showsHidden ? "Nothing is hidden." : "There is no reading to show.";
+}
+
+/** An age is told only if no device that is left off this page can have a newer reading. @param {Cards} cards */
+function newestReading(cards) {
+  const { now_ms, groups, group_count } = cards;
+  const times = groups.flatMap((card) => [card.heard_ms ?? 0, ...card.series.map((row) => row.time_ms ?? 0)]);
+  const newest_ms = Math.max(0, ...times.filter((time_ms) => time_ms <= now_ms + NOW_MS));
+  if (now_ms - newest_ms < NOW_MS) return "Newest reading: now.";
+  const hasAll = isWhole(cards) && groups.length === group_count;
+  return hasAll && newest_ms > 0 && `Newest reading: ${format.ago(newest_ms, now_ms)}.`;
+}
+
+/** @param {{ cards: Cards, onDevice: (card: Cards["groups"][number]) => void, onSeries: (row: Cards["pinned"][number]) => void }} props */
+function Rooms({ cards, onDevice, onSeries }) {
+  const { groups, now_ms } = cards;
+  const tiles = (isWhole(cards) ? cards.pinned : []).map(
+    (row) => html`<${PinnedTile} key=${keyOf(row)} row=${{ ...row, now_ms }} onOpen=${() => onSeries(row)} />`,
   );
+  const rooms = [...new Set(groups.map((card) => card.room))];
+  const isAlone = rooms.length + tiles.length === 1;
+  /** @param {string} room */
+  function section(room) {
+    const own = groups.filter((card) => card.room === room);
+    return html`<div key=${room} class=${classes("room", (isAlone || own.length > SMALL_ROOM_CARDS) && "large")}>
+      <h2 class=${classes(!room && isAlone && "sr")}>${room || (isAlone ? "Devices" : "Other devices")}</h2>
+      <div class="cards">
+        ${own.map((card) => html`<${DeviceCard} key=${card.device} card=${card} now_ms=${now_ms} onOpen=${() => onDevice(card)} />`)}
+      </div>
+    </div>`;
+  }
+  return html`${tiles.length > 0 && html`<section class="pinned"><h2>Pinned</h2><ul class="pins">${tiles}</ul></section>`}
+    <div class="rooms">${rooms.map(section)}</div>`;
 }

@@ -1,234 +1,137 @@
-// @ts-nocheck
 // Every series with its newest value: searched, sorted by any column, each row the way to its chart.
 
-import { breakable, h, setText } from "../dom.js";
-import { editSeries } from "./edit.js";
+import { get } from "../call.js";
 import * as format from "../format.js";
-import { button } from "../forms.js";
-import { icon } from "../icons.js";
-import { getJson } from "../call.js";
-import { searchKeys } from "./search-keys.js";
 import { chartLink, firstOf, keyOf } from "../series.js";
-import { SeriesRows } from "./series-rows.js";
 import { isOwner } from "../session.js";
+import { useAnswer } from "../ui/hooks.js";
+import { breakable, ErrorLine } from "../ui/parts.js";
+import { html, useState } from "../ui/preact.js";
+import { Curve } from "./curve.js";
+import { keysInView } from "./curves.js";
+import { editSeries } from "./edit.js";
+import { Pager, Search, SearchBar, useAddress } from "./list-controls.js";
+import { AgeWarning, EditButton, Newest, useRow } from "./rows.js";
+
+/**
+ * @typedef {{ q: string, sort: string, rollups: boolean, offset: number, edit_count: number }} ListQuery
+ *   `edit_count` rises with each edit, which may change the order
+ * @typedef {import("#api").ListedSeries & { now_ms: number }} ListedRow
+ * @typedef {{ query: ListQuery, total: number, rows: ListedRow[] }} List
+ */
 
 const PAGE = 50;
 const REFRESH_MS = 5000;
-const SEARCH_AFTER_MS = 150;
 
-// Name for the node, heading, class, and what the first press puts on top: "" the lowest, "-" the highest.
+/** `sort` is the order at the first press: the node's name of the column, with "-" for the highest on top. */
 const COLUMNS = [
-  ["sensor", "Sensor", "", ""],
-  ["metric", "Metric", "wide", ""],
-  [null, "24 hours", "curve-cell", ""],
-  ["value", "Last value", "num", "-"],
-  ["time", "Time", "num", ""],
-  ["readings", "Readings", "num wide", "-"],
+  { title: "Sensor", sort: "sensor" },
+  { title: "Metric", sort: "metric", look: "wide" },
+  { title: "24 hours", look: "curve-cell" },
+  { title: "Last value", sort: "-value", look: "num" },
+  { title: "Time", sort: "time", look: "num" },
+  { title: "Readings", sort: "-readings", look: "num wide" },
 ];
 
-export function sensorsPage(root, live, parameters) {
-  const page = new SensorsPage(parameters);
-  root.append(page.element);
-  page.begin();
-  return () => page.end();
+const reversed = (/** @type {string} */ sort) => (sort.startsWith("-") ? sort.slice(1) : `-${sort}`);
+
+/** @param {Parameters<typeof get>[1]} parameters */
+async function readRows(parameters) {
+  const { total, series, now_ms } = await get("/api/v1/series", parameters);
+  return { total, rows: series.map((row) => ({ ...row, now_ms })) };
 }
 
-class SensorsPage {
-  constructor(parameters) {
-    this.offset = 0;
-    this.asked = 0;
-    this.isAsking = false;
-    this.sort = parameters.get("sort") ?? "sensor";
-    this.rows = new SeriesRows();
-    this.search = h("input", {
-      type: "search",
-      id: "search",
-      class: "grow",
-      placeholder: "Part of any name, or a room",
-      value: parameters.get("q") ?? "",
-      autocomplete: "off",
-    });
-    this.rollups = h("input", {
-      type: "checkbox",
-      id: "rollups",
-      checked: parameters.has("rollups"),
-      onchange: () => this.renew(),
-    });
-    this.total = h("p", { class: "muted", role: "status" });
-    this.error = h("p", { class: "error", role: "alert" });
-    this.heads = COLUMNS.map(([column, title, look, first]) =>
-      h(
-        "th",
-        { scope: "col", class: look },
-        column
-          ? h("button", { type: "button", class: "sort", onclick: () => this.sortBy(column, first) }, title)
-          : title,
-      ),
-    );
-    const editHead = isOwner() && h("th", { scope: "col", class: "edit-cell" }, h("span", { class: "sr" }, "Edit"));
-    this.body = h("tbody", {});
-    this.back = h("button", { type: "button", onclick: () => this.turn(-PAGE) }, "‹ Previous");
-    this.on = h("button", { type: "button", onclick: () => this.turn(PAGE) }, "Next ›");
-    this.pages = h("div", { class: "bar after", hidden: true }, this.back, this.on);
-    this.element = h(
-      "div",
-      {},
-      h("h1", {}, "Sensors"),
-      h(
-        "form",
-        { class: "bar", role: "search", onsubmit: (event) => event.preventDefault() },
-        h("label", { class: "sr", for: "search" }, "Search"),
-        this.search,
-        h("span", {}, this.rollups, " ", h("label", { for: "rollups" }, "with roll-ups")),
-      ),
-      this.total,
-      this.error,
-      h(
-        "div",
-        { class: "card scroll", tabindex: 0, role: "region", "aria-label": "Series" },
-        h("table", { class: "series" }, h("thead", {}, h("tr", {}, ...this.heads, editHead)), this.body),
-      ),
-      this.pages,
-    );
+/**
+ * Return the list of a query. The rows of a list that is shown keep their places, and only those in view are read again.
+ * @param {ListQuery} query @param {List} [shown] @returns {Promise<List>}
+ */
+async function readList(query, shown) {
+  const { q, sort, rollups, offset } = query;
+  if (shown?.query !== query || !shown.rows.length)
+    return { query, ...(await readRows({ q, sort, rollups: Number(rollups), offset, limit: PAGE })) };
+  const fresh = new Map();
+  for (const keys = keysInView(); keys.length;) {
+    const { rows } = await readRows({ s: keys.splice(0, firstOf(keys).length) });
+    for (const row of rows) fresh.set(keyOf(row), row);
   }
+  return { ...shown, rows: shown.rows.map((row) => fresh.get(keyOf(row)) ?? row) };
+}
 
-  begin() {
-    this.search.addEventListener("input", () => {
-      clearTimeout(this.waiting);
-      this.waiting = setTimeout(() => this.renew(), SEARCH_AFTER_MS);
-    });
-    this.endKeys = searchKeys(this.search, () => this.renew());
-    this.timer = setInterval(() => document.hidden || this.isAsking || this.refresh(), REFRESH_MS);
-    this.load();
-  }
+/** @param {List} list */
+function summary({ query: { q, offset }, total, rows }) {
+  if (total)
+    return `${format.count(offset + 1)} to ${format.count(offset + rows.length)} of ${format.count(total)} series`;
+  return q ? "No series has that in its name." : "No series yet: write a reading, and it is here.";
+}
 
-  end() {
-    this.asked += 1;
-    clearInterval(this.timer);
-    clearTimeout(this.waiting);
-    this.endKeys();
-    this.rows.end();
+/** @param {{ parameters: URLSearchParams }} props */
+export default function SensorsPage({ parameters }) {
+  const [query, setQuery] = useState({
+    q: parameters.get("q") ?? "",
+    sort: parameters.get("sort") ?? "sensor",
+    rollups: parameters.has("rollups"),
+    offset: 0,
+    edit_count: 0,
+  });
+  const { q, sort, rollups, offset } = query;
+  /** @type {() => Promise<List>} */
+  const ask = () => readList(query, list);
+  const { answer: list, error } = useAnswer(ask, [query], { every_ms: REFRESH_MS });
+  useAddress("sensors", { q, sort: sort !== "sensor" && sort, rollups: rollups && "1" });
+  /** @param {Partial<ListQuery>} changed */
+  const change = (changed) => setQuery((before) => ({ ...before, offset: 0, ...changed }));
+  /** @param {ListedRow} row */
+  async function edit(row) {
+    if (await editSeries(row)) change({ offset, edit_count: query.edit_count + 1 });
   }
+  const heads = COLUMNS.map((column) => html`<${ColumnHead} column=${column} sort=${sort} onChange=${change} />`);
+  const rows = list?.rows.map((row) => html`<${SensorRow} key=${keyOf(row)} row=${row} onEdit=${() => edit(row)} />`);
+  const next = list && offset + PAGE < list.total ? offset + PAGE : null;
+  return html`<h1>Sensors</h1>
+    <${SearchBar}>
+      <${Search} label="Search" class="grow" placeholder="Part of any name, or a room" first=${q} onSearch=${change} />
+      <span>
+        <input type="checkbox" id="rollups" checked=${rollups} onChange=${() => change({ rollups: !rollups })} />
+        ${" "}<label for="rollups">with roll-ups</label>
+      </span>
+    <//>
+    <p class="muted" role="status">${list && summary(list)}</p>
+    <${ErrorLine} error=${error && `The sensors could not be read: ${error.message}`} />
+    <div class="card scroll" tabindex="0" role="region" aria-label="Series">
+      <table class="series">
+        <thead><tr>${heads}${isOwner() && html`<th scope="col" class="edit-cell"><span class="sr">Edit</span></th>`}</tr></thead>
+        <tbody>${rows}</tbody>
+      </table>
+    </div>
+    <${Pager} class="bar after" previous=${offset ? offset - PAGE : null} next=${next} onTurn=${change} />`;
+}
 
-  sortBy(column, first) {
-    const isSame = this.sort.replace("-", "") === column;
-    this.sort = isSame ? (this.sort === column ? `-${column}` : column) : `${first}${column}`;
-    this.renew();
-  }
+/** @param {{ column: (typeof COLUMNS)[number], sort: string, onChange: (changed: { sort: string }) => void }} props */
+function ColumnHead({ column, sort, onChange }) {
+  const { title, look, sort: first } = column;
+  if (!first) return html`<th scope="col" class=${look}>${title}</th>`;
+  const isSorted = sort === first || sort === reversed(first);
+  const order = sort.startsWith("-") ? "descending" : "ascending";
+  return html`<th scope="col" class=${look} aria-sort=${isSorted ? order : null}>
+    <button type="button" class="sort" onClick=${() => onChange({ sort: isSorted ? reversed(sort) : first })}>${title}</button>
+  </th>`;
+}
 
-  turn(by) {
-    this.offset = Math.max(this.offset + by, 0);
-    this.load();
-    scrollTo(0, 0);
-  }
-
-  // From the first row; the address keeps how, for the way back from a chart.
-  renew() {
-    this.offset = 0;
-    const kept = new URLSearchParams();
-    if (this.search.value) kept.set("q", this.search.value);
-    if (this.sort !== "sensor") kept.set("sort", this.sort);
-    if (this.rollups.checked) kept.set("rollups", "1");
-    history.replaceState(null, "", `#/sensors${kept.toString() && `?${kept}`}`);
-    this.load();
-  }
-
-  async load() {
-    const asked = {
-      q: this.search.value,
-      sort: this.sort,
-      rollups: Number(this.rollups.checked),
-      offset: this.offset,
-      limit: PAGE,
-    };
-    await this.ask(new URLSearchParams(asked), (answer) => this.build(answer));
-  }
-
-  // Rows keep their places while their values come: only those in view are asked for.
-  async refresh() {
-    if (!this.rows.keys.length) return this.load();
-    for (let keys = this.rows.keysInView; keys.length;) {
-      const { taken, parameters } = firstOf(keys);
-      if (!(await this.ask(parameters, (answer) => this.rows.update(answer.series, answer.now_ms)))) return;
-      keys = keys.slice(taken.length);
-    }
-  }
-
-  // False: something newer was asked meanwhile, or there is no answer.
-  async ask(parameters, show) {
-    this.asked += 1;
-    const mine = this.asked;
-    this.isAsking = true;
-    try {
-      const answer = await getJson(`/api/v1/series?${parameters}`);
-      if (mine !== this.asked) return false;
-      setText(this.error, "");
-      show(answer);
-      return true;
-    } catch (failure) {
-      if (mine === this.asked) setText(this.error, `The sensors could not be read: ${failure.message}`);
-      return false;
-    } finally {
-      if (mine === this.asked) this.isAsking = false;
-    }
-  }
-
-  build({ total, series, now_ms }) {
-    const until = this.offset + series.length;
-    const none = this.search.value
-      ? "No series has that in its name."
-      : "No series yet: write a reading, and it is here.";
-    setText(
-      this.total,
-      total ? `${format.count(this.offset + 1)} to ${format.count(until)} of ${format.count(total)} series` : none,
-    );
-    this.back.disabled = this.offset === 0;
-    this.on.disabled = this.offset + PAGE >= total;
-    this.pages.hidden = this.back.disabled && this.on.disabled;
-    COLUMNS.forEach(([column], place) => {
-      if (column === this.sort.replace("-", ""))
-        this.heads[place].setAttribute("aria-sort", column === this.sort ? "ascending" : "descending");
-      else this.heads[place].removeAttribute("aria-sort");
-    });
-    this.body.replaceChildren(...series.map((each) => this.row(each)));
-    this.rows.prune();
-    this.rows.update(series, now_ms);
-  }
-
-  row(each) {
-    const parts = this.rows.parts();
-    const title = breakable(each.title);
-    const change = async () => (await editSeries(each)) && this.load();
-    const edit = button(icon("edit"), change, { look: "quiet open", "aria-label": `Edit ${each.title}` });
-    const time = h("span", {});
-    const readings = h("td", { class: "num wide" });
-    const element = h(
-      "tr",
-      {},
-      h(
-        "td",
-        {},
-        h("a", { class: "whole", href: chartLink(keyOf(each)) }, title),
-        each.hidden ? [" ", h("span", { class: "pill" }, "hidden")] : null,
-        h(
-          "span",
-          { class: "stored-as" },
-          breakable(each.sensor),
-          " ",
-          h("span", { class: "narrow" }, breakable(each.metric)),
-        ),
-      ),
-      h("td", { class: "wide" }, breakable(each.metric)),
-      h("td", { class: "curve-cell" }, parts.curve.svg, parts.range),
-      h("td", { class: "num" }, parts.value),
-      h("td", { class: "num muted" }, parts.age, time),
-      readings,
-      isOwner() && h("td", { class: "edit-cell" }, edit),
-    );
-    const onShow = ({ time_ms, reading_count }, old) => {
-      setText(time, old ? "" : time_ms === undefined ? format.MISSING : format.ago(time_ms, this.rows.now_ms));
-      setText(readings, format.count(reading_count));
-    };
-    return this.rows.add(parts, each, element, { onShow });
-  }
+/** @param {{ row: ListedRow, onEdit: () => unknown }} props */
+function SensorRow({ row, onEdit }) {
+  const { curve, warning, attributes } = useRow(row);
+  const time = row.time_ms === undefined ? format.MISSING : format.ago(row.time_ms, row.now_ms);
+  return html`<tr ...${attributes}>
+    <td>
+      <a class="whole" href=${chartLink(keyOf(row))}>${breakable(row.title)}</a>
+      ${row.hidden && html`${" "}<span class="pill">hidden</span>`}
+      <span class="stored-as">${breakable(row.sensor)} <span class="narrow">${breakable(row.metric)}</span></span>
+    </td>
+    <td class="wide">${breakable(row.metric)}</td>
+    <td class="curve-cell"><${Curve} row=${row} curve=${curve} /></td>
+    <td class="num"><${Newest} row=${row} /></td>
+    <td class="num muted">${warning ? html`<${AgeWarning} warning=${warning} />` : time}</td>
+    <td class="num wide">${format.count(row.reading_count)}</td>
+    ${isOwner() && html`<td class="edit-cell"><${EditButton} label=${row.title} onPress=${onEdit} /></td>`}
+  </tr>`;
 }

@@ -1,0 +1,53 @@
+// What the rows of series share on cards, in the device's dialog and on Sensors.
+
+import * as format from "../format.js";
+import { Icon } from "../icons.js";
+import { keyOf, midnight, silence } from "../series.js";
+import { useRedraw } from "../ui/hooks.js";
+import { Button, classes } from "../ui/parts.js";
+import { html, useLayoutEffect } from "../ui/preact.js";
+import { curveOf, useCurveInView } from "./curves.js";
+
+/** @typedef {import("../series.js").SeriesRow & { now_ms: number }} Row a series, with the node's time when it was read */
+
+/**
+ * Return the curve of a row, the warning about its age, and the attributes of its element.
+ * @param {Row} row @param {{ look?: string, countsToday?: boolean, onCurve?: () => void }} options
+ */
+export function useRow(row, { look, countsToday, onCurve } = {}) {
+  const redraw = useRedraw();
+  const day_ms = countsToday && row.kind === "meter" ? midnight(row.now_ms) : 0;
+  const ref = useCurveInView({ key: keyOf(row), day_ms, onCurve: onCurve ?? redraw });
+  const curve = curveOf(row);
+  const warning = silence(row, curve?.usual_ms, row.now_ms);
+  // The first date that a page formats takes long, so it waits for the pointer.
+  function onPointerMove(/** @type {{ currentTarget: HTMLElement }} */ { currentTarget }) {
+    if (row.time_ms !== undefined) currentTarget.title = format.when(row.time_ms);
+  }
+  const names = classes(look, warning && "stale", row.alarm === "ringing" && "rings", row.is_low && "low");
+  return { curve, warning, attributes: { ref, class: names, onPointerMove } };
+}
+
+/** @param {{ row: Row }} props */
+export const Newest = ({ row }) =>
+  html`<span class=${classes((row.text !== undefined || row.future_ms) && "text")}>${format.newest(row)}</span>`;
+
+/** @param {{ warning: string }} props */
+export const AgeWarning = ({ warning }) => warning && html`<span class="old">⚠\u00a0${warning}</span>`;
+
+/** @param {{ label: string, onPress: () => unknown }} props */
+export const EditButton = ({ label, ...props }) =>
+  html`<${Button} class="quiet open" aria-label=${`Edit ${label}`} ...${props}><${Icon} name="edit" /><//>`;
+
+/** Give a lost focus to the element with this `data-key`. @param {Element | null} within @param {string | null} [key] */
+export function refocus(within, key) {
+  if (!key || document.activeElement !== document.body) return;
+  const found = /** @type {HTMLElement | null} */ (within?.querySelector(`[data-key="${CSS.escape(key)}"]`));
+  found?.focus({ preventScroll: true });
+}
+
+/** Keep the focus on an element with a `data-key` when a render moves it to another list. @param {{ current: Element | null }} within */
+export function useKeptFocus(within) {
+  const key = document.activeElement?.getAttribute("data-key");
+  useLayoutEffect(() => refocus(within.current, key));
+}
