@@ -13,7 +13,8 @@ export const isLoopback = (host) => /^(127\.|localhost$|\[?::1\]?$)/.test(host);
 
 /**
  * Return where a program sends, or null while the node that serves it is not heard.
- * @param {string} way @param {{ nodes: Proto.NodeArrivals[], shared: Proto.GetAddressResponse, brokerNode?: string }} cluster
+ * @param {string} way
+ * @param {{ nodes: Proto.NodeArrivals[], shared: Proto.GetAddressResponse, brokerNode?: string }} cluster
  */
 export function destination(way, { nodes, shared, brokerNode }) {
   const wanted = shared.holder || (way === "broker" ? brokerNode : nodes[0].node);

@@ -33,7 +33,10 @@ const REASONS = {
 
 export const useArrivals = () => useAnswer(() => call("ClusterService/ListArrivals"), [], { every_ms: POLL_MS });
 
-/** Give arrivals and refusals one form. @param {Proto.NodeArrivals} report @param {Partial<Proto.Arrival & Proto.RefusedSender>} one */
+/**
+ * Give arrivals and refusals one form.
+ * @param {Proto.NodeArrivals} report @param {Partial<Proto.Arrival & Proto.RefusedSender>} one
+ */
 function entryOf({ node, time_unix_nano }, one) {
   const { sender, reason = "", detail = "", series = [] } = one;
   const hasWritten = !reason && Number(one.count) > 0;
@@ -61,7 +64,10 @@ function isMended(refusal, arrival) {
   return (isSame ? arrival.age_ms : arrival.first_age_ms) < refusal.age_ms;
 }
 
-/** Leave out refusals that are mended, and messages without readings from senders that store others. @param {Entry[]} entries */
+/**
+ * Leave out refusals that are mended, and messages without readings from senders that store others.
+ * @param {Entry[]} entries
+ */
 function current(entries) {
   const arrivals = entries.filter((entry) => !entry.reason);
   const writers = new Set(arrivals.filter((entry) => entry.hasWritten).map((entry) => JSON.stringify(entry.sender)));

@@ -18,11 +18,17 @@ import { CERTIFICATE_FILE } from "./programs.js";
  * @typedef {Awaited<ReturnType<typeof askCluster>>} Cluster
  */
 
-/** The logins that were made, by program. They outlive a visit to another page, but no reload and no logout. @type {Map<string, Login>} */
+/**
+ * The logins that were made, by program. They outlive a visit to another page, but no reload and no logout.
+ * @type {Map<string, Login>}
+ */
 const made = new Map();
 document.addEventListener("session", () => made.clear());
 
-/** Return the name of a program's login in this browser, after storing a new one. @param {string} id @param {string} [name] */
+/**
+ * Return the name of a program's login in this browser, after storing a new one.
+ * @param {string} id @param {string} [name]
+ */
 function rememberedName(id, name) {
   try {
     if (name) localStorage.setItem(`raftberry.connect.${id}`, name);
@@ -127,7 +133,8 @@ function LaterSteps({ program, login, only }) {
       ${cluster && html`<${AddressAdvice} cluster=${cluster} onChange=${reload} />`}
       <div class="form">${cluster && html`<${Values} program=${program} login=${login} cluster=${cluster} />`}</div>
     <//>
-    <${Card} title="3. See it ${arrive}"><${ArrivalList} arrivals=${cluster?.arrivals} only=${only} empty=${waiting} /><//>`;
+    <${Card} title="3. See it ${arrive}"><${ArrivalList} arrivals=${cluster?.arrivals}
+      only=${only} empty=${waiting} /><//>`;
 }
 
 /** @param {{ cluster: Cluster, onChange: () => unknown }} props */

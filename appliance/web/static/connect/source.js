@@ -39,7 +39,10 @@ function SourceArrivals({ only }) {
     <${Card} title="2. See it arrive"><${ArrivalList} arrivals=${answer} only=${only} empty=${WAITING} /><//>`;
 }
 
-/** The host has the name `url`, so that it shows a refusal of that field. @param {{ stored: Proto.GetMqttSourceResponse, onChange: () => unknown }} props */
+/**
+ * The host has the name `url`, so that it shows a refusal of that field.
+ * @param {{ stored: Proto.GetMqttSourceResponse, onChange: () => unknown }} props
+ */
 function SourceForm({ stored, onChange }) {
   const [scheme, address = `:${PORTS.plain}`] = stored.url.split("://");
   const form = useForm({
@@ -77,7 +80,8 @@ function SourceForm({ stored, onChange }) {
     });
   const buttons = stored.url ? html`<${Button} class="danger" onPress=${stop}>Stop reading<//>` : null;
   const caHint = "As PEM. Leave it empty for a certificate from a public CA.";
-  return html`<${Form} form=${form} onSubmit=${save} submit=${stored.url ? "Save" : "Read this broker"} buttons=${buttons}>
+  return html`<${Form} form=${form} onSubmit=${save}
+    submit=${stored.url ? "Save" : "Read this broker"} buttons=${buttons}>
     <${Row}>
       <${Field} name="url" label="Host" required placeholder="192.168.1.20" check=${checkHost} />
       <${Field} name="port" label="Port" required type="number" min="1" max="65535" />

@@ -58,7 +58,8 @@ async function askForToken() {
 /** @param {Proto.Token} token */
 const tokenRow = (token) =>
   html`<${Item} key=${token.name} name=${token.name} about=${describeToken(token)}>
-    <${DeleteButton} verb="Revoke" what=${token.name} text="Programs with this token are refused at once. Their readings stay."
+    <${DeleteButton} verb="Revoke" what=${token.name}
+      text="Programs with this token are refused at once. Their readings stay."
       onConfirm=${() => call("AccessService/RevokeToken", { name: token.name })} />
   <//>`;
 

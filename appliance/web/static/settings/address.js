@@ -21,7 +21,8 @@ export function askForAddress(nearby = "", present = "") {
   const values = { address: present };
   /** @param {typeof values} typed */
   const set = ({ address }) => call("AddressService/SetAddress", { address: address.trim() });
-  return openDialog(html`<${FormDialog} title="Shared address" submit="Set the address" values=${values} onSubmit=${set}>
+  return openDialog(html`<${FormDialog} title="Shared address" submit="Set the address"
+    values=${values} onSubmit=${set}>
     <p>${about}</p>
     <${Field} name="address" label="Address" required placeholder=${example} check=${check}
       hint="A free address in the nodes' network, outside the range that your router hands out (DHCP)." />

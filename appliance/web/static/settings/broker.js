@@ -64,12 +64,13 @@ async function askForUser() {
     const secret = await addUser(name.trim(), { publish: filters, subscribe: filters }, password || undefined);
     return { name: name.trim(), secret: !password && secret };
   }
-  const user =
-    await openDialog(html`<${FormDialog} title="Add an MQTT user" submit="Make the user" values=${values} onSubmit=${make}>
+  const user = await openDialog(html`<${FormDialog} title="Add an MQTT user" submit="Make the user"
+      values=${values} onSubmit=${make}>
     <${Field} name="name" label="Name" required />
     <${Field} name="password" label="Password" type="password" autocomplete="new-password"
       hint="The one that your devices have. Leave it empty to have one made." />
-    <${Field} name="publish" label="Topics" multiline hint="One filter in a line, such as tele/#. Leave it empty for all topics." />
+    <${Field} name="publish" label="Topics" multiline
+      hint="One filter in a line, such as tele/#. Leave it empty for all topics." />
   <//>`);
   if (user?.secret)
     showOnce(
@@ -84,7 +85,8 @@ async function askForUser() {
 /** @param {Proto.MqttUser} user */
 const userRow = (user) =>
   html`<${Item} key=${user.name} name=${user.name} about=${describeUser(user)}>
-    <${DeleteButton} verb="Revoke" what=${user.name} text="Its devices lose their connection at once. Their readings stay."
+    <${DeleteButton} verb="Revoke" what=${user.name}
+      text="Its devices lose their connection at once. Their readings stay."
       onConfirm=${() => call("MqttService/DeleteMqttUser", { name: user.name })} />
   <//>`;
 

@@ -60,7 +60,10 @@ async function sensorsNamed(name) {
   return [...new Set(named.map((row) => row.sensor))];
 }
 
-/** Say what a policy would delete, and resolve to whether it was then set. @param {Proto.Policy} policy @param {Proto.GetPolicyForecastResponse} forecast */
+/**
+ * Say what a policy would delete, and resolve to whether it was then set.
+ * @param {Proto.Policy} policy @param {Proto.GetPolicyForecastResponse} forecast
+ */
 function save(policy, forecast) {
   const set = () => call("PolicyService/SetPolicy", { policy });
   const isShort =

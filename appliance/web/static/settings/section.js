@@ -39,7 +39,10 @@ export const Items = ({ rows, empty }) =>
 export const Item = ({ name, about, children }) =>
   html`<li><div><strong>${breakable(name)}</strong><p class="hint">${about}</p></div>${children}</li>`;
 
-/** Show a button that reloads its section if `onPress` resolves to a true value. @param {{ onPress: () => unknown }} props */
+/**
+ * Show a button that reloads its section if `onPress` resolves to a true value.
+ * @param {{ onPress: () => unknown }} props
+ */
 export function ChangeButton({ onPress, ...props }) {
   const reload = useContext(Reloading);
   return html`<${Button} onPress=${async () => (await onPress()) && reload()} ...${props} />`;

@@ -30,7 +30,10 @@ export default function SettingsPage() {
     </div>`;
 }
 
-/** Show a card with one button, and its failure above that. @param {{ title: string, button: string, onPress: () => unknown, children: unknown }} props */
+/**
+ * Show a card with one button, and its failure above that.
+ * @param {{ title: string, button: string, onPress: () => unknown, children: unknown }} props
+ */
 function ButtonCard({ title, button, onPress, children }) {
   const [error, setError] = useState("");
   return html`<${Card} title=${title}>
@@ -72,7 +75,8 @@ function JoinCard() {
 function joinLines({ host, invite, expires_unix_nano }) {
   const words = [host, invite].map(shellWord).join(" ");
   const end = since(millisecondsOf(expires_unix_nano));
-  return html`<${Copyable} label="On a new Pi, with Raftberry in ~/raftberry" text="sudo raftberry/script/install --join ${words}" />
+  return html`<${Copyable} label="On a new Pi, with Raftberry in ~/raftberry"
+    text="sudo raftberry/script/install --join ${words}" />
     <${Copyable} label="If it is installed already" text="sudo raftberry join ${words}" />
     <p class="hint">It is good for two Pis, until ${end}. Give each Pi its own host name first.</p>`;
 }
