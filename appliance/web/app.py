@@ -38,7 +38,7 @@ from appliance.web.server.gate import Gate, error_response
 from appliance.web.server.plain_posts import PlainPosts
 from appliance.web.server.port import WebServer
 from appliance.web.server.responses import JsonResponse
-from appliance.web.views.alarms import AlarmIndex, get_alarms, get_ringing
+from appliance.web.views.alarms import AlarmIndex, get_alarms
 from appliance.web.views.backup import get_backup
 from appliance.web.views.calls import post_call
 from appliance.web.views.catalog import Catalogs
@@ -82,7 +82,6 @@ VIEWS: Final = {
     "/api/v1/curves": View(get_curves),
     "/api/v1/chart": View(get_chart),
     "/api/v1/alarms": View(get_alarms, "alarms"),
-    "/api/v1/alarms/ringing": View(get_ringing),
 }
 """The addresses from which the pages read. packaging/page_types.py makes their types from the return annotations."""
 

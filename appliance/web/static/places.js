@@ -1,7 +1,5 @@
 // Back and Forward return to the place on a page that the reader left. A browser cannot: the page is empty at first.
 
-import { useLayoutEffect } from "./ui/preact.js";
-
 const PLACES_MAX = 50;
 const FILLED_WITHIN_MS = 5000;
 
@@ -39,18 +37,4 @@ export function returnToPlace(content) {
     clearTimeout(timer);
   };
   growth.observe(content);
-}
-
-/** Keep the card that the reader looks at in its place, while a render changes what is above it. In columns, browsers do not. */
-export function useSteadyCards() {
-  const topOf = (/** @type {Element} */ element) => element.getBoundingClientRect().top;
-  const cards =
-    scrollY > 0
-      ? [...document.querySelectorAll(".rooms :focus, .pins :focus"), ...document.querySelectorAll(".group")]
-      : [];
-  const anchor = cards.find((card) => topOf(card) >= 0 && topOf(card) < innerHeight);
-  const before = anchor ? topOf(anchor) : 0;
-  useLayoutEffect(() => {
-    if (anchor?.isConnected) scrollBy(0, topOf(anchor) - before);
-  });
 }

@@ -88,8 +88,7 @@ class AlarmsAnswer(Struct):
     may_mute: bool
 
 
-class RingingAnswer(Struct):
-    now_ms: float
+class RingingAlarms(Struct):
     ringing_count: int
     ringing: list[tuple[AlarmJson, RingingSeries]]
     """The newest SHOWN_MAX."""
@@ -148,13 +147,11 @@ class AlarmIndex:
         return [_json(alarm_message(rule)) for rule in rules if not rule.is_on_text]
 
 
-async def get_ringing(request: Request) -> RingingAnswer:
-    """Answer GET /api/v1/alarms/ringing."""
+async def ringing_alarms(request: Request) -> RingingAlarms:
     node: WebNode = request.app.state.node
     index: AlarmIndex = request.app.state.alarms
     await index.look()
-    return RingingAnswer(
-        now_ms=time.time() * 1_000,
+    return RingingAlarms(
         ringing_count=len(index.ringing),
         ringing=[
             (_json(alarm_message(one.rule)), _ringing(node, one))

@@ -24,7 +24,7 @@ from appliance.names.roll_ups import rolled_from
 from appliance.state import StateMachine
 from appliance.state.descriptions.layer import TEXT_BYTES_MAX
 from appliance.times.nanoseconds import MILLISECOND_NS
-from appliance.web.views.alarms import AlarmIndex
+from appliance.web.views.alarms import AlarmIndex, RingingAlarms, ringing_alarms
 from appliance.web.views.catalog import Cards, Catalog, Catalogs, Shelf, shelf_of
 from appliance.web.views.curves import AHEAD_NS, Curves
 from appliance.web.views.names import Indexes, Name
@@ -93,6 +93,7 @@ class HomeAnswer(Struct):
     """The cluster's pins, then the series that the request names."""
 
     more_pinned_count: int
+    alarms: RingingAlarms
 
 
 class TextLimits(Struct):
@@ -162,6 +163,7 @@ async def get_home(request: Request) -> HomeAnswer:
         next_offset=next_offset,
         pinned=await page.rows(pinned),
         more_pinned_count=max(len(catalog.pinned) - PINNED_MAX, 0),
+        alarms=await ringing_alarms(request),
     )
 
 

@@ -51,9 +51,13 @@ async def warm(node: MemoryNode) -> AsyncIterator[httpx.AsyncClient]:
         yield http
 
 
+async def on_home(http: httpx.AsyncClient) -> Any:
+    return (await get(http, "home"))["alarms"]
+
+
 async def ringing(http: httpx.AsyncClient, field: str) -> dict[str, Any]:
     """Return a field of each series that rings, by its alarm."""
-    return {alarm["name"]: series[field] for alarm, series in (await get(http, "alarms/ringing"))["ringing"]}
+    return {alarm["name"]: series[field] for alarm, series in (await on_home(http))["ringing"]}
 
 
 async def rows(http: httpx.AsyncClient) -> list[Any]:
@@ -61,7 +65,7 @@ async def rows(http: httpx.AsyncClient) -> list[Any]:
 
 
 async def test_the_newest_alarm_comes_first_and_its_series_is_marked(warm: httpx.AsyncClient) -> None:
-    answer = await get(warm, "alarms/ringing")
+    answer = await on_home(warm)
     assert answer["ringing_count"] == 2
     (above, hot), (silent, quiet) = answer["ringing"]
     assert (above["above"], hot["sensor"], hot["value"], hot["muted"]) == (-10, "freezer", -7.5, False)
@@ -76,14 +80,14 @@ async def test_an_alarm_on_text_shows_both_texts_in_quotes(node: MemoryNode, htt
     await node.commit(set_alarm(Rule("door", "door", "*", Condition.IS_NOT, text="shut")))
     await read(node, "12\n", "door")
     await wait(node, 0)
-    ((alarm, series),) = (await get(http, "alarms/ringing"))["ringing"]
+    ((alarm, series),) = (await on_home(http))["ringing"]
     assert (series["value"], series["display_value"], series["phase"]) == (None, r'"12\n"', "bad")
     assert (alarm["is_not_text"], series["wording"]["limit"]) == ("shut", '"shut"')
     assert not series["wording"]["is_limit_a_number"]
 
 
 async def test_a_mute_shows_at_once_and_ends_when_it_is_taken_back(warm: httpx.AsyncClient) -> None:
-    assert (await get(warm, "alarms/ringing"))["may_mute"]
+    assert (await on_home(warm))["may_mute"]
     for fields, state in (({}, "muted"), ({"unmute": True}, "ringing"), ({"for_nano": MINUTE}, "muted")):
         assert (await warm.post(MUTE, json=WARM | fields)).status_code == 200
         assert (await ringing(warm, "muted"))["freezer"] is (state == "muted")
@@ -138,22 +142,22 @@ async def test_only_a_page_of_this_node_can_mute(warm: httpx.AsyncClient) -> Non
 async def test_a_token_without_the_operator_right_can_see_alarms_but_not_mute_them(node: MemoryNode) -> None:
     async with page(node, needs_token=True) as http:
         assert (await http.post(MUTE, json=WARM)).status_code == 401
-        assert (await http.get("/api/v1/alarms/ringing")).status_code == 401
+        assert (await http.get("/api/v1/home")).status_code == 401
         for name, is_operator, status in (("reader", False, 403), ("operator", True, 200)):
             await add_token(node, name, is_operator=is_operator)
             http.headers["authorization"] = f"Bearer secret-{name}"
-            assert (await get(http, "alarms/ringing"))["may_mute"] is is_operator
+            assert (await on_home(http))["may_mute"] is is_operator
             assert (await http.post(MUTE, json=WARM)).status_code == status
 
 
 async def test_many_pages_look_through_the_instances_once(
     node: MemoryNode, warm: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert (await get(warm, "alarms/ringing"))["ringing_count"] == 2
+    assert (await on_home(warm))["ringing_count"] == 2
     monkeypatch.setattr(alarms, "LOOK_AGAIN_S", 3_600.0)
     await read(node, -20.0)
     await wait(node, 10 * MINUTE)
-    assert (await get(warm, "alarms/ringing"))["ringing_count"] == 2
+    assert (await on_home(warm))["ringing_count"] == 2
     assert [one["ringing_count"] for one in (await get(warm, "alarms"))["alarms"]] == [0, 1]
 
 
@@ -186,7 +190,7 @@ async def test_an_alarm_says_whether_its_value_is_still_bad(
 
 async def test_the_page_of_alarms_gets_the_same_records_with_all_episodes(warm: httpx.AsyncClient) -> None:
     answer = await get(warm, "alarms")
-    of_home = await get(warm, "alarms/ringing")
+    of_home = await on_home(warm)
     assert [[one["alarm"], *one["ringing"]] for one in answer["alarms"]] == of_home["ringing"]
     assert [one["ringing"] for one in answer["episodes"]] == [True, True]
     assert answer["targets"][0]["address"] == "http://phone.example"

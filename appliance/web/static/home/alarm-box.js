@@ -1,16 +1,12 @@
 // The alarms that ring, on top of Home: what, since when, and a button that mutes.
 
 import { badText, linkTo, lists, MuteButton, RINGING_SHOWN, sinceText, useFirstRinging } from "../alarms/ringing.js";
-import { get } from "../call.js";
 import * as format from "../format.js";
-import { useSteadyCards } from "../places.js";
-import { useAnswer } from "../ui/hooks.js";
 import { classes, ErrorLine } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 
-/** @import { Proto, RingingAnswer, RingingSeries } from "#api" */
+/** @import { HomeAnswer, Proto, RingingAlarms, RingingSeries } from "#api" */
 
-const REFRESH_MS = 5000;
 const LIMIT_DIGITS = 6;
 
 /** @param {[Proto.Alarm, RingingSeries]} ringing */
@@ -30,14 +26,12 @@ function sentence(alarm, series, now) {
   return phase === "was_bad" ? `was ${bad}, not good ${since}` : `${bad} ${since}`;
 }
 
-/** @param {{ onChange?: () => unknown }} props `onChange` is called after an alarm was muted */
-export function AlarmBox({ onChange }) {
-  const { answer, reload } = useAnswer(() => get("/api/v1/alarms/ringing"), [], { every_ms: REFRESH_MS });
+/** @param {{ home?: HomeAnswer, onChange: () => unknown }} props `onChange` is called after an alarm was muted */
+export function AlarmBox({ home, onChange }) {
+  const answer = home?.alarms;
   const [error, setError] = useState("");
-  useSteadyCards();
   const { shown, more } = useFirstRinging(answer?.ringing ?? [], answer?.ringing_count ?? 0);
   const failing = answer?.targets.filter(({ failure }) => failure).map(({ name }) => `“${name}”`) ?? [];
-  const changed = () => Promise.all([reload(), onChange?.()]);
   /** @param {[Proto.Alarm, RingingSeries]} ringing */
   function line([alarm, series]) {
     const { wording, value, muted } = series;
@@ -47,10 +41,10 @@ export function AlarmBox({ onChange }) {
       <span class="grow">
         <a href=${linkTo(series)}>${wording.title}</a>${" "}
         <strong>${value === null ? series.display_value : format.described(value, wording)}</strong>${" "}
-        <span>${answer && sentence(alarm, series, answer.now_ms)}</span>
+        <span>${home && sentence(alarm, series, home.now_ms)}</span>
       </span>
       ${muted && html`<span class="pill">muted</span>`}
-      ${answer?.may_mute && html`<${MuteButton} alarm=${alarm} series=${series} onChange=${changed} onError=${refuse} />`}
+      ${answer?.may_mute && html`<${MuteButton} alarm=${alarm} series=${series} onChange=${onChange} onError=${refuse} />`}
     </li>`;
   }
   return html`<div>
@@ -66,7 +60,7 @@ export function AlarmBox({ onChange }) {
   </div>`;
 }
 
-/** Return the latest beginnings and ends, but not what rang before the page was opened. @param {RingingAnswer} [answer] */
+/** Return the latest beginnings and ends, but not what rang before the page was opened. @param {RingingAlarms} [answer] */
 function useAnnouncement(answer) {
   const known = useRef(/** @type {Map<string, string> | null} */ (null));
   const [said, setSaid] = useState("");

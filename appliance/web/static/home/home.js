@@ -4,7 +4,6 @@ import { get } from "../call.js";
 import * as format from "../format.js";
 import { live, useLive } from "../live.js";
 import { pins } from "../pins.js";
-import { useSteadyCards } from "../places.js";
 import { firstOf, keyOf } from "../series.js";
 import { useAnswer, useListener } from "../ui/hooks.js";
 import { classes, ErrorLine, toast } from "../ui/parts.js";
@@ -74,7 +73,7 @@ export default function HomePage({ parameters }) {
     : html`<h1 class="sr">Home</h1>`;
   return html`<${GreyWhenCutOff}>
     ${!showsConnect && title}
-    <${AlarmBox} onChange=${reload} />
+    <${AlarmBox} home=${cards} onChange=${reload} />
     <${SearchBar} hidden=${showsConnect}>
       <${ClusterLine} />
       <span class="newest-reading">${shown && newestReading(shown)}</span>
@@ -91,6 +90,20 @@ export default function HomePage({ parameters }) {
       ${shown && shown.hidden_count > 0 && !showsHidden && html`<a href="#/home?hidden">${format.count(shown.hidden_count)} hidden series</a>`}
     </div>
   <//>`;
+}
+
+/** Keep the card that the reader looks at in its place, while a render changes what is above it. In columns, browsers do not. */
+function useSteadyCards() {
+  const topOf = (/** @type {Element} */ element) => element.getBoundingClientRect().top;
+  const cards =
+    scrollY > 0
+      ? [...document.querySelectorAll(".rooms :focus, .pins :focus"), ...document.querySelectorAll(".group")]
+      : [];
+  const anchor = cards.find((card) => topOf(card) >= 0 && topOf(card) < innerHeight);
+  const before = anchor ? topOf(anchor) : 0;
+  useLayoutEffect(() => {
+    if (anchor?.isConnected) scrollBy(0, topOf(anchor) - before);
+  });
 }
 
 /** This renders each second, and Preact skips the children, which stay the same. @param {{ children: unknown }} props */
