@@ -85,7 +85,7 @@ function drawing({ kind, words }, { mean, is_switch, usual_ms }) {
 /** Return the curve in words, for a screen reader. @param {SeriesRow} row @param {SeriesCurve} curve */
 function range(row, curve) {
   const means = known(curve.mean);
-  if (!means.length) return row.text === undefined ? "24 hours: no readings" : "";
+  if (!means.length) return row.text === undefined ? "24 hours: no readings" : null;
   // A mean of 0 and 1 is no state.
   if (row.words && curve.is_switch) {
     const words = row.words.filter((word, number) => word && means.some((value) => value !== 1 - number));

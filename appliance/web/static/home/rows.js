@@ -33,7 +33,7 @@ export const Newest = ({ row }) =>
   html`<span class=${classes((row.text !== undefined || row.future_ms) && "text")}>${format.newest(row)}</span>`;
 
 /** @param {{ warning: string }} props */
-export const AgeWarning = ({ warning }) => warning && html`<span class="old">⚠\u00a0${warning}</span>`;
+export const AgeWarning = ({ warning }) => (warning ? html`<span class="old">⚠\u00a0${warning}</span>` : null);
 
 /** @param {{ label: string, onPress: () => unknown }} props */
 export const EditButton = ({ label, ...props }) =>
