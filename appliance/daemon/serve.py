@@ -63,7 +63,7 @@ from appliance.security.keyring import Keyring
 from appliance.storage.directory import DataDirectory
 from appliance.times.clock import system_clock, system_random
 from appliance.web.devices_port import open_devices
-from appliance.web.interfaces import ProcessInfo
+from appliance.web.process_info import ProcessInfo
 
 log = logging.getLogger(__name__)
 
@@ -394,7 +394,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         trust.certificate_ends,
         trust.authority_pem,
         ingest,
-        lambda: parts.source.subscriber,
+        parts.source,
         parts.broker,
     )
     observing = make_observing(core, parts.node, parts.links, process_info)

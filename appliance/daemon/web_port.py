@@ -21,7 +21,7 @@ from appliance.node.status.observing import Observing
 from appliance.peers.links import PeerLinks
 from appliance.times.clock import system_clock
 from appliance.web.app import make_web_server
-from appliance.web.interfaces import ProcessInfo, describe
+from appliance.web.process_info import ProcessInfo, describe
 from raftberry.internal.v1 import peer_pb2
 
 

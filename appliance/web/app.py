@@ -31,9 +31,9 @@ from appliance.node.budget import Budget
 from appliance.node.status.observing import Observing
 from appliance.query.influxql.handler import Queries
 from appliance.times.clock import system_clock
-from appliance.web.interfaces import ProcessInfo, WebNode
 from appliance.web.logins.routes import delete_session, get_session, post_session
 from appliance.web.logins.sessions import Sessions
+from appliance.web.process_info import ProcessInfo, WebNode
 from appliance.web.server.gate import Gate, error_response
 from appliance.web.server.plain_posts import PlainPosts
 from appliance.web.server.port import WebServer

@@ -16,7 +16,7 @@ from appliance.node.status.observing import Observing
 from appliance.state.access import TokenRecord, token_message
 from appliance.times.clock import system_clock
 from appliance.web.app import make_web_server
-from appliance.web.interfaces import ProcessInfo, WebNode, describe
+from appliance.web.process_info import ProcessInfo, WebNode, describe
 from appliance.web.server.port import WebServer
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2

@@ -25,7 +25,7 @@ from appliance.state.alarms.rules import Rule, rule_message
 from appliance.state.alarms.series import Value
 from appliance.state.alarms.texts import Wording
 from appliance.times.nanoseconds import MILLISECOND_NS
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.sliced import ROWS_AT_ONCE, in_order, slices
 from appliance.web.views.values import as_json_number

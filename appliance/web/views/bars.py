@@ -16,7 +16,7 @@ from appliance.errors import InvalidArgument
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.history import History, counted_earlier
 from appliance.web.views.names import Name
 from appliance.web.views.store_reads import read_columns

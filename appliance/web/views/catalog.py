@@ -24,7 +24,7 @@ from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.names.roll_ups import rolled_from
 from appliance.state import StateMachine
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.names import Indexes, Name, Names, SortedNames
 from appliance.web.views.sliced import AT_ONCE, in_order, slices
 

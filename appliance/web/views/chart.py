@@ -24,7 +24,7 @@ from appliance.names.roll_ups import usual_ns
 from appliance.times.calendar_windows import CalendarWindows, Step
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, WEEK_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.alarms import AlarmIndex, AlarmJson
 from appliance.web.views.bars import MeterBars, bar_windows, bars
 from appliance.web.views.history import (

@@ -21,7 +21,7 @@ from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.parameters import series_names, whole
 from appliance.web.views.store_reads import ReadSlots, read_chunks, read_columns

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
 from appliance.model import Role
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 
 
 def unready_reason(node: WebNode) -> str:

@@ -15,7 +15,7 @@ from appliance.names.roll_ups import Width, roll_up_metric, usual_ns
 from appliance.times.calendar_windows import CalendarWindows
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.store_reads import read_chunks, read_columns
 

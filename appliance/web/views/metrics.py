@@ -27,7 +27,7 @@ from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.source.subscriber import Subscriber
 from appliance.node.status.figures import Figures
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.web.interfaces import ProcessInfo, WebNode
+from appliance.web.process_info import ProcessInfo, WebNode
 from appliance.web.views.process_metrics import PROCESS_METRICS
 
 NS_PER_S: Final = 1e9
@@ -103,8 +103,8 @@ class NodeCollector(Collector):
         tallies = self._process_info.ingest.tallies
         yield _requests({**self._process_info.call_counts, **tallies.requests})
         yield _left_out(tallies.left_out.counts)
-        if subscriber := self._process_info.subscriber():
-            yield from _mqtt(subscriber)
+        if (source := self._process_info.source) and source.subscriber:
+            yield from _mqtt(source.subscriber)
         if self._process_info.broker is not None and self._process_info.broker.is_on:
             yield from _broker(self._process_info.broker)
         yield _certificates(self._process_info.certificates())

@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.node.budget import Budget
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.sliced import AT_ONCE, in_order, slices
 
 Name = tuple[str, str]

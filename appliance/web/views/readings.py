@@ -34,8 +34,8 @@ from appliance.times.iso import BareNumber, read_time
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.util.spreadsheet_text import to_spreadsheet
 from appliance.util.text_cells import TYPE_COLUMN, text_cell
-from appliance.web.interfaces import WebNode
 from appliance.web.logins.sessions import Sessions
+from appliance.web.process_info import WebNode
 from appliance.web.server.responses import JsonResponse
 from appliance.web.views.parameters import time_zone, whole
 

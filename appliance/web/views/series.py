@@ -28,7 +28,7 @@ from appliance.names.roll_ups import is_roll_up
 from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.series.row import Series
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.alarms import AlarmIndex
 from appliance.web.views.catalog import Catalogs
 from appliance.web.views.names import Name, Names, Selection

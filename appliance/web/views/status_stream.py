@@ -18,8 +18,8 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from appliance.node.status.observing import Observation, ObservedStatus, Observer, Observing
-from appliance.web.interfaces import ProcessInfo, WebNode, describe
 from appliance.web.logins.sessions import Sessions
+from appliance.web.process_info import ProcessInfo, WebNode, describe
 from appliance.web.views.parameters import whole
 
 KEEP_ALIVE_S: Final = 15.0

@@ -11,7 +11,7 @@ from typing import Final
 from appliance.errors import Overloaded
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 
 CHARTS_AT_ONCE: Final = 1
 """The number of charts that are read at once. The readers' pool has two threads."""

@@ -21,7 +21,7 @@ from appliance.node.budget import Budget
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.spec import QuerySpec
-from appliance.web.interfaces import WebNode
+from appliance.web.process_info import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.values import as_json_number
 

@@ -15,7 +15,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from appliance.web.server.full_connection import EVENTS_PER_TURN, HEADERS_BYTES_MAX
 from appliance.web.server.port import WebServer
 from tests.web.loop_work import counted_turns
-from tests.web.test_plain_posts import answers, send
+from tests.web.server.test_plain_posts import answers, send
 
 CHUNKED = b"POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n"
 

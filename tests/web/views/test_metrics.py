@@ -15,7 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from appliance.ingest.influx.handler import Common
 from appliance.model import Resources, Role
 from appliance.node.status.histogram import COMMIT_BOUNDS_NS, Histogram
-from appliance.web.interfaces import ProcessInfo
+from appliance.web.process_info import ProcessInfo
 from appliance.web.views.process_metrics import ProcessMetrics
 from tests.memory_node import MemoryNode, memory_cluster, until
 from tests.web.web_port import (
@@ -28,8 +28,8 @@ from tests.web.web_port import (
 Samples = dict[tuple[str, frozenset[tuple[str, str]]], float]
 
 
-DOCS = Path(__file__).resolve().parents[2] / "docs" / "prometheus"
-SUBSCRIBER = SimpleNamespace(message_count=7, is_connected=True)
+DOCS = Path(__file__).resolve().parents[3] / "docs" / "prometheus"
+SOURCE = SimpleNamespace(subscriber=SimpleNamespace(message_count=7, is_connected=True))
 
 
 def broker(*, is_on: bool = True) -> SimpleNamespace:
@@ -210,7 +210,7 @@ async def test_the_broker_has_metrics_while_it_is_on(node) -> None:
 
 
 async def test_mqtt_has_metrics_if_a_broker_is_configured(node) -> None:
-    samples = await scrape(node, subscriber=lambda: SUBSCRIBER)
+    samples = await scrape(node, source=SOURCE)
     assert of(samples, "raftberry_mqtt_connected") == 1
     assert of(samples, "raftberry_mqtt_messages_total") == 7
     assert not [name for name, _ in await scrape(node) if "mqtt" in name]
@@ -229,7 +229,7 @@ async def exported(resources) -> set[str]:
             call_counts={("ReadingService/Write", "OK"): 5},
             certificates=lambda: {"peer": 2e9},
             ingest=ingest,
-            subscriber=lambda: SUBSCRIBER,
+            source=SOURCE,
             broker=broker(),
         )
     return {name for name, _ in samples}

@@ -10,7 +10,7 @@ from appliance.host.resources import read_resources
 from appliance.ingest.influx.handler import Common
 from appliance.model import Resources
 from appliance.mqtt.broker.server.server import BrokerServer
-from appliance.mqtt.source.subscriber import Subscriber
+from appliance.mqtt.source.reader import SourceReader
 from appliance.node.runtime import Node
 from appliance.node.standby import StandbyNode
 from appliance.node.status.observing import ObservedStatus
@@ -36,11 +36,9 @@ class ProcessInfo:
     ingest: Common = field(default_factory=Common)
     """The shared state of the ports that accept readings by HTTP."""
 
-    subscriber: Callable[[], Subscriber | None] = lambda: None
-    """Returns the reader of the user's MQTT broker, if one is configured."""
-
+    source: SourceReader | None = None
     broker: BrokerServer | None = None
-    """None while this node stands by."""
+    """A node that stands by has neither a source nor a broker."""
 
     def resources(self) -> Resources:
         return read_resources(self.data_directory)

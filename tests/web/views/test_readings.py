@@ -12,7 +12,7 @@ import pytest
 
 from appliance.errors import ClientStalled, Overloaded
 from appliance.node.reads.scan import RunningScan
-from tests.web.test_plain_posts import send
+from tests.web.server.test_plain_posts import send
 from tests.web.web_port import (
     add_token,
     client,
