@@ -12,7 +12,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -40,7 +40,7 @@ from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.encoding.batch import Batch, name_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, INTEGER_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import key_of, text_key
-from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2, peer_pb2
 
 NOW_NS = 1_767_607_200 * SECOND_NS
@@ -137,14 +137,17 @@ class MemoryNode(Node):
         )
         return await self.commit(self.state.write_operation(batch))
 
+    async def chunks(self, sensor: str, metric: str) -> list[QueryChunk]:
+        """Return all numbers and texts of the series that two globs match."""
+        async with aclosing(await self.query(QuerySpec(sensor, metric, include_text=True))) as scan:
+            return [chunk async for some in scan for chunk in some]
+
     async def readings(self, sensor: str, metric: str, *, is_text: bool = False) -> dict[int, Any]:
         """Return the stored values of a series by their times."""
-        scan = await self.query(QuerySpec(sensor, metric, include_text=is_text))
-        chunks = [chunk async for some in scan for chunk in some if chunk.is_text == is_text]
-        await scan.aclose()
         return {
             time_ns: value
-            for chunk in chunks
+            for chunk in await self.chunks(sensor, metric)
+            if chunk.is_text == is_text
             for time_ns, value in zip(chunk.times.tolist(), chunk.values.tolist(), strict=True)
         }
 

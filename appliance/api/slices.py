@@ -7,8 +7,8 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from appliance.limits import MESSAGE_BYTES_MAX, NAME_BYTES_MAX
-from appliance.node.interfaces import SeriesSlices
 from appliance.node.reads.scan import Reservation, capture
+from appliance.tsdb.series.capture import Found
 
 ITEMS_PER_MESSAGE: Final = 128
 
@@ -23,7 +23,7 @@ def unchanged(taken: Taken) -> Taken:
 
 
 async def in_slices(
-    taken: SeriesSlices[Taken], convert: Callable[[Taken], Converted], reservation: Reservation
+    taken: Found[Taken], convert: Callable[[Taken], Converted], reservation: Reservation
 ) -> AsyncIterator[list[Converted]]:
     """Yield at least one list, which is empty if nothing was found. The caller lets the loop run after each.
 

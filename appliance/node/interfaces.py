@@ -7,31 +7,18 @@ absolute, on time.monotonic_ns(); None means no deadline.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from typing import Protocol, TypeVar
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Protocol
 
 from appliance.model import Position
 from appliance.node.access.access import Caller
-from appliance.node.reads.scan import Capturing, Reservation
+from appliance.node.reads.scan import Reservation
 from appliance.state import OperationResult
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2
 
 IsVisible = Callable[[str, str], bool]
 """A test of a sensor and a metric."""
-
-Taken = TypeVar("Taken", covariant=True)
-
-
-class Slices(Capturing, Protocol[Taken]):
-    def results(self) -> Iterator[Taken]:
-        """Return the results in order, in any thread. Call it after everything has been captured."""
-
-
-class SeriesSlices(Slices[Taken], Protocol[Taken]):
-    @property
-    def taken_count(self) -> int:
-        """The number of series captured. Valid after everything has been captured, and before `results` is called."""
 
 
 class QueryResult(Protocol):

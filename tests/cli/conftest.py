@@ -1,4 +1,4 @@
-"""Fake clusters and a way to run a command line in this process."""
+"""Clusters in memory, and a way to run a command line in this process."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from appliance.cli.main import run
-from tests.cli.fake_server import FakeNode, Memory
+from tests.cli.served_node import ServedNode, served_cluster
 
 
 @dataclass(frozen=True)
@@ -24,20 +24,28 @@ Raftberry = Callable[..., Result]
 
 
 @pytest.fixture
-def nodes() -> Iterator[list[FakeNode]]:
-    """Start two nodes of one cluster."""
-    memory = Memory()
-    cluster = [FakeNode("node-1", memory), FakeNode("node-2", memory)]
-    yield cluster
-    for node in cluster:
-        node.stop()
+def node() -> Iterator[ServedNode]:
+    with served_cluster(1) as (served,):
+        yield served
+
+
+@pytest.fixture
+def nodes() -> Iterator[list[ServedNode]]:
+    """A cluster of two, in place of `node`. node-1 leads."""
+    with served_cluster(2) as served:
+        yield served
 
 
 @pytest.fixture
 def raftberry(
-    nodes: list[FakeNode], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    request: pytest.FixtureRequest, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> Raftberry:
-    """Return a function that runs a command against both nodes, node-1 first."""
+    """Return a function that runs a command against the `nodes` of the test, node-1 first, or against `node`."""
+    nodes = (
+        request.getfixturevalue("nodes")
+        if "nodes" in request.fixturenames
+        else [request.getfixturevalue("node")]
+    )
     monkeypatch.setenv("RAFTBERRY_ENDPOINTS", ",".join(node.address for node in nodes))
 
     def invoke(*arguments: str) -> Result:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from unittest.mock import patch
 
-import grpc
 import pytest
 
+from appliance import errors
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode, invalid
+from tests.cli.served_node import ServedNode
 
 
 @pytest.mark.parametrize(
@@ -25,22 +25,22 @@ from tests.cli.fake_server import FakeNode, invalid
     ],
 )
 def test_a_mistyped_argument_is_named_and_nothing_is_written(
-    raftberry: Raftberry, nodes: list[FakeNode], arguments: tuple[str, ...], complaint: str
+    raftberry: Raftberry, node: ServedNode, arguments: tuple[str, ...], complaint: str
 ) -> None:
     result = raftberry(*arguments)
-    assert (result.status, result.out, nodes[0].calls) == (2, "", [])
+    assert (result.status, result.out, node.calls) == (2, "", [])
     assert complaint in result.err
 
 
 @pytest.mark.parametrize("text", ["-5", "-1e5", "-1.5E-3", "-.5", "-inf"])
 def test_a_negative_number_is_a_value_wherever_the_options_stand(
-    raftberry: Raftberry, nodes: list[FakeNode], text: str
+    raftberry: Raftberry, node: ServedNode, text: str
 ) -> None:
     assert raftberry("write", "--time", "-1h", "neg", "v", text, "-o", "json").status == 0
     assert raftberry("write", "neg", "w", "--time", "-5", "--", text).status == 0
-    assert [list(series.values()) for series in nodes[0].memory.series.values()] == 2 * [[float(text)]]
+    assert [list(series.values()) for series in node.series.values()] == 2 * [[float(text)]]
     assert raftberry("kv", "put", "neg", text, "--if-mod-revision", "0").status == 0
-    assert nodes[0].memory.keys["neg"].value == text.encode()
+    assert node.value_of("neg") == text.encode()
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_a_negative_number_is_a_value_wherever_the_options_stand(
     ],
 )
 def test_an_argument_that_is_not_utf8_is_wrong_usage(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, arguments: tuple[str, ...]
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, arguments: tuple[str, ...]
 ) -> None:
     file = tmp_path / "readings.csv"
     file.write_text("timestamp,value\n2026-01-01,1\n")
@@ -77,10 +77,10 @@ def test_an_argument_that_is_not_utf8_is_wrong_usage(
 
 
 def test_a_value_and_a_file_name_may_be_any_bytes(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path
 ) -> None:
     assert raftberry("kv", "put", "key", "\udcff").status == 0
-    assert nodes[0].memory.keys["key"].value == b"\xff"
+    assert node.value_of("key") == b"\xff"
     file = tmp_path / "\udcff.csv"
     file.write_text("timestamp,value\n2026-01-01,1\n")
     result = raftberry("import", str(file), "--sensor", "a", "--metric", "b")
@@ -103,15 +103,13 @@ def test_a_closed_standard_output_is_not_a_bug(raftberry: Raftberry, monkeypatch
             assert raftberry(*arguments).err == ""
 
 
-def test_series_set_refuses_a_call_without_unit_and_labels(
-    raftberry: Raftberry, nodes: list[FakeNode]
-) -> None:
+def test_series_set_refuses_a_call_without_unit_and_labels(raftberry: Raftberry, node: ServedNode) -> None:
     result = raftberry("series", "set", "fresh", "x")
-    assert (result.status, nodes[0].calls) == (2, [])
+    assert (result.status, node.calls) == (2, [])
     assert "Give --unit, --label, --name or another field to set." in result.err
     raftberry("series", "set", "fresh", "x", "--unit", "Cel")
     raftberry("series", "set", "fresh", "x", "--label", "floor=1")
-    assert nodes[0].calls == ["SetSeries", "SetSeries"]
+    assert node.calls == ["SetSeries", "SetSeries"]
 
 
 @pytest.mark.parametrize(
@@ -132,22 +130,19 @@ def test_series_set_refuses_a_call_without_unit_and_labels(
     ],
 )
 def test_an_error_about_a_field_names_the_command_line_argument(
-    raftberry: Raftberry, nodes: list[FakeNode], arguments: tuple[str, ...], field: str, said: str
+    raftberry: Raftberry, node: ServedNode, arguments: tuple[str, ...], field: str, said: str
 ) -> None:
-    def refuse(method: str, request: Any, context: grpc.ServicerContext) -> None:
-        invalid(context, field, "the complaint")
-
-    nodes[0].misbehave = refuse
+    node.answers["*"] = errors.InvalidArgument(field, "the complaint")
     result = raftberry(*arguments)
     assert (result.status, result.out) == (2, "")
     assert said in result.err
 
 
 def test_a_range_that_ends_before_it_begins_is_reported_in_dates(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, node: ServedNode
 ) -> None:
     result = raftberry("query", "kitchen", "--start", "2027-01-01", "--end", "2026-01-01")
-    assert (result.status, nodes[0].calls) == (2, [])
+    assert (result.status, node.calls) == (2, [])
     assert "--end 2026-01-01T00:00:00Z lies before the start, 2027-01-01T00:00:00Z" in result.err
     assert raftberry("query", "--last", "1h", "--end", "-2h").status == 2
     assert raftberry("query", "--start", "2026-01-01", "--end", "2026-01-01").status == 4, (
@@ -155,50 +150,48 @@ def test_a_range_that_ends_before_it_begins_is_reported_in_dates(
     )
 
 
-def test_a_policy_that_sets_nothing_is_reported_in_options(
-    raftberry: Raftberry, nodes: list[FakeNode]
-) -> None:
+def test_a_policy_that_sets_nothing_is_reported_in_options(raftberry: Raftberry, node: ServedNode) -> None:
     result = raftberry("policy", "set", "greenhouse/*")
-    assert (result.status, nodes[0].calls) == (2, [])
+    assert (result.status, node.calls) == (2, [])
     assert "Give --keep, --rollup or both" in result.err
 
 
 @pytest.mark.parametrize("text", ["1e999", "-1e999", "1" * 400])
 def test_a_number_too_large_to_keep_is_refused(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, text: str
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, text: str
 ) -> None:
     result = raftberry("write", "a", "b", text)
-    assert (result.status, nodes[0].calls) == (2, [])
+    assert (result.status, node.calls) == (2, [])
     side, sign = ("below", "-") if text.startswith("-") else ("above", "")
     assert f"{text} is {side} {sign}1.8e308, the " in result.err
     assert f"number that is kept; write {sign}inf if you mean it" in result.err
     file = tmp_path / "readings.csv"
     file.write_text(f"timestamp,value\n2026-01-01,inf\n2026-01-02,{text}\n")
     result = raftberry("import", str(file), "--sensor", "a", "--metric", "b")
-    assert (result.status, nodes[0].memory.log) == (1, [])
+    assert (result.status, node.writes) == (1, [])
     assert f"line 3, column value: '{text[:20]}" in result.err
     assert "is beyond 1.8e308" in result.err
 
 
 @pytest.mark.parametrize("text", ["inf", "-inf", "Infinity", "+INF", " inf", "1.7976931348623157e308"])
 def test_infinity_by_name_and_the_largest_number_are_kept(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, text: str
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, text: str
 ) -> None:
     assert raftberry("write", "a", "b", text).status == 0
     file = tmp_path / "readings.csv"
     file.write_text(f"timestamp,value\n2026-01-01,{text}\n")
     assert raftberry("import", str(file), "--sensor", "c", "--metric", "d").status == 0
-    assert [list(one.values()) for one in nodes[0].memory.series.values()] == 2 * [[float(text)]]
+    assert [list(one.values()) for one in node.series.values()] == 2 * [[float(text)]]
 
 
 @pytest.mark.parametrize(
     ("text", "said"), [(str(1 << 63), "does not fit 64 bits"), ("1.5", "is not an integer")]
 )
 def test_an_integer_that_does_not_fit_is_refused(
-    raftberry: Raftberry, nodes: list[FakeNode], text: str, said: str
+    raftberry: Raftberry, node: ServedNode, text: str, said: str
 ) -> None:
     result = raftberry("write", "a", "b", text, "--integer")
-    assert (result.status, nodes[0].calls) == (2, [])
+    assert (result.status, node.calls) == (2, [])
     assert said in result.err
 
 
@@ -233,26 +226,27 @@ HUGE = "9" * 20
     ],
 )
 def test_a_number_that_no_request_can_carry_is_refused_with_the_bound(
-    raftberry: Raftberry, nodes: list[FakeNode], arguments: tuple[str, ...], bound: str
+    raftberry: Raftberry, node: ServedNode, arguments: tuple[str, ...], bound: str
 ) -> None:
     result = raftberry(*arguments)
-    assert (result.status, result.out, nodes[0].calls) == (2, "", [])
+    assert (result.status, result.out, node.calls) == (2, "", [])
     assert bound in result.err
     assert arguments[-2] in result.err
 
 
-def test_the_largest_numbers_are_carried(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
-    asked: list[Any] = []
-    nodes[0].misbehave = lambda _, request, __: asked.append(request)
+def test_the_largest_numbers_are_carried(raftberry: Raftberry, node: ServedNode) -> None:
     largest = str(2**64 - 1)
     raftberry("write", "a", "b", "1", "--producer", "p", "--sequence", largest)
-    raftberry("kv", "put", "a", "1", "--ttl", "292y", "--if-mod-revision", largest)
-    raftberry("query", "a", "b", "--aggregate", "mean", "--step", "106580d")
-    assert asked[0].sequence == asked[1].if_mod_revision == 2**64 - 1
-    assert asked[1].ttl_seconds * 10**9 == asked[2].step_nano == 292 * 365 * 86_400 * 10**9
+    raftberry("kv", "put", "a", "1", "--ttl", "100y", "--if-mod-revision", largest)
+    with patch.object(node.node, "query", wraps=node.node.query) as query:
+        raftberry("query", "a", "b", "--aggregate", "mean", "--step", "106580d")
+    write, key = node.node.operations
+    assert write.sequence == key.put.if_mod_revision == 2**64 - 1
+    assert key.put.ttl_seconds == 100 * 365 * 86_400
+    assert query.call_args.args[0].step_ns == 292 * 365 * 86_400 * 10**9
 
 
-def test_a_huge_duration_for_last_selects_everything(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
+def test_a_huge_duration_for_last_selects_everything(raftberry: Raftberry, node: ServedNode) -> None:
     first = "1677-09-21T00:12:43.145224192Z"
     assert raftberry("write", "a", "b", "5", "--time", first).status == 0
     result = raftberry("query", "a", "b", "--last", "400y", "-o", "csv")

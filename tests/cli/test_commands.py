@@ -1,4 +1,4 @@
-"""The commands against a fake cluster: their output and their exit status."""
+"""The commands against a cluster in memory: their output and their exit status."""
 
 from __future__ import annotations
 
@@ -9,24 +9,23 @@ import json
 import os
 import re
 import time
-from typing import Any
+from functools import partial
 
 import click
 import grpc
 import pytest
 
+from appliance import errors
 from appliance.cli.main import COMMANDS, cli, run
+from appliance.model import Role
 from appliance.rpc import methods
-from raftberry.v1 import policy_pb2
+from appliance.state.retention.policies import Policy, set_policy
+from raftberry.v1 import cluster_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode, abort
+from tests.cli.served_node import Answer, ServedNode
+from tests.node.harness import put
 
 TIME = "2026-01-31T12:00:00Z"
-
-
-def refuse(code: grpc.StatusCode, message: str, **info: Any) -> Any:
-    """Return a fault that answers every request with this error."""
-    return lambda method, request, context: abort(context, code, message, **info)
 
 
 def test_a_written_reading_is_shown_as_latest(raftberry: Raftberry) -> None:
@@ -54,11 +53,9 @@ def test_all_formats_show_the_same_data(raftberry: Raftberry, monkeypatch: pytes
     assert json.loads(raftberry("latest", "-o", "jsonl").out)["value"] == -21.5
 
 
-def test_a_write_warns_if_retention_will_drop_the_reading(
-    raftberry: Raftberry, nodes: list[FakeNode]
-) -> None:
+def test_a_write_warns_if_retention_will_drop_the_reading(raftberry: Raftberry, node: ServedNode) -> None:
     day_ns = 24 * 3600 * 10**9
-    nodes[0].memory.policies = [policy_pb2.Policy(sensor="cellar", metric="*", keep_nano=day_ns)]
+    node.commit(set_policy(Policy("cellar", "*", day_ns)))
     said = "warning: 1 reading is older than its retention policy keeps it, and will be dropped"
     old = raftberry("write", "cellar", "warmth", "12", "--time", "-2d")
     assert (old.status, said in old.err) == (0, True)
@@ -125,9 +122,9 @@ def test_an_export_that_matches_nothing_names_the_missing_series(raftberry: Raft
     assert "nosuch x does not exist or has no readings" in result.err
 
 
-def test_a_query_gives_every_row_of_several_messages(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
-    nodes[0].memory.series["kitchen", "load"] = {number: float(number) for number in range(2_000)}
-    assert len(raftberry("query", "kitchen", "-o", "jsonl").out.splitlines()) == 2_000
+def test_a_query_gives_every_row_of_several_messages(raftberry: Raftberry, node: ServedNode) -> None:
+    node.store("kitchen", "load", {number: float(number) for number in range(10_000)})
+    assert len(raftberry("query", "kitchen", "-o", "jsonl").out.splitlines()) == 10_000
 
 
 @pytest.mark.parametrize(
@@ -170,45 +167,58 @@ def test_keys_are_put_read_listed_and_deleted(raftberry: Raftberry) -> None:
     assert raftberry("kv", "get", "heating/target").status == 4
 
 
-def test_a_value_that_is_not_text_is_shown_as_base64(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
-    raftberry("kv", "put", "key", "x")
-    nodes[0].memory.keys["key"].value = b"\xff\x00"
+def test_a_value_that_is_not_text_is_shown_as_base64(raftberry: Raftberry, node: ServedNode) -> None:
+    node.commit(put("key", b"\xff\x00"))
     row = json.loads(raftberry("kv", "get", "key", "-o", "json").out)
     assert (row["value"], row["encoding"]) == ("/wA=", "base64")
 
 
-def test_status_has_a_row_for_each_node_asked_or_known_to_the_leader(raftberry: Raftberry) -> None:
+def test_status_has_a_row_for_each_node_asked_or_known_to_the_leader(
+    raftberry: Raftberry, nodes: list[ServedNode]
+) -> None:
+    nodes[0].add_absent_member()
+    nodes[0].status["store_size_bytes"] = 3 << 20
+    nodes[1].run(partial(nodes[1].node.read_barrier, 0, deadline_ns=None))
     rows = json.loads(raftberry("status", "-o", "json").out)
     assert [(row["name"], row["role"], row["lag"]) for row in rows] == [
         ("node-1", "leader", 0),
         ("node-2", "follower", 0),
-        ("node-9", "unreachable", 2),
+        ("node-9", "unreachable", nodes[0].node.state.position.index),
     ]
     table = raftberry("status").out.splitlines()
     assert table[0].split()[:2] == ["NAME", "ROLE"]
     assert "3.0 MiB" in table[1]
 
 
-def test_status_in_json_has_the_documented_figures_of_the_card(raftberry: Raftberry) -> None:
-    asked, _, unasked = json.loads(raftberry("status", "-o", "json").out)
-    assert asked["written_bytes"] == 5 << 30
-    assert asked["written_bytes_per_day"] == 1 << 30
-    assert asked["card_life_used_percent"] == 20
-    assert asked["scrubbed_unix_nano"] == 1_790_000_000 * 10**9
+def test_status_in_json_has_the_documented_figures_of_the_card(
+    raftberry: Raftberry, node: ServedNode
+) -> None:
+    node.add_absent_member()
+    node.status = {
+        "written_bytes": 5 << 30,
+        "written_bytes_per_day": 1 << 30,
+        "card_life_used_percent": 20,
+        "scrubbed_unix_nano": 1_790_000_000 * 10**9,
+    }
+    asked, unasked = json.loads(raftberry("status", "-o", "json").out)
+    assert asked.items() >= node.status.items()
     assert unasked["written_bytes"] is None
 
 
-def test_status_exits_with_3_without_a_quorum(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
-    nodes[0].memory.leader = ""
+def test_status_exits_with_3_without_a_quorum(raftberry: Raftberry, node: ServedNode) -> None:
+    node.status = {"leader": "", "role": Role.FOLLOWER, "has_quorum": False}
     result = raftberry("status")
     assert result.status == 3
     assert "no quorum" in result.err
 
 
 def test_members_of_a_node_that_knows_no_cluster_exits_with_3_and_says_why(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, node: ServedNode
 ) -> None:
-    nodes[0].memory.leader = ""
+    node.answers["ListMembers"] = cluster_pb2.ListMembersResponse()
+    node.answers["GetStatus"] = cluster_pb2.GetStatusResponse(
+        name="node-1", alarms=["waiting for the other founders"]
+    )
     for arguments in (("members",), ("members", "list", "-o", "json")):
         result = raftberry(*arguments)
         assert (result.status, result.out) == (3, "")
@@ -219,43 +229,45 @@ def test_the_live_view_prints_snapshots_where_there_is_no_terminal(raftberry: Ra
     raftberry("write", "kitchen", "temperature", "21.5", "--time", TIME)
     result = raftberry("status", "--live", "--for", "10ms")
     assert result.status == 0
-    assert "node-1 leads in term 3" in result.out
+    assert "node-1 leads in term 1" in result.out
     assert "kitchen" in result.out
 
 
+@pytest.mark.usefixtures("nodes")
 def test_members_series_and_transfer_print_their_result(raftberry: Raftberry) -> None:
-    assert "00000000000000ff" in raftberry("members").out
+    assert "0000000000000002" in raftberry("members").out
     assert [one["name"] for one in json.loads(raftberry("members", "-o", "json").out)] == ["node-1", "node-2"]
     raftberry("write", "kitchen", "temperature", "1", "--time", TIME)
+    raftberry("series", "set", "kitchen", "temperature", "--label", "floor=1")
     assert "floor=1" in raftberry("series").out
     assert json.loads(raftberry("series", "list", "-o", "json").out)[0]["first_time"] == TIME
-    assert json.loads(raftberry("transfer", "node-2", "-o", "json").out) == {"leader": "node-2", "term": 4}
+    assert json.loads(raftberry("transfer", "node-2", "-o", "json").out) == {"leader": "node-2", "term": 2}
 
 
 @pytest.mark.parametrize(
-    ("code", "info", "status"),
+    ("answer", "status", "is_unknown"),
     [
-        (grpc.StatusCode.INVALID_ARGUMENT, {"reason": "INVALID_ARGUMENT", "outcome": "NOT_APPLIED"}, 2),
-        (grpc.StatusCode.UNAVAILABLE, {"reason": "NO_LEADER", "outcome": "NOT_APPLIED"}, 3),
-        (grpc.StatusCode.NOT_FOUND, {"reason": "NOT_FOUND", "outcome": "NOT_APPLIED"}, 4),
-        (grpc.StatusCode.FAILED_PRECONDITION, {"reason": "CONDITION_FAILED", "outcome": "NOT_APPLIED"}, 5),
-        (grpc.StatusCode.INVALID_ARGUMENT, {"reason": "SEQUENCE_REUSED", "outcome": "NOT_APPLIED"}, 2),
-        (grpc.StatusCode.OUT_OF_RANGE, {"reason": "SEQUENCE_TOO_OLD", "outcome": "OUTCOME_UNKNOWN"}, 1),
-        (grpc.StatusCode.UNAVAILABLE, {"reason": "NO_LEADER", "outcome": "OUTCOME_UNKNOWN"}, 1),
-        (grpc.StatusCode.INTERNAL, {}, 1),
-        (grpc.StatusCode.DEADLINE_EXCEEDED, {}, 1),
+        (errors.InvalidArgument("field", "what the node said"), 2, False),
+        (errors.NoLeader("what the node said"), 3, False),
+        (errors.NotFound("what the node said"), 4, False),
+        (errors.ConditionFailed("what the node said"), 5, False),
+        (errors.SequenceReused("what the node said"), 5, False),
+        (errors.SequenceTooOld("what the node said"), 1, True),
+        (errors.OutcomeUnknown("what the node said"), 1, True),
+        (grpc.StatusCode.UNAVAILABLE, 1, True),
+        (grpc.StatusCode.INTERNAL, 1, True),
+        (grpc.StatusCode.DEADLINE_EXCEEDED, 1, True),
     ],
 )
 @pytest.mark.slow
 def test_the_exit_status_tells_the_outcome_of_a_write(
-    raftberry: Raftberry, nodes: list[FakeNode], code: grpc.StatusCode, info: dict[str, str], status: int
+    raftberry: Raftberry, nodes: list[ServedNode], answer: Answer, status: int, is_unknown: bool
 ) -> None:
-    for node in nodes:
-        node.misbehave = refuse(code, "what the node said", **info)
+    nodes[0].answers["*"] = nodes[1].answers["*"] = answer
     result = raftberry("write", "kitchen", "temperature", "1", "--timeout", "4s")
     assert (result.status, result.out) == (status, "")
-    assert "what the node said" in result.err
-    assert ("outcome is unknown" in result.err) == (info.get("outcome") != "NOT_APPLIED")
+    assert re.search("what (the node|gRPC) said", result.err)
+    assert ("outcome is unknown" in result.err) == is_unknown
 
 
 @pytest.mark.parametrize(
@@ -264,46 +276,44 @@ def test_the_exit_status_tells_the_outcome_of_a_write(
 @pytest.mark.parametrize("code", [grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED])
 @pytest.mark.slow
 def test_a_read_that_breaks_has_no_unknown_outcome(
-    raftberry: Raftberry, nodes: list[FakeNode], command: tuple[str, ...], code: grpc.StatusCode
+    raftberry: Raftberry, nodes: list[ServedNode], command: tuple[str, ...], code: grpc.StatusCode
 ) -> None:
-    for node in nodes:
-        node.misbehave = refuse(code, "what the node said")
+    nodes[0].answers["*"] = nodes[1].answers["*"] = code
     result = raftberry(*command, "--timeout", "1s")
     assert result.status == 1
-    assert "what the node said; nothing was changed, try again" in result.err
+    assert "what gRPC said; nothing was changed, try again" in result.err
     assert "outcome" not in result.err
 
 
-def test_a_read_that_breaks_is_sent_to_another_node(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
+def test_a_read_that_breaks_is_sent_to_another_node(raftberry: Raftberry, nodes: list[ServedNode]) -> None:
     raftberry("write", "kitchen", "temperature", "21.5", "--time", TIME)
-    nodes[0].misbehave = refuse(grpc.StatusCode.UNAVAILABLE, "gone")
+    nodes[0].answers["*"] = grpc.StatusCode.UNAVAILABLE
     assert "kitchen" in raftberry("latest").out
 
 
 def test_every_method_is_a_read_or_may_change_something() -> None:
-    every = [each for each in vars(methods).values() if isinstance(each, methods.Method)]
-    assert {each.name.partition("/")[2] for each in every if not each.is_read} == {
+    changing = {each.descriptor.name for each in methods.METHODS if not each.is_read}
+    assert changing == {
+        *("Write", "StreamWrite", "SetSeries", "DeleteSeries", "DeleteReadings", "Put", "Delete", "Set"),
+        *("AddMember", "RemoveMember", "PromoteMember", "UpdateMember", "TransferLeadership", "Checkpoint"),
         *(
-            "Write",
-            "StreamWrite",
-            "SetSeries",
-            "DeleteSeries",
-            "DeleteReadings",
-            "Put",
-            "Delete",
-            "TransferLeadership",
+            "CreateToken",
+            "RevokeToken",
+            "CreateInvite",
+            "Open",
+            "StartJoin",
+            "Join",
+            "SetPolicy",
+            "DeletePolicy",
         ),
-        *("AddMember", "RemoveMember", "PromoteMember", "UpdateMember", "CreateToken", "RevokeToken"),
-        *("CreateInvite", "Open", "StartJoin", "SetPolicy", "DeletePolicy"),
         *("SetAlarm", "DeleteAlarm", "MuteAlarm", "TestAlarmTarget", "SetAlarmTarget", "DeleteAlarmTarget"),
         *("SetBroker", "SetMqttUsers", "DeleteMqttUser", "SetMqttSource", "DeleteMqttSource"),
-        *("SetAddress", "DeleteAddress", "Set", "Checkpoint", "Join"),
-        *("SetDescription", "SetDevice", "CreateLogin", "EndLogin"),
+        *("SetAddress", "DeleteAddress", "SetDescription", "SetDevice", "CreateLogin", "EndLogin"),
     }
 
 
 def test_an_unreachable_cluster_exits_with_3_and_names_the_endpoints(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, nodes: list[ServedNode]
 ) -> None:
     for node in nodes:
         node.stop()
@@ -350,22 +360,23 @@ def test_modules_of_a_command_are_imported_without_garbage_collection() -> None:
         gc.unfreeze()
 
 
-@pytest.mark.parametrize(("after", "indices"), [("0", [14, 15]), ("13", [14, 15]), ("14", [15])])
+@pytest.mark.parametrize(("after", "values"), [(None, [3, 4]), (0, [3, 4]), (1, [4])])
 def test_a_watch_after_0_begins_with_the_earliest_kept_change(
-    raftberry: Raftberry, nodes: list[FakeNode], after: str, indices: list[int]
+    raftberry: Raftberry, node: ServedNode, after: int | None, values: list[int]
 ) -> None:
-    for value in range(5):
-        raftberry("write", "kitchen", "temperature", str(value), "--time", TIME)
-    nodes[0].memory.earliest = 13
-    result = raftberry("watch", "--after", after, "--count", str(len(indices)), "-o", "jsonl")
+    for value in range(3):
+        node.store("kitchen", "temperature", {1: value})
+    earliest = node.run(node.node.trim_log)
+    for value in (3, 4):
+        node.store("kitchen", "temperature", {1: value})
+    index = 0 if after is None else earliest + after
+    result = raftberry("watch", "--after", str(index), "--count", str(len(values)), "-o", "jsonl")
     assert result.status == 0
-    assert [json.loads(line)["index"] for line in result.out.splitlines()] == indices
+    assert [json.loads(line)["value"] for line in result.out.splitlines()] == values
 
 
-def test_a_watch_that_begins_before_the_kept_history_says_so(
-    raftberry: Raftberry, nodes: list[FakeNode]
-) -> None:
-    nodes[0].memory.earliest = 13
+def test_a_watch_that_begins_before_the_kept_history_says_so(raftberry: Raftberry, node: ServedNode) -> None:
+    node.run(node.node.trim_log)
     result = raftberry("watch", "--after", "1")
     assert result.status == 1
     assert "the log behind index 1 was trimmed" in result.err

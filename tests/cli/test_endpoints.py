@@ -9,35 +9,25 @@ from typing import Any
 import grpc
 import pytest
 
-from appliance import limits
+from appliance import errors, limits
 from appliance.client import connection
 from appliance.errors import InvalidArgument
 from appliance.rpc.methods import PUT
-from raftberry.v1 import key_value_pb2
+from raftberry.v1 import key_value_pb2, reading_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode, abort
+from tests.cli.served_node import ServedNode
 
 WRITE = ("write", "kitchen", "temperature", "1")
 
 
-def first_write_fails(code: grpc.StatusCode, **info: str) -> Any:
-    """Return a fault that refuses the first write with this error and nothing else."""
-
-    def misbehave(method: str, request: Any, context: grpc.ServicerContext) -> None:
-        if method == "Write":
-            abort(context, code, "not now", **info)
-
-    return misbehave
-
-
-def test_the_next_endpoint_is_tried_when_one_is_down(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
+def test_the_next_endpoint_is_tried_when_one_is_down(raftberry: Raftberry, nodes: list[ServedNode]) -> None:
     nodes[0].stop()
     assert raftberry(*WRITE).status == 0
     assert nodes[1].calls == ["Write"]
 
 
 def test_a_single_endpoint_may_use_the_whole_timeout(
-    raftberry: Raftberry, nodes: list[FakeNode], monkeypatch: pytest.MonkeyPatch
+    raftberry: Raftberry, nodes: list[ServedNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     waits_s: list[float] = []
 
@@ -51,118 +41,113 @@ def test_a_single_endpoint_may_use_the_whole_timeout(
 
 
 def test_a_write_that_was_not_applied_is_sent_to_another_node(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, nodes: list[ServedNode]
 ) -> None:
-    unavailable = grpc.StatusCode.UNAVAILABLE
-    nodes[0].misbehave = first_write_fails(unavailable, reason="NO_LEADER", outcome="NOT_APPLIED")
+    nodes[0].answers["Write"] = errors.NoLeader("not now")
     assert raftberry(*WRITE).status == 0
     assert (nodes[0].calls, nodes[1].calls) == (["Write"], ["Write"])
 
 
-def test_a_write_of_unknown_outcome_is_not_repeated(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
-    nodes[0].misbehave = first_write_fails(grpc.StatusCode.UNAVAILABLE)
+def test_a_write_of_unknown_outcome_is_not_repeated(raftberry: Raftberry, nodes: list[ServedNode]) -> None:
+    nodes[0].answers["Write"] = grpc.StatusCode.UNAVAILABLE
     assert raftberry(*WRITE).status == 1
     assert nodes[1].calls == []
 
 
-def test_a_numbered_write_of_unknown_outcome_is_repeated(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
-    nodes[0].misbehave = first_write_fails(grpc.StatusCode.UNAVAILABLE)
+def test_a_numbered_write_of_unknown_outcome_is_repeated(
+    raftberry: Raftberry, nodes: list[ServedNode]
+) -> None:
+    nodes[0].answers["Write"] = grpc.StatusCode.UNAVAILABLE
     result = raftberry(*WRITE, "--producer", "me", "--sequence", "7", "-o", "json")
     assert result.status == 0
-    assert nodes[0].memory.producers == {"me": {7}}
+    assert [(one.producer_id, one.sequence) for one in nodes[1].writes] == [("me", 7)]
     again = raftberry(*WRITE, "--producer", "me", "--sequence", "7", "-o", "json", "-e", nodes[1].address)
     assert json.loads(again.out)["duplicate"] is True
 
 
 def test_a_write_waits_for_an_election_within_its_timeout(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, nodes: list[ServedNode]
 ) -> None:
-    def elect_on_third_call(method: str, request: Any, context: grpc.ServicerContext) -> None:
-        if len(nodes[0].calls) + len(nodes[1].calls) < 3:
-            code = grpc.StatusCode.UNAVAILABLE
-            abort(context, code, "no leader", reason="NO_LEADER", outcome="NOT_APPLIED")
-
-    for node in nodes:
-        node.misbehave = elect_on_third_call
+    for served in nodes:
+        served.node.write_errors.append(errors.NoLeader("no leader"))
     assert raftberry(*WRITE).status == 0
+    assert (nodes[0].calls, nodes[1].calls) == (["Write", "Write"], ["Write"])
 
 
 def test_a_watch_resumes_after_the_last_whole_entry_when_its_node_is_lost(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, nodes: list[ServedNode]
 ) -> None:
-    memory = nodes[0].memory
+    first = nodes[0].node.state.position.index + 1
     for number in range(3):
-        raftberry("write", "kitchen", "temperature", str(number), "--time", str(number))
-    middle = memory.log[1]
-    memory.log[1] = (middle[0], [*middle[1], *middle[1]])
+        nodes[0].store("kitchen", "temperature", {number: number})
 
-    def break_inside_the_second_entry(method: str, request: Any, context: grpc.ServicerContext) -> None:
-        if method == "WatchPart" and nodes[0].calls.count("WatchPart") == 2:
-            abort(context, grpc.StatusCode.UNAVAILABLE, "gone")
+    async def break_inside_the_second_entry(after_index: int, watcher: Any) -> None:
+        for index, number in ((first, 0), (0, 1)):
+            part = {
+                "sensor": "kitchen",
+                "metric": "temperature",
+                "time_unix_nano": [number],
+                "int_value": [number],
+            }
+            watcher._push(reading_pb2.WatchResponse(index=index, readings=[part]).SerializeToString())
+        raise errors.Quarantined("gone")
 
-    nodes[0].misbehave = break_inside_the_second_entry
-    result = raftberry("watch", "--after", "0", "--count", "4", "-o", "jsonl")
-    assert [json.loads(line)["value"] for line in result.out.splitlines()] == [0.0, 1.0, 1.0, 2.0]
-    assert "resuming behind index 11" in result.err
+    nodes[0].node.serve_watch = break_inside_the_second_entry
+    result = raftberry("watch", "--after", "1", "--count", "3", "-o", "jsonl")
+    assert [json.loads(line)["value"] for line in result.out.splitlines()] == [0, 1, 2]
+    assert f"resuming behind index {first}" in result.err
 
 
-@pytest.mark.parametrize("field", ["earliest_index"])
 def test_a_watch_whose_history_is_gone_ends_with_an_error(
-    raftberry: Raftberry, nodes: list[FakeNode], field: str
+    raftberry: Raftberry, nodes: list[ServedNode]
 ) -> None:
-    nodes[0].misbehave = lambda method, request, context: abort(
-        context, grpc.StatusCode.OUT_OF_RANGE, "earliest is 500", reason="HISTORY_GONE", **{field: 500}
-    )
+    nodes[0].answers["Watch"] = errors.HistoryGone("earliest is 500", 500)
     result = raftberry("watch", "--after", "3")
     assert result.status == 1
     assert "earliest is 500" in result.err
 
 
 def test_a_request_larger_than_a_message_is_refused_before_it_is_sent(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path
 ) -> None:
     file = tmp_path / "value"
     for size, sent in ((limits.VALUE_BYTES_MAX, ["Put"]), (limits.VALUE_BYTES_MAX + 1, []), (5_000_000, [])):
         file.write_bytes(bytes(size))
-        nodes[0].calls.clear()
+        node.calls.clear()
         result = raftberry("kv", "put", "key", "--file", str(file))
-        assert (result.status, nodes[0].calls) == (0 if sent else 2, sent)
+        assert (result.status, node.calls) == (0 if sent else 2, sent)
         assert (
             sent or f"{size} bytes; a value has at most 262144: keys hold settings, not files" in result.err
         )
 
 
-def test_no_call_exceeds_the_size_of_a_message(nodes: list[FakeNode]) -> None:
-    with connection.Connection([nodes[0].address]) as client:
+def test_no_call_exceeds_the_size_of_a_message(node: ServedNode) -> None:
+    with connection.Connection([node.address]) as client:
         request = key_value_pb2.PutRequest(key="key")
         request.value = bytes(limits.MESSAGE_BYTES_MAX - len(request.SerializeToString()) - 5)
         assert request.ByteSize() == limits.MESSAGE_BYTES_MAX
-        client.call(PUT, request)
+        with pytest.raises(InvalidArgument, match="a value has at most"):
+            client.call(PUT, request)
         request.value += b"1"
         with pytest.raises(InvalidArgument, match=r"request: 4194305 bytes; a message has at most 4194304"):
             client.call(PUT, request)
-    assert nodes[0].calls == ["Put"]
+    assert node.calls == ["Put"]
 
 
 def test_a_request_that_grpc_finds_too_large_is_not_repeated(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, nodes: list[ServedNode]
 ) -> None:
-    def too_large(method: str, request: Any, context: grpc.ServicerContext) -> None:
-        context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "SERVER: Received message larger than max")
-
-    nodes[0].misbehave = too_large
+    nodes[0].answers["Write"] = grpc.StatusCode.RESOURCE_EXHAUSTED
     result = raftberry(*WRITE)
     assert (result.status, nodes[0].calls, nodes[1].calls) == (1, ["Write"], [])
-    assert f"{nodes[0].address} refused the request: SERVER: Received message larger" in result.err
+    assert f"{nodes[0].address} refused the request: what gRPC said" in result.err
     assert "outcome is unknown" not in result.err
 
 
-@pytest.mark.parametrize("reason", ["OVERLOADED", "RATE_LIMITED"])
+@pytest.mark.parametrize("error", [errors.Overloaded("full"), errors.RateLimited("too many", retry_ms=1)])
 def test_a_node_that_has_no_room_now_is_tried_again(
-    raftberry: Raftberry, nodes: list[FakeNode], reason: str
+    raftberry: Raftberry, nodes: list[ServedNode], error: Exception
 ) -> None:
-    nodes[0].misbehave = first_write_fails(
-        grpc.StatusCode.RESOURCE_EXHAUSTED, reason=reason, outcome="NOT_APPLIED"
-    )
+    nodes[0].answers["Write"] = error
     assert raftberry(*WRITE).status == 0
     assert nodes[1].calls == ["Write"]

@@ -18,7 +18,8 @@ from appliance.cli.tables import ALIGNED_ROWS, VALUE_WIDTH_MAX, human_number, pl
 from appliance.times.text import Instant, format_local_time
 from raftberry.v1 import reading_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
+from tests.node.harness import put
 
 
 def test_control_characters_are_escaped() -> None:
@@ -54,12 +55,9 @@ def test_wide_characters_count_for_two_columns() -> None:
     assert {cell_len(line) for line in lines} == {8}
 
 
-def test_keys_are_listed_one_per_line_and_in_full_as_json(
-    raftberry: Raftberry, nodes: list[FakeNode]
-) -> None:
+def test_keys_are_listed_one_per_line_and_in_full_as_json(raftberry: Raftberry, node: ServedNode) -> None:
     raftberry("kv", "put", "lines", "1\n2\x1b[2J")
-    raftberry("kv", "put", "long", "x")
-    nodes[0].memory.keys["long"].value = bytes(range(256)) + bytes(44)
+    node.commit(put("long", bytes(range(256)) + bytes(44)))
     table = raftberry("kv", "list").out.splitlines()
     assert len(table) == 3
     assert max(map(len, table)) < 120

@@ -14,7 +14,7 @@ import pytest
 from appliance.client.connection import Connection
 from raftberry.v1 import maintenance_pb2
 from tests.cli.conftest import Raftberry, Result
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 SERIES: Final = ("--sensor", "machine", "--metric", "temperature")
 BACKUP: Final = next(
@@ -26,9 +26,9 @@ COMMANDS: Final = {"export": (("export",), SERIES, CSV), "backup": (("backup",),
 
 
 @pytest.fixture(params=list(COMMANDS))
-def kind(request: pytest.FixtureRequest, nodes: list[FakeNode], monkeypatch: pytest.MonkeyPatch) -> str:
+def kind(request: pytest.FixtureRequest, node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> str:
     """Return export or backup, each with something to write."""
-    nodes[0].memory.series["machine", "temperature"] = {1: 2.5}
+    node.store("machine", "temperature", {1: 2.5})
     if request.param == "backup":
 
         def stream(*_: object) -> Iterator[maintenance_pb2.BackupResponse]:

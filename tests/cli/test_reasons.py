@@ -21,7 +21,7 @@ from appliance.model import ClusterId, MemberId
 from appliance.security.keyring import Authority
 from appliance.security.profile import pem_of, pem_of_key
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 CLUSTER = ClusterId(0xAB)
 
@@ -127,11 +127,11 @@ def test_the_ca_of_another_cluster_is_named_as_the_cause(raftberry: Raftberry, t
 
 
 def test_encryption_towards_a_plaintext_node_is_named_as_the_cause(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path
 ) -> None:
     ca = tmp_path / "ca.pem"
     ca.write_bytes(Authority.create(CLUSTER).pem)
-    result = raftberry("latest", "-e", nodes[0].address, "--ca", str(ca))
+    result = raftberry("latest", "-e", node.address, "--ca", str(ca))
     assert "does not speak TLS: a node's web port, a node without encryption" in result.err
 
 
@@ -164,32 +164,33 @@ def test_messages_of_grpc_are_explained(details: str, is_encrypted: bool, words:
     "content", [b"timestamp,value\n1,2\n", b"\xff\xfe", b"", b"-----BEGIN CERTIFICATE-----\nAAAA\n"]
 )
 def test_a_ca_that_is_not_a_certificate_is_refused_before_sending(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, content: bytes
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, content: bytes
 ) -> None:
     file = tmp_path / "garbage.csv"
     file.write_bytes(content)
     result = raftberry("latest", "--ca", str(file))
     assert result.status == 2
     assert f"{file} holds no certificate in PEM" in result.err
-    assert nodes[0].calls == []
+    assert node.calls == []
 
 
 def test_a_command_for_the_local_socket_tells_the_user_to_type_it_on_the_node(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, node: ServedNode
 ) -> None:
     for command in (("invite",), ("join", "pi-1.local", "rbj1_x")):
-        result = raftberry(*command, "-e", nodes[0].address)
+        result = raftberry(*command, "-e", node.address)
         assert result.status == 1
-        assert f"{nodes[0].address}: type this on the node itself" in result.err
+        assert f"{node.address}: type this on the node itself" in result.err
         assert "LocalService" not in result.err
 
 
 def test_a_port_without_the_method_is_reported_as_no_client_port(
-    raftberry: Raftberry, nodes: list[FakeNode]
+    raftberry: Raftberry, node: ServedNode
 ) -> None:
-    result = raftberry("alarm", "list", "-e", nodes[0].address)
+    node.answers["*"] = grpc.StatusCode.UNIMPLEMENTED
+    result = raftberry("alarm", "list", "-e", node.address)
     assert result.status == 1
-    assert f"{nodes[0].address} is no client port of a node" in result.err
+    assert f"{node.address} is no client port of a node" in result.err
 
 
 def test_doctor_does_not_advise_to_start_a_node_that_may_run(raftberry: Raftberry) -> None:

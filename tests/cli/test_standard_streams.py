@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 pytestmark = pytest.mark.slow
 
 FULL = "/dev/full"
 
 
-def run(nodes: list[FakeNode], *arguments: str, redirect: str = "") -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "appliance", *arguments, "-e", nodes[0].address]
+def run(node: ServedNode, *arguments: str, redirect: str = "") -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "appliance", *arguments, "-e", node.address]
     script = f'"$@" {redirect}; exit ${{PIPESTATUS[0]}}'
     return subprocess.run(
         ["bash", "-c", script, "bash", *command], capture_output=True, text=True, timeout=60, check=False
@@ -24,10 +24,10 @@ def run(nodes: list[FakeNode], *arguments: str, redirect: str = "") -> subproces
 
 
 @pytest.fixture
-def many(nodes: list[FakeNode]) -> list[FakeNode]:
+def many(node: ServedNode) -> ServedNode:
     """Store more readings than a pipe holds."""
-    nodes[0].memory.series["s", "m"] = {number: float(number) for number in range(50_000)}
-    return nodes
+    node.store("s", "m", {number: float(number) for number in range(50_000)})
+    return node
 
 
 @pytest.mark.parametrize(
@@ -39,42 +39,42 @@ def many(nodes: list[FakeNode]) -> list[FakeNode]:
     ids=" ".join,
 )
 def test_a_reader_that_closes_the_pipe_early_is_not_an_error(
-    many: list[FakeNode], arguments: tuple[str, ...]
+    many: ServedNode, arguments: tuple[str, ...]
 ) -> None:
     done = run(many, *arguments, redirect="| head -1")
     assert (done.returncode, done.stderr, len(done.stdout.splitlines())) == (0, "", 1)
 
 
-def test_a_failure_to_print_is_distinguished_from_a_failed_write(nodes: list[FakeNode]) -> None:
-    done = run(nodes, "write", "a", "b", "1", redirect=f"> {FULL}")
+def test_a_failure_to_print_is_distinguished_from_a_failed_write(node: ServedNode) -> None:
+    done = run(node, "write", "a", "b", "1", redirect=f"> {FULL}")
     assert done.returncode == 1
     assert done.stderr == (
         "raftberry: standard output: No space left on device. The command did its work; only its result could not be "
         "shown.\n"
     )
-    assert nodes[0].memory.series["a", "b"]
+    assert node.series["a", "b"]
 
 
-def test_a_list_that_cannot_be_printed_names_standard_output(many: list[FakeNode]) -> None:
+def test_a_list_that_cannot_be_printed_names_standard_output(many: ServedNode) -> None:
     done = run(many, "query", "s", "m", "-o", "csv", redirect=f"> {FULL}")
     assert (done.returncode, done.stderr) == (1, "raftberry: standard output: No space left on device\n")
 
 
-def test_unreadable_messages_do_not_change_the_exit_status(nodes: list[FakeNode]) -> None:
-    assert run(nodes, "write", "a", "b", "1", "--time", "2026-01-01", redirect=f"2> {FULL}").returncode == 0
+def test_unreadable_messages_do_not_change_the_exit_status(node: ServedNode) -> None:
+    assert run(node, "write", "a", "b", "1", "--time", "2026-01-01", redirect=f"2> {FULL}").returncode == 0
 
 
 @pytest.mark.parametrize("redirect", ["<&-", f"< {Path('/dev/null')}"])
-def test_a_question_without_an_answer_means_no(nodes: list[FakeNode], redirect: str) -> None:
-    nodes[0].memory.series["s", "m"] = {0: 1.0}
-    done = run(nodes, "series", "delete", "s", "m", redirect=redirect)
+def test_a_question_without_an_answer_means_no(node: ServedNode, redirect: str) -> None:
+    node.store("s", "m", {0: 1.0})
+    done = run(node, "series", "delete", "s", "m", redirect=redirect)
     assert done.returncode == 2
     assert "nobody can answer. Nothing was changed: give --yes." in done.stderr
-    assert nodes[0].memory.series
+    assert node.series
 
 
 @pytest.mark.parametrize(("answer", "status", "left"), [("y", 0, 0), ("", 130, 1), ("n", 130, 1)])
-def test_a_question_takes_yes_and_no(nodes: list[FakeNode], answer: str, status: int, left: int) -> None:
-    nodes[0].memory.series["s", "m"] = {0: 1.0}
-    done = run(nodes, "series", "delete", "s", "m", redirect=f"<<< '{answer}'")
-    assert (done.returncode, len(nodes[0].memory.series)) == (status, left)
+def test_a_question_takes_yes_and_no(node: ServedNode, answer: str, status: int, left: int) -> None:
+    node.store("s", "m", {0: 1.0})
+    done = run(node, "series", "delete", "s", "m", redirect=f"<<< '{answer}'")
+    assert (done.returncode, len(node.series)) == (status, left)

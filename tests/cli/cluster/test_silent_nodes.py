@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 
 import pytest
 
 from appliance.cli.cluster.silent_nodes import nodes_behind
 from raftberry.v1 import cluster_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 
 def peer(name: str, address: str, *, connected: bool = False) -> cluster_pb2.Peer:
@@ -49,24 +50,29 @@ def test_a_silent_endpoint_is_matched_to_a_node_by_its_address(
 
 
 def test_status_lists_an_unreachable_node_only_once(
-    raftberry: Raftberry, nodes: list[FakeNode], monkeypatch: pytest.MonkeyPatch
+    raftberry: Raftberry, nodes: list[ServedNode], node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lost = FakeNode("node-9", nodes[0].memory)
-    monkeypatch.setenv("RAFTBERRY_ENDPOINTS", ",".join(node.address for node in (*nodes, lost)))
+    nodes[0].add_absent_member()
+    nodes[1].run(partial(nodes[1].node.read_barrier, 0, deadline_ns=None))
+    lost = node
     lost.stop()
+    monkeypatch.setenv("RAFTBERRY_ENDPOINTS", ",".join(one.address for one in (*nodes, lost)))
+    lag = nodes[0].node.state.position.index
     rows = json.loads(raftberry("status", "-o", "json").out)
     assert [row["name"] for row in rows] == ["node-1", "node-2", "node-9"]
-    assert (rows[2]["role"], rows[2]["lag"], rows[2]["endpoint"]) == ("unreachable", 2, lost.address)
+    assert (rows[2]["role"], rows[2]["lag"], rows[2]["endpoint"]) == ("unreachable", lag, lost.address)
     assert lost.address in rows[2]["alarms"][0]
 
 
 def test_status_names_a_silent_node_without_a_leader(
-    raftberry: Raftberry, nodes: list[FakeNode], monkeypatch: pytest.MonkeyPatch
+    raftberry: Raftberry, nodes: list[ServedNode], node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lost = FakeNode("node-9", nodes[0].memory)
-    monkeypatch.setenv("RAFTBERRY_ENDPOINTS", ",".join(node.address for node in (nodes[1], lost)))
+    nodes[0].add_absent_member()
+    nodes[1].run(partial(nodes[1].node.read_barrier, 0, deadline_ns=None))
+    lost = node
     lost.stop()
-    nodes[0].memory.leader = ""
+    monkeypatch.setenv("RAFTBERRY_ENDPOINTS", ",".join(one.address for one in (nodes[1], lost)))
+    nodes[1].status["leader"] = ""
     rows = json.loads(raftberry("status", "-o", "json").out)
     silent = {row["name"]: row for row in rows if row["name"] != "node-2"}
     assert sorted(silent) == ["node-1", "node-9"]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode, Stored
 
 SECOND = 10**9
 NOON = 1_767_268_800 * SECOND
@@ -24,31 +24,27 @@ NAMES = [
 
 
 @pytest.fixture
-def stored(nodes: list[FakeNode]) -> dict[tuple[str, str], dict[int, float]]:
+def stored(node: ServedNode) -> Stored:
     """Store series whose names and values are hard to write as CSV."""
     for place, name in enumerate(NAMES):
-        nodes[0].memory.series[name] = {
-            NOON + place: 1 / 3,
-            NOON + 60 * SECOND: -1e-300,
-            NOON + 3600 * SECOND: 5.0,
-        }
-    return {name: dict(readings) for name, readings in nodes[0].memory.series.items()}
+        node.store(*name, {NOON + place: 1 / 3, NOON + 60 * SECOND: -1e-300, NOON + 3600 * SECOND: 5.0})
+    return node.series
 
 
 @pytest.mark.parametrize("options", [(), ("--wide",)], ids=["rows", "wide"])
 def test_an_export_of_all_series_is_imported_equal(
     options: tuple[str, ...],
     raftberry: Raftberry,
-    nodes: list[FakeNode],
-    stored: dict[tuple[str, str], dict[int, float]],
+    node: ServedNode,
+    stored: Stored,
     tmp_path: Path,
 ) -> None:
     file = tmp_path / "all.csv"
     assert raftberry("export", str(file), *options).status == 0
-    nodes[0].memory.series.clear()
+    node.delete_all()
     result = raftberry("import", str(file), "--yes")
     assert result.status == 0, result.err
-    assert {name: dict(readings) for name, readings in nodes[0].memory.series.items()} == stored
+    assert node.series == stored
 
 
 @pytest.mark.usefixtures("stored")
@@ -69,7 +65,7 @@ def test_a_span_of_one_series_is_half_open(raftberry: Raftberry) -> None:
     assert "has no readings in this span" in nothing.err
 
 
-def milliseconds(series: dict[tuple[str, str], dict[int, float]]) -> dict[tuple[str, str], dict[int, float]]:
+def milliseconds(series: Stored) -> Stored:
     """Return the readings with their times cut to the millisecond."""
     return {
         name: {time - time % 10**6: value for time, value in readings.items()}
@@ -81,8 +77,8 @@ def milliseconds(series: dict[tuple[str, str], dict[int, float]]) -> dict[tuple[
 @pytest.mark.parametrize("locale", ["de", "en-GB", "de-CH"])
 def test_a_file_for_spreadsheets_is_imported_equal(
     raftberry: Raftberry,
-    nodes: list[FakeNode],
-    stored: dict[tuple[str, str], dict[int, float]],
+    node: ServedNode,
+    stored: Stored,
     tmp_path: Path,
     locale: str,
     wide: tuple[str, ...],
@@ -90,17 +86,16 @@ def test_a_file_for_spreadsheets_is_imported_equal(
     file = tmp_path / "all.csv"
     zone = ("--timezone", "Europe/Rome")
     assert raftberry("export", str(file), "--for-excel", locale, *zone, *wide).status == 0
-    nodes[0].memory.series.clear()
+    node.delete_all()
     result = raftberry("import", str(file), "--yes", *zone)
     assert result.status == 0, result.err
-    found = {name: dict(readings) for name, readings in nodes[0].memory.series.items()}
-    assert found == milliseconds(stored)
+    assert node.series == milliseconds(stored)
 
 
 def test_a_spreadsheet_gets_the_marks_of_its_country(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path
 ) -> None:
-    nodes[0].memory.series["cellar", "pressure"] = {NOON + 250 * 10**6: 1.013, NOON + SECOND: 2.5e-7}
+    node.store("cellar", "pressure", {NOON + 250 * 10**6: 1.013, NOON + SECOND: 2.5e-7})
     file = tmp_path / "cellar.csv"
     one = ("--sensor", "cellar", "--metric", "pressure", "--timezone", "Europe/Rome")
     assert raftberry("export", str(file), *one, "--for-excel", "it_IT.UTF-8").status == 0
@@ -112,10 +107,9 @@ def test_a_spreadsheet_gets_the_marks_of_its_country(
     assert "no language that is known" in unknown.err
 
 
-def test_a_wide_table_has_a_row_for_each_time(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
-    nodes[0].memory.series.update(
-        {("a", "t"): {NOON: 1.5, -SECOND: 2.0}, ("b", "t"): {NOON: 3.0, NOON + SECOND: 4.0}}
-    )
+def test_a_wide_table_has_a_row_for_each_time(raftberry: Raftberry, node: ServedNode) -> None:
+    node.store("a", "t", {NOON: 1.5, -SECOND: 2.0})
+    node.store("b", "t", {NOON: 3.0, NOON + SECOND: 4.0})
     assert raftberry("export", "--wide").out == (
         "sensor,a,b\ntime,t,t\n"
         "1969-12-31T23:59:59.000000000Z,2.0,\n"
@@ -136,14 +130,14 @@ def test_a_wide_table_has_a_row_for_each_time(raftberry: Raftberry, nodes: list[
     ids=["dense", "hourly", "second pass only", "sparse", "two rows alike"],
 )
 def test_the_repeated_hour_has_an_offset_only_where_the_order_of_rows_does_not_tell(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, minutes: tuple[int, ...], offset_count: int
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, minutes: tuple[int, ...], offset_count: int
 ) -> None:
     clocks_go_back_s = 1_761_440_400
     readings = {(clocks_go_back_s + 60 * minute) * SECOND: 1.5 for minute in minutes}
-    nodes[0].memory.series["door", "open"] = dict(readings)
+    node.store("door", "open", readings)
     file = tmp_path / "all.csv"
     assert raftberry("export", str(file), "--for-excel", "de", "--timezone", "Europe/Rome").status == 0
-    nodes[0].memory.series.clear()
+    node.delete_all()
     assert raftberry("import", str(file), "--timezone", "Europe/Rome").status == 0
-    assert nodes[0].memory.series["door", "open"] == readings
+    assert node.series["door", "open"] == readings
     assert file.read_text("utf-8").count("+0100") == offset_count

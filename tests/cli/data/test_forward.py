@@ -1,4 +1,4 @@
-"""`raftberry forward` between a fake cluster and a receiver of lines."""
+"""`raftberry forward` between a cluster in memory and a receiver of lines."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ import pytest
 
 from appliance.client.connection import Connection
 from appliance.ingest.influx.responses import VERSION
+from appliance.names.origins import FieldType, Origin
 from appliance.tools.forward import delivery, forwarding, progress
 from appliance.tools.forward.written_origins import WrittenOrigins
-from raftberry.v1 import key_value_pb2, reading_pb2
+from raftberry.v1 import reading_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
+from tests.node.harness import put
 from tests.tools.forward.receiver import LineReceiver, line_receiver
 
 HOUR_NS = 3_600 * 10**9
@@ -25,47 +27,43 @@ THEN = 1_700_000_000_000_000_000 // HOUR_NS * HOUR_NS
 @pytest.fixture
 def receiver(monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
     monkeypatch.setattr(delivery, "PAUSE_S_MIN", 0.01)
+    monkeypatch.setattr("appliance.api.watching.PROGRESS_SECONDS", 0.005)
     monkeypatch.setattr(progress, "SETTLED_AFTER_S", math.inf)
     with line_receiver() as found:
         yield found
 
 
-def write(nodes: list[FakeNode], sensor: str, metric: str, *times: int) -> None:
-    readings = reading_pb2.Readings(
-        sensor=sensor, metric=metric, time_unix_nano=times, value=[float(time % 97) for time in times]
-    )
-    nodes[0].memory.write(reading_pb2.WriteRequest(readings=[readings]))
+def write(node: ServedNode, sensor: str, metric: str, *times: int) -> None:
+    node.store(sensor, metric, {time: float(time % 97) for time in times})
 
 
 def line(sensor: str, metric: str, time: int) -> str:
     return f"{metric},sensor={sensor} value={float(time % 97)!r} {time}"
 
 
-def test_everything_is_sent_once_and_then_only_what_is_new(nodes, raftberry: Raftberry, receiver):
+def test_everything_is_sent_once_and_then_only_what_is_new(node, raftberry: Raftberry, receiver):
     times = [THEN + number * HOUR_NS for number in range(100)]
-    write(nodes, "kitchen", "temperature", *times)
+    write(node, "kitchen", "temperature", *times)
     assert raftberry("forward", receiver.url, "--once").status == 0
     assert receiver.lines == {line("kitchen", "temperature", time): 1 for time in times}
     assert {path for path, _ in receiver.requests} == {"/write?db=home"}
 
     receiver.lines.clear()
-    write(nodes, "kitchen", "temperature", THEN + 200 * HOUR_NS)
+    write(node, "kitchen", "temperature", THEN + 200 * HOUR_NS)
     assert raftberry("forward", receiver.url, "--once").status == 0
     assert receiver.lines == {line("kitchen", "temperature", THEN + 200 * HOUR_NS): 1}
 
 
-def test_after_a_long_outage_a_day_is_sent_again_and_new_series_whole(nodes, raftberry: Raftberry, receiver):
+def test_after_a_long_outage_a_day_is_sent_again_and_new_series_whole(node, raftberry: Raftberry, receiver):
     old = [THEN + number * HOUR_NS for number in range(100)]
-    write(nodes, "kitchen", "temperature", *old)
+    write(node, "kitchen", "temperature", *old)
     raftberry("forward", receiver.url, "--once")
     receiver.lines.clear()
     later = [THEN + number * HOUR_NS for number in range(100, 110)]
-    write(nodes, "kitchen", "temperature", *later)
-    write(nodes, "kitchen", "humidity", *old)
-    write(nodes, "attic", "temperature", *old)
-    memory = nodes[0].memory
-    memory.earliest = memory.index + 1
-    memory.index += 1
+    write(node, "kitchen", "temperature", *later)
+    write(node, "kitchen", "humidity", *old)
+    write(node, "attic", "temperature", *old)
+    node.run(node.node.trim_log)
 
     result = raftberry("forward", receiver.url, "--once")
     assert result.status == 0
@@ -79,9 +77,9 @@ def test_after_a_long_outage_a_day_is_sent_again_and_new_series_whole(nodes, raf
     }
 
 
-def test_a_start_time_resends_everything_from_then_on(nodes, raftberry: Raftberry, receiver):
+def test_a_start_time_resends_everything_from_then_on(node, raftberry: Raftberry, receiver):
     times = [THEN + number * HOUR_NS for number in range(100)]
-    write(nodes, "kitchen", "temperature", *times)
+    write(node, "kitchen", "temperature", *times)
     raftberry("forward", receiver.url, "--once")
     receiver.lines.clear()
     result = raftberry("forward", receiver.url, "--once", "--from", str((THEN + 90 * HOUR_NS) // 10**9))
@@ -89,26 +87,25 @@ def test_a_start_time_resends_everything_from_then_on(nodes, raftberry: Raftberr
     assert receiver.lines == {line("kitchen", "temperature", time): 1 for time in times[90:]}
 
 
-def test_a_restored_cluster_does_not_trust_the_index_of_the_old_one(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN)
+def test_a_restored_cluster_does_not_trust_the_index_of_the_old_one(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
     raftberry("forward", receiver.url, "--once")
     receiver.lines.clear()
-    nodes[0].memory.cluster_id = "c2"
-    nodes[0].memory.log.clear()
-    write(nodes, "kitchen", "temperature", THEN + 1)
-    nodes[0].memory.log.clear()
+    node.status["cluster_id"] = "c2"
+    write(node, "kitchen", "temperature", THEN + 1)
+    node.run(node.node.trim_log)
     raftberry("forward", receiver.url, "--once")
     assert line("kitchen", "temperature", THEN + 1) in receiver.lines
 
 
 @pytest.mark.parametrize("failures", [[0], [502], [504], [503, 503]])
 def test_a_receiver_that_restarts_in_the_first_run_gets_the_whole_history_again(
-    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch, failures
+    node, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch, failures
 ):
     monkeypatch.setattr(forwarding, "LINES_PER_REQUEST", 100)
     times = [THEN + number * HOUR_NS for number in range(100)]
     for sensor in "abcd":
-        write(nodes, sensor, "temperature", *times)
+        write(node, sensor, "temperature", *times)
     statuses = iter([204, 204, *failures])
 
     def lose_everything_once(lines: list[str]) -> tuple[int, str]:
@@ -123,11 +120,11 @@ def test_a_receiver_that_restarts_in_the_first_run_gets_the_whole_history_again(
 
 
 def test_a_receiver_that_dies_while_nothing_is_sent_gets_the_last_readings_again(
-    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
+    node, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(forwarding, "PROBE_INTERVAL_S", 0)
     raftberry("forward", receiver.url, "--once")
-    write(nodes, "kitchen", "temperature", THEN)
+    write(node, "kitchen", "temperature", THEN)
     statuses = iter([204, 0])
     receiver.answer = lambda lines: (next(statuses, 204), "")
     assert raftberry("forward", receiver.url, "--once").status == 0
@@ -137,14 +134,14 @@ def test_a_receiver_that_dies_while_nothing_is_sent_gets_the_last_readings_again
 
 
 def test_a_run_that_fails_leaves_what_has_not_settled_to_the_next(
-    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
+    node, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(forwarding, "LINES_PER_REQUEST", 100)
     monkeypatch.setattr(forwarding, "REACH_INTERVAL_S", 0)
     monkeypatch.setattr(forwarding, "SAVE_INTERVAL_S", 0)
     times = [THEN + number * HOUR_NS for number in range(100)]
     for sensor in "abc":
-        write(nodes, sensor, "temperature", *times)
+        write(node, sensor, "temperature", *times)
     receiver.answer = lambda lines: (400, "shutting down") if "sensor=c" in lines[0] else (204, "")
     assert raftberry("forward", receiver.url, "--once").status == 2
     receiver.lines.clear()
@@ -165,8 +162,8 @@ def test_a_run_that_fails_leaves_what_has_not_settled_to_the_next(
     ],
 )
 @pytest.mark.parametrize("name", [(), ("--name", "big")])
-def test_each_database_and_selection_has_its_own_position(nodes, raftberry: Raftberry, receiver, other, name):
-    write(nodes, "kitchen", "temperature", THEN, THEN + 100 * HOUR_NS)
+def test_each_database_and_selection_has_its_own_position(node, raftberry: Raftberry, receiver, other, name):
+    write(node, "kitchen", "temperature", THEN, THEN + 100 * HOUR_NS)
     for count in (2, 0):
         for path, *options in (("/write?db=home",), other):
             receiver.lines.clear()
@@ -175,21 +172,21 @@ def test_each_database_and_selection_has_its_own_position(nodes, raftberry: Raft
             assert len(receiver.lines) == count
 
 
-def test_a_new_password_keeps_the_position_and_is_not_stored(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN)
+def test_a_new_password_keeps_the_position_and_is_not_stored(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
     raftberry("forward", f"{receiver.url}&u=me&p=secret", "--once")
     raftberry("forward", f"{receiver.url}&p=other&u=me", "--once")
     assert receiver.lines == {line("kitchen", "temperature", THEN): 1}
-    assert not any(b"secret" in item.value for item in nodes[0].memory.keys.values())
+    assert not any(b"secret" in one.SerializeToString() for one in node.node.operations)
 
 
-def test_a_position_without_a_destination_goes_to_the_first_that_asks(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN)
-    memory = nodes[0].memory
+def test_a_position_without_a_destination_goes_to_the_first_that_asks(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
     key = f"forward/127.0.0.1:{receiver.port}"
-    stored = {"cluster_id": memory.cluster_id, "after_index": memory.index, "sensor": None, "settled": None}
-    memory.keys[key] = key_value_pb2.KeyValue(key=key, value=json.dumps(stored).encode(), mod_revision=9)
-    write(nodes, "kitchen", "temperature", THEN + 1)
+    index = node.node.state.position.index
+    stored = {"cluster_id": "00000000000000ff", "after_index": index, "sensor": None, "settled": None}
+    node.commit(put(key, json.dumps(stored).encode()))
+    write(node, "kitchen", "temperature", THEN + 1)
     assert "names no database" in raftberry("forward", receiver.url, "--once").err
     assert list(receiver.lines) == [line("kitchen", "temperature", THEN + 1)]
     for url, *options in ((f"{receiver.url}2",), (receiver.url, "--from", "1970-01-01")):
@@ -199,42 +196,39 @@ def test_a_position_without_a_destination_goes_to_the_first_that_asks(nodes, raf
 
 
 @pytest.mark.parametrize("status", [400, 422])
-def test_a_partial_write_is_reported_and_passed(nodes, raftberry: Raftberry, receiver, status):
-    write(nodes, "kitchen", "temperature", THEN, THEN + 1)
+def test_a_partial_write_is_reported_and_passed(node, raftberry: Raftberry, receiver, status):
+    write(node, "kitchen", "temperature", THEN, THEN + 1)
     receiver.answer = lambda lines: (status, "partial write: points beyond retention policy dropped=1")
     result = raftberry("forward", receiver.url, "--once")
     assert (result.status, len(receiver.bodies)) == (0, 1)
     assert "beyond retention policy" in result.err
 
 
-def test_a_reading_of_the_future_does_not_hide_those_of_a_long_outage(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN, 4 * THEN)
+def test_a_reading_of_the_future_does_not_hide_those_of_a_long_outage(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN, 4 * THEN)
     raftberry("forward", receiver.url, "--once")
     now_ns = time_ns()
-    write(nodes, "kitchen", "temperature", now_ns)
-    memory = nodes[0].memory
-    memory.index += 1
-    memory.earliest = memory.index
+    write(node, "kitchen", "temperature", now_ns)
+    node.run(node.node.trim_log)
     raftberry("forward", receiver.url, "--once")
     assert line("kitchen", "temperature", now_ns) in receiver.lines
 
 
-def test_a_start_time_does_not_skip_older_readings_that_wait(nodes, raftberry: Raftberry, receiver):
+def test_a_start_time_does_not_skip_older_readings_that_wait(node, raftberry: Raftberry, receiver):
     raftberry("forward", receiver.url, "--once")
-    write(nodes, "kitchen", "temperature", THEN)
+    write(node, "kitchen", "temperature", THEN)
     raftberry("forward", receiver.url, "--once", "--from", str((THEN + HOUR_NS) // 10**9))
     assert list(receiver.lines) == [line("kitchen", "temperature", THEN)]
 
 
-def test_a_coarser_precision_in_the_address_is_not_sent(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN)
+def test_a_coarser_precision_in_the_address_is_not_sent(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
     raftberry("forward", f"{receiver.url}&precision=s", "--once")
     assert [path for path, _ in receiver.requests] == ["/write?db=home"]
 
 
-def test_values_that_cannot_be_sent_are_named(nodes, raftberry: Raftberry, receiver):
-    readings = reading_pb2.Readings(sensor="s", metric="m", time_unix_nano=[1, 2], value=[math.nan, 1.0])
-    nodes[0].memory.write(reading_pb2.WriteRequest(readings=[readings]))
+def test_values_that_cannot_be_sent_are_named(node, raftberry: Raftberry, receiver):
+    node.store("s", "m", {1: math.nan, 2: 1.0})
     result = raftberry("forward", receiver.url, "--once")
     assert "first in s/m" in result.err
     assert "NaN or infinite: 1" in result.err
@@ -248,31 +242,29 @@ def test_values_that_cannot_be_sent_are_named(nodes, raftberry: Raftberry, recei
         ({"X-Influxdb-Version": VERSION}, r"a\=b"),
     ],
 )
-def test_the_receiver_is_recognised_by_its_answer(
-    nodes, raftberry: Raftberry, receiver, headers, measurement
-):
-    write(nodes, "kitchen", r"a\=b", THEN)
+def test_the_receiver_is_recognised_by_its_answer(node, raftberry: Raftberry, receiver, headers, measurement):
+    write(node, "kitchen", r"a\=b", THEN)
     receiver.headers = headers
     raftberry("forward", receiver.url, "--once")
     assert list(receiver.lines) == [line("kitchen", measurement, THEN)]
 
 
 def test_a_receiver_that_restarts_after_the_sender_gets_the_last_readings_again(
-    nodes, raftberry: Raftberry, receiver
+    node, raftberry: Raftberry, receiver
 ):
-    write(nodes, "kitchen", "temperature", THEN)
+    write(node, "kitchen", "temperature", THEN)
     raftberry("forward", receiver.url, "--once")
     receiver.lines.clear()
-    write(nodes, "kitchen", "temperature", THEN + 1)
+    write(node, "kitchen", "temperature", THEN + 1)
     count = len(receiver.bodies)
     receiver.answer = lambda lines: (0, "") if len(receiver.bodies) == count + 1 else (204, "")
     assert raftberry("forward", receiver.url, "--once").status == 0
     assert set(receiver.lines) == {line("kitchen", "temperature", THEN + number) for number in range(2)}
 
 
-def test_roll_ups_are_sent_only_if_they_are_named(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN)
-    write(nodes, "kitchen", "temperature@1h.mean", THEN)
+def test_roll_ups_are_sent_only_if_they_are_named(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
+    write(node, "kitchen", "temperature@1h.mean", THEN)
     raftberry("forward", receiver.url, "--once")
     assert list(receiver.lines) == [line("kitchen", "temperature", THEN)]
     receiver.lines.clear()
@@ -281,9 +273,9 @@ def test_roll_ups_are_sent_only_if_they_are_named(nodes, raftberry: Raftberry, r
 
 
 def test_tags_and_a_token_go_along_and_no_secret_is_on_the_command_line(
-    nodes, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
+    node, raftberry: Raftberry, receiver, monkeypatch: pytest.MonkeyPatch
 ):
-    write(nodes, "kitchen", "temperature", 1_700_000_000_000_000_000)
+    write(node, "kitchen", "temperature", 1_700_000_000_000_000_000)
     monkeypatch.setenv("INFLUX_TOKEN", "secret")
     raftberry("forward", receiver.url, "--once", "--tag", "site=farm 7")
     assert next(iter(receiver.lines)).startswith("temperature,sensor=kitchen,site=farm\\ 7 value=")
@@ -293,14 +285,13 @@ def test_tags_and_a_token_go_along_and_no_secret_is_on_the_command_line(
     assert "INFLUX_PASSWORD" in refused.err
 
 
-def test_two_processes_with_one_name_are_noticed(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN)
-    memory = nodes[0].memory
+def test_two_processes_with_one_name_are_noticed(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
 
     def meddle(lines: list[str]) -> tuple[int, str]:
         key = f"forward/127.0.0.1:{receiver.port}"
         stored = json.dumps({"cluster_id": "c1", "after_index": 3}).encode()
-        memory.keys[key] = key_value_pb2.KeyValue(key=key, value=stored, mod_revision=9)
+        node.commit(put(key, stored))
         return 204, ""
 
     receiver.answer = meddle
@@ -309,26 +300,23 @@ def test_two_processes_with_one_name_are_noticed(nodes, raftberry: Raftberry, re
     assert "another `raftberry forward`" in result.err
 
 
-def test_a_missing_database_is_reported_at_once(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN)
+def test_a_missing_database_is_reported_at_once(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
     receiver.answer = lambda lines: (400, "database is required")
     result = raftberry("forward", receiver.url, "--once")
     assert result.status == 2
     assert "database is required" in result.err
 
 
-def test_only_the_node_that_leads_forwards(nodes, raftberry: Raftberry, receiver):
-    write(nodes, "kitchen", "temperature", THEN)
+def test_only_the_node_that_leads_forwards(node, raftberry: Raftberry, receiver):
+    write(node, "kitchen", "temperature", THEN)
     assert raftberry("forward", receiver.url, "--once", "--while-leading").status == 0
     assert receiver.lines == {line("kitchen", "temperature", THEN): 1}
 
 
-def test_as_written_has_its_own_position_and_looks_up_new_series(nodes, raftberry: Raftberry, receiver):
-    memory = nodes[0].memory
-    write(nodes, "pi", "cpu.used", THEN)
-    memory.texts["pi", "cpu.note"] = {THEN: "warm"}
-    memory.origins["pi", "cpu.used", False] = [origin("used", "INTEGER")]
-    memory.origins["pi", "cpu.note", True] = [origin("note", "STRING")]
+def test_as_written_has_its_own_position_and_looks_up_new_series(node, raftberry: Raftberry, receiver):
+    node.store("pi", "cpu.used", {THEN: float(THEN % 97)}, origin("used", FieldType.INTEGER))
+    node.store("pi", "cpu.note", {THEN: "warm"}, origin("note", FieldType.STRING))
     raftberry("forward", receiver.url, "--once")
     assert receiver.lines == {line("pi", "cpu.used", THEN): 1}
 
@@ -340,30 +328,24 @@ def test_as_written_has_its_own_position_and_looks_up_new_series(nodes, raftberr
     }
 
     receiver.lines.clear()
-    raftberry("write", "pi", "cpu.mode", "eco", "--text", "--time", str(THEN))
-    memory.origins["pi", "cpu.mode", True] = [origin("mode", "STRING")]
+    node.store("pi", "cpu.mode", {THEN: "eco"}, origin("mode", FieldType.STRING))
     assert raftberry("forward", receiver.url, "--once", "--as-written").status == 0
     assert receiver.lines == {f'cpu,host=pi mode="eco" {THEN}': 1}
 
 
-def test_origins_are_listed_again_after_fifty_times_as_long_as_that_took(nodes):
-    memory = nodes[0].memory
-    write(nodes, "pi", "cpu.used", THEN)
+def test_origins_are_listed_again_after_fifty_times_as_long_as_that_took(node):
+    write(node, "pi", "cpu.used", THEN)
     old = reading_pb2.Readings(sensor="pi", metric="cpu.used")
     clock = iter([0, 1, 50, 50, 51, 52])
-    with Connection([nodes[0].address]) as connection:
+    with Connection([node.address]) as connection:
         origins = WrittenOrigins(connection, "*", "*", clock.__next__)
         assert origins.of(old) == ()
-        write(nodes, "pi", "cpu.free", THEN)
-        memory.origins = {
-            ("pi", f"cpu.{field}", False): [origin(field, "FLOAT")] for field in ("used", "free")
-        }
+        for field in ("used", "free"):
+            node.store("pi", f"cpu.{field}", {THEN: 1.0}, origin(field, FieldType.FLOAT))
         assert origins.of(reading_pb2.Readings(sensor="pi", metric="cpu.free"))[0].field == "free"
         assert origins.of(old) == ()
         assert origins.of(old)[0].field == "used"
 
 
-def origin(field: str, kind: str) -> reading_pb2.Origin:
-    return reading_pb2.Origin(
-        measurement="cpu", tags={"host": "pi"}, field=field, field_type=f"FIELD_TYPE_{kind}"
-    )
+def origin(field: str, field_type: FieldType) -> Origin:
+    return Origin("cpu", (("host", "pi"),), field, field_type)

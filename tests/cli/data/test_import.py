@@ -6,15 +6,14 @@ import time
 from contextlib import closing
 from io import StringIO
 from pathlib import Path
-from typing import Any
 
-import grpc
 import pytest
 
+from appliance import errors
+from appliance.state.retention.policies import Policy, set_policy
 from appliance.tools.importer.writing import BATCH_READINGS, BATCH_SERIES
-from raftberry.v1 import policy_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode, abort
+from tests.cli.served_node import ServedNode
 from tests.tools.importer.test_home_assistant import Recorder
 
 SERIES = ("--sensor", "machine", "--metric", "temperature")
@@ -31,17 +30,6 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
-def refuse_reads(nodes: list[FakeNode]) -> None:
-    """Make the nodes answer as they do for a token that may only write."""
-
-    def refuse(method: str, request: Any, context: grpc.ServicerContext) -> None:
-        if method in ("ListSeries", "Query"):
-            abort(context, grpc.StatusCode.PERMISSION_DENIED, "token t may not read", outcome="NOT_APPLIED")
-
-    for node in nodes:
-        node.misbehave = refuse
-
-
 def test_an_import_and_an_export_give_the_same_file(raftberry: Raftberry, file: Path, tmp_path: Path) -> None:
     result = raftberry("import", str(file), *SERIES)
     assert (result.status, result.out) == (
@@ -53,20 +41,20 @@ def test_an_import_and_an_export_give_the_same_file(raftberry: Raftberry, file: 
     assert back.read_text() == file.read_text()
 
 
-def test_a_second_import_writes_nothing(raftberry: Raftberry, file: Path, nodes: list[FakeNode]) -> None:
+def test_a_second_import_writes_nothing(raftberry: Raftberry, file: Path, node: ServedNode) -> None:
     raftberry("import", str(file), *SERIES)
-    entries = len(nodes[0].memory.log)
+    entries = len(node.writes)
     assert raftberry("import", str(file), *SERIES).out.endswith(" 0 written now\n")
-    assert len(nodes[0].memory.log) == entries
+    assert len(node.writes) == entries
 
 
 def test_an_import_after_a_deletion_writes_everything(
-    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, file: Path, node: ServedNode
 ) -> None:
     raftberry("import", str(file), *SERIES)
-    nodes[0].memory.series.clear()
+    node.delete_all()
     assert raftberry("import", str(file), *SERIES).out.endswith(f" {ROWS} written now\n")
-    assert len(nodes[0].memory.series[NAMES]) == ROWS
+    assert len(node.series[NAMES]) == ROWS
 
 
 def test_an_import_with_again_also_writes_stored_readings(raftberry: Raftberry, file: Path) -> None:
@@ -75,55 +63,49 @@ def test_an_import_with_again_also_writes_stored_readings(raftberry: Raftberry, 
 
 
 def test_an_import_writes_missing_and_different_readings(
-    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, file: Path, node: ServedNode
 ) -> None:
     raftberry("import", str(file), *SERIES)
-    stored = nodes[0].memory.series[NAMES]
-    whole = dict(stored)
-    times = sorted(stored)
-    del stored[times[5]]
-    stored[times[-1]] += 1
+    whole = node.series[NAMES]
+    changed = {**whole, max(whole): -1.0}
+    del changed[sorted(whole)[5]]
+    node.delete_all()
+    node.store(*NAMES, changed)
     assert raftberry("import", str(file), *SERIES).out.endswith(" 2 written now\n")
-    assert stored == whole
+    assert node.series[NAMES] == whole
 
 
 def test_an_import_goes_on_through_another_node_without_writing_twice(
-    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, file: Path, nodes: list[ServedNode]
 ) -> None:
-    def applied_but_not_answered(method: str, request: Any, context: grpc.ServicerContext) -> None:
-        if method == "StreamWrite" and request.sequence == 2:
-            nodes[0].memory.write(request)
-            abort(context, grpc.StatusCode.UNAVAILABLE, "node-1 is going down")
-
-    nodes[0].misbehave = applied_but_not_answered
+    nodes[0].node.write_errors += [None, errors.OutcomeUnknown("node-1 is going down")]
     result = raftberry("import", str(file), *SERIES)
     assert result.status == 0
     assert "node-1 is going down" in result.err
-    assert len(nodes[0].memory.log) == 4
-    assert list(nodes[0].memory.producers.values()) == [{1, 2, 3, 4}]
+    assert "StreamWrite" in nodes[1].calls
+    assert {one.sequence for one in nodes[1].writes} == {1, 2, 3, 4}
+    assert nodes[1].node.core.writes.reading_count == ROWS
 
 
 def test_a_token_that_may_not_read_writes_each_reading_once(
-    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, file: Path, node: ServedNode
 ) -> None:
-    refuse_reads(nodes)
+    node.answers = dict.fromkeys(("ListSeries", "Query"), errors.PermissionDenied("token t may not read"))
     assert raftberry("import", str(file), *SERIES).out.endswith(f" {ROWS} written now\n")
     second = raftberry("import", str(file), *SERIES)
     assert second.out.endswith(" 0 written now\n")
     assert "may not read" in second.err
     assert "--again writes all" in second.err
-    assert len(nodes[0].memory.log) == 4
+    assert len(node.writes) == 4
     assert raftberry("import", str(file), *SERIES, "--again").out.endswith(f" {ROWS} written now\n")
 
 
 def test_readings_that_retention_will_drop_are_counted(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode
 ) -> None:
     day = 24 * 3600 * 10**9
-    nodes[0].memory.policies = [
-        policy_pb2.Policy(sensor="*", metric="*", keep_nano=365 * day),
-        policy_pb2.Policy(sensor="cellar", metric="warmth", keep_nano=day),
-    ]
+    node.commit(set_policy(Policy("*", "*", 365 * day)))
+    node.commit(set_policy(Policy("cellar", "warmth", day)))
     path = tmp_path / "cellar.csv"
     now = time.time_ns() // 10**9
     rows = "".join(f"{now - age * 3600},1,2\n" for age in (72, 48, 1))
@@ -139,12 +121,12 @@ def test_readings_that_retention_will_drop_are_counted(
     ("count", "batches"), [(BATCH_SERIES - 1, 1), (BATCH_SERIES, 1), (BATCH_SERIES + 1, 2)]
 )
 def test_a_batch_holds_a_bounded_number_of_series(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], count: int, batches: int
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode, count: int, batches: int
 ) -> None:
     path = tmp_path / "many.csv"
     path.write_text("time,sensor,t\n" + "".join(f"2026-01-01,s{number},1\n" for number in range(count)))
     assert raftberry("import", str(path)).out.endswith(f" {count} written now\n")
-    assert len(nodes[0].memory.log) == batches
+    assert len(node.writes) == batches
 
 
 def test_an_import_ends_with_what_is_stored_and_what_is_not(raftberry: Raftberry, tmp_path: Path) -> None:
@@ -159,49 +141,48 @@ def test_an_import_ends_with_what_is_stored_and_what_is_not(raftberry: Raftberry
 
 
 def test_readings_that_retention_will_drop_are_asked_about_before_writing(
-    raftberry: Raftberry, file: Path, nodes: list[FakeNode], monkeypatch: pytest.MonkeyPatch
+    raftberry: Raftberry, file: Path, node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    nodes[0].memory.policies = [policy_pb2.Policy(sensor="*", metric="*", keep_nano=60 * 10**9)]
+    node.commit(set_policy(Policy("*", "*", 60 * 10**9)))
     terminal = StringIO("n\n")
     monkeypatch.setattr(terminal, "isatty", lambda: True)
     monkeypatch.setattr("sys.stdin", terminal)
     refused = raftberry("import", str(file), *SERIES)
     assert refused.status != 0
     assert f"machine temperature: {ROWS} of {ROWS}" in refused.err
-    assert not nodes[0].memory.series
-    assert raftberry("import", str(file), *SERIES, "--yes").status == 0
-    assert len(nodes[0].memory.series[NAMES]) == ROWS
+    assert not node.series
+    assert raftberry("import", str(file), *SERIES, "--yes").out.endswith(f" {ROWS} written now\n")
 
 
 def test_an_import_too_large_for_the_store_is_refused_before_writing(
-    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, file: Path, node: ServedNode
 ) -> None:
-    memory = nodes[0].memory
-    memory.store_limit_bytes = 3 << 20
+    node.status["store_size_bytes"] = 3 << 20
+    node.status["store_limit_bytes"] = 3 << 20
     refused = raftberry("import", str(file), *SERIES)
     assert refused.status == 1
     assert "raise storage.size_max" in refused.err
-    assert not memory.series
-    memory.store_limit_bytes = (3 << 20) + 20 * ROWS
+    assert not node.series
+    node.status["store_limit_bytes"] = (3 << 20) + 20 * ROWS
     assert raftberry("import", str(file), *SERIES).status == 0
-    memory.store_limit_bytes = 3 << 20
+    node.status["store_limit_bytes"] = 3 << 20
     assert raftberry("import", str(file), *SERIES).out.endswith(" 0 written now\n")
 
 
 def test_more_series_than_there_is_room_for_are_refused_before_writing(
-    raftberry: Raftberry, file: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, file: Path, node: ServedNode
 ) -> None:
-    nodes[0].memory.series_count = 100_000
+    node.status["series_count"] = 100_000
     refused = raftberry("import", str(file), *SERIES)
     assert refused.status == 1
     assert "this would add 1: 100000 at most" in refused.err
-    assert not nodes[0].memory.series
-    nodes[0].memory.exempt_series_count = 1
+    assert not node.series
+    node.status["exempt_series_count"] = 1
     assert raftberry("import", str(file), *SERIES).status == 0
 
 
 def test_a_dry_run_shows_the_series_and_writes_nothing(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode
 ) -> None:
     path = tmp_path / "cellar.csv"
     path.write_text("Time,Temperature (°C),Note\n2026-01-05 10:00,21.5,warm\n2026-01-05 11:00,,cold\n")
@@ -210,7 +191,7 @@ def test_a_dry_run_shows_the_series_and_writes_nothing(
     assert "cellar Temperature [°C]: 1 readings, 2026-01-05T10:00:00Z to 2026-01-05T10:00:00Z" in result.out
     assert "not read: Note" in result.out
     assert "1 gaps" in result.out
-    assert nodes[0].calls == []
+    assert node.calls == []
 
 
 @pytest.mark.parametrize(
@@ -228,14 +209,14 @@ def test_a_dry_run_shows_the_series_and_writes_nothing(
     ],
 )
 def test_a_bad_file_is_refused_whole_naming_line_and_column(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], content: str, complaint: str
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode, content: str, complaint: str
 ) -> None:
     path = tmp_path / "bad.csv"
     path.write_text(content)
     result = raftberry("import", str(path), *SERIES)
     assert result.status == 1
     assert complaint in result.err
-    assert nodes[0].memory.log == []
+    assert node.writes == []
 
 
 def test_export_of_no_series_exits_with_4_and_leaves_no_file(raftberry: Raftberry, tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 THEN = 1_700_000_000_000_000_000
 DAY = 86_400 * 10**9
@@ -134,33 +134,29 @@ def influxdb() -> Iterator[FakeInfluxdb]:
 
 
 @pytest.mark.slow
-def test_every_number_is_there_once(
-    raftberry: Raftberry, influxdb: FakeInfluxdb, nodes: list[FakeNode]
-) -> None:
+def test_every_number_is_there_once(raftberry: Raftberry, influxdb: FakeInfluxdb, node: ServedNode) -> None:
     name = influxdb.url.removeprefix("http://")
     result = raftberry("import", influxdb.url, "--yes")
     assert (result.status, result.out) == (0, f"{name}: 5 rows in 4 series, 5 written now\n")
-    assert nodes[0].memory.series == SERIES
+    assert node.series == SERIES
     assert "4 numbers and 1 texts of the retention policy autogen" in result.err
-    assert [(name[1], *texts.values()) for name, texts in nodes[0].memory.texts.items()] == [
-        ("cpu.note", "warm")
-    ]
+    assert [(name[1], *texts.values()) for name, texts in node.texts.items()] == [("cpu.note", "warm")]
     assert 'not read: ye"ar' in result.err
     assert raftberry("import", influxdb.url, "--yes").out.endswith(" 0 written now\n")
 
 
 def test_another_policy_goes_under_a_prefix(
-    raftberry: Raftberry, influxdb: FakeInfluxdb, nodes: list[FakeNode]
+    raftberry: Raftberry, influxdb: FakeInfluxdb, node: ServedNode
 ) -> None:
     assert raftberry("import", influxdb.url, "--policy", 'ye"ar', "--prefix", "old/").status == 0
-    assert nodes[0].memory.series == {("old/pi", "cpu.usage"): {THEN: 7}}
+    assert node.series == {("old/pi", "cpu.usage"): {THEN: 7}}
 
 
 def test_an_import_can_start_at_a_given_time(
-    raftberry: Raftberry, influxdb: FakeInfluxdb, nodes: list[FakeNode]
+    raftberry: Raftberry, influxdb: FakeInfluxdb, node: ServedNode
 ) -> None:
     assert raftberry("import", influxdb.url, "--start", "2024-01-01").status == 0
-    assert nodes[0].memory.series == {("pi", "cpu.usage"): {THEN + 400 * DAY: 21}}
+    assert node.series == {("pi", "cpu.usage"): {THEN + 400 * DAY: 21}}
 
 
 @pytest.mark.slow
@@ -193,7 +189,7 @@ def test_the_password_is_in_the_environment(
 def test_an_unreadable_database_is_refused(
     raftberry: Raftberry,
     influxdb: FakeInfluxdb,
-    nodes: list[FakeNode],
+    node: ServedNode,
     answer: bytes,
     options: tuple[str, ...],
     complaint: str,
@@ -202,17 +198,17 @@ def test_an_unreadable_database_is_refused(
     result = raftberry("import", influxdb.url, *options)
     assert result.status == 1
     assert complaint in result.err
-    assert not nodes[0].memory.series
+    assert not node.series
 
 
 def test_nothing_is_written_if_an_answer_breaks_off(
-    raftberry: Raftberry, influxdb: FakeInfluxdb, nodes: list[FakeNode]
+    raftberry: Raftberry, influxdb: FakeInfluxdb, node: ServedNode
 ) -> None:
     influxdb.breaks_off = True
     result = raftberry("import", influxdb.url, "--yes")
     assert result.status == 1
     assert "InfluxDB does not answer" in result.err
-    assert not nodes[0].memory.series
+    assert not node.series
 
 
 @pytest.mark.parametrize(

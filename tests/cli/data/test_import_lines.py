@@ -9,7 +9,7 @@ import pytest
 
 from appliance.tools.importer import lines
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 THEN = 1_700_000_000_000_000_000
 DAY = 86_400 * 10**9
@@ -60,39 +60,39 @@ def export(tmp_path: Path) -> Path:
 def test_every_number_is_there_wherever_the_file_is_cut(
     raftberry: Raftberry,
     export: Path,
-    nodes: list[FakeNode],
+    node: ServedNode,
     monkeypatch: pytest.MonkeyPatch,
     piece_bytes: int,
 ) -> None:
     monkeypatch.setattr(lines, "PIECE_BYTES", piece_bytes)
     result = raftberry("import", str(export), "--yes")
     assert (result.status, result.out) == (0, "export: 6 rows in 5 series, 6 written now\n")
-    assert nodes[0].memory.series == SERIES
+    assert node.series == SERIES
     text = f'one "two"\n# CONTEXT-RETENTION-POLICY:other\nx y=1 {THEN}\n'
-    assert nodes[0].memory.texts == {("sensor.kitchen", "°C.state"): {THEN: text}}
+    assert node.texts == {("sensor.kitchen", "°C.state"): {THEN: text}}
     assert "not read: _internal/monitor" in result.err
 
 
 def test_a_text_keeps_its_line_ends_and_a_long_one_is_counted(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path
 ) -> None:
     content = f'a b="1\r\n2",c="{"x" * 1024}",d="{"x" * 1025}",e={2**64 - 1}u {THEN // 10**9}\r\n'
     (tmp_path / "lines").write_bytes(content.encode())
     assert "1 texts left out" in raftberry("import", str(tmp_path / "lines"), "--yes").err
-    assert nodes[0].memory.texts == {("a", "b"): {THEN: "1\r\n2"}, ("a", "c"): {THEN: "x" * 1024}}
-    assert nodes[0].memory.series == {("a", "e"): {THEN: 2.0**64}}
+    assert node.texts == {("a", "b"): {THEN: "1\r\n2"}, ("a", "c"): {THEN: "x" * 1024}}
+    assert node.series == {("a", "e"): {THEN: 2.0**64}}
 
 
 def test_a_packed_export_goes_on_from_a_day_under_a_prefix(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode
 ) -> None:
     path = tmp_path / "export.gz"
     path.write_bytes(gzip.compress((HEAD + LINES).encode()))
     assert raftberry("import", str(path), "--prefix", "old/", "--start", "2023-11-15T00:00:00Z").status == 0
-    assert nodes[0].memory.series == {("old/pi", "cpu.usage"): {THEN + DAY: 1e21}}
+    assert node.series == {("old/pi", "cpu.usage"): {THEN + DAY: 1e21}}
 
 
-def test_one_policy_is_read_at_a_time(raftberry: Raftberry, export: Path, nodes: list[FakeNode]) -> None:
+def test_one_policy_is_read_at_a_time(raftberry: Raftberry, export: Path, node: ServedNode) -> None:
     with export.open("a") as file:
         file.write(f"# CONTEXT-DATABASE:home\n# CONTEXT-RETENTION-POLICY:year\ncpu,host=pi usage=7 {THEN}\n")
     refused = raftberry("import", str(export), "--yes")
@@ -102,11 +102,11 @@ def test_one_policy_is_read_at_a_time(raftberry: Raftberry, export: Path, nodes:
     assert missing.status == 1
     assert "it names: _internal/monitor, home/autogen, home/year" in missing.err
     assert raftberry("import", str(export), "--policy", "year").status == 0
-    assert nodes[0].memory.series == {("pi", "cpu.usage"): {THEN: 7}}
+    assert node.series == {("pi", "cpu.usage"): {THEN: 7}}
 
 
 def test_plain_lines_are_known_by_their_content(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode
 ) -> None:
     path = tmp_path / "lines.txt"
     path.write_text(f"kitchen temperature=21.5 {THEN}\nkitchen temperature=warm {THEN + 1}\n")
@@ -114,19 +114,19 @@ def test_plain_lines_are_known_by_their_content(
     assert refused.status == 1
     assert "a value is no number" in refused.err
     assert raftberry("import", str(path), "--skip-bad").status == 0
-    assert nodes[0].memory.series == {("kitchen", "temperature"): {THEN: 21.5}}
+    assert node.series == {("kitchen", "temperature"): {THEN: 21.5}}
 
 
 @pytest.mark.parametrize(("unit", "scale"), [("s", 10**9), ("ms", 10**6), ("us", 10**3), ("ns", 1)])
 @pytest.mark.parametrize("start", ["", "\ufeff", "\ufeff# DML\n"])
 def test_the_unit_of_times_is_recognised(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], unit: str, scale: int, start: str
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode, unit: str, scale: int, start: str
 ) -> None:
     path = tmp_path / "gas.txt"
     path.write_text(f'{start}gas note="new" {THEN // scale}\ngas value=64 {THEN // scale}\n')
     assert raftberry("import", str(path)).status == 0
     assert raftberry("import", str(path), "--time-unit", unit).status == 0
-    assert nodes[0].memory.series == {("gas", "value"): {THEN: 64}}
+    assert node.series == {("gas", "value"): {THEN: 64}}
 
 
 def test_a_last_line_is_left_out_wherever_it_is_cut(raftberry: Raftberry, tmp_path: Path) -> None:

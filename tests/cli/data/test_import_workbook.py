@@ -14,7 +14,7 @@ import pytest
 
 from appliance.tools.importer import sheets
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 TEN: Final = datetime(2026, 1, 5, 10)
 TEN_NS: Final = 1_767_607_200 * 10**9
@@ -55,52 +55,50 @@ def change(path: Path, part: str, old: bytes, new: bytes) -> None:
     ],
 )
 def test_a_sheet_is_read_as_a_table(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], rows: list[list[Any]]
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode, rows: list[list[Any]]
 ) -> None:
     result = raftberry("import", str(save(tmp_path, a=rows)), "--metric", "t")
-    assert nodes[0].memory.series == {("house", "t"): {TEN_NS: 21.5}}, result.err
+    assert node.series == {("house", "t"): {TEN_NS: 21.5}}, result.err
 
 
 @pytest.mark.parametrize(("saved", "value"), [(b"<v />", None), (b"<v>0</v>", None), (b"<v>43</v>", 43)])
 def test_a_formula_that_was_never_computed_gives_no_reading(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode], saved: bytes, value: int | None
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode, saved: bytes, value: int | None
 ) -> None:
     path = save(tmp_path, a=[["Time", "t", "b", "c"], [TEN, 21.5, 4711]])
     change(path, SHEET, b"<v>4711</v>", b"<f>B2*2</f>" + saved)
     result = raftberry("import", str(path))
-    assert nodes[0].memory.series.get(("house", "b"), {}).get(TEN_NS) == value
+    assert node.series.get(("house", "b"), {}).get(TEN_NS) == value
     assert (sheets.NEVER_COMPUTED in result.out + result.err) == (value is None)
     assert "c (empty)" in result.out + result.err
 
 
 def test_a_percentage_is_the_number_that_is_shown(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode
 ) -> None:
     path = save(tmp_path, a=[["Time", "h", "t"], [TEN, 0.57, 0.1 + 0.7]])
     book = openpyxl.load_workbook(path)
     book["a"]["B2"].number_format = "0%"
     book.save(path)
     raftberry("import", str(path))
-    assert nodes[0].memory.series == {("house", "h"): {TEN_NS: 57}, ("house", "t"): {TEN_NS: 0.1 + 0.7}}
+    assert node.series == {("house", "h"): {TEN_NS: 57}, ("house", "t"): {TEN_NS: 0.1 + 0.7}}
 
 
 def test_text_with_a_decimal_comma_does_not_change_a_number(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
+    raftberry: Raftberry, tmp_path: Path, node: ServedNode
 ) -> None:
     path = save(tmp_path, a=[["Time", "p", "t"], [TEN, 1.013, "21,5"]])
     assert "--decimal" in raftberry("import", str(path)).err
     raftberry("import", str(path), "--decimal", "comma")
-    assert nodes[0].memory.series == {("house", "p"): {TEN_NS: 1.013}, ("house", "t"): {TEN_NS: 21.5}}
+    assert node.series == {("house", "p"): {TEN_NS: 1.013}, ("house", "t"): {TEN_NS: 21.5}}
 
 
-def test_several_sheets_are_several_sensors(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
-) -> None:
+def test_several_sheets_are_several_sensors(raftberry: Raftberry, tmp_path: Path, node: ServedNode) -> None:
     path = str(save(tmp_path, about=[["Made by hand"]], hall=TABLE, attic=TABLE, hidden=TABLE))
     raftberry("import", path, "--sheet", "Hall")
-    assert list(nodes[0].memory.series) == [("house/hall", "t")]
+    assert list(node.series) == [("house/hall", "t")]
     result = raftberry("import", path)
-    assert list(nodes[0].memory.series) == [("house/hall", "t"), ("house/attic", "t")]
+    assert list(node.series) == [("house/attic", "t"), ("house/hall", "t")]
     assert "sheet 'about': not read" in result.err
     assert "sheet 'hidden': not read: it is hidden" in result.err
     assert "the sheets are about, hall" in raftberry("import", path, "--sheet", "roof").err
@@ -111,13 +109,11 @@ def test_a_refusal_names_the_sheet_and_the_row(raftberry: Raftberry, tmp_path: P
     assert "sheet 'a': line 5, column t: '#DIV/0!'" in raftberry("import", str(path)).err
 
 
-def test_a_wrong_declared_size_loses_no_rows(
-    raftberry: Raftberry, tmp_path: Path, nodes: list[FakeNode]
-) -> None:
+def test_a_wrong_declared_size_loses_no_rows(raftberry: Raftberry, tmp_path: Path, node: ServedNode) -> None:
     path = save(tmp_path, a=TABLE)
     change(path, SHEET, b'ref="A1:B2"', b'ref="A1:A1"')
     raftberry("import", str(path))
-    assert nodes[0].memory.series == {("house", "t"): {TEN_NS: 21.5}}
+    assert node.series == {("house", "t"): {TEN_NS: 21.5}}
 
 
 FAR_CELLS: Final = "".join(

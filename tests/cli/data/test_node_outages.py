@@ -20,13 +20,13 @@ AWAY = failures.Unreachable("no node answers")
 
 
 @pytest.fixture
-def receiver(nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
+def receiver(node, monkeypatch: pytest.MonkeyPatch) -> Iterator[LineReceiver]:
     """Store a reading, and end the command when it follows the log. The receiver restarts at the first lines."""
 
     def follow(*_: object) -> None:
         raise errors.ConfigurationError("it follows")
 
-    write(nodes, "kitchen", "temperature", THEN)
+    write(node, "kitchen", "temperature", THEN)
     monkeypatch.setattr(delivery, "PAUSE_S_MIN", 0.01)
     monkeypatch.setattr(progress, "SETTLED_AFTER_S", math.inf)
     monkeypatch.setattr("appliance.tools.forward.node_outages.PAUSE_S", 0.0)
@@ -76,9 +76,9 @@ def test_only_once_gives_up_when_no_node_answers_while_readings_are_sent_again(
 
 
 def test_a_position_whose_answer_was_lost_is_not_taken_for_that_of_another_process(
-    nodes, monkeypatch: pytest.MonkeyPatch
+    node, monkeypatch: pytest.MonkeyPatch
 ):
-    with Connection([nodes[0].address]) as connection:
+    with Connection([node.address]) as connection:
         store = PositionStore(connection, "big")
         with monkeypatch.context() as patch:
             fail_once(patch, "call_at", lambda name: name == "Put", is_applied=True)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import grpc
 import pytest
 
+from appliance.client.connection import Connection
+from appliance.rpc.methods import LIST_POLICIES
 from appliance.times.nanoseconds import DAY_NS
 from raftberry.v1 import policy_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 
 @pytest.mark.parametrize(
@@ -20,25 +23,26 @@ from tests.cli.fake_server import FakeNode
     ],
 )
 def test_a_year_is_that_of_the_calendar_only_with_a_zone(
-    raftberry: Raftberry, nodes: list[FakeNode], words: str, expected: tuple[int, str, str]
+    raftberry: Raftberry, node: ServedNode, words: str, expected: tuple[int, str, str]
 ) -> None:
     assert raftberry("policy", "set", "a", "--rollup", *words.split()).status == 0
-    (policy,) = nodes[0].memory.policies
+    with Connection([node.address]) as connection:
+        (policy,) = connection.call(LIST_POLICIES, policy_pb2.ListPoliciesRequest()).policies
     assert (policy.roll_ups[0].width_nano, policy.roll_ups[0].step, policy.time_zone) == expected
 
 
-def test_roll_ups_that_will_not_fit_are_counted(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
-    nodes[0].memory.forecast = policy_pb2.GetPolicyForecastResponse(new_series_count=12, free_series_count=12)
+def test_roll_ups_that_will_not_fit_are_counted(raftberry: Raftberry, node: ServedNode) -> None:
+    node.answers["GetPolicyForecast"] = policy_pb2.GetPolicyForecastResponse(
+        new_series_count=12, free_series_count=12
+    )
     assert "warning" not in raftberry("policy", "set", "a", "--rollup", "1m").err
-    nodes[0].memory.forecast.free_series_count = 7
+    node.answers["GetPolicyForecast"].free_series_count = 7
     assert "2 of the roll-ups will not fit" in raftberry("policy", "set", "a", "--rollup", "1m").err
 
 
-def test_an_older_node_sets_a_policy_unless_it_has_a_zone(
-    raftberry: Raftberry, nodes: list[FakeNode]
-) -> None:
-    nodes[0].memory.forecast = None
+def test_an_older_node_sets_a_policy_unless_it_has_a_zone(raftberry: Raftberry, node: ServedNode) -> None:
+    node.answers["GetPolicyForecast"] = grpc.StatusCode.UNIMPLEMENTED
     assert "older version" in raftberry("policy", "set", "a", "--rollup", "1mo").err
-    assert not nodes[0].memory.policies
+    assert not node.node.operations
     assert raftberry("policy", "set", "a", "--rollup", "1m").status == 0
-    assert nodes[0].memory.policies
+    assert node.node.operations

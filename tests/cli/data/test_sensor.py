@@ -8,7 +8,7 @@ import pytest
 
 from appliance.cli.data import sensor
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 
 def test_a_renamed_machine_continues_the_same_series(
@@ -28,10 +28,8 @@ def test_a_name_that_cannot_be_stored_is_reported(tmp_path: Path, capsys: pytest
     assert "give it with --name" in capsys.readouterr().err
 
 
-def test_the_sensor_streams_numbered_readings_of_this_machine(
-    raftberry: Raftberry, nodes: list[FakeNode]
-) -> None:
+def test_the_sensor_streams_numbered_readings_of_this_machine(raftberry: Raftberry, node: ServedNode) -> None:
     result = raftberry("sensor", "--name", "pi-1", "--interval", "1ms", "--count", "3")
     assert result.status == 0
-    assert len(nodes[0].memory.series["pi-1", "load_1m"]) == 3
-    assert list(nodes[0].memory.producers.values()) == [{1, 2, 3}]
+    assert len(node.series["pi-1", "load_1m"]) == 3
+    assert [one.sequence for one in node.writes] == [1, 2, 3]

@@ -7,21 +7,24 @@ import io
 import json
 import math
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from appliance import errors
 from appliance.limits import MESSAGE_BYTES_MAX, SERIES_MAX, TEXT_BYTES_MAX
+from appliance.names.origins import FieldType, Origin
 from appliance.tools.importer import text_spool
 from appliance.util.text_cells import text_cell, text_in_cell
-from raftberry.v1 import reading_pb2
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode, Memory, invalid
+from tests.cli.served_node import ServedNode
 
 SECOND = 10**9
 NOON = 1_767_268_800 * SECOND
+NUMBERS = {NOON: 1.013, NOON + SECOND: math.inf}
 
 COMPUTED = [
     "=1+1",
@@ -60,13 +63,12 @@ TEXTS = [
 
 
 @pytest.fixture
-def memory(nodes: list[FakeNode]) -> Memory:
+def stored(node: ServedNode) -> ServedNode:
     """Store hard texts, and numbers of the same name at the same times."""
-    found = nodes[0].memory
-    found.texts["a", "state"] = {NOON + place * SECOND: text for place, text in enumerate(TEXTS)}
-    found.texts["=b", "only text"] = {NOON: "1"}
-    found.series["a", "state"] = {NOON: 1.013, NOON + SECOND: math.inf}
-    return found
+    node.store("a", "state", {NOON + place * SECOND: text for place, text in enumerate(TEXTS)})
+    node.store("=b", "only text", {NOON: "1"})
+    node.store("a", "state", NUMBERS)
+    return node
 
 
 @given(st.text(st.characters(exclude_categories=("Cs",))) | st.text("'\"=1 ,\n"))
@@ -92,7 +94,7 @@ def test_a_word_without_the_option_is_refused_with_its_name(raftberry: Raftberry
     assert "--text" not in raftberry("write", "a", "b", "1.5", "--integer").err
 
 
-@pytest.mark.usefixtures("memory")
+@pytest.mark.usefixtures("stored")
 def test_a_policy_counts_the_text_that_it_drops(raftberry: Raftberry) -> None:
     assert "it matches 1 series now" in raftberry("policy", "set", "=b/*", "--keep", "1d").err
     assert "it matches 2 series now" in raftberry("policy", "set", "a/*", "--keep", "1d").err
@@ -101,41 +103,42 @@ def test_a_policy_counts_the_text_that_it_drops(raftberry: Raftberry) -> None:
 @pytest.mark.parametrize("options", [[], ["--wide"]])
 @pytest.mark.parametrize(("sensor", "text"), [("a", "x\n# DML\ny"), ("room=a t=1", "x")])
 def test_an_export_is_never_taken_for_line_protocol(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, options: list[str], sensor: str, text: str
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, options: list[str], sensor: str, text: str
 ) -> None:
-    nodes[0].memory.texts[sensor, "s"] = {NOON: text}
+    node.store(sensor, "s", {NOON: text})
     assert raftberry("export", str(tmp_path / "a.csv"), "--text", *options).status == 0
-    nodes[0].memory.texts.clear()
+    node.delete_all()
     assert raftberry("import", str(tmp_path / "a.csv")).status == 0
-    assert nodes[0].memory.texts == {(sensor, "s"): {NOON: text}}
+    assert node.texts == {(sensor, "s"): {NOON: text}}
 
 
-def test_a_text_is_written_up_to_its_limit(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
+def test_a_text_is_written_up_to_its_limit(raftberry: Raftberry, node: ServedNode) -> None:
     longest = "ü" * (TEXT_BYTES_MAX // 2)
     assert raftberry("write", "a", "b", "-5", "--text").status == 0
     assert raftberry("write", "a", "b", longest, "--text").status == 0
     result = raftberry("write", "a", "b", f"{longest}.", "--text")
     assert (result.status, "1025 bytes" in result.err) == (2, True)
     assert raftberry("write", "a", "b", "5", "--text", "--integer").status == 2
-    assert list(nodes[0].memory.texts["a", "b"].values()) == ["-5", longest]
-    assert not nodes[0].memory.series
+    assert list(node.texts["a", "b"].values()) == ["-5", longest]
+    assert not node.series
 
 
 @pytest.mark.parametrize("command", [["query"], ["latest"], ["series"], ["series", "list"], ["export"]])
-def test_text_changes_no_output_without_the_option(raftberry: Raftberry, memory: Memory, command) -> None:
+def test_text_changes_no_output_without_the_option(raftberry: Raftberry, stored: ServedNode, command) -> None:
     before = raftberry(*command).out
     assert "only text" in raftberry(*command, "--text").out
-    memory.texts.clear()
+    stored.delete_all()
+    stored.store("a", "state", NUMBERS)
     assert raftberry(*command).out == before
 
 
-def test_a_name_with_only_text_names_the_option(raftberry: Raftberry, memory: Memory) -> None:
+def test_a_name_with_only_text_names_the_option(raftberry: Raftberry, stored: ServedNode) -> None:
     for command in ("query", "latest"):
         assert "--text shows" in raftberry(command, "=b").err
         assert "--text" not in raftberry(command, "c").err
 
 
-def test_every_format_keeps_the_texts(raftberry: Raftberry, memory: Memory) -> None:
+def test_every_format_keeps_the_texts(raftberry: Raftberry, stored: ServedNode) -> None:
     def shown(output: str) -> str:
         return raftberry("query", "a", "--text", "-o", output).out
 
@@ -151,7 +154,7 @@ def test_every_format_keeps_the_texts(raftberry: Raftberry, memory: Memory) -> N
 
 
 @pytest.mark.parametrize("command", [["query", "-o", "csv"], ["query", "-o", "json"], ["export"]])
-def test_no_text_controls_a_terminal(raftberry: Raftberry, memory: Memory, monkeypatch, command) -> None:
+def test_no_text_controls_a_terminal(raftberry: Raftberry, stored: ServedNode, monkeypatch, command) -> None:
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     shown = raftberry(*command, "--text").out
     assert "31mred" in shown
@@ -166,11 +169,8 @@ def test_a_watch_shows_text_on_request(raftberry: Raftberry) -> None:
     assert json.loads(raftberry(*watch, "--text").out)["value"] == "1"
 
 
-def test_series_shows_origins_on_request(raftberry: Raftberry, memory: Memory) -> None:
-    origin = reading_pb2.Origin(
-        measurement="m", tags={"k": "v\x1b"}, field="f", field_type="FIELD_TYPE_BOOLEAN"
-    )
-    memory.origins["a", "state", False] = [origin]
+def test_series_shows_origins_on_request(raftberry: Raftberry, stored: ServedNode) -> None:
+    stored.store("a", "state", NUMBERS, Origin("m", (("k", "v\x1b"),), "f", FieldType.BOOLEAN))
     assert "m,k=v\\x1b f (boolean)" in raftberry("series", "--origins").out
     (row,) = json.loads(raftberry("series", "list", "--origins", "-o", "json").out)
     assert row["origins"] == [
@@ -187,32 +187,28 @@ def test_series_shows_origins_on_request(raftberry: Raftberry, memory: Memory) -
         ["forward", "http://127.0.0.1:1/write", "--as-written", "--once"],
     ],
 )
-def test_a_node_of_an_earlier_version_is_named(raftberry: Raftberry, nodes: list[FakeNode], command) -> None:
-    nodes[0].memory.stores_text = None
-    nodes[0].misbehave = lambda method, _, context: (
-        method == "Write" and invalid(context, "value", "is empty")
-    )
+def test_a_node_of_an_earlier_version_is_named(raftberry: Raftberry, node: ServedNode, command) -> None:
+    node.status["stores_text"] = None
+    node.answers["Write"] = errors.InvalidArgument("value", "is empty")
     result = raftberry(*command)
     assert (bool(result.status), result.out) == (True, "")
     assert "node-1 is of an earlier version" in result.err
 
 
-def test_an_aggregate_that_an_earlier_version_lacks_is_named(
-    raftberry: Raftberry, nodes: list[FakeNode]
-) -> None:
-    nodes[0].misbehave = lambda _, __, context: invalid(context, "aggregations", "12 is not known")
+def test_an_aggregate_that_an_earlier_version_lacks_is_named(raftberry: Raftberry, node: ServedNode) -> None:
+    node.answers["Query"] = errors.InvalidArgument("aggregations", "12 is not known")
     assert "earlier version, which knows no median" in raftberry("query", "--aggregate", "median").err
 
 
-def test_a_cluster_in_the_middle_of_an_upgrade_says_so(raftberry: Raftberry, memory: Memory) -> None:
-    memory.stores_text = False
+def test_a_cluster_in_the_middle_of_an_upgrade_says_so(raftberry: Raftberry, stored: ServedNode) -> None:
+    stored.status["stores_text"] = False
     result = raftberry("latest", "--text")
     assert (result.status, "until all its members are upgraded" in result.err) == (0, True)
 
 
-def test_export_says_when_it_leaves_text_out(raftberry: Raftberry, memory: Memory) -> None:
+def test_export_says_when_it_leaves_text_out(raftberry: Raftberry, stored: ServedNode) -> None:
     assert "the text of 2 series is left out" in raftberry("export").err
-    memory.series["a", "state"][0] = 1.0
+    stored.store("a", "state", {0: 1.0})
     assert "left out" not in raftberry("export", "--end", "2000-01-01").err
 
 
@@ -225,15 +221,17 @@ def test_export_says_when_it_leaves_text_out(raftberry: Raftberry, memory: Memor
         ["--wide", "--for-excel", "en-GB", "--timezone", "Asia/Tokyo"],
     ],
 )
-def test_an_export_is_read_back_equal(raftberry: Raftberry, memory: Memory, tmp_path: Path, options) -> None:
+def test_an_export_is_read_back_equal(
+    raftberry: Raftberry, stored: ServedNode, tmp_path: Path, options
+) -> None:
     file = str(tmp_path / "all.csv")
     assert raftberry("export", file, "--text", *options).status == 0
-    before = memory.series, memory.texts
-    memory.series, memory.texts = {}, {}
+    before = stored.series, stored.texts
+    stored.delete_all()
     zone = options[-2:] if "--timezone" in options else []
     assert raftberry("import", file, *zone).status == 0
-    assert (memory.series, memory.texts) == before
-    memory.texts["a", "state"][NOON] = "another"
+    assert (stored.series, stored.texts) == before
+    stored.store("a", "state", {NOON: "another"})
     assert raftberry("import", file, *zone).out.endswith(" 1 written now\n")
 
 
@@ -254,17 +252,17 @@ HEADER = "time,sensor,metric,value,value_type\n"
     ],
 )
 def test_a_damaged_export_is_refused(
-    raftberry: Raftberry, nodes, tmp_path: Path, row: str, complaint: str
+    raftberry: Raftberry, node, tmp_path: Path, row: str, complaint: str
 ) -> None:
     (tmp_path / "a.csv").write_text(f"{HEADER}2026-01-02T00:00:00Z,a,b,1,float\n{row}")
     result = raftberry("import", str(tmp_path / "a.csv"))
-    assert (bool(result.status), nodes[0].memory.series) == (True, {})
+    assert (bool(result.status), node.series) == (True, {})
     assert "line 3" in result.err
     assert complaint in result.err
 
 
 def test_many_long_texts_fit_into_messages_and_longer_ones_are_counted(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(text_spool, "KNOWN_TEXTS_MAX", 10)
     count = 2 * MESSAGE_BYTES_MAX // TEXT_BYTES_MAX
@@ -274,7 +272,7 @@ def test_many_long_texts_fit_into_messages_and_longer_ones_are_counted(
         f"{HEADER}{''.join(rows)}2026-01-02,a,b,{'x' * (TEXT_BYTES_MAX + 1)},text\n"
     )
     assert "1 texts left out" in raftberry("import", str(tmp_path / "a.csv")).err
-    assert nodes[0].memory.texts == {("a", "b"): texts}
+    assert node.texts == {("a", "b"): texts}
 
 
 HISTORY = """entity_id,state,last_changed
@@ -287,7 +285,7 @@ sensor.washer,"Cotton, 60",2026-01-01T12:00:00.000Z
 
 @pytest.mark.parametrize("options", [[], ["--on-off"]])
 def test_the_history_of_home_assistant_keeps_its_text(
-    raftberry: Raftberry, nodes, tmp_path: Path, options
+    raftberry: Raftberry, node, tmp_path: Path, options
 ) -> None:
     (tmp_path / "history.csv").write_text(HISTORY)
     assert raftberry("import", str(tmp_path / "history.csv"), *options).status == 0
@@ -297,7 +295,7 @@ def test_the_history_of_home_assistant_keeps_its_text(
         ("sensor.washer", "state"): {NOON: "Cotton, 60"},
     }
     (numbers if options else texts)["light.hall", "state"] = {NOON: 1.0 if options else "on"}
-    assert (nodes[0].memory.series, nodes[0].memory.texts) == (numbers, texts)
+    assert (node.series, node.texts) == (numbers, texts)
 
 
 @pytest.mark.parametrize(
@@ -313,50 +311,49 @@ def test_the_history_of_home_assistant_keeps_its_text(
     ],
 )
 def test_a_state_is_read_as_home_assistant_reads_it_or_with_a_note(
-    raftberry: Raftberry, nodes, tmp_path: Path, states: list[str], expected: list[object], notes: list[str]
+    raftberry: Raftberry, node, tmp_path: Path, states: list[str], expected: list[object], notes: list[str]
 ) -> None:
     rows = "".join(f'sensor.p,"{state}",2026-01-01T12:00:0{at}.000Z\n' for at, state in enumerate(states))
     (tmp_path / "history.csv").write_text(f"entity_id,state,last_changed\n{rows}")
     result = raftberry("import", str(tmp_path / "history.csv"))
     name = "sensor.p", "state"
-    stored = nodes[0].memory.series.get(name, {}) | nodes[0].memory.texts.get(name, {})
+    stored = node.series.get(name, {}) | node.texts.get(name, {})
     assert [stored[time] for time in sorted(stored)] == expected
     assert all(note in result.err for note in notes)
     assert result.err.count("may be text") + result.err.count("both numbers") == len(notes)
 
 
-def test_series_of_text_count_towards_their_own_limit(raftberry: Raftberry, nodes, tmp_path: Path) -> None:
+def test_series_of_text_count_towards_their_own_limit(raftberry: Raftberry, node, tmp_path: Path) -> None:
     (tmp_path / "history.csv").write_text(HISTORY)
-    nodes[0].memory.series_count = SERIES_MAX - 1
-    nodes[0].memory.text_series_count = SERIES_MAX - 2
+    node.status["series_count"] = SERIES_MAX - 1
+    node.status["text_series_count"] = SERIES_MAX - 2
     assert "series of text, and this would add 3" in raftberry("import", str(tmp_path / "history.csv")).err
-    nodes[0].memory.text_series_count -= 1
+    node.status["text_series_count"] -= 1
     assert raftberry("import", str(tmp_path / "history.csv")).status == 0
 
 
-def test_an_import_waits_for_a_new_cluster_to_take_text(raftberry: Raftberry, nodes, tmp_path: Path) -> None:
-    def raise_level(*_) -> None:
-        nodes[0].memory.stores_text = nodes[0].calls.count("GetStatus") > 1
-
-    nodes[0].misbehave = raise_level
+def test_an_import_waits_for_a_new_cluster_to_take_text(raftberry: Raftberry, node, tmp_path: Path) -> None:
+    node.node.other_fields.append(
+        lambda status: replace(status, stores_text=node.calls.count("GetStatus") > 1)
+    )
     (tmp_path / "history.csv").write_text(HISTORY)
     assert "left out" not in raftberry("import", str(tmp_path / "history.csv")).err
-    assert len(nodes[0].memory.texts) == 3
+    assert len(node.texts) == 3
 
 
-def test_other_tables_give_no_text(raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path) -> None:
+def test_other_tables_give_no_text(raftberry: Raftberry, node: ServedNode, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text(
         "time,t,note\n2026-01-01 12:00,1,warm\n2026-01-01 13:00,unavailable,cold\n"
     )
     assert raftberry("import", str(tmp_path / "a.csv")).status == 0
-    assert (nodes[0].memory.series, nodes[0].memory.texts) == ({("a", "t"): {NOON: 1.0}}, {})
+    assert (node.series, node.texts) == ({("a", "t"): {NOON: 1.0}}, {})
 
 
 def test_an_earlier_version_gets_the_numbers_and_the_user_a_warning(
-    raftberry: Raftberry, nodes: list[FakeNode], tmp_path: Path
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path
 ) -> None:
-    nodes[0].memory.stores_text = None
+    node.status["stores_text"] = None
     (tmp_path / "history.csv").write_text(HISTORY)
     result = raftberry("import", str(tmp_path / "history.csv"))
     assert (result.status, "3 texts are left out" in result.err) == (0, True)
-    assert (nodes[0].memory.series, nodes[0].memory.texts) == ({("sensor.t", "state"): {NOON: 21.5}}, {})
+    assert (node.series, node.texts) == ({("sensor.t", "state"): {NOON: 21.5}}, {})

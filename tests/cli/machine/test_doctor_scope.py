@@ -12,7 +12,7 @@ import pytest
 from appliance.cli.machine.doctor_scope import OF_DATA_DIRECTORY, Scope, scope_of
 from appliance.config.load import load
 from tests.cli.conftest import Raftberry
-from tests.cli.fake_server import FakeNode
+from tests.cli.served_node import ServedNode
 
 CONFIG = load(path=Path(os.devnull), environment={}, flags={"storage.data": "/data"})
 
@@ -41,7 +41,7 @@ def test_a_name_that_does_not_resolve_is_elsewhere(monkeypatch: pytest.MonkeyPat
     assert scope_of("pi-9.local:7440", CONFIG) is Scope.REMOTE
 
 
-def test_doctor_omits_ports_and_data_of_another_node(raftberry: Raftberry, nodes: list[FakeNode]) -> None:
+def test_doctor_omits_ports_and_data_of_another_node(raftberry: Raftberry, node: ServedNode) -> None:
     result = raftberry("doctor", "--all", "-o", "json")
     found = {row["what"] for row in json.loads(result.out)}
     assert {"node", "clock", "memory"} <= found
