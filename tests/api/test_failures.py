@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
 from google.rpc import error_details_pb2
 from grpc import StatusCode
@@ -90,7 +91,7 @@ async def test_an_error_after_the_client_has_left_is_not_logged_as_a_bug(
     async def behaviour(_request: object, _context: object) -> Message:
         raise CallOver
 
-    handler: Any = calls.unary(behaviour, None)
+    handler: Any = calls.unary(behaviour, Empty)
     with pytest.raises(CallOver):
         await handler.unary_unary(b"", None)
     assert not caplog.records
