@@ -9,9 +9,9 @@
 unpack_debian() {
   local packages=systemd,systemd-sysv,dbus,iproute2,procps,ca-certificates
   case "$2" in
-    bare) packages+=,bash-completion,libfaketime ;;
+    bare) packages+=,bash-completion,libfaketime,iputils-arping ;;
     pi) packages+=,avahi-daemon,libnss-mdns,sudo,python3,python3-venv,python3-systemd,iputils-arping,mosquitto-clients ;;
-    others) packages+=,etcd-server,nats-server,influxdb,mosquitto ;;
+    others) packages+=,etcd-server,nats-server,influxdb,mosquitto,iputils-arping ;;
     house) packages+=,avahi-daemon,libnss-mdns,sudo,iputils-arping ;;
     devices) packages+=,avahi-daemon,libnss-mdns,sudo,mosquitto,mosquitto-clients,micropython ;;
   esac
