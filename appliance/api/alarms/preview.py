@@ -206,6 +206,7 @@ class RulePreview:
             watched_count=len(watched),
             watched=[self._watched(names) async for names in in_turns(watched[:SHOWN_MAX])],
             remark=self.remark,
+            remark_warns=bool(self._warning),
         )
 
     def _watched(self, names: Names) -> alarm_pb2.WatchedSeries:

@@ -110,6 +110,7 @@ async def test_text_decides_only_where_it_holds_the_states(api: Api) -> None:
     gate = await preview(api, "gate", "state", is_text="open")
     assert (gate.alarm.is_text, gate.watched[0].display_value) == ("open", '"closed"')
     assert "needs an alarm of its own" in gate.remark
+    assert not gate.remark_warns
 
 
 @pytest.mark.parametrize(
@@ -139,7 +140,9 @@ async def test_a_preview_warns_of_an_alarm_that_may_never_ring(
 ) -> None:
     for value in values:
         await write(api.node, ("a", "b", value))
-    assert re.search(said, (await preview(api, "a", "b", **fields)).remark)
+    answer = await preview(api, "a", "b", **fields)
+    assert re.search(said, answer.remark)
+    assert answer.remark_warns == ("warning: " in answer.remark)
 
 
 async def test_the_list_warns_of_alarms_that_may_never_ring(api: Api) -> None:

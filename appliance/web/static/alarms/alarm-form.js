@@ -160,8 +160,6 @@ function Preview({ alarm, isWhole }) {
   const { watched = [], watched_count: count = 0 } = found ?? {};
   const title =
     found && count ? watchedText(found.asked, count) : "No series matches yet. The alarm would wait for one.";
-  // If the node has read the text as a state, its remark says how. Any other remark is a warning.
-  const isWarning = Object.keys(found?.asked ?? {}).every((key) => key in (found?.alarm ?? {}));
   /** @param {Proto.WatchedSeries} series */
   const line = ({ sensor, metric, display_name, display_value, bad }) => html`<li>
     <span>${breakable(display_name)}<small class="own-name">${breakable(`${sensor} ${metric}`)}</small></span>
@@ -173,6 +171,6 @@ function Preview({ alarm, isWhole }) {
       ${watched.map(line)}
       ${count > watched.length && html`<li class="muted">and ${count - watched.length} more</li>`}
     </ul>
-    <p class=${classes("hint", isWarning && "warning")}>${found?.isWhole && found.remark}</p>
+    <p class=${classes("hint", found?.remark_warns && "warning")}>${found?.isWhole && found.remark}</p>
   </div>`;
 }
