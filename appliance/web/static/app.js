@@ -8,9 +8,9 @@ import { keepPlace, returnToPlace } from "./places.js";
 import { refreshSession, session } from "./session.js";
 import { useAnswer } from "./ui/hooks.js";
 import { ErrorLine } from "./ui/parts.js";
-import { html, render, useLayoutEffect, useRef } from "./ui/preact.js";
+import { html, render } from "./ui/preact.js";
 
-/** @typedef {[title: string, load: () => Promise<{ default?: unknown }>]} PageEntry */
+/** @typedef {[title: string, load: () => Promise<{ default: unknown }>]} PageEntry */
 
 const REOPEN_EVERY_MS = 3000;
 const OTHERS_AFTER_MS = 5000;
@@ -20,7 +20,7 @@ const OTHERS_AFTER_MS = 5000;
  * first: the node names them in index.html, so that the browser asks for all of them at once.
  * @type {Record<string, PageEntry>}
  */
-const PAGES = /** @type {any} */ ({
+const PAGES = {
   home: ["Home", async () => home],
   sensors: ["Sensors", () => import("./home/sensors.js")],
   chart: ["Chart", () => import("./chart/chart.js")],
@@ -30,7 +30,7 @@ const PAGES = /** @type {any} */ ({
   cluster: ["Cluster", () => import("./cluster/cluster.js")],
   raft: ["Raft", () => import("./raft/raft.js")],
   login: ["Log in", async () => ({ default: LoginPage })],
-});
+};
 /** @type {PageEntry} */
 const MISSING = ["No such page", async () => ({ default: MissingPage })];
 
@@ -42,16 +42,7 @@ const MissingPage = () =>
 function Page({ load, parameters }) {
   const { answer: module, error } = useAnswer(load);
   if (error) return html`<${ErrorLine} error="The node did not send this page. Reload it." />`;
-  if (module && !module.default) return html`<${OldPage} module=${module} parameters=${parameters} />`;
   return module && html`<div><${module.default} parameters=${parameters} /></div>`;
-}
-
-/** @param {any} props */
-function OldPage({ module, parameters }) {
-  const root = useRef(null);
-  const page = module[Object.keys(module).find((name) => name.endsWith("Page")) ?? ""];
-  useLayoutEffect(() => page(root.current, live, parameters), []);
-  return html`<div ref=${root} />`;
 }
 
 let visitCount = 0;

@@ -49,8 +49,6 @@ export async function get(path, parameters = {}) {
   }
 }
 
-export const getJson = (/** @type {any} */ path) => get(path);
-
 /** Send the waiting reads again, when the page has lost its node and has found one again. */
 export function askAgain() {
   for (const request of underWay) request.abort(ASK_AGAIN);

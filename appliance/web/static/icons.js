@@ -1,6 +1,5 @@
 // Small pictures of strokes, in the colour of the text around them.
 
-import { s } from "./dom.js";
 import { html } from "./ui/preact.js";
 
 /** @type {(x: number, y: number, radius: number) => string} */
@@ -32,6 +31,3 @@ const PATHS = {
 /** @param {{ name: keyof typeof PATHS }} props */
 export const Icon = ({ name }) =>
   html`<svg class="icon" viewBox="0 0 24 24" aria-hidden="true"><path d=${PATHS[name]} /></svg>`;
-
-export const icon = (/** @type {keyof typeof PATHS} */ name) =>
-  s("svg", { class: "icon", viewBox: "0 0 24 24", "aria-hidden": "true" }, s("path", { d: PATHS[name] }));

@@ -2,7 +2,6 @@
 // uPlot in our colours: sized by its box, redrawn when the theme changes.
 
 import uPlot from "./vendor/uPlot.js";
-import { cssColour, plainColour } from "./dom.js";
 import { timeLabels } from "./time-axis.js";
 
 const HEIGHT = 190;
@@ -12,6 +11,9 @@ const BYTE_STEPS = [0, 1, 2, 3, 4]
   .sort((a, b) => a - b);
 const TICK = 8;
 const LABEL_HALF = 20;
+
+export const cssColour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
+export const plainColour = (reference) => cssColour(reference.slice(4, -1));
 
 // series: [{label, colour}]; data: uPlot's columns; colours are references such as var(--n1).
 // gutter: {width} of the widest value axis, which plots above each other share; limits: [{limit, colour}], dashed.

@@ -1,7 +1,7 @@
 // A panel of bars: what the meters of one unit counted per hour, day or month.
 
-import { plainColour } from "../dom.js";
 import * as format from "../format.js";
+import { plainColour } from "../plot.js";
 
 /** @import { Drawn, Panel } from "./lines.js" */
 

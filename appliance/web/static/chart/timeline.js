@@ -1,7 +1,7 @@
 // The timeline of a state or a text: its panel and its figures.
 
-import { cssColour, plainColour } from "../dom.js";
 import * as format from "../format.js";
+import { cssColour, plainColour } from "../plot.js";
 
 /**
  * @import { ChartAnswer, TimelineState } from "#api"
