@@ -178,6 +178,8 @@ class MessageConverter:
         """
         if is_notification(message.topic, message.payload, self._node.state.alarms.targets.values()):
             return False
+        if not self.topics and not message.topic.startswith("$"):
+            return True
         matching = self._filters.matching(message.topic)
         self.silent.hear(matching)
         if message.topic and not matching:
@@ -253,14 +255,17 @@ class MessageConverter:
         return self._has(_key(kept_name(self._node.state.keeps_spelling, *spelled), is_text=is_text))
 
     def _has(self, key: SeriesKey) -> bool:
-        return key in self._unstored.newest or key in self._marked.newest or self._stored(key) is not None
+        if key in self._unstored.newest or key in self._marked.newest:
+            return True
+        # `series_id` is quicker, but does not know a series without readings.
+        return bool(self._node.state.series_id(key)) or self._stored(key) is not None
 
     def _stored(self, key: SeriesKey) -> StoredSeries | None:
         return self._node.state.find_series(*names_of(key), is_text=is_text_key(key))
 
     def _has_space_for(self, key: SeriesKey) -> bool:
         """Return whether the series exists or may be created. Count its value if not."""
-        if self._node.state.series_id(key) or self._has(key):
+        if self._has(key):
             return True
         state = self._node.state
         is_text = is_text_key(key)
