@@ -9,8 +9,7 @@ from typing import Final
 from appliance import limits
 from appliance.mqtt.broker.codec.reasons import ReasonCode
 from appliance.mqtt.broker.commits.committer import Committer
-from appliance.mqtt.broker.sessions.connection import MqttConnection
-from appliance.mqtt.broker.sessions.connections import Connections
+from appliance.mqtt.broker.sessions.connection import Connections, MqttConnection
 from appliance.mqtt.broker.sessions.counts import BrokerFigures, Counts, Refusal
 from appliance.mqtt.broker.sessions.interfaces import ClientLink, Convert, RightsOf
 from appliance.mqtt.broker.sessions.parts import BrokerParts
@@ -69,7 +68,7 @@ class Broker:
             bounds=bounds or BrokerBounds(),
             next_number=stored.next_number,
         )
-        self._connections = Connections[MqttConnection](connections_max, f"auto-{clock.wall_ns():x}-")
+        self._connections = Connections(connections_max, f"auto-{clock.wall_ns():x}-")
         self._phase = _BrokerPhase.RESTORING
         self._after_restore: list[Task] = []
         self._running: set[str] = set()

@@ -10,16 +10,15 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final
 
+from appliance.limits import MIB
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import Connect
 from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode
 from appliance.mqtt.broker.sessions import admission
-from appliance.mqtt.broker.sessions.connections import Connections
+from appliance.mqtt.broker.sessions.buffers import Input, Output
 from appliance.mqtt.broker.sessions.conversation import Conversation, Parting
 from appliance.mqtt.broker.sessions.counts import Refusal
-from appliance.mqtt.broker.sessions.input import Input
 from appliance.mqtt.broker.sessions.interfaces import ClientLink, Denied
-from appliance.mqtt.broker.sessions.output import Output
 from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.receiver import LimitReached
 from appliance.mqtt.broker.sessions.rights import Rights
@@ -66,9 +65,7 @@ class MqttConnection:
         "_output", "_parts", "phase", "rights",
     )  # fmt: skip
 
-    def __init__(
-        self, parts: BrokerParts, connections: Connections[MqttConnection], link: ClientLink, address: str
-    ) -> None:
+    def __init__(self, parts: BrokerParts, connections: Connections, link: ClientLink, address: str) -> None:
         self._address = address
         self._parts = parts
         self._connections = connections
@@ -356,3 +353,59 @@ class MqttConnection:
             conversation.end(parting)
         while self._on_closed:
             self._on_closed.pop(0)()
+
+
+INPUT_BYTES_MAX: Final = 64 * MIB
+"""The memory of unhandled input and of topic aliases, for all connections."""
+
+
+class Connections:
+    """The connections of a broker, and the limits that they share."""
+
+    def __init__(self, count_max: int, id_prefix: str) -> None:
+        self._count_max = count_max
+        self._id_prefix = id_prefix
+        self._connect_count = 0
+        self._input_bytes = 0
+        self._waiters: list[Callable[[], None]] | None = []
+        """The connections that wait until the broker is restored. None from then on."""
+
+        self.all: dict[MqttConnection, int] = {}
+        """Each connection, with the size of its input when that was last counted."""
+
+        self.connected: dict[str, MqttConnection] = {}
+        """The connections that have a session, by its key."""
+
+    @property
+    def is_full(self) -> bool:
+        return len(self.connected) >= self._count_max
+
+    def next_number(self) -> int:
+        """Return the number of a CONNECT that has just come."""
+        self._connect_count += 1
+        return self._connect_count
+
+    def client_id_for(self, number: int) -> str:
+        return f"{self._id_prefix}{number}"
+
+    def must_wait(self, resume: Callable[[], None]) -> bool:
+        """Return whether the broker is not restored yet. If so, `resume` is called later."""
+        if self._waiters is not None:
+            self._waiters.append(resume)
+        return self._waiters is not None
+
+    def open_all(self) -> None:
+        waiters, self._waiters = self._waiters or [], None
+        for resume in waiters:
+            resume()
+
+    def count_input(self, connection: MqttConnection, size_bytes: int) -> None:
+        self._input_bytes += size_bytes - self.all[connection]
+        self.all[connection] = size_bytes
+
+    def largest_over_limit(self) -> MqttConnection | None:
+        """Return the connection with the most input, if all together have too much."""
+        return max(self.all, key=self.all.__getitem__) if self._input_bytes > INPUT_BYTES_MAX else None
+
+    def remove(self, connection: MqttConnection) -> None:
+        self._input_bytes -= self.all.pop(connection)

@@ -22,8 +22,8 @@ from appliance.mqtt.broker.codec.packets import (
     Unsubscribe,
 )
 from appliance.mqtt.broker.codec.reasons import ReasonCode, protocol_error
+from appliance.mqtt.broker.sessions.buffers import Output
 from appliance.mqtt.broker.sessions.counts import Refusal
-from appliance.mqtt.broker.sessions.output import Output
 from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.receiver import PublishReceiver
 from appliance.mqtt.broker.sessions.scheduler import Task

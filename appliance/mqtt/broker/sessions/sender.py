@@ -13,8 +13,8 @@ from typing import Final
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import AckPacket, Connect, PubAck, PubRec
 from appliance.mqtt.broker.codec.reasons import ReasonCode, protocol_error
+from appliance.mqtt.broker.sessions.buffers import CHUNK_BYTES, Output
 from appliance.mqtt.broker.sessions.counts import Refusal
-from appliance.mqtt.broker.sessions.output import CHUNK_BYTES, Output
 from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, QueuePlace, Replay
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttProgress

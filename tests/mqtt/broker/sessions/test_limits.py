@@ -10,7 +10,7 @@ import pytest
 from appliance import limits
 from appliance.limits import KIB, MIB, TOPIC_LEVELS_MAX
 from appliance.mqtt.broker.sessions import router, subscriptions
-from appliance.mqtt.broker.sessions.connections import INPUT_BYTES_MAX
+from appliance.mqtt.broker.sessions.connection import INPUT_BYTES_MAX
 from appliance.mqtt.broker.sessions.counts import CLIENT_ID_BYTES_MAX, Refusal
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.state.broker.bounds import PLACE_BYTES

@@ -1,4 +1,4 @@
-"""The bytes on their way to one socket.
+"""The bytes that have come from one socket, and those on their way to it.
 
 Invariant: the socket gets at most a chunk beyond what it has space for. So a large payload stays one object, however
 many slow subscribers wait for it.
@@ -10,7 +10,9 @@ from collections import deque
 from typing import Final
 
 from appliance.limits import KIB
+from appliance.mqtt.broker.codec.decoder import Decoder
 from appliance.mqtt.broker.sessions.interfaces import ClientLink
+from appliance.times.clock import Clock
 
 CHUNK_BYTES: Final = 16 * KIB
 PIECE_BYTES: Final = 48
@@ -18,6 +20,49 @@ PIECE_BYTES: Final = 48
 
 ANSWER_BYTES_MAX: Final = 64 * KIB
 """The memory of unsent answers at which a client's packets wait."""
+
+
+READ_AHEAD_BYTES: Final = 16 * KIB
+"""The input at which reading pauses, unless a packet needs more."""
+
+
+class Input:
+    __slots__ = ("_clock", "_heard_ns", "_is_overdue", "_link", "decoder", "is_reading")
+
+    def __init__(self, link: ClientLink, clock: Clock) -> None:
+        self._link = link
+        self._clock = clock
+        self._heard_ns = clock.monotonic_ns()
+        self._is_overdue = False
+        self.decoder = Decoder()
+        self.is_reading = True
+
+    def feed(self, data: bytes) -> None:
+        self.decoder.feed(data)
+        if self.is_reading and self.decoder.buffered_bytes > READ_AHEAD_BYTES:
+            self.is_reading = False
+            self._link.pause_reading()
+
+    def read_on(self) -> None:
+        if not self.is_reading:
+            self.is_reading = True
+            self._link.resume_reading()
+
+    def drop(self) -> None:
+        self.decoder = Decoder()
+
+    def hear(self) -> None:
+        self._heard_ns = self._clock.monotonic_ns()
+        self._is_overdue = False
+
+    def is_silent_for(self, duration_ns: int) -> bool:
+        """Return True at the second look that finds the time up.
+
+        If the node itself stood still, the client's packets are read between the two.
+        """
+        was_overdue = self._is_overdue
+        self._is_overdue = self._clock.monotonic_ns() - self._heard_ns > duration_ns
+        return was_overdue and self._is_overdue
 
 
 class Output:
