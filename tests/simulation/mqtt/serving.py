@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from appliance.errors import NotApplied
+from appliance.ingest.left_out import LeftOut
 from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.broker import Broker
@@ -21,6 +22,11 @@ from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Action, Schedul
 
 SENSOR = "mqtt"
 TICK_NS = 250 * MILLISECOND_NS
+
+
+class _Unlogged(LeftOut):
+    def _say(self) -> None:
+        """Keep the losses that the faults cause out of the simulator's output."""
 
 
 class Period:
@@ -44,6 +50,7 @@ class Period:
             epoch=core.serving.duty.epoch,
             writer=rng.getrandbits(64),
             wake=self._wake_committer,
+            left_out=_Unlogged(),
             waiting_bytes_max=rng.choice((30_000, 1 << 25)),
         )
         self.broker = Broker(
