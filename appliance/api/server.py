@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -19,7 +20,6 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from appliance import limits
 from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
-from appliance.api.call_counts import Tally, counter_of
 from appliance.api.calls import Service, log
 from appliance.api.services import cluster, devices, key_value, mqtt, policy, reading, sample, tokens
 from appliance.api.write.arrivals import note_end
@@ -121,8 +121,8 @@ class ClientServer:
         self._health_task: asyncio.Task[None] | None = None
         self._server: Server | None = None
         self.port = 0
-        self.tally: Tally = Tally()
-        """The number of ended calls, by method and code."""
+        self.tally: Counter[tuple[str, str]] = Counter()
+        """The number of ended calls of served methods, by `Service/Method` and code. A stream is one call."""
 
     async def start(self) -> None:
         """Open the port and serve. Raises ConfigurationError if the port can't be opened."""
@@ -160,10 +160,12 @@ class ClientServer:
 
     def _new_server(self) -> Server:
         gate = GatedHandlers(self.handlers, self._access)
-        count = counter_of(self.tally, self.handlers)
+        short_names = {path: path.rpartition(".")[2] for path in self.handlers}
 
         def on_end(call: Call) -> None:
-            count(call)
+            if (name := short_names.get(call.method)) is not None:
+                # `name` would take two calls more.
+                self.tally[name, call.code()._name_] += 1
             note_end(self._node.arrivals, call)
 
         server = Server((gate,), options=_OPTIONS, on_end=on_end)

@@ -1,4 +1,4 @@
-"""The parts of a node that several packages above it use. Each combines them in its own `interfaces.py`.
+"""The parts of a node that several packages above it use.
 
 The running node and a node that stands by both have them. Every method is called on the loop thread. deadline_ns is
 absolute, on time.monotonic_ns(); None means no deadline.
