@@ -19,10 +19,9 @@ from starlette.requests import Request
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
-from appliance.limits import DISPLAY_NAME_BYTES_MAX, NAME_BYTES_MAX
+from appliance.limits import DISPLAY_NAME_BYTES_MAX, NAME_BYTES_MAX, UNIT_BYTES_MAX
 from appliance.names.roll_ups import rolled_from
 from appliance.state import StateMachine
-from appliance.state.descriptions.layer import TEXT_BYTES_MAX
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.views.alarms import AlarmIndex, RingingAlarms, ringing_alarms
 from appliance.web.views.catalog import Cards, Catalog, Catalogs, Shelf, shelf_of
@@ -99,11 +98,10 @@ class HomeAnswer(Struct):
 class TextLimits(Struct):
     """The most bytes of each text that the owner may set."""
 
-    name: int = TEXT_BYTES_MAX["name"]
-    room: int = TEXT_BYTES_MAX["room"]
-    unit: int = TEXT_BYTES_MAX["unit"]
-    device: int = TEXT_BYTES_MAX["device"]
-    words: int = DISPLAY_NAME_BYTES_MAX
+    name: int = DISPLAY_NAME_BYTES_MAX
+    """The limit of a display name, a room and a word."""
+
+    unit: int = UNIT_BYTES_MAX
 
 
 class DeviceFields(Struct):

@@ -14,9 +14,6 @@ import { html, useState } from "../ui/preact.js";
 
 /** @import { DescribedSeries, DescriptionAnswer, DeviceAnswer, DeviceCard } from "#api" */
 
-const NAME_BYTES_MAX = 200;
-const UNIT_BYTES_MAX = 40;
-
 const KINDS = Object.entries({ measurement: "Measurement", meter: "Meter", state: "State" });
 const REQUEST_KINDS = /** @type {const} */ ({
   measurement: "KIND_MEASUREMENT",
@@ -38,16 +35,16 @@ const roomMeant = (typed, own, rooms) =>
 /**
  * Return the state of a form, the values that it means, the props of its fields, and the fields of its request.
  * @template {{ room: string } & Record<string, string | boolean>} V
- * @param {V} now @param {Partial<V>} automatic @param {string[]} rooms
+ * @param {V} now @param {Partial<V>} automatic @param {DescriptionAnswer | DeviceAnswer} answer
  */
-function useEdit(now, automatic, rooms) {
+function useEdit(now, automatic, { rooms, bytes_max: limits }) {
   const form = useForm(now);
   const typed = { ...form.values };
   for (const [name, value] of Object.entries(typed))
     if (typeof value === "string") Object.assign(typed, { [name]: value.trim() });
   const meant = { ...typed, room: roomMeant(typed.room, now.room, rooms) };
   /** @param {keyof V} name @param {string | false} remark */
-  function field(name, remark = false, bytes_max = NAME_BYTES_MAX) {
+  function field(name, remark = false, bytes_max = limits.name) {
     const hints = [meant[name] !== automatic[name] && `Automatic: ${automatic[name] || "none"}`, remark];
     const check = () =>
       meant[name] !== now[name] &&
@@ -95,11 +92,11 @@ function valuesOf({ name, device_name: device, room, unit, kind, words: both, di
 
 /** @param {{ answer: DescriptionAnswer }} props */
 function SeriesForm({ answer }) {
-  const { series, is_text, rooms } = answer;
+  const { series, is_text } = answer;
   const now = { ...valuesOf(series), pinned: isPinned(series), which: "" };
   const automatic = valuesOf(answer.automatic);
   if (series.device === answer.automatic.device) automatic.device = now.device;
-  const { form, meant, field, room, changes } = useEdit(now, automatic, rooms);
+  const { form, meant, field, room, changes } = useEdit(now, automatic, answer);
   const [twins, setTwins] = useState(/** @type {DeviceCard[]} */ ([]));
   const asksWhich = twins.length > 1 && isAlike(twins[0].name, meant.device);
 
@@ -148,7 +145,7 @@ function SeriesForm({ answer }) {
     <//>
     ${asksWhich && html`<${Select} label="Which one?" name="which" choices=${[["", "Choose…"], ...choices]} />`}
     <${Row}>
-      <${Field} label="Unit" suggestions=${UNITS} ...${field("unit", unitRemark, UNIT_BYTES_MAX)} />
+      <${Field} label="Unit" suggestions=${UNITS} ...${field("unit", unitRemark, answer.bytes_max.unit)} />
       <${Select} label="Kind" choices=${KINDS} disabled=${is_text} ...${field("kind")} />
     <//>
     <div hidden=${is_text || meant.kind !== "state"}>
@@ -186,10 +183,11 @@ export async function editDevice(id) {
 }
 
 /** @param {{ answer: DeviceAnswer }} props */
-function DeviceForm({ answer: { series, automatic, rooms } }) {
+function DeviceForm({ answer }) {
+  const { series, automatic } = answer;
   const [first] = series;
   const now = { name: first.device_name, room: first.room, hidden: first.device_hidden };
-  const { form, field, room, changes } = useEdit(now, automatic, rooms);
+  const { form, field, room, changes } = useEdit(now, automatic, answer);
   async function save() {
     const request = changes(["name", "room", "hidden"]);
     if (!changesNothing(request)) await call("DeviceService/SetDevice", { device: first.device, ...request });
