@@ -86,7 +86,7 @@ class MessageConverter:
         self,
         node: Node,
         left_out: LeftOut,
-        topics: Sequence[str],
+        topics: Sequence[str] | None,
         *,
         start: Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]] = asyncio.create_task,
         series_max: int = limits.SERIES_MAX,
@@ -106,13 +106,13 @@ class MessageConverter:
         self.discovery = Discovery(node, left_out)
         self.set_topics(topics)
 
-    def set_topics(self, topics: Sequence[str]) -> None:
-        """Read the messages of these filters. Without any, all topics count, and discovery says which hold text."""
+    def set_topics(self, topics: Sequence[str] | None) -> None:
+        """Read the messages of these filters. With None, all topics count, and discovery says which hold text."""
         self.topics = topics
-        self._filters = Filters(topics or ["#"])
+        self._filters = Filters(["#"] if topics is None else topics)
         self._forms = Forms(self._filters, self._exists)
         self.set_aside = SetAsideTopics()
-        self.silent = SilentFilters(topics)
+        self.silent = SilentFilters(topics or ())
         self.stale = StaleSeries()
         self.mixed = MixedSensors()
 
@@ -178,7 +178,7 @@ class MessageConverter:
         """
         if is_notification(message.topic, message.payload, self._node.state.alarms.targets.values()):
             return False
-        if not self.topics and not message.topic.startswith("$"):
+        if self.topics is None and not message.topic.startswith("$"):
             return True
         matching = self._filters.matching(message.topic)
         self.silent.hear(matching)
@@ -244,7 +244,7 @@ class MessageConverter:
 
     def _is_named(self, topic: str) -> bool:
         """Return whether a filter or a discovery message names a topic that is read."""
-        return bool(self.topics) or self.discovery.topics.names(topic)
+        return self.topics is not None or self.discovery.topics.names(topic)
 
     def _count_omissions(self, topic: str, found: Found) -> None:
         for reason, count in found.counts.items():

@@ -51,7 +51,9 @@ def received(packet_id: int, qos: int, topic: str, payload: bytes, **fields: Any
     )
 
 
-def recorder_for(node: FakeNode, left_out: LeftOut, topics: Sequence[str], **options: int) -> SourceRecorder:
+def recorder_for(
+    node: FakeNode, left_out: LeftOut, topics: Sequence[str] | None, **options: int
+) -> SourceRecorder:
     return SourceRecorder(node, left_out, MessageConverter(node, left_out, topics, **options))
 
 

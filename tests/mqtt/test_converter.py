@@ -200,6 +200,12 @@ async def test_numbers_and_text_each_leave_their_own_last_tenth() -> None:
     assert left_out.counts == {("mqtt", "text"): 3, ("mqtt", "refused"): 3}
 
 
+async def test_a_source_without_topics_stores_nothing_from_its_earlier_subscriptions() -> None:
+    node = FakeNode()
+    await recorder_for(node, LeftOut(), ()).record([message("attic/temperature", 21.5)])
+    assert node.state.series_count == 0
+
+
 async def test_text_is_counted_until_the_cluster_can_store_it() -> None:
     node = FakeNode(features.TEXT - 1)
     left_out = await recorded(node, message("valve", {"mode": "heat", "t": 20}))

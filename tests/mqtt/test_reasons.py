@@ -25,7 +25,7 @@ from tests.mqtt.recording import FakeNode, received, recorder_for
 async def test_text_that_is_not_stored_is_listed_with_advice(payload: str, advice: str) -> None:
     node = FakeNode()
     arrival = received(0, 0, "garten/pool/temp", payload.encode(), sender=Sender(Way.BROKER, "pool"))
-    await recorder_for(node, LeftOut(), ()).record([arrival])
+    await recorder_for(node, LeftOut(), None).record([arrival])
     (refusal,) = node.arrivals.report().refusals
     assert advice in refusal.detail
     assert not refusal.detail.endswith("…")

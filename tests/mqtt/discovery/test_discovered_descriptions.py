@@ -39,7 +39,7 @@ class Reader:
     def __init__(self, node: FakeNode | None = None) -> None:
         self.node = node or FakeNode()
         self.left_out = LeftOut()
-        self._recorder = recorder_for(self.node, self.left_out, ())
+        self._recorder = recorder_for(self.node, self.left_out, None)
         self.discovery = self._recorder.converter.discovery
 
     async def send(self, *messages: tuple[str, Any]) -> None:

@@ -106,7 +106,7 @@ async def test_without_filters_text_needs_a_discovery_message_or_a_series_that_e
     node, left_out = FakeNode(), LeftOut()
     await recorder_for(node, left_out, ["#"]).record([received(1, 1, "old/mode", b"cool")])
 
-    converter = MessageConverter(node, left_out, ())
+    converter = MessageConverter(node, left_out, None)
     messages = [("new/mode", b"heat"), (CONFIG, naming("new/mode")), ("new/mode", b"auto")]
     messages += [("old/mode", b"heat"), ("other", b'{"mode":"heat","level":2}')]
     rows = [
@@ -129,7 +129,7 @@ async def test_without_filters_a_word_follows_the_numbers_of_its_name(is_stored:
     if is_stored:
         await recorder_for(node, left_out, ["#"]).record([received(0, 0, *each) for each in before])
 
-    converter = MessageConverter(node, left_out, ())
+    converter = MessageConverter(node, left_out, None)
     messages = after if is_stored else before + after
     rows = [
         row

@@ -57,7 +57,7 @@ class Period:
         self._has_failed = False
         self._left_out = left_out
         self._tasks: set[asyncio.Task[Any]] = set()
-        self.converter = MessageConverter(node, left_out, (), start=self._start)
+        self.converter = MessageConverter(node, left_out, None, start=self._start)
         self.committer = Committer(
             lambda: node.state,
             system_clock,
@@ -89,8 +89,9 @@ class Period:
         """Take the epoch of the node's duty, and the topics of the cluster's setting."""
         self.committer.epoch = epoch
         state = self._node.state
-        if state.settings.broker.topics != self.converter.topics:
-            self.converter.set_topics(state.settings.broker.topics)
+        topics = state.settings.broker.topics or None
+        if topics != self.converter.topics:
+            self.converter.set_topics(topics)
             self._start(self.converter.silent.start(state.series_names(include_text=True)))
 
     def tick(self) -> None:
