@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 REPLACE_TIMEOUT_NS: Final = 10 * SECOND_NS
 
 
-class Admission:
+class MemberAdmission:
     """Admits new members through one node of a cluster."""
 
     def __init__(self, config: Config, core: NodeCore, node: Node, trust: Trust) -> None:

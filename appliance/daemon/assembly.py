@@ -21,7 +21,7 @@ from appliance.errors import RaftberryError
 from appliance.host.memory import settle
 from appliance.host.notify import Notifier
 from appliance.host.resources import read_resources
-from appliance.ingest.influx.handler import Common
+from appliance.ingest.influx.handler import SharedIngest
 from appliance.ingest.left_out import LeftOut
 from appliance.model import Member
 from appliance.mqtt.alarms import AlarmPublisher, BrokerRelay
@@ -90,7 +90,7 @@ class Parts:
     node: Node
     links: PeerLinks
     upcalls: CoreLinks
-    ingest: Common
+    ingest: SharedIngest
     broker: BrokerServer
     source: SourceReader
 
@@ -181,7 +181,7 @@ def assemble(
     peers = addresses_of(core.contacts.peers.values(), core.contacts)
     upcalls = CoreLinks(core, node, lambda member, frame: relay.on_frame(member, frame))  # noqa: PLW0108
     links = PeerLinks(serving.peer_server, peers, upcalls, rng=serving.rng)
-    ingest = Common()
+    ingest = SharedIngest()
     broker = _make_broker(config, serving.trust, core, node, ingest.tallies.left_out)
     relay: BrokerRelay = BrokerRelay(core, SideLinks(core, links), broker)
     reader = SourceReader(source, core, node, ingest.tallies.left_out)

@@ -27,7 +27,7 @@ from appliance.api.server import UNIX_PREFIX, ClientServer
 from appliance.api.services import join, local, logins
 from appliance.api.services.cluster import AskPeers
 from appliance.config.load import Config
-from appliance.daemon.admission import Admission
+from appliance.daemon.admission import MemberAdmission
 from appliance.daemon.announcing import announcing
 from appliance.daemon.assembly import Parts, Serving, addresses_of, assemble, end_process, node_options
 from appliance.daemon.backup_folder import BackupFolder
@@ -332,7 +332,7 @@ def _local_server(
     life: Life,
     config: Config,
     node: Node | StandbyNode,
-    admission: Admission | None = None,
+    admission: MemberAdmission | None = None,
     ask_peers: AskPeers | None = None,
 ) -> ClientServer:
     """Return the server of the local socket, for root and the service's group. An owner's page calls its handlers."""
@@ -374,7 +374,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
     trust = serving.trust
     core = parts.core
     access = Access(lambda: core.state.access, system_clock, is_token_required=trust.is_token_required)
-    admission = Admission(config, core, parts.node, trust)
+    admission = MemberAdmission(config, core, parts.node, trust)
     client = ClientServer(
         parts.node,
         config.client.address,

@@ -22,12 +22,12 @@ from appliance.ingest.readings import Row, Series
 from appliance.mqtt.discovery.configs import is_discovery
 from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.message import Publication, Steps
-from appliance.mqtt.messages.forms import Forms
+from appliance.mqtt.messages.forms import PayloadForms
 from appliance.mqtt.messages.reader import (
     EXAMPLE_CHARACTERS_MAX,
-    Found,
     MessageReader,
     MessageRefused,
+    ParsedMessage,
 )
 from appliance.mqtt.messages.reader import Value as Parsed
 from appliance.mqtt.messages.text_rules import why_no_number
@@ -110,7 +110,7 @@ class MessageConverter:
         """Read the messages of these filters. With None, all topics count, and discovery says which hold text."""
         self.topics = topics
         self._filters = Filters(["#"] if topics is None else topics)
-        self._forms = Forms(self._filters, self._exists)
+        self._forms = PayloadForms(self._filters, self._exists)
         self.set_aside = SetAsideTopics()
         self.silent = SilentFilters(topics or ())
         self.stale = StaleSeries()
@@ -246,7 +246,7 @@ class MessageConverter:
         """Return whether a filter or a discovery message names a topic that is read."""
         return self.topics is not None or self.discovery.topics.names(topic)
 
-    def _count_omissions(self, topic: str, found: Found) -> None:
+    def _count_omissions(self, topic: str, found: ParsedMessage) -> None:
         for reason, count in found.counts.items():
             first = next((each for each in found.omissions if each.reason == reason), None)
             self._left_out.add(MQTT, reason, count, f"{topic} {first.path}: {first.text}" if first else topic)

@@ -22,7 +22,7 @@ from appliance.api.calls import Handlers
 from appliance.api.page_calls import PageCalls
 from appliance.errors import RaftberryError
 from appliance.ingest.http.tokens import HttpAccess, authorization_of
-from appliance.ingest.influx.handler import Writing
+from appliance.ingest.influx.handler import WriteEndpoints
 from appliance.ingest.influx.responses import HEADERS
 from appliance.ingest.influx.routes import make_routes, plain_endpoints
 from appliance.node.access.access import Access
@@ -101,7 +101,7 @@ def make_web_server(
 
     `services` are the gRPC handlers that pages call. `is_insecure` lets public names reach a node without tokens.
     """
-    writing = Writing(node, access, process_info.ingest)
+    writing = WriteEndpoints(node, access, process_info.ingest)
     queries = Queries(node, HttpAccess(access, "read"), authorization_of, HEADERS)
     request_counts = process_info.ingest.tallies.requests
     influx_routes = make_routes(writing, request_counts, queries.respond)

@@ -10,7 +10,7 @@ from typing import Final
 from appliance.ingest.appender import IngestNode
 from appliance.ingest.http.gathering import Gathering
 from appliance.ingest.http.write_only import WriteOnlyAccess
-from appliance.ingest.influx.handler import Common, Writing
+from appliance.ingest.influx.handler import SharedIngest, WriteEndpoints
 from appliance.ingest.influx.routes import make_app, plain_endpoints
 from appliance.node.interfaces import Authorizer
 from appliance.web.server.gate import Gate
@@ -23,7 +23,7 @@ CONNECTIONS_MAX: Final = 1_200
 
 @asynccontextmanager
 async def open_devices(
-    address: str, node: IngestNode, access: Authorizer, common: Common, *, is_any_host_allowed: bool
+    address: str, node: IngestNode, access: Authorizer, common: SharedIngest, *, is_any_host_allowed: bool
 ) -> AsyncIterator[None]:
     """Serve the port while the body runs, unless `address` is empty.
 
@@ -32,7 +32,7 @@ async def open_devices(
     if not address:
         yield
         return
-    writing = Writing(node, WriteOnlyAccess(access), common, Gathering(asyncio.get_running_loop()))
+    writing = WriteEndpoints(node, WriteOnlyAccess(access), common, Gathering(asyncio.get_running_loop()))
     app = make_app(writing, common.tallies.requests)
     gate = Gate(app, is_any_host_allowed=is_any_host_allowed)
     posts = PlainPosts(

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 
 from appliance.host.resources import read_resources
-from appliance.ingest.influx.handler import Common
+from appliance.ingest.influx.handler import SharedIngest
 from appliance.model import Resources
 from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.source.reader import SourceReader
@@ -33,7 +33,7 @@ class ProcessInfo:
     authority_pem: Callable[[], bytes] = bytes
     """Returns the certificate of the cluster's CA, which is public. Empty without TLS."""
 
-    ingest: Common = field(default_factory=Common)
+    ingest: SharedIngest = field(default_factory=SharedIngest)
     """The shared state of the ports that accept readings by HTTP."""
 
     source: SourceReader | None = None

@@ -12,7 +12,7 @@ import pytest
 from appliance.config.load import Config, load
 from appliance.daemon.port_security import Trust
 from appliance.errors import ConfigurationError
-from appliance.ingest.influx.handler import Common
+from appliance.ingest.influx.handler import SharedIngest
 from appliance.model import ClusterId, MemberId
 from appliance.node.access.access import Access
 from appliance.security.keyring import Keyring
@@ -28,7 +28,7 @@ async def port(node: FakeNode, *, is_any_host_allowed: bool = False) -> AsyncIte
     address = f"127.0.0.1:{free_port()}"
     access = Access(lambda: node.state.access, system_clock, is_token_required=False)
     async with (
-        open_devices(address, node, access, Common(), is_any_host_allowed=is_any_host_allowed),
+        open_devices(address, node, access, SharedIngest(), is_any_host_allowed=is_any_host_allowed),
         httpx.AsyncClient(base_url=f"http://{address}", trust_env=False) as http,
     ):
         yield http
@@ -57,7 +57,7 @@ async def test_an_address_that_cannot_be_opened_names_its_option() -> None:
         taken = http.base_url.netloc.decode()
         access = Access(lambda: FakeNode().state.access, system_clock, is_token_required=False)
         with pytest.raises(ConfigurationError, match=f"devices.address {taken} cannot be opened"):
-            async with open_devices(taken, FakeNode(), access, Common(), is_any_host_allowed=False):
+            async with open_devices(taken, FakeNode(), access, SharedIngest(), is_any_host_allowed=False):
                 raise AssertionError
 
 

@@ -14,7 +14,7 @@ from appliance import features
 from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.broker.commits.committer import CommitCounts
 from appliance.mqtt.broker.server.period import Period
-from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.converter import MessageConverter
 from appliance.mqtt.message import Publication
@@ -67,7 +67,7 @@ async def serving(node: MemoryNode, left_out: LeftOut, topics: tuple[str, ...]) 
         left_out,
         epoch=node.serving.duty.epoch,
         rights_of=Rights,
-        counts=Counts(),
+        counts=BrokerCounts(),
         commit_counts=CommitCounts(),
     )
     yield period

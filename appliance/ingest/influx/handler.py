@@ -28,7 +28,7 @@ from appliance.errors import (
 )
 from appliance.ingest.appender import Appender, IngestNode
 from appliance.ingest.batch_builder import too_much_for_a_sequence
-from appliance.ingest.http.bodies import Bodies, TooLarge, Unreadable
+from appliance.ingest.http.bodies import Bodies, BodyTooLarge, BodyUnreadable
 from appliance.ingest.http.gathering import Gathering
 from appliance.ingest.http.tokens import HttpAccess, RequestHead, authorization_of, check_may_write
 from appliance.ingest.influx.parsing_queue import ATOMIC_PART_BYTES, PART_BYTES, ParsingQueue
@@ -66,7 +66,7 @@ Take = Callable[[Readings, KnownFields], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
-class Tallies:
+class IngestCounts:
     """The counts of this package for the metrics."""
 
     requests: Counter[tuple[str, str]] = field(default_factory=Counter)
@@ -89,21 +89,21 @@ class LineCache:
 
 
 @dataclass(frozen=True, slots=True)
-class Common:
+class SharedIngest:
     """The objects that all ports of a node share."""
 
-    tallies: Tallies = field(default_factory=Tallies)
+    tallies: IngestCounts = field(default_factory=IngestCounts)
     bodies: Bodies = field(default_factory=Bodies)
     queue: ParsingQueue = field(default_factory=ParsingQueue)
     cache: LineCache = field(default_factory=LineCache)
     new_cluster: NewCluster = field(default_factory=NewCluster)
 
 
-class Writing:
+class WriteEndpoints:
     """The write endpoints of one port."""
 
     def __init__(
-        self, node: IngestNode, access: Authorizer, common: Common, gathering: Gathering | None = None
+        self, node: IngestNode, access: Authorizer, common: SharedIngest, gathering: Gathering | None = None
     ) -> None:
         """Create the endpoints. With `gathering`, plain requests wait for each other."""
         self._gathering = gathering
@@ -255,9 +255,9 @@ class Writing:
 
     def _refusal(self, error: RaftberryError) -> Response:
         match error:
-            case TooLarge():
+            case BodyTooLarge():
                 return json_response(413, error.message)
-            case Unreadable() | InvalidArgument() | SequenceReused() | SequenceTooOld():
+            case BodyUnreadable() | InvalidArgument() | SequenceReused() | SequenceTooOld():
                 return json_response(400, error.message)
             case PermissionDenied():
                 return text_response(403, f"{AUTHORIZATION_FAILED}: {error.message}")

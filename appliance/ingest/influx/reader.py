@@ -18,7 +18,7 @@ from typing import Final
 
 import numpy as np
 
-from appliance.ingest.influx.slices import Slice
+from appliance.ingest.influx.slices import LineSlice
 from appliance.ingest.influx.values import FIELDS_MAX, VALUE_BYTES_MAX, LineError, number_of, text_of, time_of
 from appliance.ingest.influx.vocabulary import HEAD_BYTES_MAX, Vocabulary
 from appliance.ingest.readings import (
@@ -161,7 +161,7 @@ class LineReader:
         if self._cells:
             self._pieces.append(columns_of(self._cells))
             self._cells = []
-        lines = Slice(self._body[self.cursor : end])
+        lines = LineSlice(self._body[self.cursor : end])
         yield from lines.read(self._unit_ns, self._vocabulary, self._heads)
         if lines.texts:
             lines.bits[lines.fields & TYPE_MASK == STRING] += len(self._texts)
@@ -182,7 +182,7 @@ class LineReader:
         self.reading_count += len(columns[0])
         self.cursor = max(self.cursor, end)
 
-    def _read_odd_lines(self, lines: Slice) -> Generator[None, None, list[int]]:
+    def _read_odd_lines(self, lines: LineSlice) -> Generator[None, None, list[int]]:
         """Read the odd lines of a slice alone. Return the line of each of their readings.
 
         After a stray quote, a line may end elsewhere than the slice has it. The next lines are then odd too.

@@ -15,7 +15,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from appliance.ingest.http.tokens import RequestHead
 from appliance.ingest.influx import compatibility
-from appliance.ingest.influx.handler import Writing
+from appliance.ingest.influx.handler import WriteEndpoints
 from appliance.ingest.influx.responses import json_response, text_response
 from appliance.ingest.influx.write_options import options_of_v3
 
@@ -29,7 +29,7 @@ _PREFIXES: Final = ("/api/v2/", "/api/v3/")
 
 
 def make_routes(
-    writing: Writing, requests: Counter[tuple[str, str]], query: Respond = compatibility.query
+    writing: WriteEndpoints, requests: Counter[tuple[str, str]], query: Respond = compatibility.query
 ) -> list[BaseRoute]:
     """Return the routes. They check the token themselves.
 
@@ -67,7 +67,7 @@ def refusal(path: str, status: int, error: str) -> Response | None:
 
 
 def plain_endpoints(
-    writing: Writing, requests: Counter[tuple[str, str]]
+    writing: WriteEndpoints, requests: Counter[tuple[str, str]]
 ) -> dict[str, Callable[[RequestHead, bytes, str], Awaitable[Response]]]:
     """Return the endpoints for small writes that have arrived whole, by path."""
 
@@ -79,7 +79,7 @@ def plain_endpoints(
     return {path: partial(respond, path) for path in WRITE_PATHS}
 
 
-def make_app(writing: Writing, requests: Counter[tuple[str, str]]) -> ASGIApp:
+def make_app(writing: WriteEndpoints, requests: Counter[tuple[str, str]]) -> ASGIApp:
     """Return the same routes for a port that has no others."""
     return Starlette(routes=make_routes(writing, requests))
 

@@ -56,7 +56,7 @@ _ROLES[_EQUALS, [_COMMA, _SPACE, _NEWLINE]] = _VALUE
 _ROLES[_SPACE, _NEWLINE] = _TIME
 
 
-class Slice:
+class LineSlice:
     """Whole lines. After `read`, the columns have the readings of all lines, and those of odd lines are void."""
 
     def __init__(self, lines: bytes) -> None:

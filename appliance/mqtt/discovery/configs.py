@@ -90,11 +90,11 @@ class UnreadableConfig(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Members:
+class ConfigObject:
     """A JSON object whose keys may be long or short. `outer` is the message around a component."""
 
     own: Mapping[str, object]
-    outer: Members | None = None
+    outer: ConfigObject | None = None
 
     def get(self, key: str) -> object:
         """Return the value of a long key, or None."""
@@ -138,18 +138,18 @@ class DiscoveryConfig:
             raise UnreadableConfig("it is not valid JSON, or was cut") from None
         if not isinstance(content, dict):
             raise UnreadableConfig("it is no JSON object")
-        self._root = Members(content)
+        self._root = ConfigObject(content)
         components = self._root.get("components")
         components = components if isinstance(components, dict) else {}
         if len(components) > ENTITIES_MAX:
             raise UnreadableConfig(f"it has more than {ENTITIES_MAX} components")
         self._components = [
-            Members(each, self._root) for each in components.values() if isinstance(each, dict)
+            ConfigObject(each, self._root) for each in components.values() if isinstance(each, dict)
         ]
         device = self._root.get("device")
-        self.device = Members(device if isinstance(device, dict) else {})
+        self.device = ConfigObject(device if isinstance(device, dict) else {})
 
-    def entities(self, topic: str) -> list[tuple[str, Members]]:
+    def entities(self, topic: str) -> list[tuple[str, ConfigObject]]:
         """Return each entity after its platform, such as `sensor`. `topic` is that of the message."""
         platform = topic.split("/")[1]
         if platform != "device":
@@ -175,7 +175,7 @@ def has_wildcard(topic: str) -> bool:
     return "+" in topic or "#" in topic
 
 
-def _names_state(entity: Members, key: str) -> bool:
+def _names_state(entity: ConfigObject, key: str) -> bool:
     if key in ("topic", "t"):
         # A device trigger has its actions there, but a camera its pictures.
         return entity.get("automation_type") is not None

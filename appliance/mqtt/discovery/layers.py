@@ -18,7 +18,7 @@ from appliance.devices.known.programs import describe_program
 from appliance.devices.known.table import RANK_DIAGNOSTIC, Row, table
 from appliance.devices.known.words import readable
 from appliance.ingest.readings import Series
-from appliance.mqtt.discovery.configs import PREFIX, TEXT_CHARACTERS_MAX, Members
+from appliance.mqtt.discovery.configs import PREFIX, TEXT_CHARACTERS_MAX, ConfigObject
 from appliance.mqtt.discovery.templates import ShownValue, shown_by
 from appliance.mqtt.messages.reader import number_of, series_at
 from appliance.names.from_tags import sensor_name
@@ -93,7 +93,7 @@ class _Value(NamedTuple):
 
 
 def describe_entity(
-    node: str, platform: str, entity: Members, device: Members, topics_for: TopicsFor
+    node: str, platform: str, entity: ConfigObject, device: ConfigObject, topics_for: TopicsFor
 ) -> Iterator[tuple[Series, Layer, bool]]:
     """Yield each series of an entity, its layer, and whether Home Assistant shows it as it is stored.
 
@@ -106,7 +106,7 @@ def describe_entity(
             yield series, _layer(series, value, node, entity, device), value.shown.is_plain
 
 
-def _values(platform: str, entity: Members, name: str) -> Iterator[_Value]:
+def _values(platform: str, entity: ConfigObject, name: str) -> Iterator[_Value]:
     topic = entity.topic("state_topic")
     if topic and platform not in ("climate", "water_heater", "button", "scene", "update"):
         if platform == "light" and entity.text("schema") == "json":
@@ -132,13 +132,13 @@ def _values(platform: str, entity: Members, name: str) -> Iterator[_Value]:
             yield _Value(topic, shown, row, _joined(name, row.name or ""))
 
 
-def _has_states_as_position(entity: Members) -> bool:
+def _has_states_as_position(entity: ConfigObject) -> bool:
     """Return whether a cover's position is only its state, as that of a Z-Wave garage door that is 255 when open."""
     is_beyond = (number_of(entity.get("state_open")) or 0) > (number_of(entity.get("position_open")) or 100)
     return is_beyond and entity.topic("position_topic") == entity.topic("state_topic")
 
 
-def _state(platform: str, entity: Members, value: _Value) -> _Value:
+def _state(platform: str, entity: ConfigObject, value: _Value) -> _Value:
     """Return the value with the fields of the entity's classes, and with its words in the order of 0 and 1."""
     unit = entity.text("unit_of_measurement")
     row = entity_row(platform, entity.text("device_class"), entity.text("state_class"), unit)
@@ -168,7 +168,7 @@ def _words(meanings: tuple[str, str], off: object, on: object) -> tuple[str, str
     return words.get(0, ""), words.get(1, "")
 
 
-def _layer(series: Series, value: _Value, node: str, entity: Members, device: Members) -> Layer:
+def _layer(series: Series, value: _Value, node: str, entity: ConfigObject, device: ConfigObject) -> Layer:
     """Return the layer of a series. It leaves to the well-known names what these know better."""
     row = value.row
     known = describe_program(SeriesFacts(*series))
@@ -203,7 +203,7 @@ def _layer(series: Series, value: _Value, node: str, entity: Members, device: Me
     )
 
 
-def _hardware_id(device: Members) -> str | None:
+def _hardware_id(device: ConfigObject) -> str | None:
     """Return the id that the identifiers of a device give it."""
     identifiers = device.get("identifiers") or device.get("connections")
     for _ in range(2):
@@ -214,7 +214,7 @@ def _hardware_id(device: Members) -> str | None:
     return sensor_name(f"{PREFIX}{str(identifiers)[:TEXT_CHARACTERS_MAX]}")
 
 
-def _known_id(known: Layer | None, node: str, entity: Members, device: Members) -> str | None:
+def _known_id(known: Layer | None, node: str, entity: ConfigObject, device: ConfigObject) -> str | None:
     """Return the well-known id of the device. It stays, so that the device keeps what the owner gave it."""
     if known is not None and known.device and _is_own_topic(known.device, node, entity):
         # Zigbee2MQTT repeats each endpoint of a device below its topic.
@@ -224,7 +224,7 @@ def _known_id(known: Layer | None, node: str, entity: Members, device: Members) 
     return None
 
 
-def _is_own_topic(known_device: str, node: str, entity: Members) -> bool:
+def _is_own_topic(known_device: str, node: str, entity: ConfigObject) -> bool:
     """Return whether the well-known device is one device. Others use ESPHome's form for many: `home/sensor/A/state`."""
     topic = entity.topic("state_topic")
     has_that_form = topic.startswith(f"{known_device}/") and topic.endswith("/state")
@@ -232,7 +232,7 @@ def _is_own_topic(known_device: str, node: str, entity: Members) -> bool:
     return not has_that_form or is_named_so or entity.topic("availability_topic") == f"{known_device}/status"
 
 
-def _own_name(entity: Members, device: Members) -> str:
+def _own_name(entity: ConfigObject, device: ConfigObject) -> str:
     """Return the entity's name without that of its device, which older programs put before it."""
     name = entity.text("name")[:NAME_CHARACTERS_MAX]
     prefix = device.text("name")

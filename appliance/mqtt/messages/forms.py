@@ -46,7 +46,7 @@ class _PayloadForm:
     """The sensor and the key of the message's time, and the index of its number."""
 
 
-class Forms:
+class PayloadForms:
     def __init__(self, filters: Filters, exists: Exists) -> None:
         self._filters = filters
         self._exists = exists

@@ -102,7 +102,7 @@ class Omission(NamedTuple):
 
 
 @dataclass(slots=True)
-class Found:
+class ParsedMessage:
     """The values of a message, the number of its other parts by reason, and the first EXAMPLES_MAX of these."""
 
     values: list[Value] = field(default_factory=list)
@@ -131,7 +131,7 @@ class _Leaf(Struct):
     number: float = math.nan
 
 
-def read_message(topic: str, payload: bytes, now_ns: int, filters: Filters | None = None) -> Found:
+def read_message(topic: str, payload: bytes, now_ns: int, filters: Filters | None = None) -> ParsedMessage:
     """Parse a message at once, as if no series existed. Raise MessageRefused if it is set aside."""
     reader = MessageReader(topic, payload, now_ns, filters or Filters(), lambda *_: False)
     for _ in reader.read():
@@ -167,7 +167,7 @@ class MessageReader:
         self._unusable_times: dict[str, str] = {}
         self._texts: list[_Leaf] = []
         self._optional_texts: list[_Leaf] = []
-        self.found = Found()
+        self.found = ParsedMessage()
 
     def read(self) -> Steps:
         """Parse the message, a little in each step. Raises MessageRefused, and no other error."""
@@ -177,7 +177,7 @@ class MessageReader:
             if not self._other_content:
                 raise
             # Zigbee2MQTT's list of devices is past every limit, and no problem.
-            self.found = Found()
+            self.found = ParsedMessage()
             self.found.leave_out(left_out.METADATA, "", error, f"{self._other_content} is not stored")
         except RecursionError:
             raise MessageRefused("its values are nested too deeply") from None
@@ -259,7 +259,7 @@ class MessageReader:
         leaves = yield from self._numbers("", members, unwanted=self._without_series(sensor, time_keys))
         if device is not None and (device.is_certain or not (yield from self._any_exists(sensor, leaves))):
             sensor = sensor_name(f"{self._topic}/{device.name}")
-            self.found = Found()
+            self.found = ParsedMessage()
             leaves = yield from self._numbers("", members, unwanted={*time_keys, *device.keys})
         yield from self._take(sensor, leaves, time_ns)
 

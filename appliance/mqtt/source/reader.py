@@ -60,7 +60,7 @@ def client_id_of(core: NodeCore) -> str:
     return f"raftberry-{hex_id(core.me.cluster_id)}"
 
 
-class Connector:
+class SourceConnector:
     """Opens the connections to the user's broker. They read discovery messages too, where the broker allows it."""
 
     def __init__(self, source: SourceSettings, client_id: str) -> None:
@@ -133,7 +133,7 @@ class SourceReader:
             node,
             SourceRecorder(node, self._left_out, converter),
             host=source.broker.address,
-            connect=Connector(source, client_id_of(self._core)).connect,
+            connect=SourceConnector(source, client_id_of(self._core)).connect,
             is_leading=lambda: self._core.role is Role.LEADER and node.has_quorum(),
             confirm=lambda: node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None),
         )

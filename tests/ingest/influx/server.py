@@ -8,7 +8,7 @@ import httpx
 from starlette.applications import Starlette
 
 from appliance.ingest.http.write_only import WriteOnlyAccess
-from appliance.ingest.influx.handler import Common, Writing
+from appliance.ingest.influx.handler import SharedIngest, WriteEndpoints
 from appliance.ingest.influx.routes import make_routes
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
@@ -25,10 +25,10 @@ class Server:
         self, node: FakeNode | None = None, *, is_token_required: bool = False, is_write_only: bool = False
     ) -> None:
         self.node = node or FakeNode()
-        common = Common()
+        common = SharedIngest()
         self.tallies = common.tallies
         access = Access(lambda: self.node.state.access, system_clock, is_token_required=is_token_required)
-        self.writing = Writing(self.node, WriteOnlyAccess(access) if is_write_only else access, common)
+        self.writing = WriteEndpoints(self.node, WriteOnlyAccess(access) if is_write_only else access, common)
         app: Any = Starlette(routes=make_routes(self.writing, self.tallies.requests))
         self.http = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://pi")
 

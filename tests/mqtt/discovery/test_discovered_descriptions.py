@@ -19,7 +19,7 @@ from appliance.ingest.left_out import METADATA, LeftOut
 from appliance.mqtt.discovery import keeper
 from appliance.mqtt.discovery.configs import UnreadableConfig
 from appliance.mqtt.discovery.templates import TEMPLATE_CHARACTERS_MAX, shown_by
-from appliance.mqtt.source.reader import Connector, SourceSettings
+from appliance.mqtt.source.reader import SourceConnector, SourceSettings
 from appliance.state.operations import raise_feature_level
 from appliance.util.mqtt_address import BrokerAddress
 from tests.fuzz.discovery_messages import MESSAGES, describe_message
@@ -381,7 +381,7 @@ async def test_the_users_broker_sends_its_retained_discovery_unasked(tmp_path: P
     broker.start()
     try:
         broker.publish(CONFIG, "{}", retain=True)
-        connection = Connector(
+        connection = SourceConnector(
             SourceSettings(BrokerAddress("127.0.0.1", broker.port), ("tank/#",)), "test"
         ).connect()
         (arrival,) = await asyncio.wait_for(connection.take(), 30)
@@ -408,7 +408,7 @@ async def test_a_broker_that_forbids_discovery_is_still_read(hangs_up: bool) -> 
 
     reading, is_second = b"\x30\6\0\3a/b1", False
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server, asyncio.timeout(30):
-        connector = Connector(
+        connector = SourceConnector(
             SourceSettings(BrokerAddress("127.0.0.1", server.sockets[0].getsockname()[1]), ("a/#",)), "test"
         )
         connection = connector.connect()

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from appliance.ingest.readings import Series
-from appliance.mqtt.messages.forms import Forms
+from appliance.mqtt.messages.forms import PayloadForms
 from appliance.mqtt.messages.reader import MessageReader
 from appliance.mqtt.messages.topics import Filters
 
@@ -49,7 +49,7 @@ def test_random_forms_give_what_the_parser_gives_while_series_come_and_go() -> N
             return bool(missing)
         return len(series[0] + series[1]) % 4 not in missing
 
-    forms = Forms(FILTERS, exists)
+    forms = PayloadForms(FILTERS, exists)
     read_count = timed_count = 0
     for _ in range(3_000):
         topic, pieces = rng.choice(TOPICS), random_form(rng).split("@")
@@ -71,13 +71,13 @@ def test_random_forms_give_what_the_parser_gives_while_series_come_and_go() -> N
 
 @pytest.mark.parametrize("form", [b"%d", b'{"state":"ON","power":%d.5,"update":{"phases":[1, 2]}}'])
 def test_the_second_message_of_a_form_needs_no_parser(form: bytes) -> None:
-    forms = Forms(FILTERS, lambda *_: True)
+    forms = PayloadForms(FILTERS, lambda *_: True)
     assert forms.read("room/plug", form % 1, NOW_NS) is None
     assert forms.read("room/plug", form % 2, NOW_NS)
 
 
 def test_a_form_with_a_time_needs_the_parser_only_if_the_time_is_not_plausible() -> None:
-    forms = Forms(FILTERS, lambda series, _: series[1] == "power")
+    forms = PayloadForms(FILTERS, lambda series, _: series[1] == "power")
     read = [
         forms.read("room/plug", b'{"power":7,"ts":%d}' % time_s, NOW_NS)
         for time_s in (1_799_999_998, 1_799_999_999, 1_900_000_000)

@@ -13,7 +13,7 @@ from appliance.ingest.left_out import LeftOut
 from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.broker import Broker
-from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.message import Publication, Steps
 from appliance.node.writes.outcome import Outcome
 from tests.simulation.mqtt.lan import EVERYTHING
@@ -60,7 +60,7 @@ class Period:
             convert=self._convert,
             wake=self._wake_sessions,
             rights_of=lambda _: EVERYTHING,
-            counts=Counts(),
+            counts=BrokerCounts(),
         )
 
     def end(self) -> None:

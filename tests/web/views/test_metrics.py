@@ -12,7 +12,7 @@ import psutil
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from appliance.ingest.influx.handler import Common
+from appliance.ingest.influx.handler import SharedIngest
 from appliance.model import Resources, Role
 from appliance.node.status.histogram import COMMIT_BOUNDS_NS, Histogram
 from appliance.web.process_info import ProcessInfo
@@ -222,7 +222,7 @@ async def exported(resources) -> set[str]:
     async with memory_cluster(2) as (leader, _):
         leader.other_fields.append(lambda status: replace(status, room_lasts_seconds=86_400))
         set_figures(leader, dropped_counts={"older_term": 4}, loop_turn_long_counts={"lag": 2})
-        ingest = Common()
+        ingest = SharedIngest()
         ingest.tallies.left_out.counts["http", "text"] = 3
         samples = await scrape(
             leader,

@@ -36,7 +36,7 @@ _SOCKET_OPTIONS: Final = (
 )
 
 
-class Host(Protocol):
+class LinkServer(Protocol):
     """The server, as its links see it."""
 
     @property
@@ -56,7 +56,7 @@ class Host(Protocol):
 class SocketLink(asyncio.Protocol):
     """A connection from its acceptance to its end."""
 
-    def __init__(self, server: Host, port: PortOptions, host: str, local_host: str) -> None:
+    def __init__(self, server: LinkServer, port: PortOptions, host: str, local_host: str) -> None:
         """Take the addresses of the client's end and of this end."""
         self._server = server
         self.port = port

@@ -18,7 +18,7 @@ from appliance.ingest.left_out import MQTT, LeftOut
 from appliance.ingest.named_rows import NamedRows
 from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
 from appliance.mqtt.broker.sessions.broker import Broker
-from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.converter import MessageConverter
 from appliance.node.runtime import Node
@@ -46,7 +46,7 @@ class Period:
         *,
         epoch: int,
         rights_of: Callable[[str], Rights | None],
-        counts: Counts,
+        counts: BrokerCounts,
         commit_counts: CommitCounts,
     ) -> None:
         self._node = node

@@ -26,7 +26,7 @@ from appliance.mqtt.broker.server.ports import BrokerPort, PortOptions
 from appliance.mqtt.broker.server.strangers import Strangers
 from appliance.mqtt.broker.server.troubles import Troubles
 from appliance.mqtt.broker.sessions.admission import unavailable
-from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.broker.sessions.interfaces import Denied
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.node.runtime import Node
@@ -76,7 +76,7 @@ class BrokerServer:
         self._is_stopping = False
         self.strangers = Strangers()
         self.arrivals = node.arrivals
-        self._counts = Counts(arrivals=node.arrivals)
+        self._counts = BrokerCounts(arrivals=node.arrivals)
         self._commit_counts = CommitCounts()
         self._troubles = Troubles(self._counts, self._commit_counts)
         self._source = node.state.settings.source

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
-from appliance.mqtt.broker.sessions.counts import Counts, Refusal
+from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
 from appliance.node.status.status import Problem
 
 log = logging.getLogger(__name__)
@@ -45,7 +45,10 @@ CLIENTS_OWN: Final = frozenset(
 
 class Troubles:
     def __init__(
-        self, counts: Counts, commit_counts: CommitCounts, monotonic_s: Callable[[], float] = time.monotonic
+        self,
+        counts: BrokerCounts,
+        commit_counts: CommitCounts,
+        monotonic_s: Callable[[], float] = time.monotonic,
     ) -> None:
         self._counts = counts
         self._commit_counts = commit_counts

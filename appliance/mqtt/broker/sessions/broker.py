@@ -10,7 +10,7 @@ from appliance import limits
 from appliance.mqtt.broker.codec.reasons import ReasonCode
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.connection import Connections, MqttConnection
-from appliance.mqtt.broker.sessions.counts import BrokerFigures, Counts, Refusal
+from appliance.mqtt.broker.sessions.counts import BrokerCounts, BrokerFigures, Refusal
 from appliance.mqtt.broker.sessions.interfaces import ClientLink, Convert, RightsOf
 from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.rights import Rights
@@ -45,7 +45,7 @@ class Broker:
         stored: BrokerTable,
         convert: Convert,
         wake: Callable[[], None],
-        counts: Counts,
+        counts: BrokerCounts,
         rights_of: RightsOf = Rights,
         on_restored: Callable[[str, bytes], None] = lambda *_: None,
         bounds: BrokerBounds | None = None,

@@ -26,7 +26,7 @@ READ_AHEAD_BYTES: Final = 16 * KIB
 """The input at which reading pauses, unless a packet needs more."""
 
 
-class Input:
+class InputBuffer:
     __slots__ = ("_clock", "_heard_ns", "_is_overdue", "_link", "decoder", "is_reading")
 
     def __init__(self, link: ClientLink, clock: Clock) -> None:
@@ -65,7 +65,7 @@ class Input:
         return was_overdue and self._is_overdue
 
 
-class Output:
+class OutputBuffer:
     __slots__ = ("_answer_bytes", "_link", "_pieces", "is_paused", "size_bytes")
 
     def __init__(self, link: ClientLink) -> None:

@@ -15,8 +15,8 @@ from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import Connect
 from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode
 from appliance.mqtt.broker.sessions import admission
-from appliance.mqtt.broker.sessions.buffers import Input, Output
-from appliance.mqtt.broker.sessions.conversation import Conversation, Parting
+from appliance.mqtt.broker.sessions.buffers import InputBuffer, OutputBuffer
+from appliance.mqtt.broker.sessions.conversation import Conversation, DisconnectKind
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.interfaces import ClientLink, Denied
 from appliance.mqtt.broker.sessions.parts import BrokerParts
@@ -70,12 +70,12 @@ class MqttConnection:
         self._parts = parts
         self._connections = connections
         self._link = link
-        self._input = Input(link, parts.clock)
-        self._output = Output(link)
+        self._input = InputBuffer(link, parts.clock)
+        self._output = OutputBuffer(link)
         self._connect = Connect(0, "")
         self._number = 0
         self._conversation: Conversation | None = None
-        self._ending: tuple[Parting, ReasonCode | None, str] | None = None
+        self._ending: tuple[DisconnectKind, ReasonCode | None, str] | None = None
         """How it ends behind the input that it has, and what the client is told. No reason: the socket is gone."""
 
         self._on_closed: list[Callable[[], None]] = []
@@ -122,7 +122,8 @@ class MqttConnection:
         self._parts.counts.refuse(Refusal.LOGIN, self.client_id, self._connect.user or "")
         reason = _LOGIN_REASONS.get(verdict)
         self._close(
-            Parting.LOST, b"" if reason is None else encode.connack(self._input.decoder.version, reason)
+            DisconnectKind.LOST,
+            b"" if reason is None else encode.connack(self._input.decoder.version, reason),
         )
 
     def pause_writing(self) -> None:
@@ -133,7 +134,7 @@ class MqttConnection:
         self.wake()
 
     def lost(self) -> None:
-        parting = Parting.LOST if self._ending is None else self._ending[0]
+        parting = DisconnectKind.LOST if self._ending is None else self._ending[0]
         self._end_behind_input(parting, None, "")
 
     # The broker calls these.
@@ -146,7 +147,7 @@ class MqttConnection:
         self._conversation.sender.proceed(place)
         self.wake()
 
-    def end(self, reason: ReasonCode, text: str, parting: Parting = Parting.LOST) -> None:
+    def end(self, reason: ReasonCode, text: str, parting: DisconnectKind = DisconnectKind.LOST) -> None:
         """Close the connection now, and tell the client why, if it has had its CONNACK."""
         last = admission.disconnect(self._connect, reason, text) if self._conversation else b""
         self._close(parting, last)
@@ -157,12 +158,12 @@ class MqttConnection:
             self.phase = LinkPhase.DISMISSED
             self._connections.count_input(self, 0)
             self._input.drop()
-            self._end_behind_input(Parting.LOST, reason, text)
+            self._end_behind_input(DisconnectKind.LOST, reason, text)
 
     def send_away(self, reason: ReasonCode, text: str) -> None:
         """Close the connection behind the input that it has, without a will."""
         if self._ending is None:
-            self._end_behind_input(Parting.SENT_AWAY, reason, text)
+            self._end_behind_input(DisconnectKind.SENT_AWAY, reason, text)
 
     def when_closed(self, callback: Callable[[], None]) -> None:
         self._on_closed.append(callback)
@@ -212,7 +213,7 @@ class MqttConnection:
             is_limit = problem[0] is ReasonCode.CLIENT_IDENTIFIER_NOT_VALID
             refusal, detail = (Refusal.CLIENT_ID_SIZE, "") if is_limit else (Refusal.PROTOCOL, problem[1])
             self._parts.counts.refuse(refusal, self.client_id, detail, self.sender)
-            self._close(Parting.LOST, admission.refusing_connack(connect, *problem))
+            self._close(DisconnectKind.LOST, admission.refusing_connack(connect, *problem))
             return False
         self.phase = LinkPhase.LOGGING_IN
         password, connect.password = connect.password, None
@@ -222,9 +223,9 @@ class MqttConnection:
     def _admit(self) -> bool:
         parts, connections, connect, rights = self._parts, self._connections, self._connect, self.rights
         assert rights is not None
-        if (self._ending is not None and self._ending[0] is Parting.SENT_AWAY) or connections.must_wait(
-            self._resume
-        ):
+        if (
+            self._ending is not None and self._ending[0] is DisconnectKind.SENT_AWAY
+        ) or connections.must_wait(self._resume):
             return self._end_if_due()
         # An assigned id would make a new sender of each connection.
         sender = self.sender
@@ -233,18 +234,20 @@ class MqttConnection:
         previous = connections.connected.get(session_key(rights.user, connect.client_id))
         if previous is not None and previous._number > self._number:
             # The client gave up on this connection while it waited.
-            self._close(Parting.TAKEN_OVER, b"")
+            self._close(DisconnectKind.TAKEN_OVER, b"")
             return False
         if previous is not None and previous._ending is not None:
             previous.when_closed(self._resume)
             return False
         has_space = previous is not None or not connections.is_full
         if refusal := admission.refusal_of(parts, connect, rights, assigned_id, has_space=has_space):
-            self._close(Parting.LOST, admission.refuse(parts, connect, refusal, sender))
+            self._close(DisconnectKind.LOST, admission.refuse(parts, connect, refusal, sender))
             return False
         if previous is not None:
             previous.end(
-                ReasonCode.SESSION_TAKEN_OVER, "another connection has this client id", Parting.TAKEN_OVER
+                ReasonCode.SESSION_TAKEN_OVER,
+                "another connection has this client id",
+                DisconnectKind.TAKEN_OVER,
             )
         session, is_resumed = admission.admit(parts, connect, rights)
         session.sender = sender
@@ -314,7 +317,7 @@ class MqttConnection:
     def _is_lost(self) -> bool:
         return self._ending is not None and self._ending[1] is None
 
-    def _end_behind_input(self, parting: Parting, reason: ReasonCode | None, text: str) -> None:
+    def _end_behind_input(self, parting: DisconnectKind, reason: ReasonCode | None, text: str) -> None:
         self._ending = (parting, reason, text)
         self._resume()
 
@@ -333,11 +336,11 @@ class MqttConnection:
         detail = f"{error.topic}: {error}" if error.topic else str(error)
         self._parts.counts.refuse(refusal, self.client_id, detail, self.sender)
         if self.phase is LinkPhase.OPENED:
-            self._close(Parting.LOST, encode.refused_connect(self._input.decoder.version, error))
+            self._close(DisconnectKind.LOST, encode.refused_connect(self._input.decoder.version, error))
         else:
             self.end(error.reason, str(error))
 
-    def _close(self, parting: Parting, last: bytes) -> None:
+    def _close(self, parting: DisconnectKind, last: bytes) -> None:
         if self.phase is LinkPhase.CLOSED:
             return
         self.phase = LinkPhase.CLOSED

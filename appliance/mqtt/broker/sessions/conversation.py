@@ -22,7 +22,7 @@ from appliance.mqtt.broker.codec.packets import (
     Unsubscribe,
 )
 from appliance.mqtt.broker.codec.reasons import ReasonCode, protocol_error
-from appliance.mqtt.broker.sessions.buffers import Output
+from appliance.mqtt.broker.sessions.buffers import OutputBuffer
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.receiver import PublishReceiver
@@ -33,7 +33,7 @@ from appliance.mqtt.broker.topics import SHARED_PREFIX
 from appliance.mqtt.message import Publication
 
 
-class Parting(Enum):
+class DisconnectKind(Enum):
     """The way in which a connection ends, which decides about its will."""
 
     ORDERLY = auto()
@@ -57,7 +57,7 @@ class Conversation:
         parts: BrokerParts,
         session: ClientSession,
         connect: Connect,
-        output: Output,
+        output: OutputBuffer,
         answer: Callable[[bytes], None],
     ) -> None:
         self._parts = parts
@@ -72,7 +72,7 @@ class Conversation:
         self.own_count = 0
         """The commit queue's count of items after this client's last request."""
 
-    def take(self, packet: Packet) -> Parting | None:
+    def take(self, packet: Packet) -> DisconnectKind | None:
         """Do what a packet asks for. Return how the connection ends, if it does. Raises PacketError."""
         parts, session = self._parts, self.session
         match packet:
@@ -97,25 +97,25 @@ class Conversation:
         self.own_count = parts.commits.added_count
         return None
 
-    def end(self, parting: Parting) -> None:
+    def end(self, parting: DisconnectKind) -> None:
         parts, session = self._parts, self.session
         self.task = None
         self.sender.close()
         parts.registry.leave(session)
         match parting:
-            case Parting.ORDERLY:
+            case DisconnectKind.ORDERLY:
                 parts.wills.withdraw(session.key)
-            case Parting.LOST:
+            case DisconnectKind.LOST:
                 parts.wills.lose(session.key, session.expiry_s)
-            case Parting.SENT_AWAY:
+            case DisconnectKind.SENT_AWAY:
                 parts.wills.doubt(session.key)
 
-    def _disconnect(self, packet: Disconnect) -> Parting:
+    def _disconnect(self, packet: Disconnect) -> DisconnectKind:
         if packet.session_expiry_s is not None:
             if packet.session_expiry_s and not self.session.expiry_s:
                 raise protocol_error("DISCONNECT has a session expiry, but CONNECT had none")
             self._parts.registry.set_expiry(self.session, packet.session_expiry_s)
-        return Parting.ORDERLY if packet.reason == ReasonCode.SUCCESS else Parting.LOST
+        return DisconnectKind.ORDERLY if packet.reason == ReasonCode.SUCCESS else DisconnectKind.LOST
 
 
 FILTER_BYTES: Final = 200

@@ -85,7 +85,7 @@ _REASONS: Final = {
 
 
 @dataclass(slots=True)
-class Counts:
+class BrokerCounts:
     """Counters since the node began. They outlive a Broker."""
 
     connects: int = 0

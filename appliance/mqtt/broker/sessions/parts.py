@@ -6,14 +6,14 @@ from collections.abc import Callable
 
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
-from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.broker.sessions.interfaces import Convert, RightsOf
 from appliance.mqtt.broker.sessions.queues import Queues
-from appliance.mqtt.broker.sessions.registry import Registry
+from appliance.mqtt.broker.sessions.registry import SessionRegistry
 from appliance.mqtt.broker.sessions.retained import Retained
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.mqtt.broker.sessions.scheduler import Scheduler
-from appliance.mqtt.broker.sessions.session import Numbers
+from appliance.mqtt.broker.sessions.session import NumberCounter
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
 from appliance.mqtt.broker.sessions.wills import Wills
 from appliance.state.broker.bounds import BrokerBounds
@@ -31,11 +31,11 @@ class BrokerParts:
         convert: Convert,
         wake: Callable[[], None],
         rights_of: RightsOf,
-        counts: Counts,
+        counts: BrokerCounts,
         bounds: BrokerBounds,
         next_number: int,
     ) -> None:
-        numbers = Numbers(next_number)
+        numbers = NumberCounter(next_number)
         self.clock = clock
         self.counts = counts
         self.rights_of = rights_of
@@ -46,6 +46,6 @@ class BrokerParts:
         self.subscriptions = Subscriptions(bounds, self.commits)
         self.router = Router(self.subscriptions, self.retained, self.queues, self.commits, counts)
         self.wills = Wills(bounds, self.router, self.commits, rights_of, clock, counts)
-        self.registry = Registry(
+        self.registry = SessionRegistry(
             bounds, numbers, self.subscriptions, self.queues, self.commits, self.scheduler, clock
         )

@@ -12,9 +12,9 @@ from typing import Final
 
 from appliance.mqtt.broker.codec.reasons import ReasonCode
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
-from appliance.mqtt.broker.sessions.counts import Counts, Refusal
+from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
 from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
-from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, Numbers, QueuePlace
+from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, NumberCounter, QueuePlace
 from appliance.mqtt.message import Publication
 from appliance.state.broker.bounds import BrokerBounds, place_bytes
 from appliance.times.clock import Clock
@@ -31,11 +31,11 @@ class Queues:
     def __init__(
         self,
         bounds: BrokerBounds,
-        numbers: Numbers,
+        numbers: NumberCounter,
         commits: CommitQueue,
         scheduler: Scheduler,
         clock: Clock,
-        counts: Counts,
+        counts: BrokerCounts,
     ) -> None:
         self._bounds = bounds
         self._numbers = numbers

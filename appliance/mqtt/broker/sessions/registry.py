@@ -7,7 +7,7 @@ from appliance.mqtt.broker.sessions.interfaces import RightsOf
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
-from appliance.mqtt.broker.sessions.session import ClientSession, Numbers, Replay, session_key
+from appliance.mqtt.broker.sessions.session import ClientSession, NumberCounter, Replay, session_key
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
 from appliance.mqtt.broker.sessions.wills import ABSENCE_NS
 from appliance.mqtt.message import INTERVAL_S_MAX, time_of_leaving, wall_time
@@ -17,11 +17,11 @@ from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttPacketId, MqttSession
 
 
-class Registry:
+class SessionRegistry:
     def __init__(
         self,
         bounds: BrokerBounds,
-        numbers: Numbers,
+        numbers: NumberCounter,
         subscriptions: Subscriptions,
         queues: Queues,
         commits: CommitQueue,

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final
 
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
-from appliance.mqtt.broker.sessions.counts import Counts, Refusal
+from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.retained import Retained
 from appliance.mqtt.broker.sessions.session import ClientSession, QueuePlace
@@ -26,7 +26,7 @@ class Router:
         retained: Retained,
         queues: Queues,
         commits: CommitQueue,
-        counts: Counts,
+        counts: BrokerCounts,
     ) -> None:
         self._subscriptions = subscriptions
         self._retained = retained

@@ -13,7 +13,7 @@ from typing import Final
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import AckPacket, Connect, PubAck, PubRec
 from appliance.mqtt.broker.codec.reasons import ReasonCode, protocol_error
-from appliance.mqtt.broker.sessions.buffers import CHUNK_BYTES, Output
+from appliance.mqtt.broker.sessions.buffers import CHUNK_BYTES, OutputBuffer
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, QueuePlace, Replay
@@ -32,7 +32,9 @@ class PublishSender:
         "_window", "_window_max",
     )  # fmt: skip
 
-    def __init__(self, parts: BrokerParts, session: ClientSession, connect: Connect, output: Output) -> None:
+    def __init__(
+        self, parts: BrokerParts, session: ClientSession, connect: Connect, output: OutputBuffer
+    ) -> None:
         self._parts = parts
         self._session = session
         self._output = output

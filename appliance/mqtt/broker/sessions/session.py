@@ -113,7 +113,7 @@ class ClientSession:
         """The packet ids of the client's messages with QoS 2 that wait for their PUBREL."""
 
 
-class Numbers:
+class NumberCounter:
     """The counter from which persistent sessions and stored places take their numbers."""
 
     def __init__(self, first: int) -> None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from appliance.mqtt.broker.codec.packets import Will
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
-from appliance.mqtt.broker.sessions.counts import Counts, Refusal
+from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
 from appliance.mqtt.broker.sessions.interfaces import RightsOf
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.mqtt.broker.sessions.scheduler import Task
@@ -73,7 +73,7 @@ class Wills:
         commits: CommitQueue,
         rights_of: RightsOf,
         clock: Clock,
-        counts: Counts,
+        counts: BrokerCounts,
     ) -> None:
         self._bounds = bounds
         self._router = router

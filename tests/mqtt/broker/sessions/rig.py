@@ -10,7 +10,7 @@ from appliance import limits
 from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
 from appliance.mqtt.broker.sessions.broker import Broker
-from appliance.mqtt.broker.sessions.counts import Counts
+from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.broker.sessions.interfaces import Denied
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.message import Publication, Steps
@@ -252,7 +252,7 @@ class Rig:
         self.has_majority = True
         self.are_logins_judged = True
         self.users = {"": Rights()}
-        self.counts = Counts()
+        self.counts = BrokerCounts()
         self.commit_counts = CommitCounts()
         self.pending: Future[None] | None = None
         """While this is set, each conversion waits for it."""
