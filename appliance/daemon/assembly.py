@@ -13,11 +13,12 @@ from functools import partial
 from appliance import __version__
 from appliance.config.load import Config
 from appliance.consensus import ConsensusEvent, ConsensusOptions
-from appliance.daemon.open_ports import ports_of
 from appliance.daemon.port_security import Trust, host_names
 from appliance.daemon.shared_address import UnitSetter, follow_address
 from appliance.daemon.web_port import SideLinks
 from appliance.errors import RaftberryError
+from appliance.host.listening import WILDCARDS
+from appliance.host.machine_id import primary_address
 from appliance.host.memory import settle
 from appliance.host.notify import Notifier
 from appliance.host.resources import read_resources
@@ -51,6 +52,7 @@ from appliance.storage.store import Store
 from appliance.times.clock import system_clock
 from appliance.util.addresses import is_loopback, split_address
 from appliance.util.mqtt_address import parse_broker
+from raftberry.v1 import cluster_pb2
 
 log = logging.getLogger(__name__)
 
@@ -175,7 +177,7 @@ def assemble(
         end_process,
         security=serving.trust.status,
         remedy=remedy,
-        ports=partial(ports_of, config, serving.trust),
+        ports=partial(_ports_of, config, serving.trust),
     )
     follow_address(node, serving.trust)
     peers = addresses_of(core.contacts.peers.values(), core.contacts)
@@ -214,6 +216,28 @@ def _is_login_required(address: str, config: Config, trust: Trust) -> bool:
     """Return True where a token is required, and where only the broker's port is open to other machines."""
     is_local = is_loopback(split_address(address, what="broker.address")[0])
     return trust.is_token_required or not (is_local or config.security.insecure)
+
+
+def _ports_of(config: Config, trust: Trust) -> cluster_pb2.Ports:
+    """Return where devices reach this node, for the page Connect. `config` has its addresses resolved."""
+    own = primary_address() or "127.0.0.1"
+
+    def reached_at(address: str) -> str:
+        if not address:
+            return ""
+        host, port = split_address(address, what="address")
+        return f"{own}:{port}" if host in WILDCARDS else address
+
+    return cluster_pb2.Ports(
+        grpc=reached_at(config.client.address),
+        web=reached_at(config.web.address),
+        devices=reached_at(trust.devices_address),
+        broker=reached_at(config.broker.address),
+        broker_tls=reached_at(config.broker.tls_address),
+        grpc_encrypted=trust.is_secured,
+        web_encrypted=trust.is_secured
+        and not is_loopback(split_address(config.web.address, what="web.address")[0]),
+    )
 
 
 def addresses_of(members: Iterable[Member], contacts: Contacts) -> list[PeerAddress]:

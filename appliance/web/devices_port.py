@@ -9,7 +9,7 @@ from typing import Final
 
 from appliance.ingest.appender import IngestNode
 from appliance.ingest.http.gathering import Gathering
-from appliance.ingest.http.write_only import WriteOnlyAccess
+from appliance.ingest.http.tokens import WriteOnlyAccess
 from appliance.ingest.influx.handler import SharedIngest, WriteEndpoints
 from appliance.ingest.influx.routes import make_app, plain_endpoints
 from appliance.node.interfaces import Authorizer

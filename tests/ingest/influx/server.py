@@ -7,7 +7,7 @@ from typing import Any
 import httpx
 from starlette.applications import Starlette
 
-from appliance.ingest.http.write_only import WriteOnlyAccess
+from appliance.ingest.http.tokens import WriteOnlyAccess
 from appliance.ingest.influx.handler import SharedIngest, WriteEndpoints
 from appliance.ingest.influx.routes import make_routes
 from appliance.node.access.access import Access
