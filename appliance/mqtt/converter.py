@@ -17,18 +17,21 @@ from typing import Any, Final
 from appliance import limits
 from appliance.errors import NotApplied
 from appliance.ingest.appender import TEXT_NEEDS_UPGRADE
-from appliance.ingest.left_out import METADATA, MQTT, REFUSED, TEXT, UNREADABLE, LeftOut
+from appliance.ingest.left_out import (
+    EXAMPLE_CHARACTERS_MAX,
+    METADATA,
+    MQTT,
+    REFUSED,
+    TEXT,
+    UNREADABLE,
+    LeftOut,
+)
 from appliance.ingest.readings import Row, Series
 from appliance.mqtt.discovery.configs import is_discovery
 from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.forms import PayloadForms
-from appliance.mqtt.messages.reader import (
-    EXAMPLE_CHARACTERS_MAX,
-    MessageReader,
-    MessageRefused,
-    ParsedMessage,
-)
+from appliance.mqtt.messages.reader import MessageReader, MessageRefused, ParsedMessage
 from appliance.mqtt.messages.reader import Value as Parsed
 from appliance.mqtt.messages.text_rules import why_no_number
 from appliance.mqtt.messages.topics import Filters

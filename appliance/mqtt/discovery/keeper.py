@@ -18,12 +18,11 @@ from appliance.devices.description import Layer
 from appliance.devices.discovered import discovery_operations, storable
 from appliance.devices.renames import following_operations
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, OutcomeUnknown, Overloaded
-from appliance.ingest.left_out import METADATA, MQTT, LeftOut
+from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX, METADATA, MQTT, LeftOut
 from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import DiscoveryConfig, UnreadableConfig, has_wildcard, is_discovery
 from appliance.mqtt.discovery.layers import describe_entity
 from appliance.mqtt.discovery.topics import DiscoveredTopics
-from appliance.mqtt.messages.reader import EXAMPLE_CHARACTERS_MAX
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.spelling import kept_name
 from appliance.node.budget import Budget

@@ -19,6 +19,7 @@ from msgspec import Struct
 from appliance.ingest import left_out
 from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.vocabulary import Vocabulary
+from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX
 from appliance.ingest.readings import STRING, TYPE_MASK, Series
 from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.messages.devices import device_of, is_domoticz, is_identifier, sender_of
@@ -43,7 +44,6 @@ PATH_CHARACTERS_MAX: Final = 4_096
 """The longest topic, and the longest path of keys."""
 
 EXAMPLES_MAX: Final = 200
-EXAMPLE_CHARACTERS_MAX: Final = 120
 PARTS_PER_STEP: Final = 128
 VALUES_PER_STEP: Final = 8
 STEP_BYTES: Final = 1_024

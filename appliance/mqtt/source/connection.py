@@ -222,12 +222,17 @@ class SourceConnection:
         # One byte above the limit is enough for `MessageReader` to refuse the payload.
         payload = bytes(message.payload[: PAYLOAD_BYTES_MAX + 1])
         sender = Sender(Way.SOURCE, client=topic[:NAME_CHARACTERS_MAX].partition("/")[0])
-        self._inbox.put(
-            Publication(
-                topic, payload, message.qos, message.retain, is_repeated=message.dup, sender=sender,
-                arrived_ns=time.monotonic_ns(), packet_id=message.mid,
-            )
-        )  # fmt: skip
+        publication = Publication(
+            topic,
+            payload,
+            message.qos,
+            message.retain,
+            is_repeated=message.dup,
+            sender=sender,
+            arrived_ns=time.monotonic_ns(),
+            packet_id=message.mid,
+        )
+        self._inbox.put(publication)
 
     def _on_publish(self, _client: Client, _data: Any, mid: int, _reason: Any, _properties: Any) -> None:
         self._call_in_loop(self._settle, mid, "")
