@@ -38,11 +38,11 @@ _TOO_LARGE: Final = (
 _GZIP: Final = 16 + zlib.MAX_WBITS
 
 
-class BodyTooLarge(NotApplied):
+class OversizedBody(NotApplied):
     """The body has more than BODY_BYTES_MAX."""
 
 
-class BodyUnreadable(NotApplied):
+class UnreadableBody(NotApplied):
     """The body is not in the encoding that the request names."""
 
 
@@ -57,7 +57,7 @@ class Bodies:
     async def read(self, request: Request) -> AsyncIterator[bytes]:
         """Yield the body, unpacked, and reserve its memory while the caller works on it.
 
-        Raises Overloaded, BodyTooLarge, BodyUnreadable; ClientDisconnect of starlette.
+        Raises Overloaded, OversizedBody, UnreadableBody; ClientDisconnect of starlette.
         """
         await self.take_turn()
         held = _Held(self)
@@ -134,7 +134,7 @@ class _Held:
 
     def add(self, size_bytes: int) -> None:
         if self.size_bytes + size_bytes > BODY_BYTES_MAX:
-            raise BodyTooLarge(_TOO_LARGE)
+            raise OversizedBody(_TOO_LARGE)
         self._bodies.take(size_bytes)
         self.size_bytes += size_bytes
 
@@ -154,7 +154,7 @@ async def _read_in_time(request: Request, held: _Held) -> bytes:
 async def _read_all(request: Request, held: _Held) -> bytes:
     encoding = request.headers.get("content-encoding", "identity").strip().lower()
     if encoding not in ("", "identity", "gzip", "x-gzip"):
-        raise BodyUnreadable(f"Content-Encoding {encoding[:40]} is not known here: send gzip, or no encoding")
+        raise UnreadableBody(f"Content-Encoding {encoding[:40]} is not known here: send gzip, or no encoding")
     parts: list[bytes] = []
     unpacker = _Unpacker() if "gzip" in encoding else None
     packed_bytes = 0
@@ -165,7 +165,7 @@ async def _read_all(request: Request, held: _Held) -> bytes:
             continue
         packed_bytes += len(part)
         if packed_bytes > BODY_BYTES_MAX:
-            raise BodyTooLarge(_TOO_LARGE)
+            raise OversizedBody(_TOO_LARGE)
         unpacker.feed(part)
         while piece := unpacker.next_piece():
             held.add(len(piece))
@@ -188,14 +188,14 @@ class _Unpacker:
         self._packed += part
 
     def next_piece(self) -> bytes:
-        """Return up to UNPACK_BYTES more, or no bytes if more input is needed. Raise BodyUnreadable."""
+        """Return up to UNPACK_BYTES more, or no bytes if more input is needed. Raise UnreadableBody."""
         while self._packed:
             if self._stream.eof or not self._member_count:
                 self._begin_member()
             try:
                 piece = self._stream.decompress(self._packed, UNPACK_BYTES)
             except zlib.error as error:
-                raise BodyUnreadable(f"the body is no gzip: {error}; nothing was written") from None
+                raise UnreadableBody(f"the body is no gzip: {error}; nothing was written") from None
             self._packed = self._stream.unused_data if self._stream.eof else self._stream.unconsumed_tail
             if piece:
                 return piece
@@ -204,9 +204,9 @@ class _Unpacker:
     def _begin_member(self) -> None:
         self._member_count += 1
         if self._member_count > MEMBERS_MAX:
-            raise BodyUnreadable(f"the body has more than {MEMBERS_MAX} gzip files: nothing was written")
+            raise UnreadableBody(f"the body has more than {MEMBERS_MAX} gzip files: nothing was written")
         self._stream = zlib.decompressobj(_GZIP)
 
     def check_end(self) -> None:
         if self._member_count and not self._stream.eof:
-            raise BodyUnreadable("the gzip of the body is cut off: nothing was written")
+            raise UnreadableBody("the gzip of the body is cut off: nothing was written")

@@ -28,7 +28,7 @@ from appliance.errors import (
 )
 from appliance.ingest.appender import Appender, IngestNode
 from appliance.ingest.batch_builder import too_much_for_a_sequence
-from appliance.ingest.http.bodies import Bodies, BodyTooLarge, BodyUnreadable
+from appliance.ingest.http.bodies import Bodies, OversizedBody, UnreadableBody
 from appliance.ingest.http.gathering import Gathering
 from appliance.ingest.http.tokens import HttpAccess, RequestHead, authorization_of, check_may_write
 from appliance.ingest.influx.parsing_queue import ATOMIC_PART_BYTES, PART_BYTES, ParsingQueue
@@ -255,9 +255,9 @@ class WriteEndpoints:
 
     def _refusal(self, error: RaftberryError) -> Response:
         match error:
-            case BodyTooLarge():
+            case OversizedBody():
                 return json_response(413, error.message)
-            case BodyUnreadable() | InvalidArgument() | SequenceReused() | SequenceTooOld():
+            case UnreadableBody() | InvalidArgument() | SequenceReused() | SequenceTooOld():
                 return json_response(400, error.message)
             case PermissionDenied():
                 return text_response(403, f"{AUTHORIZATION_FAILED}: {error.message}")
