@@ -428,7 +428,8 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         parts.source.running(),
         life.wired.storing(parts.node, ingest.tallies.left_out, config.data),
     ):
-        parts.node.other_problems.append(lambda: [Problem("backup", backups.describe())])
+        # The status lists it before the problems of the source and of the wired sensors.
+        parts.node.other_problems.insert(0, lambda: [Problem("backup", backups.describe())])
         await client.start()
         await _run_until_stopped(life, serving, parts)
     keeping.cancel()

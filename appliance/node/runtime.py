@@ -401,7 +401,7 @@ class Node:
             status = fill_in(status)
         others = (problem for ask in self.other_problems for problem in ask())
         return replace(
-            with_problems(status, (*own_problems(self._core, self), *security.problems, *others)),
+            with_problems(status, (*own_problems(self._core, self, security.problems), *others)),
             secured=security.secured,
             certificate_expires_unix_nano=security.certificate_expires_unix_nano,
             authority_fingerprint=security.authority_fingerprint,

@@ -12,11 +12,12 @@ from appliance.config.load import load
 from appliance.daemon.joining import Intent, complete, save_wired_readings, write_intent
 from appliance.host.machine_id import machine_id
 from appliance.ingest.wired import carried
+from appliance.limits import WIRED_SENSORS_MAX
 from appliance.storage.directory import discard
 from raftberry.v1 import cluster_pb2, cluster_pb2_grpc, join_pb2, reading_pb2, reading_pb2_grpc
 from tests.host.fake_sys import BAD_CRC, PROBE, FakeSys, w1_slave
 from tests.process.support.client import readings_of
-from tests.process.support.nodes import wait_for
+from tests.process.support.nodes import Cluster, wait_for
 from tests.process.support.secured import HOST, SecuredCluster, SecuredNode, token_of
 
 SENSOR = f"wired/{PROBE}"
@@ -112,3 +113,23 @@ def test_readings_that_no_checkpoint_holds_are_saved_and_survive_each_step_of_a_
         records = list(carried.records(opened))
     assert [pair for one in records for pair in zip(one.time_unix_nano, one.value, strict=True)] == PAST
     assert list(node.data.glob("wired-*")) == [file]
+
+
+def test_the_problem_of_the_backups_comes_before_those_of_the_sensors(tmp_path: Path) -> None:
+    fake = FakeSys(tmp_path / "sys")
+    for number in range(WIRED_SENSORS_MAX + 1):
+        fake.probe(w1_slave(20), f"28-{number:012x}")
+    with Cluster(tmp_path, size=1) as cluster:
+        (node,) = cluster
+        node.settings = {
+            "RAFTBERRY_WIRED__SYS": str(fake.root),
+            "RAFTBERRY_BACKUP__FOLDER": str(tmp_path / "missing"),
+        }
+        cluster.start()
+
+        def both() -> list[str] | None:
+            alarms = status.alarms if (status := node.status()) else ()
+            found = [word for alarm in alarms for word in ("no fresh backup", "not read") if word in alarm]
+            return found if len(found) == 2 else None
+
+        assert wait_for("both problems", both) == ["no fresh backup", "not read"]

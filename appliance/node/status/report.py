@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Protocol
 
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
@@ -103,8 +103,8 @@ def _match_index(core: NodeCore, *, is_self: bool, member_id: MemberId) -> int:
     return core.log.durable_index if is_self else core.engine.match_index(member_id)
 
 
-def own_problems(core: NodeCore, running: Running) -> Iterator[Problem]:
-    """Yield the problems that the node knows without the other parts of its process."""
+def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] = ()) -> Iterator[Problem]:
+    """Yield the problems of the node and of its ports' security. Programs get them in this order."""
     house = core.housekeeping
     if core.is_removed:
         yield Problem("removed", f"{core.quarantine_reason}; {REUSE}", stops_writes=True)
@@ -141,6 +141,7 @@ def own_problems(core: NodeCore, running: Running) -> Iterator[Problem]:
         )
     yield Problem("roll_up_refused", house.retention.refusals.problem())
     yield from running.origin_problems.problems(core.state.origins, core.clock.monotonic_ns())
+    yield from security
     yield Problem("heartbeat_failed", core.heartbeats.problem())
     yield Problem("shared_address", core.serving.problem(), stops_writes=core.serving.has_no_holder())
 

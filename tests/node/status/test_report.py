@@ -8,7 +8,7 @@ import pytest
 
 from appliance.errors import NotApplied, Overloaded
 from appliance.model import MemberId
-from appliance.node.status.status import Problem
+from appliance.node.status.status import Problem, SecurityStatus
 from raftberry.internal.v1 import peer_pb2
 from tests.memory_node import MemoryNode, memory_cluster, memory_node
 
@@ -25,6 +25,19 @@ async def test_a_problem_names_its_node_and_programs_get_its_text() -> None:
     absent = Problem("not_connected", "node-3 is not connected; tried node-3:7441", node="node-3")
     assert status.problems == (absent, Problem("hot", "it is hot", node="node-1"))
     assert status.alarms == (absent.text, "it is hot")
+
+
+async def test_the_problems_of_security_come_before_those_of_heartbeats_and_the_address() -> None:
+    async with memory_node() as node:
+        node._security = lambda: SecurityStatus(problems=(Problem("certificate", "security"),))
+        node.core.heartbeats.problem = lambda: "heartbeat"
+        node.core.serving.problem = lambda: "address"
+        assert node.status().alarms == (
+            "cluster of one: no copy elsewhere",
+            "security",
+            "heartbeat",
+            "address",
+        )
 
 
 async def test_a_lack_of_space_on_the_disk_or_in_the_quota_stops_writes() -> None:
