@@ -5,9 +5,8 @@ import * as home from "./home/home.js";
 import { live } from "./live.js";
 import { followLoginLink, LOGIN_LINK, LoginPage } from "./login.js";
 import { keepPlace, returnToPlace } from "./places.js";
-import { refreshSession, session } from "./session.js";
-import { useAnswer } from "./ui/hooks.js";
-import { ErrorLine } from "./ui/parts.js";
+import { isLocked, refreshSession } from "./session.js";
+import { LazyPage } from "./ui/parts.js";
 import { html, render } from "./ui/preact.js";
 
 /** @typedef {[title: string, load: () => Promise<{ default: unknown }>]} PageEntry */
@@ -38,18 +37,9 @@ const MissingPage = () =>
   html`<h1>No such page</h1>
     <p>There is none at ${location.hash}; go <a href="#/home">home</a>.</p>`;
 
-/** @param {{ load: PageEntry[1], parameters: URLSearchParams }} props */
-function Page({ load, parameters }) {
-  const { answer: module, error } = useAnswer(load);
-  if (error) return html`<${ErrorLine} error="The node did not send this page. Reload it." />`;
-  return module && html`<div><${module.default} parameters=${parameters} /></div>`;
-}
-
 let visitCount = 0;
 let shown = "";
 let isStarting = false;
-
-const isLocked = () => session.required && !session.name;
 
 /** Build the page of the address anew. */
 function show() {
@@ -64,7 +54,7 @@ function show() {
   render(
     html`<a class="skip" href="#main">Skip to the content</a>
       <${Header} current=${name} onRepeat=${show} />
-      <main id="main" tabindex="-1"><${Page} key=${visitCount} load=${load} parameters=${new URLSearchParams(query)} /></main>
+      <main id="main" tabindex="-1"><${LazyPage} key=${visitCount} load=${load} parameters=${new URLSearchParams(query)} /></main>
       <${Footer} />`,
     document.body,
   );

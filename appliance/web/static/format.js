@@ -47,6 +47,12 @@ const EXPONENT_BELOW = 1e-6;
 
 export const count = (/** @type {Figure} */ value) => (isNumber(value) ? whole.format(value) : MISSING);
 
+/** Return a count with its noun: "1 key", "2 keys". @param {number} value @param {string} one */
+export const counted = (value, one, many = `${one}s`) => `${count(value)} ${value === 1 ? one : many}`;
+
+/** Return names as "a, b, and c". @type {(names: string[]) => string} */
+export const list = lazy(() => new Intl.ListFormat("en")).format;
+
 /** @param {Figure} value */
 export function compact(value) {
   if (!isNumber(value)) return MISSING;

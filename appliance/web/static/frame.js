@@ -3,7 +3,7 @@
 import { Icon } from "./icons.js";
 import { useLive } from "./live.js";
 import { logOut } from "./login.js";
-import { isOwner, session } from "./session.js";
+import { isLocked, isOwner, session } from "./session.js";
 import { useListener } from "./ui/hooks.js";
 import { html, useLayoutEffect, useRef, useState } from "./ui/preact.js";
 
@@ -39,7 +39,7 @@ function Connection() {
       : live.state === "lost"
         ? ["connection lost", "pill bad"]
         : ["connecting", "pill"];
-  return html`<span id="link" class=${look} role="status" hidden=${session.required && !session.name}>${text}</span>`;
+  return html`<span id="link" class=${look} role="status" hidden=${isLocked()}>${text}</span>`;
 }
 
 /** @param {{ current: string, onRepeat: () => void }} props `onRepeat`: the reader has chosen the page that is shown */
@@ -86,9 +86,10 @@ export function Header({ current, onRepeat }) {
 }
 
 export function Footer() {
-  const { nodes, own } = useLive();
-  const status = nodes.get(own)?.status;
+  const live = useLive();
+  const status = live.statusOf(live.own);
   const text =
-    status && `Raftberry ${status.version} · cluster ${status.cluster_id || "not founded yet"} · seen through ${own}`;
+    status &&
+    `Raftberry ${status.version} · cluster ${status.cluster_id || "not founded yet"} · seen through ${live.own}`;
   return html`<footer class="foot"><span id="foot">${text}</span></footer>`;
 }

@@ -11,6 +11,9 @@ export let session = { required: false, name: null, role: null, login_id: null }
 
 export const isOwner = () => session.role === "owner";
 
+/** Tell whether this reader has to log in before any page is shown. */
+export const isLocked = () => session.required && !session.name;
+
 /** Ask the node. The session stays as it was if the node does not answer. */
 export async function refreshSession() {
   const found = await fetch("/api/v1/session")

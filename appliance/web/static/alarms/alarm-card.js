@@ -8,10 +8,10 @@ import { isOwner } from "../session.js";
 import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Button, classes } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
-import { editAlarm, isPattern, watchedText } from "./alarm-form.js";
-import { TimeField, timeOf, timeValues } from "./fields.js";
-import { counted, isSet, numberText, timeText, unbroken } from "./numbers.js";
-import { badText, linkTo, lists, MuteButton, sinceText, useFirstRinging } from "./ringing.js";
+import { editAlarm, watchedText } from "./alarm-form.js";
+import { isPattern, TimeField, timeOf, timeValues } from "./fields.js";
+import { isSet, numberText, timeText, unbroken } from "./numbers.js";
+import { badText, linkTo, MuteButton, sinceText, useFirstRinging } from "./ringing.js";
 import { testTarget } from "./target-form.js";
 
 /** @import { AlarmsAnswer, RingingSeries, ShownAlarm } from "#api" */
@@ -92,7 +92,7 @@ function mute({ alarm: { name }, ringing }) {
 
 /** @param {ShownAlarm} shown */
 function remove({ alarm: { name }, ringing_count: count }) {
-  const ends = count ? ` It rings for ${counted(count, "series", "series")}, which ends without a message.` : "";
+  const ends = count ? ` It rings for ${format.counted(count, "series", "series")}, which ends without a message.` : "";
   const onConfirm = () => call("AlarmService/DeleteAlarm", { name });
   return confirm(`Delete ${name}?`, `The readings stay.${ends}`, { onConfirm });
 }
@@ -123,7 +123,7 @@ function detailSentences({ alarm, wording, watched_count: count, muted_ms }, tar
     count > 1 && `${watchedText(alarm, count)}.`,
     until !== undefined && until !== (alarm.above ?? alarm.below) && `Good again at ${numberText(until)}${unit}.`,
     isSet(alarm.repeat_nano) && `Reminds every ${timeText(alarm.repeat_nano)}.`,
-    told.length ? `Tells ${lists.format(told)}.` : "Tells nobody.",
+    told.length ? `Tells ${format.list(told)}.` : "Tells nobody.",
     muted_ms && `Muted for another ${format.duration(muted_ms / 1000)}.`,
   ]
     .filter(Boolean)

@@ -1,6 +1,7 @@
 // The form that sets an alarm. It has every option of `raftberry alarm set`, and keeps what it does not change.
 
 import { call, get } from "../call.js";
+import { counted } from "../format.js";
 import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
 import { Dialog, FormDialog, openDialog } from "../ui/dialogs.js";
@@ -8,10 +9,10 @@ import { Checkbox, Field, FieldError, Row, useForm } from "../ui/forms.js";
 import { useAnswer } from "../ui/hooks.js";
 import { Button, breakable, classes, OwnerNotice, toast } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
-import { SeriesPicker } from "../ui/series-picker.js";
+import { ownName, SeriesPicker } from "../ui/series-picker.js";
 import * as condition from "./condition.js";
-import { Folded, freeName, NameField, TimeField, timeOf, timeValues } from "./fields.js";
-import { counted, isSet } from "./numbers.js";
+import { Folded, freeName, isPattern, NameField, TimeField, timeOf, timeValues } from "./fields.js";
+import { isSet } from "./numbers.js";
 import { editTarget } from "./target-form.js";
 
 /**
@@ -20,9 +21,6 @@ import { editTarget } from "./target-form.js";
  */
 
 const TYPING_MS = 200;
-
-/** @param {string} text */
-export const isPattern = (text) => /[*?[]/.test(text);
 
 /** @param {ProtoInput.Alarm} alarm @param {number} count */
 export const watchedText = (alarm, count) =>
@@ -162,7 +160,7 @@ function Preview({ alarm, isWhole }) {
     found && count ? watchedText(found.asked, count) : "No series matches yet. The alarm would wait for one.";
   /** @param {Proto.WatchedSeries} series */
   const line = ({ sensor, metric, display_name, display_value, bad }) => html`<li>
-    <span>${breakable(display_name)}<small class="own-name">${breakable(`${sensor} ${metric}`)}</small></span>
+    <span>${breakable(display_name)}${ownName({ sensor, metric })}</span>
     <span><bdi>${display_value}</bdi>${bad && found?.isWhole && html`<span class="pill bad">would ring</span>`}</span>
   </li>`;
   return html`<div class="preview" hidden=${!answer && !error}>

@@ -12,6 +12,9 @@ const TIME_MAX_S = 30 * 86400;
 const OTHER = "other";
 const NAME_LETTERS_MAX = 46;
 
+/** @param {string} text */
+export const isPattern = (text) => /[*?[]/.test(text);
+
 /** It is a field of text, because an iPhone's keyboard for decimals has no minus. @param {{ check?: (number: number) => string }} props */
 export function NumberField({ check, ...props }) {
   /** @param {string} text */
@@ -75,7 +78,7 @@ export function NameField({ suggested, taken, ...props }) {
   }, [suggested]);
   /** @param {string} name */
   function check(name) {
-    if (/[*?[]/.test(name)) return "A name cannot hold * or ? or [.";
+    if (isPattern(name)) return "A name cannot hold * or ? or [.";
     return taken.includes(name.trim()) ? "This name is taken. Choose another one." : "";
   }
   const onChange = (/** @type {string} */ name) => (given.current = name);

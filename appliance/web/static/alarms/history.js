@@ -1,9 +1,10 @@
 // The history of alarms: one line for each time that a series rang, with who was told.
 
+import { millisecondsOf } from "../call.js";
 import * as format from "../format.js";
 import { live } from "../live.js";
 import { html, useState } from "../ui/preact.js";
-import { counted, unbroken } from "./numbers.js";
+import { unbroken } from "./numbers.js";
 import { linkTo } from "./ringing.js";
 
 /** @import { Proto } from "#api" */
@@ -27,7 +28,7 @@ export function History({ episodes }) {
 /** @param {Proto.AlarmEpisode} episode */
 function line(episode) {
   const { alarm, ringing, text, end_text: ending, reminder_count: reminders, notices } = episode;
-  const [begin, end] = [episode.began_unix_nano, episode.ended_unix_nano].map((nano) => Number(nano) / 1e6);
+  const [begin, end] = [episode.began_unix_nano, episode.ended_unix_nano].map(millisecondsOf);
   const chart = linkTo(episode) + (episode.metric && begin && end ? spanAround(begin, end) : "");
   const told = notices.map((each) => html`<span class=${each.failure ? "error" : null}>${noticeText(each)} </span>`);
   return html`<li key=${[alarm, episode.sensor, episode.metric, begin].join("\n")} class=${ringing ? "bad" : null}>
@@ -39,7 +40,7 @@ function line(episode) {
     ${ending && ending !== text && html`<p class="muted">${unbroken(ending)}</p>`}
     <p class="hint">
       ${told.length ? told : "Nobody was told. "}
-      ${reminders > 0 && `${counted(reminders, "reminder")}. `}
+      ${reminders > 0 && `${format.counted(reminders, "reminder")}. `}
       ${episode.muted && "Muted."}
     </p>
   </li>`;

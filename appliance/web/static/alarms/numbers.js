@@ -1,8 +1,6 @@
 // Numbers and lengths of time as people type and read them. A number is understood or refused, never guessed.
 // A length of time is nanoseconds as text, as in protobuf's JSON.
 
-import * as format from "../format.js";
-
 const DECIMAL_SIGN = new Intl.NumberFormat().formatToParts(0.5).some(({ value }) => value === ",") ? "," : ".";
 const NUMBER = /^[+-]?(\d+([.,]\d*)?|[.,]\d+)(e[+-]?\d+)?$/i;
 const MAYBE_THOUSANDS = /^([+-]?[1-9]\d{0,2})([.,])(\d{3})$/;
@@ -41,9 +39,6 @@ export function timeText(nano) {
 }
 
 export const isSet = (nano = "0") => Number(nano) > 0;
-
-/** @param {number} count @param {string} one */
-export const counted = (count, one, many = `${one}s`) => `${format.count(count)} ${count === 1 ? one : many}`;
 
 /** Keep each number on one line with the word after it, which may be its unit. @param {string} text */
 export const unbroken = (text) => text.replace(/(\d) /g, "$1\u00a0");

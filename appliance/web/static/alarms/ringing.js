@@ -10,8 +10,6 @@ import { html, useState } from "../ui/preact.js";
 
 export const RINGING_SHOWN = 5;
 
-export const lists = new Intl.ListFormat("en");
-
 /** A silence has no metric, and leads to all series of its sensor. @param {{ sensor: string, metric: string }} series */
 export const linkTo = (series) =>
   series.metric ? chartLink(keyOf(series)) : `#/sensors?${new URLSearchParams({ q: series.sensor })}`;

@@ -1,11 +1,12 @@
 // The card of a target: where it sends, whether that works, and the buttons to edit, test and delete it.
 
 import { call } from "../call.js";
+import { counted } from "../format.js";
 import { isOwner } from "../session.js";
 import { confirm, Dialog, openDialog } from "../ui/dialogs.js";
 import { Button, classes } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
-import { counted, isSet, timeText } from "./numbers.js";
+import { isSet, timeText } from "./numbers.js";
 import { editTarget, testTarget } from "./target-form.js";
 import { KINDS } from "./target-kinds.js";
 

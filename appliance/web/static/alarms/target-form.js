@@ -1,7 +1,7 @@
 // The form that sets a target, and its test message. The node never tells a target's URL, so a change replaces it whole.
 
 import { call } from "../call.js";
-import { Dialog, FormDialog, openDialog, useClose } from "../ui/dialogs.js";
+import { FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
 import { Checkbox, Select, useForm } from "../ui/forms.js";
 import { Copyable, toast } from "../ui/parts.js";
 import { html, useRef, useState } from "../ui/preact.js";
@@ -26,18 +26,10 @@ export async function editTarget(target) {
   /** @type {SavedTarget} */
   const saved = { name: target?.name };
   await openDialog(html`<${TargetForm} target=${target} taken=${taken} saved=${saved} />`);
-  if (saved.madeUpTopic) await openDialog(html`<${TopicDialog} topic=${saved.madeUpTopic} />`);
-}
-
-/** The owner did not choose this topic, and the node will never tell it. @param {{ topic: string }} props */
-function TopicDialog({ topic }) {
-  const close = useClose();
-  return html`<${Dialog} title="Subscribe on your phone">
-    <div class="form">
-      <${Copyable} label="Topic" text=${topic} hint="Paste it into the app ntfy. It is a secret, and is not shown again." />
-      <div class="actions"><button type="button" class="primary" onClick=${close}>Done</button></div>
-    </div>
-  <//>`;
+  if (!saved.madeUpTopic) return;
+  // The owner did not choose this topic, and the node will never tell it.
+  const hint = "Paste it into the app ntfy. It is a secret, and is not shown again.";
+  await showOnce("Subscribe on your phone", html`<${Copyable} label="Topic" text=${saved.madeUpTopic} hint=${hint} />`);
 }
 
 /** @param {{ target?: Proto.AlarmTargetState, taken: string[], saved: SavedTarget }} props */

@@ -1,6 +1,7 @@
 // The kinds of target: the fields that an owner has at hand, and the URL that the node makes its messages from.
 // The node connects to the services named here. The page never does.
 
+import { randomSecret } from "../connect/credentials.js";
 import { Field, Select } from "../ui/forms.js";
 import { html } from "../ui/preact.js";
 
@@ -39,10 +40,7 @@ const withoutSlash = (server) => server.replace(/\/+$/, "");
 const AddressField = (props) => html`<${Field} ...${props} required inputmode="url"
   check=${matching(/^https?:\/\/[^\s/]+(\/\S*)?$/i, "Write the whole address. It begins with https:// or http://.")} />`;
 
-export function randomTopic() {
-  const bytes = [...crypto.getRandomValues(new Uint8Array(14))];
-  return `raftberry-${bytes.map((byte) => "abcdefghijkmnpqrstuvwxyz23456789"[byte % 32]).join("")}`;
-}
+export const randomTopic = () => `raftberry-${randomSecret(14)}`;
 
 /** Return the first values of a kind's fields, and clear all others. @param {string} kind @param {string} topic a random one */
 export const kindValues = (kind, topic) => ({

@@ -3,6 +3,7 @@
 import * as format from "../format.js";
 import { live, useLive } from "../live.js";
 import { Plot } from "../plot.js";
+import { Dot } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef } from "../ui/preact.js";
 import { leaderStatus, problemsOf } from "./problems.js";
 
@@ -55,14 +56,13 @@ function Tiles({ best, names }) {
   const stored = format.bytes(best.store_size_bytes + best.journal_size_bytes);
   const longest = format.latency(best.commit_latency_us_max);
   const texts = best.text_series_count ? `and ${format.count(best.text_series_count)} of text, ` : "";
-  const keys = `${format.count(best.key_count)} ${best.key_count === 1 ? "key" : "keys"}`;
   const tiles = [
     ["Leader", heard.includes(best.leader) ? best.leader : "none", `term ${best.term}`],
     ["Quorum", best.has_quorum ? "yes" : "no", `${heard.length} of ${names.length} nodes heard`],
     ["Readings per second", format.compact(best.readings_per_second)],
     ["Commit latency", format.latency(best.commit_latency_us_median), `longest lately ${longest}`],
     ["Readings stored", format.compact(best.reading_count), `${stored} on ${best.name}`],
-    ["Series", format.count(best.series_count), texts + keys],
+    ["Series", format.count(best.series_count), texts + format.counted(best.key_count, "key")],
   ];
   return html`<section class="grid tiles" aria-label="Summary">
     ${tiles.map(
@@ -78,7 +78,7 @@ function Tiles({ best, names }) {
 function Problems() {
   const found = problemsOf(live);
   const list = html`<div>
-    <strong>${found.length === 1 ? "1 problem" : `${found.length} problems`}</strong>
+    <strong>${format.counted(found.length, "problem")}</strong>
     <ul>${found.map(({ text }) => html`<li>${text}</li>`)}</ul>
   </div>`;
   return html`<section class=${found.length ? "card alarms ring" : "card alarms"} aria-label="Problems" role="status">
@@ -96,7 +96,7 @@ function NodeCard({ name, best }) {
     : `${live.own} has no link to it.`;
   return html`<li class=${isSilent ? "card node away" : "card node"}>
     <h3>
-      <span class="dot" style=${{ "--c": live.colourOf(name) }} />${name}
+      <${Dot} colour=${live.colourOf(name)} />${name}
       <span class="pill ${look}">${isSilent ? "not heard" : status?.role}</span>
     </h3>
     ${isSilent && html`<p class="why">${why}</p>`}
@@ -110,7 +110,7 @@ function NodeCard({ name, best }) {
 function factsOf(status, best) {
   const { name, resources, uptime_seconds } = status;
   const lag = Math.max(best.last_index - status.last_index, 0);
-  const behind = status.role === "leader" ? "leads" : `${format.count(lag)} ${lag === 1 ? "entry" : "entries"}`;
+  const behind = status.role === "leader" ? "leads" : format.counted(lag, "entry", "entries");
   const [median, longest] = [status.commit_latency_us_median, status.commit_latency_us_max].map(format.latency);
   const { disk_free_bytes: free, disk_size_bytes: size, written_bytes: written } = resources;
   const used = size && free !== null ? 1 - free / size : null;
@@ -157,7 +157,7 @@ function GraphCard({ graph, names }) {
   return html`<section class="card">
     <h2>${graph.title}</h2>
     <div class="legend">
-      ${names.map((name) => html`<span><i class="dot" style=${{ "--c": live.colourOf(name) }} />${name}</span>`)}
+      ${names.map((name) => html`<span><${Dot} colour=${live.colourOf(name)} />${name}</span>`)}
     </div>
     <div class="plot" role="img" aria-label=${graph.label} ref=${box} />
   </section>`;

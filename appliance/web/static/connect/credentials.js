@@ -6,13 +6,12 @@ import { FieldError } from "../ui/forms.js";
 /** @import { ProtoInput } from "#api" */
 
 // 32 signs that no file needs to quote, and that nobody confuses. Tasmota takes at most 32 of them.
-const PASSWORD_SIGNS = "abcdefghijkmnpqrstuvwxyz23456789";
+const SECRET_SIGNS = "abcdefghijkmnpqrstuvwxyz23456789";
 const PASSWORD_LENGTH = 20;
 
-const newPassword = () =>
-  [...crypto.getRandomValues(new Uint8Array(PASSWORD_LENGTH))]
-    .map((byte) => PASSWORD_SIGNS[byte % PASSWORD_SIGNS.length])
-    .join("");
+/** @param {number} length */
+export const randomSecret = (length) =>
+  [...crypto.getRandomValues(new Uint8Array(length))].map((byte) => SECRET_SIGNS[byte % SECRET_SIGNS.length]).join("");
 
 export const userNames = async () => (await call("MqttService/ListMqttUsers")).users.map((user) => user.name);
 export const tokenNames = async () => (await call("AccessService/ListTokens")).tokens.map((token) => token.name);
@@ -21,7 +20,7 @@ export const tokenNames = async () => (await call("AccessService/ListTokens")).t
 const taken = (what) => new FieldError("name", `There is ${what} of this name. Choose another.`);
 
 /** Return the password. @param {string} name @param {ProtoInput.MqttUser} filters */
-export async function addUser(name, filters, password = newPassword()) {
+export async function addUser(name, filters, password = randomSecret(PASSWORD_LENGTH)) {
   // The node would replace a user of the same name, and so lock its devices out.
   if ((await userNames()).includes(name.normalize())) throw taken("an MQTT user");
   const bytes = btoa(String.fromCharCode(...new TextEncoder().encode(password)));

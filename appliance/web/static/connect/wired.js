@@ -41,7 +41,7 @@ export function WiredGuide() {
   const form = useForm({ chip: Object.keys(CHIPS)[0] });
   const { wiring, lines, hint } = CHIPS[form.values.chip];
   const nodes = live.names().map((name) => {
-    const status = live.isSilent(name) ? undefined : live.nodes.get(name)?.status;
+    const status = live.isSilent(name) ? undefined : live.statusOf(name);
     return html`<${NodeRows} key=${name} name=${name} status=${status} />`;
   });
   return html`<${Card} title="1. Wire it to a Pi">
@@ -60,7 +60,7 @@ export function WiredGuide() {
 /** @param {{ name: string, status?: ObservedStatus }} props */
 function NodeRows({ name, status }) {
   if (status?.wired_sensors.length)
-    return status.wired_sensors.map((wired) => html`<${SensorRow} key=${wired.sensor} wired=${wired} node=${name} />`);
+    return status.wired_sensors.map((wired) => html`<${WiredRow} key=${wired.sensor} wired=${wired} node=${name} />`);
   const why = status?.wired_every_seconds
     ? "has found no sensor"
     : "does not look for sensors: wired.every is 0, or its version is too old";
@@ -68,7 +68,7 @@ function NodeRows({ name, status }) {
 }
 
 /** @param {{ wired: WiredSensorStatus, node: string }} props */
-function SensorRow({ wired: { sensor, chip, values, problem }, node }) {
+function WiredRow({ wired: { sensor, chip, values, problem }, node }) {
   const links = Object.entries(values).map(
     ([metric, number]) =>
       html`<li key=${metric}>

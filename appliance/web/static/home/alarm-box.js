@@ -1,6 +1,6 @@
 // The alarms that ring, on top of Home: what, since when, and a button that mutes.
 
-import { badText, linkTo, lists, MuteButton, RINGING_SHOWN, sinceText, useFirstRinging } from "../alarms/ringing.js";
+import { badText, linkTo, MuteButton, RINGING_SHOWN, sinceText, useFirstRinging } from "../alarms/ringing.js";
 import * as format from "../format.js";
 import { classes, ErrorLine } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
@@ -10,10 +10,10 @@ import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 const LIMIT_DIGITS = 6;
 
 /** @param {[Proto.Alarm, RingingSeries]} ringing */
-const keyOf = ([{ name }, { sensor, metric }]) => `${name}\n${sensor}\n${metric}`;
+const ringingKey = ([{ name }, { sensor, metric }]) => `${name}\n${sensor}\n${metric}`;
 
 /** @param {Proto.Alarm} alarm @param {RingingSeries} series @param {number} now */
-function sentence(alarm, series, now) {
+function ringingSentence(alarm, series, now) {
   const { phase, wording } = series;
   const since = sinceText(series, now);
   if (phase === "never_heard") return `has no readings, watched ${since}`;
@@ -36,12 +36,12 @@ export function AlarmBox({ home, onChange }) {
   function line([alarm, series]) {
     const { wording, value, muted } = series;
     const refuse = (/** @type {string} */ text) => setError(text && `Not ${muted ? "unmuted" : "muted"}: ${text}`);
-    return html`<li key=${keyOf([alarm, series])} class=${classes(series.phase, muted && "muted")}>
+    return html`<li key=${ringingKey([alarm, series])} class=${classes(series.phase, muted && "muted")}>
       <span class="sign" aria-hidden="true">▲</span>
       <span class="grow">
         <a href=${linkTo(series)}>${wording.title}</a>${" "}
         <strong>${value === null ? series.display_value : format.described(value, wording)}</strong>${" "}
-        <span>${home && sentence(alarm, series, home.now_ms)}</span>
+        <span>${home && ringingSentence(alarm, series, home.now_ms)}</span>
       </span>
       ${muted && html`<span class="pill">muted</span>`}
       ${answer?.may_mute && html`<${MuteButton} alarm=${alarm} series=${series} onChange=${onChange} onError=${refuse} />`}
@@ -54,7 +54,7 @@ export function AlarmBox({ home, onChange }) {
       <${ErrorLine} error=${error} />
     </section>
     <p class="notice unreached" hidden=${!failing.length}>
-      <span>Alarms do not reach ${lists.format(failing)}.</span> <a href="#/alarms">See why</a>
+      <span>Alarms do not reach ${format.list(failing)}.</span> <a href="#/alarms">See why</a>
     </p>
     <p class="sr" role="status">${useAnnouncement(answer)}</p>
   </div>`;
@@ -66,7 +66,7 @@ function useAnnouncement(answer) {
   const [said, setSaid] = useState("");
   useLayoutEffect(() => {
     if (!answer) return;
-    const now = new Map(answer.ringing.map((each) => [keyOf(each), each[1].wording.title]));
+    const now = new Map(answer.ringing.map((each) => [ringingKey(each), each[1].wording.title]));
     const before = known.current ?? now;
     known.current = now;
     const begun = [...now].filter(([key]) => !before.has(key)).map(([, name]) => `Alarm: ${name}.`);

@@ -7,8 +7,6 @@ import { html } from "../ui/preact.js";
 
 /** @import { Live } from "../live.js" */
 
-const list = new Intl.ListFormat("en");
-
 export function ClusterLine() {
   const { text, look = "", link = "#/cluster" } = clusterLine(useLive());
   return html`<a href=${link} class="cluster-line ${look}">${text}</a>`;
@@ -38,7 +36,7 @@ export function clusterLine(live) {
     const begun = Math.min(...silent.map((name) => live.silentSince(name)).filter(Boolean));
     const how = Number.isFinite(begun) ? `been silent since ${format.since(begun)}` : "gone silent";
     const comfort = areWritesStored(live) ? " Readings are still stored." : "";
-    return { text: `${list.format(silent)} ${silent.length === 1 ? "has" : "have"} ${how}.${comfort}`, look: "warn" };
+    return { text: `${format.list(silent)} ${silent.length === 1 ? "has" : "have"} ${how}.${comfort}`, look: "warn" };
   }
   if (worst) {
     const text = others.length ? `${others.length + 1} problems: ${worst.text} …` : `1 problem: ${worst.text}`;

@@ -6,7 +6,7 @@ import { live, useLive } from "../live.js";
 import { pins } from "../pins.js";
 import { firstOf, keyOf } from "../series.js";
 import { useAnswer, useListener } from "../ui/hooks.js";
-import { classes, ErrorLine, toast } from "../ui/parts.js";
+import { classes, ErrorLine, LazyPage, toast } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 import { AlarmBox } from "./alarm-box.js";
 import { DeviceCard, PinnedTile } from "./cards.js";
@@ -110,11 +110,8 @@ function useSteadyCards() {
 const GreyWhenCutOff = ({ children }) =>
   html`<div class=${classes("home", useLive().isCutOff && "unheard")}>${children}</div>`;
 
-function FirstConnect() {
-  const { answer: module, error } = useAnswer(() => import("../connect/connect.js"));
-  if (error) return html`<${ErrorLine} error="The node did not send this page. Reload it." />`;
-  return module && html`<${module.default} parameters=${new URLSearchParams("first=1")} />`;
-}
+const FirstConnect = () =>
+  html`<${LazyPage} load=${() => import("../connect/connect.js")} parameters=${new URLSearchParams("first=1")} />`;
 
 /** @param {Cards} cards */
 function remarkOn({ is_behind, more_pinned_count, groups, q, showsHidden }) {

@@ -49,6 +49,7 @@ async function readList(query, shown) {
   const { q, sort, rollups, offset } = query;
   if (shown?.query !== query || !shown.rows.length)
     return { query, ...(await readRows({ q, sort, rollups: Number(rollups), offset, limit: PAGE })) };
+  /** @type {Map<string, ListedRow>} */
   const fresh = new Map();
   for (const keys = keysInView(); keys.length;) {
     const { rows } = await readRows({ s: keys.splice(0, firstOf(keys).length) });

@@ -4,6 +4,7 @@ import { areWritesStored } from "../cluster/problems.js";
 import * as format from "../format.js";
 import { live } from "../live.js";
 import { useInterval, useListener } from "../ui/hooks.js";
+import { Dot } from "../ui/parts.js";
 import { html, useRef, useState } from "../ui/preact.js";
 import { explanation, isStory, sentence } from "./explain.js";
 
@@ -16,8 +17,6 @@ const LIST_EVERY_MS = 300;
 
 /** The time for which the caption is about the latest event. */
 const SAID_MS = 10000;
-
-const list = new Intl.ListFormat("en");
 
 /** @param {{ player: Player, moment: Moment }} props */
 export function Caption({ player, moment }) {
@@ -38,7 +37,7 @@ export function Caption({ player, moment }) {
 /** Return what there is to see while nothing happens. @param {Moment} moment @param {string[]} away */
 function situation({ names, leader }, away) {
   if (!names.length) return "Asking the nodes …";
-  const gone = away.length ? `${list.format(away)} ${away.length === 1 ? "is" : "are"} not heard. ` : "";
+  const gone = away.length ? `${format.list(away)} ${away.length === 1 ? "is" : "are"} not heard. ` : "";
   if (!leader)
     return `${gone}No node leads, as far as ${live.own} can see: nothing is stored until more than half of the nodes hear each other.`;
   const isStoring = areWritesStored(live);
@@ -101,7 +100,7 @@ export function EventList({ player }) {
     (event, place) => html`<li key=${event}>
       <button type="button" class=${place === 0 ? "now" : ""} onClick=${() => player.goTo(event)}>
         <time>${format.clock(event.at_ms)}</time>
-        <span class="dot" style=${{ "--c": live.colourOf(event.node) }} />
+        <${Dot} colour=${live.colourOf(event.node)} />
         <span>${sentence(event)}</span>
       </button>
     </li>`,

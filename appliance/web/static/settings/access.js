@@ -3,11 +3,11 @@
 import { call, millisecondsOf } from "../call.js";
 import { addToken } from "../connect/credentials.js";
 import { LOGIN_COMMAND, refreshSession, session } from "../session.js";
-import { FormDialog, openDialog } from "../ui/dialogs.js";
+import { FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
 import { Field, Select, sentence } from "../ui/forms.js";
 import { Copyable } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { ChangeButton, DeleteButton, Item, Items, section, showOnce } from "./section.js";
+import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 /** @import { Proto } from "#api" */
 

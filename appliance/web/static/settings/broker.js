@@ -2,11 +2,11 @@
 
 import { call } from "../call.js";
 import { addUser, switchBrokerOn } from "../connect/credentials.js";
-import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
+import { confirm, FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
 import { Field, linesOf, sentence } from "../ui/forms.js";
 import { Copyable, Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
-import { ChangeButton, DeleteButton, Item, Items, section, showOnce } from "./section.js";
+import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 /** @import { Proto } from "#api" */
 

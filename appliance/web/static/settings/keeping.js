@@ -1,7 +1,7 @@
 // How long readings are kept: the policies, and how long the disk lasts.
 
 import { call, get, millisecondsOf } from "../call.js";
-import { bytes, count, duration } from "../format.js";
+import { bytes, count, counted, duration } from "../format.js";
 import { confirm, FormDialog, openDialog } from "../ui/dialogs.js";
 import { Checkbox, Field, FieldError, Select } from "../ui/forms.js";
 import { Warning } from "../ui/parts.js";
@@ -19,8 +19,6 @@ const CHOICES = [0, 7, 30, 90, 365, 730, 1825, 3650, 36500].map((days) => String
 const NO_RULE = { sensor: "*", metric: "*", keep_nano: "0", roll_ups: [], time_zone: "" };
 const HOURLY = { width_nano: String(HOUR_NANO), keep_nano: "0", step: "" };
 
-const plural = (/** @type {number} */ number, /** @type {string} */ word) =>
-  `${count(number)} ${word}${number === 1 ? "" : "s"}`;
 const isAll = (/** @type {Proto.Policy} */ { sensor, metric }) => sensor === "*" && metric === "*";
 const isLimited = (/** @type {Proto.Policy} */ policy) =>
   [policy, ...policy.roll_ups].some((one) => BigInt(one.keep_nano));
@@ -31,7 +29,7 @@ const nameOf = (/** @type {Proto.Policy} */ policy) =>
 function span(nano) {
   const days = Number(BigInt(nano) / DAY_NANO);
   if (BigInt(nano) % DAY_NANO) return duration(Number(BigInt(nano) / SECOND_NANO));
-  return days % 365 ? plural(days, "day") : plural(days / 365, "year");
+  return days % 365 ? counted(days, "day") : counted(days / 365, "year");
 }
 
 const kept = (/** @type {string} */ nano) => (BigInt(nano) ? `for ${span(nano)}` : "for ever");
@@ -46,7 +44,7 @@ function describe({ keep_nano, roll_ups }) {
 function whenDeleted({ keep_nano, roll_ups }) {
   const longest = Math.max(0, ...roll_ups.map((one) => Number(one.keep_nano)));
   const hours = Math.ceil((Number(keep_nano) || longest) / DROP_STEPS / Number(HOUR_NANO));
-  const step = hours > 48 ? plural(Math.ceil(hours / 24), "day") : plural(hours, "hour");
+  const step = hours > 48 ? counted(Math.ceil(hours / 24), "day") : counted(hours, "hour");
   const first = roll_ups.length ? " It stores their averages first." : "";
   return `The cluster looks for old readings every ten minutes.${first} It deletes them in batches, so some stay up to ${step} longer.`;
 }
@@ -153,8 +151,8 @@ function describeSpace({ reading_count, store_size_bytes, journal_size_bytes, st
   const days = Math.floor(Number(room_lasts_seconds) / 86400);
   const lasts = Number.isNaN(days)
     ? "How long the space lasts is not known yet."
-    : `At the pace of the last days, the space lasts ${days >= 730 ? plural(Math.floor(days / 365), "year") : plural(days, "day")}.`;
-  return `The cluster holds ${plural(Number(reading_count), "reading")} in ${bytes(used)}${limit}. ${lasts}`;
+    : `At the pace of the last days, the space lasts ${days >= 730 ? counted(Math.floor(days / 365), "year") : counted(days, "day")}.`;
+  return `The cluster holds ${counted(Number(reading_count), "reading")} in ${bytes(used)}${limit}. ${lasts}`;
 }
 
 export const KeepingSection = section(

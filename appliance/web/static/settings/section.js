@@ -1,6 +1,6 @@
 // A section of Settings, which loads by itself, and its lists and buttons.
 
-import { confirm, Dialog, openDialog, useClose } from "../ui/dialogs.js";
+import { confirm } from "../ui/dialogs.js";
 import { useAnswer } from "../ui/hooks.js";
 import { Button, breakable, Card, ErrorLine } from "../ui/parts.js";
 import { createContext, html, useContext, useRef } from "../ui/preact.js";
@@ -56,9 +56,3 @@ export function DeleteButton({ verb, what, text, onConfirm, title = `${verb} ${w
   const ask = () => confirm(title, text, { action, onConfirm });
   return html`<${ChangeButton} class="danger" aria-label="${verb} ${what}" onPress=${ask}>${verb}<//>`;
 }
-
-/** Show a secret that the node does not show again. @param {string} title @param {Children} content */
-export const showOnce = (title, content) =>
-  openDialog(html`<${Dialog} title=${title}><div class="form">${content}<${Done} /></div><//>`);
-
-const Done = () => html`<div class="actions"><${Button} class="primary" onPress=${useClose()}>Done<//></div>`;

@@ -62,7 +62,7 @@ function JoinCard() {
     } catch (failure) {
       // The node's own words are for the command line.
       const isRefused = failure instanceof CallError && failure.reason === "CONDITION_FAILED";
-      throw isRefused && !live.nodes.get(live.own)?.status?.secured ? new Error(NOT_OPEN) : failure;
+      throw isRefused && !live.statusOf(live.own)?.secured ? new Error(NOT_OPEN) : failure;
     }
   }
   return html`<${ButtonCard} title="Add a Pi" button="Show the line to join" onPress=${invite}>

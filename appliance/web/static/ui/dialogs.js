@@ -72,6 +72,13 @@ export async function confirm(title, text, { action = "Delete", look = "danger",
   return (await openDialog(question)) !== undefined;
 }
 
+/** Show a secret that the node does not show again. @param {string} title @param {Children} content */
+export const showOnce = (title, content) =>
+  openDialog(html`<${Dialog} title=${title}><div class="form">${content}<${Done} /></div><//>`);
+
+const Done = () =>
+  html`<div class="actions"><button type="button" class="primary" onClick=${useClose()}>Done</button></div>`;
+
 /** Add a step to the history, so that Back closes the dialog on top and stays on the page. */
 function catchBack() {
   if (history.state === "dialog") return;

@@ -1,6 +1,7 @@
 // The small parts that pages share: cards, notices, buttons that wait, toasts and values to copy.
 
 import { LOGIN_COMMAND } from "../session.js";
+import { useAnswer } from "./hooks.js";
 import { html, useRef, useState } from "./preact.js";
 
 /** @import { Children } from "./preact.js" */
@@ -28,6 +29,16 @@ export const Dot = ({ colour }) => html`<span class="dot" style=${{ "--c": colou
 /** Show a failure. It is there without one too: a screen reader announces only a change. @param {{ error?: Error | string }} props */
 export const ErrorLine = ({ error, ...attributes }) =>
   html`<p class="error" role="alert" ...${attributes}>${error instanceof Error ? error.message : error || null}</p>`;
+
+/**
+ * Show a page when its module has arrived.
+ * @param {{ load: () => Promise<{ default: unknown }>, parameters: URLSearchParams }} props
+ */
+export function LazyPage({ load, parameters }) {
+  const { answer: module, error } = useAnswer(load);
+  if (error) return html`<${ErrorLine} error="The node did not send this page. Reload it." />`;
+  return module && html`<div><${module.default} parameters=${parameters} /></div>`;
+}
 
 /** Tell a visitor how to become the owner. @param {{ purpose: string }} props for example "set alarms" */
 export const OwnerNotice = ({ purpose }) =>

@@ -3,7 +3,7 @@
 import htm from "../vendor/htm.js";
 import { h } from "../vendor/preact.js";
 
-export { createContext, Fragment, h, render } from "../vendor/preact.js";
+export { createContext, render } from "../vendor/preact.js";
 export {
   useContext,
   useEffect,
