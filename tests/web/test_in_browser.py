@@ -74,6 +74,17 @@ def test_chart_draws_each_kind_of_series_and_sets_an_alarm(tour):
         expect(page.locator(".chart-note")).to_contain_text("rings above -10")
 
 
+def test_chart_asks_again_at_a_press_after_a_failure(tour):
+    # A day that is over is never refreshed.
+    with tour.owner_page(f"{route(FREEZER)}&period=day", troubles_allowed=True) as page:
+        page.route("**/api/v1/chart?*", lambda request: request.abort())
+        press(page, "Earlier")
+        expect(page.locator(".chart .error")).to_contain_text("could not be had")
+        page.unroute("**/api/v1/chart?*")
+        press(page, "Day")
+        expect(page.locator(".chart .error")).to_be_empty()
+
+
 def test_alarms_adds_a_target(tour):
     with receiving() as receiver, tour.owner_page("#/alarms") as page:
         press(page, "Add target")
@@ -117,6 +128,14 @@ def test_raft_shows_the_log_and_pauses(tour):
 def test_login_tells_a_visitor_the_command(tour):
     with tour.page(f"{tour.dev.web(1)}/#/login") as page:
         expect(page.locator(".login code")).to_have_text("sudo raftberry login")
+
+
+def test_the_theme_is_set_before_the_node_answers(tour):
+    with tour.page(f"{tour.dev.web(1)}/healthz") as page:
+        page.emulate_media(color_scheme="dark")
+        page.route("**/api/v1/session", lambda _: None)
+        page.goto(tour.dev.web(1))
+        assert page.locator("html").get_attribute("data-theme") == "dark"
 
 
 def test_every_script_loads_and_every_page_has_a_test_here(tour):

@@ -5,25 +5,32 @@ import { useLive } from "./live.js";
 import { logOut } from "./login.js";
 import { isLocked, isOwner, session } from "./session.js";
 import { useListener } from "./ui/hooks.js";
-import { html, useLayoutEffect, useRef, useState } from "./ui/preact.js";
+import { html, useRef, useState } from "./ui/preact.js";
 
 /** @type {Record<string, string>} */
 const THEMES = { auto: "◐ Auto", light: "☀ Light", dark: "☾ Dark" };
 const dark = matchMedia("(prefers-color-scheme: dark)");
 
+const chosenTheme = () => localStorage.getItem("theme") ?? "auto";
+
+function applyTheme() {
+  const isDark = chosenTheme() === "dark" || (chosenTheme() === "auto" && dark.matches);
+  document.documentElement.dataset.theme = isDark ? "dark" : "light";
+  document.dispatchEvent(new Event("themechange"));
+}
+
+// The first render waits for the node, and the page must not be white until then.
+applyTheme();
+dark.addEventListener("change", applyTheme);
+
 function ThemeButton() {
-  const [theme, setTheme] = useState(localStorage.getItem("theme") ?? "auto");
-  function apply() {
-    document.documentElement.dataset.theme = theme === "dark" || (theme === "auto" && dark.matches) ? "dark" : "light";
-    document.dispatchEvent(new Event("themechange"));
-  }
-  useLayoutEffect(apply, [theme]);
-  useListener(dark, "change", apply);
+  const [theme, setTheme] = useState(chosenTheme);
   function next() {
     const names = Object.keys(THEMES);
     const chosen = names[(names.indexOf(theme) + 1) % names.length];
     localStorage.setItem("theme", chosen);
     setTheme(chosen);
+    applyTheme();
   }
   const label = `Colours: ${theme}. Press to change.`;
   return html`<button id="theme" type="button" class="quiet" aria-label=${label} onClick=${next}>${THEMES[theme]}</button>`;

@@ -73,7 +73,7 @@ export function AlarmCard({ shown, all, onChange }) {
     <p class="hint warning">${shown.warning}</p>
     <ul class="rings-now">${ringing.shown.map(line)}</ul>
     ${ringing.more}
-    <p class=${classes("result", result.isBad && "error")} role="status">${result.text}</p>
+    <p class=${classes("result", result.isBad && "error")} role="status">${result.text || null}</p>
     ${isOwner() && actions}
   </li>`;
 }

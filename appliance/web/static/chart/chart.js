@@ -3,7 +3,7 @@
 import { get } from "../call.js";
 import { live } from "../live.js";
 import { chartLink, keyOf } from "../series.js";
-import { useAnswer, useRedraw } from "../ui/hooks.js";
+import { useAnswer } from "../ui/hooks.js";
 import { breakable, Dot, ErrorLine, toast } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 import { ownName, SeriesPicker, seriesLine } from "../ui/series-picker.js";
@@ -24,6 +24,7 @@ import { View } from "./view.js";
 const HOUR = 3600e3;
 const COLOURS = ["var(--n1)", "var(--n2)", "var(--n3)", "var(--n4)", "var(--n5)", "var(--n6)"];
 const PAUSE_MS_MIN = 1000;
+const RETRY_MS = 30_000;
 const NEWEST_SHOWN = 12;
 const KEY_HELP = "Arrow keys move, plus and minus zoom, A shows all, L follows. The figures are below.";
 
@@ -90,11 +91,12 @@ export default function ChartPage({ parameters }) {
   const [names, setNames] = useState(() => namesIn(parameters));
   const [view] = useState(() => new View(parameters, () => live.now()));
   const touch = useRef(/** @type {Touch | null} */ (null));
-  const redraw = useRedraw();
+  // Each press asks the node, also one that keeps the span: that is the way to try again after a failure.
+  const [changeCount, setChangeCount] = useState(0);
   /** @param {(view: View) => void} alter */
   function change(alter) {
     alter(view);
-    redraw();
+    setChangeCount((count) => count + 1);
   }
 
   // The address can be kept and shared.
@@ -112,13 +114,9 @@ export default function ChartPage({ parameters }) {
     await touch.current?.lifted();
     return found;
   }
-  const {
-    answer: chart,
-    error,
-    reload,
-  } = useAnswer(refresh, [address], {
-    every_ms: (found) => (isReady && view.isGrowing ? (found?.pause_ms ?? 30_000) : 0),
-  });
+  /** @param {Chart | null} [found] */
+  const every_ms = (found) => (isReady && view.isGrowing ? (found?.pause_ms ?? RETRY_MS) : 0);
+  const { answer: chart, error, reload } = useAnswer(refresh, [address, changeCount], { every_ms });
 
   async function showAll() {
     const rows = await findRows(names);

@@ -61,9 +61,10 @@ export function SpanBar({ view, change, onAll }) {
 
 /** Offer to show meters and states as lines too. @param {ViewProps & { drawn: Drawn[] }} props */
 export function LookList({ drawn, view, change }) {
-  if (!view.hasMeter && !drawn.some(({ answer }) => answer.kind === "state" && answer.exists)) return null;
-  const usual = view.hasMeter ? Object.keys(SPAN_OF_BARS).map((per) => [`Per ${per}`, per]) : [["Timeline", ""]];
-  const look = view.hasMeter ? view.per || "line" : view.look === "line" ? "line" : "";
+  const hasMeter = drawn.some(({ answer }) => answer.kind === "meter");
+  if (!hasMeter && !drawn.some(({ answer }) => answer.kind === "state" && answer.exists)) return null;
+  const usual = hasMeter ? Object.keys(SPAN_OF_BARS).map((per) => [`Per ${per}`, per]) : [["Timeline", ""]];
+  const look = hasMeter ? view.per || "line" : view.look === "line" ? "line" : "";
   const show = (/** @type {Change} */ event) => change(() => view.showAs(event.currentTarget.value));
   return html`<select aria-label="Show as" value=${look} onChange=${show}>${[...usual, ["Line", "line"]].map(option)}</select>`;
 }

@@ -101,7 +101,7 @@ export function ArrivalList({ arrivals, empty, only }) {
     <ul class="arrivals">
       ${shown.map((entry) => html`<${EntryRow} key=${entry.key} entry=${entry} hasValues=${Boolean(only)} />`)}
     </ul>
-    <p class="hint" role="status">${notes.filter(Boolean).join(" ")}</p>
+    <p class="hint" role="status">${notes.filter(Boolean).join(" ") || null}</p>
   </div>`;
 }
 
@@ -145,15 +145,13 @@ function EntryRow({ entry, hasValues }) {
 
 /** Show links to series and to their devices. @param {{ keys: string[], hasValues: boolean }} props */
 function ArrivedSeries({ keys, hasValues }) {
-  async function ask() {
-    const { series } = await get("/api/v1/series", { s: keys });
-    return keys.map((key) => ({ key, row: series.find((row) => keyOf(row) === key) }));
-  }
   // A series that this node has not stored yet has no row. The list's own request reports a failure.
-  const { answer = [] } = useAnswer(ask, keys, {
-    every_ms: (found) => (hasValues || !found?.every(({ row }) => row) ? POLL_MS : 0),
+  const { answer, error } = useAnswer(() => get("/api/v1/series", { s: keys }), keys, {
+    every_ms: (found) => (hasValues || found?.series.length !== keys.length ? POLL_MS : 0),
   });
-  return answer.map(({ key, row }) => {
+  if (!answer && !error) return null;
+  return keys.map((key) => {
+    const row = answer?.series.find((each) => keyOf(each) === key);
     const link = html`<a href=${chartLink(key)}>${breakable(row?.name ?? key.replace("\n", " "))}</a>`;
     if (!row) return html`<li key=${key}>${link}</li>`;
     const device = `#/home?${new URLSearchParams({ device: row.device })}`;

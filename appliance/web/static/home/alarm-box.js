@@ -63,7 +63,7 @@ export function AlarmBox({ home, onChange }) {
 /** Return the latest beginnings and ends, but not what rang before the page was opened. @param {RingingAlarms} [answer] */
 function useAnnouncement(answer) {
   const known = useRef(/** @type {Map<string, string> | null} */ (null));
-  const [said, setSaid] = useState("");
+  const [said, setSaid] = useState(/** @type {string | null} */ (null));
   useLayoutEffect(() => {
     if (!answer) return;
     const now = new Map(answer.ringing.map((each) => [ringingKey(each), each[1].wording.title]));
