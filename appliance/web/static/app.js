@@ -15,8 +15,8 @@ const REOPEN_EVERY_MS = 3000;
 const OTHERS_AFTER_MS = 5000;
 
 /**
- * The pages. Each is the default export of its module, and gets the `parameters` of its address. The modules of Home come
- * first: the node names them in index.html, so that the browser asks for all of them at once.
+ * The pages. Each is the default export of its module, and gets the `parameters` of its address. The modules of Home
+ * come first: the node names them in index.html, so that the browser asks for all of them at once.
  * @type {Record<string, PageEntry>}
  */
 const PAGES = {
@@ -54,7 +54,8 @@ function show() {
   render(
     html`<a class="skip" href="#main">Skip to the content</a>
       <${Header} current=${name} onRepeat=${show} />
-      <main id="main" tabindex="-1"><${LazyPage} key=${visitCount} load=${load} parameters=${new URLSearchParams(query)} /></main>
+      <main id="main" tabindex="-1"><${LazyPage} key=${visitCount} load=${load}
+        parameters=${new URLSearchParams(query)} /></main>
       <${Footer} />`,
     document.body,
   );

@@ -9,7 +9,10 @@ const CALL_MS_MAX = 30_000;
 // Pages wait for one answer before they ask for the next, so a request that got lost has to end.
 const GET_MS_MAX = 120_000;
 
-/** The reads that wait for an answer. One that went to a node without power gets none, and no error either. @type {Set<AbortController>} */
+/**
+ * The reads that wait for an answer. One that went to a node without power gets none, and no error either.
+ * @type {Set<AbortController>}
+ */
 const underWay = new Set();
 const ASK_AGAIN = Symbol("ask again");
 
@@ -28,7 +31,9 @@ export class CallError extends Error {
 /**
  * Return the answer of a view. A parameter with a list is repeated, and one that is undefined is left out.
  * @template {keyof Routes} P
- * @param {P} path @param {Record<string, string | number | string[] | undefined>} parameters @returns {Promise<Routes[P]>}
+ * @param {P} path
+ * @param {Record<string, string | number | string[] | undefined>} parameters
+ * @returns {Promise<Routes[P]>}
  */
 export async function get(path, parameters = {}) {
   const pairs = Object.entries(parameters).flatMap(([name, value = []]) =>

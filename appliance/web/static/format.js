@@ -189,7 +189,10 @@ const BYTES_IN = { B: 1, kB: 1e3, MB: 1e6, GB: 1e9, TB: 1e12 };
 const LARGEST_SCALED = 1e18;
 /** @type {Record<string, number>} */
 const SECONDS_IN = { s: 1, min: 60, h: 3600 };
-/** More decimals than these are noise, where a value is big enough to have a whole part. @type {Record<string, number>} */
+/**
+ * More decimals than these are noise, where a value is big enough to have a whole part.
+ * @type {Record<string, number>}
+ */
 const DECIMALS = { "%": 1, hPa: 0, W: 1, V: 2, A: 2, kWh: 2, "m³": 2, lx: 0, ppm: 0, dBm: 0 };
 /** @type {Record<string, number>} */
 const DECIMALS_OF_CLASS = { humidity: 0, battery: 0 };

@@ -33,7 +33,8 @@ function ThemeButton() {
     applyTheme();
   }
   const label = `Colours: ${theme}. Press to change.`;
-  return html`<button id="theme" type="button" class="quiet" aria-label=${label} onClick=${next}>${THEMES[theme]}</button>`;
+  return html`<button id="theme" type="button" class="quiet" aria-label=${label}
+    onClick=${next}>${THEMES[theme]}</button>`;
 }
 
 function Connection() {

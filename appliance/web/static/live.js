@@ -53,7 +53,10 @@ class NodeRecord {
     return this.statuses.at(-1)?.status;
   }
 
-  /** Keep the status, and return the events that are new: a first observation repeats some. @param {Observation} observation */
+  /**
+   * Keep the status, and return the events that are new: a first observation repeats some.
+   * @param {Observation} observation
+   */
   take({ node, sent_ms, received_ms, status, events }) {
     this.heard_ms = received_ms;
     this.offsets_ms = [...this.offsets_ms, received_ms - sent_ms].slice(-OFFSETS_KEPT);
@@ -108,7 +111,10 @@ export class Live extends EventTarget {
     this.source.addEventListener("error", () => this.setState("lost"));
   }
 
-  /** Paced events come with the next status, up to a second late, and cost the node far less. @param {boolean} isPaced */
+  /**
+   * Paced events come with the next status, up to a second late, and cost the node far less.
+   * @param {boolean} isPaced
+   */
   setPaced(isPaced) {
     if (isPaced === this.isPaced) return;
     this.isPaced = isPaced;

@@ -44,7 +44,10 @@ export function isSilent(row, usual_ms, now) {
   return ageOf(row, now) > (row.silent_ms ?? usual);
 }
 
-/** Return the warning about a reading's age, or "" if there is none. @type {(...given: Parameters<typeof isSilent>) => string} */
+/**
+ * Return the warning about a reading's age, or "" if there is none.
+ * @type {(...given: Parameters<typeof isSilent>) => string}
+ */
 export function silence(row, usual_ms, now) {
   if (row.offline_ms) return `offline since ${format.since(row.offline_ms, now)}`;
   const age = ageOf(row, now);

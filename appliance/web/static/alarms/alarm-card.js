@@ -85,7 +85,8 @@ function mute({ alarm: { name }, ringing }) {
   const onSubmit = (values) => call("AlarmService/MuteAlarm", { name, for_nano: timeOf(values, "mute") });
   const values = timeValues("mute", ringing.length ? "0" : `${usual_s[0] * 1e9}`);
   return openDialog(html`<${FormDialog} title="Mute ${name}" submit="Mute" values=${values} onSubmit=${onSubmit}>
-    <${TimeField} name="mute" label="Mute for" usual_s=${usual_s} least_s=${10} none=${ringing.length && "Until it is over"}
+    <${TimeField} name="mute" label="Mute for" usual_s=${usual_s} least_s=${10}
+      none=${ringing.length && "Until it is over"}
       hint="A muted alarm sends no messages. If it still rings after the time, one message comes." />
   <//>`);
 }
@@ -114,7 +115,10 @@ function ruleSentence({ alarm, wording }) {
   return `Rings when ${subject} is ${unbroken(badText(alarm, wording))}${lasting}.`;
 }
 
-/** Return the rest of a rule: its end, its reminders and its targets. @param {ShownAlarm} shown @param {string[]} targets those that exist */
+/**
+ * Return the rest of a rule: its end, its reminders and its targets.
+ * @param {ShownAlarm} shown @param {string[]} targets those that exist
+ */
 function detailSentences({ alarm, wording, watched_count: count, muted_ms }, targets) {
   const { until } = alarm;
   const unit = wording.unit && `\u00a0${wording.unit}`;

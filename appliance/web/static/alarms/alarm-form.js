@@ -111,23 +111,27 @@ function AlarmForm({ alarm, first, listed, found }) {
   const title = (everywhere ? series?.name : series?.title) ?? `${sensor} ${metric}`;
   const { fields, isWhole } = condition.bareCondition(values);
   const sameName = `This takes every value named “${metric}”, even where it is a setting, such as a thermostat's target. Check the list above.`;
-  const spread = html`<${Checkbox} name="everywhere" label="Watch this value on all devices" hint=${everywhere && sameName}
+  const spread = html`<${Checkbox} name="everywhere" label="Watch this value on all devices"
+    hint=${everywhere && sameName}
     onChange=${(/** @type {boolean} */ isOn) => set({ sensor: isOn ? "*" : series?.sensor })} />`;
   /** @param {string} name */
   const targetBox = (name) =>
-    html`<${Checkbox} key=${name} name="to_${name}" label=${existing.includes(name) ? name : `${name} (does not exist)`} />`;
+    html`<${Checkbox} key=${name} name="to_${name}"
+      label=${existing.includes(name) ? name : `${name} (does not exist)`} />`;
   return html`<${FormDialog} title=${alarm ? "Edit alarm" : "New alarm"} form=${form} onSubmit=${save}>
     <div class="notice nobody" hidden=${existing.length > 0}>
       <span>Nobody would be told: there is no target yet, such as your phone.</span>
       <${Button} onPress=${addTarget}>Add a target<//>
     </div>
-    <${SeriesPicker} label="Series" placeholder=${hasSeries ? "Search for another one" : "Search, such as freezer"} onPick=${choose} />
+    <${SeriesPicker} label="Series"
+      placeholder=${hasSeries ? "Search for another one" : "Search, such as freezer"} onPick=${choose} />
     <div class="watched">
       ${hasSeries && html`<${Preview} alarm=${{ sensor, metric, ...fields }} isWhole=${isWhole} />`}
       ${series && spread}
       <${Folded} title="Several series, by patterns" open=${Boolean(alarm && !found)}>
         <${Row}>
-          <${Field} name="sensor" label="Sensor" hint="* stands for any text, as in zigbee2mqtt/*" onChange=${() => choose()} />
+          <${Field} name="sensor" label="Sensor" hint="* stands for any text, as in zigbee2mqtt/*"
+            onChange=${() => choose()} />
           <${Field} name="metric" label="Metric" hint="* is all values of the sensor" onChange=${() => choose()} />
         <//>
       <//>
@@ -149,7 +153,8 @@ function AlarmForm({ alarm, first, listed, found }) {
 
 /**
  * Show the series that an alarm would watch. The node finds them while the owner types.
- * @param {{ alarm: ProtoInput.Alarm, isWhole: boolean }} props `isWhole`: the limit is the owner's, not one that stands in for it
+ * @param {{ alarm: ProtoInput.Alarm, isWhole: boolean }} props
+ *   `isWhole`: the limit is the owner's, not one that stands in for it
  */
 function Preview({ alarm, isWhole }) {
   const ask = async () => ({ ...(await call("AlarmService/PreviewAlarm", { alarm })), asked: alarm, isWhole });

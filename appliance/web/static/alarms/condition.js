@@ -28,7 +28,10 @@ const hasLimit = ({ condition }) => condition === "above" || condition === "belo
 /** @param {Values} values */
 const hasText = ({ condition }) => condition === "is_text" || condition === "is_not_text";
 
-/** Return the words of a series that sends 0 and 1. A thermostat's mode has some too, but sends text. @param {ListedSeries} [series] */
+/**
+ * Return the words of a series that sends 0 and 1. A thermostat's mode has some too, but sends text.
+ * @param {ListedSeries} [series]
+ */
 const switchWords = (series) =>
   series?.words?.every(Boolean) && /^(unavailable|unknown)$/.test(series.text ?? "unknown") ? series.words : null;
 
@@ -53,7 +56,10 @@ export function likeliest(series) {
   return { condition: series.class === "battery" ? "below" : "above" };
 }
 
-/** Return the values that say the same for another series, in its words if it has some. @param {Values} values @param {ListedSeries} [series] */
+/**
+ * Return the values that say the same for another series, in its words if it has some.
+ * @param {Values} values @param {ListedSeries} [series]
+ */
 export function reworded({ condition, limit: typed, until }, series) {
   const before = OF_WORDS[condition];
   const [key, limit] = before ?? [condition, parseNumber(typed).number];
@@ -62,7 +68,10 @@ export function reworded({ condition, limit: typed, until }, series) {
   return { condition: key, limit: before ? numberText(limit) : typed };
 }
 
-/** Return the condition without its times, and whether it is filled in. Any limit finds the same series. @param {Values} values */
+/**
+ * Return the condition without its times, and whether it is filled in. Any limit finds the same series.
+ * @param {Values} values
+ */
 export function bareCondition(values) {
   const { condition, text } = values;
   if (condition === "silent_nano") return { fields: { silent_nano: HOUR_NANO }, isWhole: true };
@@ -70,7 +79,10 @@ export function bareCondition(values) {
   return { fields: { [key]: limit ?? 0 }, isWhole: hasText(values) ? text !== "" : limit !== undefined };
 }
 
-/** Return the fields of an alarm for values that have passed their checks. @param {Values} values @returns {ProtoInput.Alarm} */
+/**
+ * Return the fields of an alarm for values that have passed their checks.
+ * @param {Values} values @returns {ProtoInput.Alarm}
+ */
 export function conditionOf(values) {
   if (values.condition === "silent_nano") return { silent_nano: timeOf(values, "silence") };
   const until = hasLimit(values) ? parseNumber(values.until).number : undefined;
@@ -92,6 +104,8 @@ export function ConditionFields({ values, series, alarm }) {
   const isSilence = values.condition === "silent_nano";
   const isTotal = hasLimit(values) && series?.kind === "meter";
   const isBlank = (alarm?.is_text ?? alarm?.is_not_text)?.trim() === "";
+  const limit = html`<${NumberField} name="limit" label="Limit" required
+    hint=${limitHint(values.limit, series?.unit)} />`;
   const text = html`<${Field} name="text" label="Text" required=${!isBlank} hint="Exactly as the sensor sends it"
     suggestions=${series?.text === undefined ? [] : [series.text]} />`;
   const silence = html`<${TimeField} name="silence" label="Silent for" least_s=${10}
@@ -101,7 +115,7 @@ export function ConditionFields({ values, series, alarm }) {
   return html`<${Row}>
       <${Select} name="condition" label="Rings when" choices=${[...states, ...Object.entries(CONDITIONS)]}
         hint=${isTotal && "This compares the meter's total, not what it counted today."} />
-      ${hasLimit(values) && html`<${NumberField} name="limit" label="Limit" required hint=${limitHint(values.limit, series?.unit)} />`}
+      ${hasLimit(values) && limit}
       ${hasText(values) && text}
       ${isSilence && silence}
     <//>

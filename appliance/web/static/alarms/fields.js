@@ -15,7 +15,10 @@ const NAME_LETTERS_MAX = 46;
 /** @param {string} text */
 export const isPattern = (text) => /[*?[]/.test(text);
 
-/** It is a field of text, because an iPhone's keyboard for decimals has no minus. @param {{ check?: (number: number) => string }} props */
+/**
+ * It is a field of text, because an iPhone's keyboard for decimals has no minus.
+ * @param {{ check?: (number: number) => string }} props
+ */
 export function NumberField({ check, ...props }) {
   /** @param {string} text */
   function checkText(text) {
@@ -28,7 +31,10 @@ export function NumberField({ check, ...props }) {
 /** Return the first values of a TimeField. @param {string} name */
 export const timeValues = (name, nano = "0") => ({ [name]: nano, [`${name}_time`]: "", [`${name}_unit`]: "minutes" });
 
-/** Return the nanoseconds of a TimeField that has passed its check. @param {Values} values @param {string} name @returns {string} */
+/**
+ * Return the nanoseconds of a TimeField that has passed its check.
+ * @param {Values} values @param {string} name @returns {string}
+ */
 export function timeOf(values, name) {
   if (values[name] !== OTHER) return values[name];
   return nanoOf(Number(parseNumber(values[`${name}_time`]).number) * SECONDS_IN[values[`${name}_unit`]]);
@@ -62,7 +68,10 @@ export function TimeField({ name, usual_s, least_s, none, prefix = "", ...props 
   </div>`;
 }
 
-/** Fold rare fields away. @param {{ title: string, open: boolean, children: import("../ui/preact.js").Children }} props */
+/**
+ * Fold rare fields away.
+ * @param {{ title: string, open: boolean, children: import("../ui/preact.js").Children }} props
+ */
 export const Folded = ({ title, open, children }) =>
   html`<details class="folded" open=${open}><summary>${title}</summary><div class="form">${children}</div></details>`;
 
@@ -85,7 +94,10 @@ export function NameField({ suggested, taken, ...props }) {
   return html`<${Field} name="name" label="Name" required check=${check} onChange=${onChange} ...${props} />`;
 }
 
-/** Return the text in at most `most` characters, cut after a word unless the first is too long. @param {string} text @param {number} most */
+/**
+ * Return the text in at most `most` characters, cut after a word unless the first is too long.
+ * @param {string} text @param {number} most
+ */
 function shortened(text, most) {
   const letters = [...text.replace(/[*?[\]]/g, "").trim()];
   if (letters.length <= most) return letters.join("");

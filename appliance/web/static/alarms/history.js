@@ -21,7 +21,8 @@ export function History({ episodes }) {
   return html`<div class="card">
     <p class="muted" hidden=${episodes.length > 0}>No alarm has rung yet.</p>
     <ul class="episodes">${listed.map(line)}</ul>
-    <button type="button" class="quiet" hidden=${!restCount} onClick=${() => setOpen(true)}>Show ${restCount} more</button>
+    <button type="button" class="quiet" hidden=${!restCount}
+      onClick=${() => setOpen(true)}>Show ${restCount} more</button>
   </div>`;
 }
 
@@ -52,7 +53,10 @@ function spanAround(begin, end) {
   return `&span=${Math.round(end - begin + 2 * margin)}&end=${Math.round(end + margin)}`;
 }
 
-/** Return when an episode rang, and for how long. @param {number} begin @param {number} end @param {boolean} isRinging */
+/**
+ * Return when an episode rang, and for how long.
+ * @param {number} begin @param {number} end @param {boolean} isRinging
+ */
 function episodeTime(begin, end, isRinging) {
   const now = live.now();
   if (!begin) return end ? `Ended ${format.since(end, now)}` : "Earlier";

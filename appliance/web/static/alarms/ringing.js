@@ -10,7 +10,10 @@ import { html, useState } from "../ui/preact.js";
 
 export const RINGING_SHOWN = 5;
 
-/** A silence has no metric, and leads to all series of its sensor. @param {{ sensor: string, metric: string }} series */
+/**
+ * A silence has no metric, and leads to all series of its sensor.
+ * @param {{ sensor: string, metric: string }} series
+ */
 export const linkTo = (series) =>
   series.metric ? chartLink(keyOf(series)) : `#/sensors?${new URLSearchParams({ q: series.sensor })}`;
 
@@ -29,7 +32,8 @@ export function badText(alarm, { limit, is_limit_a_number }) {
 
 /**
  * Show the button that mutes a series until its alarm is over, or ends that.
- * @param {{ alarm: Proto.Alarm, series: RingingSeries, onChange: () => unknown, onError?: (text: string) => void }} props
+ * @param {{ alarm: Proto.Alarm, series: RingingSeries, onChange: () => unknown,
+ *   onError?: (text: string) => void }} props
  */
 export function MuteButton({ alarm, series: { sensor, metric, muted, wording }, onChange, onError }) {
   const word = muted ? "Unmute" : "Mute";

@@ -13,7 +13,10 @@ import { KINDS, kindValues, randomTopic, urlOf } from "./target-kinds.js";
  * @typedef {{ name?: string, madeUpTopic?: string }} SavedTarget what a form has stored, even if it is then cancelled
  */
 
-/** Send a test message. Resolve to the reason why that failed, or to "". @param {string} target @returns {Promise<string>} */
+/**
+ * Send a test message. Resolve to the reason why that failed, or to "".
+ * @param {string} target @returns {Promise<string>}
+ */
 export const testTarget = (target) =>
   call("AlarmService/TestAlarmTarget", { target }).then(
     ({ sent, reason }) => (sent ? "" : reason || "the receiver gave no reason"),
@@ -88,7 +91,8 @@ function TargetForm({ target, taken, saved }) {
     ${!target && html`<${NameField} taken=${taken} suggested=${freeName(kind.name, taken)} />`}
     <${Folded} title="More options" open=${Boolean(target)}>
       <${Checkbox} name="node_problems" label="Also tell it when a node is down, full or damaged" />
-      <${TimeField} name="heartbeat" label="Heartbeat" usual_s=${[300, 900, 3600, 86400]} least_s=${60} none="None" prefix="Every "
+      <${TimeField} name="heartbeat" label="Heartbeat" usual_s=${[300, 900, 3600, 86400]}
+        least_s=${60} none="None" prefix="Every "
         hint="The cluster says so often that it lives. ntfy, Healthchecks or Uptime Kuma then warn when all of it is down." />
     <//>
   <//>`;

@@ -42,7 +42,10 @@ const AddressField = (props) => html`<${Field} ...${props} required inputmode="u
 
 export const randomTopic = () => `raftberry-${randomSecret(14)}`;
 
-/** Return the first values of a kind's fields, and clear all others. @param {string} kind @param {string} topic a random one */
+/**
+ * Return the first values of a kind's fields, and clear all others.
+ * @param {string} kind @param {string} topic a random one
+ */
 export const kindValues = (kind, topic) => ({
   kind,
   ...Object.fromEntries(FIELD_NAMES.map((name) => [name, ""])),
@@ -72,7 +75,8 @@ export const KINDS = {
     about: "Install the app ntfy on your phone, and subscribe to this topic there. It needs no account.",
     first: (topic) => ({ topic, server: "https://ntfy.sh" }),
     Fields: () => html`
-      <${Field} name="topic" label="Topic" required hint="Anybody who knows the topic can read it, so keep it hard to guess."
+      <${Field} name="topic" label="Topic" required
+        hint="Anybody who knows the topic can read it, so keep it hard to guess."
         check=${matching(/^[\w-]{1,64}$/, "A topic has up to 64 letters, digits, - and _.")} />
       <${AddressField} name="server" label="Server" />
       <${Field} name="token" label="Access token" hint="Only if the topic needs one." />`,
@@ -139,7 +143,8 @@ export const KINDS = {
     about: "Each alarm is published as JSON below this topic, at the cluster's broker or the one that it reads.",
     first: () => ({ topic: "home/alarms" }),
     Fields: () =>
-      html`<${Field} name="topic" label="Topic" required check=${matching(/^[^+#]+$/, "A topic cannot hold + or #.")} />`,
+      html`<${Field} name="topic" label="Topic" required
+        check=${matching(/^[^+#]+$/, "A topic cannot hold + or #.")} />`,
     url: ({ topic }) => `mqtt:${topic}`,
   },
 };

@@ -64,7 +64,10 @@ export function barPanel(drawn, per) {
   };
 }
 
-/** Paint a meter beside the others. @param {import("uplot")} plot @param {Drawn<"bars">} drawn @param {number} column @param {number} columnCount */
+/**
+ * Paint a meter beside the others.
+ * @param {import("uplot")} plot @param {Drawn<"bars">} drawn @param {number} column @param {number} columnCount
+ */
 function paint({ ctx, valToPos }, { answer, colour }, column, columnCount) {
   const { edges_ms: edges, counted, after_gap: afterGap } = answer.bars;
   const bottom = valToPos(0, "y", true);

@@ -23,7 +23,10 @@ function meanOf(values) {
   return String((2n * sum + (sum < 0n ? -count : count)) / (2n * count));
 }
 
-/** Return minimum, mean, maximum, last value and increase, and the count of points with a value. @param {Drawn["answer"]} answer */
+/**
+ * Return minimum, mean, maximum, last value and increase, and the count of points with a value.
+ * @param {Drawn["answer"]} answer
+ */
 export function figuresOf(answer) {
   const { step_ms, values, increase, ...windows } = { ...answer, ...answer.exact };
   const [low, mean, high, last] = [windows.min, windows.mean, windows.max, windows.last].map((column) =>

@@ -72,7 +72,10 @@ async function findRows(names) {
 /** @param {ListedSeries[]} rows */
 const lastOf = (rows) => Math.max(...rows.map((row) => row.time_ms ?? 0));
 
-/** Choose the first span. A sensor that is silent for long is shown whole. @param {View} view @param {ListedSeries[]} rows */
+/**
+ * Choose the first span. A sensor that is silent for long is shown whole.
+ * @param {View} view @param {ListedSeries[]} rows
+ */
 function chooseSpan(view, rows) {
   view.hasMeter = rows.some((row) => row.kind === "meter");
   const span = rows.length ? filledSpan(rows, live.now()) : HOUR;
@@ -80,7 +83,10 @@ function chooseSpan(view, rows) {
   else view.showAll(Math.min(...rows.map((row) => row.first_time_ms)), lastOf(rows));
 }
 
-/** Return the time of the oldest roll-up or reading, which the answer for a span before all readings tells. @param {ListedSeries} row */
+/**
+ * Return the time of the oldest roll-up or reading, which the answer for a span before all readings tells.
+ * @param {ListedSeries} row
+ */
 async function findOldest(row) {
   const first = row.first_time_ms;
   return (await ask(row, [first - 2, first - 1], "").catch(() => null))?.rolled_from_ms ?? first;
@@ -137,39 +143,35 @@ export default function ChartPage({ parameters }) {
   const drawn = chart?.drawn ?? [];
   const alone = drawn.length === 1 ? drawn[0].answer : null;
   const stored = drawn.filter(({ answer }) => answer.exists || answer.timeline);
+  const chips = drawn.map(
+    ({ answer, colour }) => html`<li key=${keyOf(answer)}>
+      <${Dot} colour=${colour} />
+      <span>${breakable(answer.title)}</span>
+      <button type="button" aria-label=${`Remove ${answer.title}`} onClick=${() => remove(answer)}>×</button>
+    </li>`,
+  );
+  const cards = stored.map(
+    (each) => html`<${SeriesCard} key=${keyOf(each.answer)} drawn=${each} chart=${chart} onChange=${reload} />`,
+  );
+  const shown = html`<div>
+    <${SpanBar} view=${view} change=${change} onAll=${showAll} />
+    <${ErrorLine} error=${error && `The chart could not be had: ${error.message}`} />
+    <${PlotCard} chart=${chart} view=${view} change=${change} onAll=${showAll} touch=${touch} />
+    <div class="series-cards">${cards}</div>
+  </div>`;
   return html`<div class="chart">
     <div class="chart-head">
       <div class="chart-title"><h1>${breakable(alone?.title ?? "Chart")}</h1>${alone && ownName(alone)}</div>
       <${SeriesPicker} label="Add a series" isLabelHidden placeholder="Add a series" onPick=${add} />
     </div>
-    <ul class="chips" aria-label="Series shown">
-      ${
-        drawn.length > 1 &&
-        drawn.map(
-          ({ answer, colour }) => html`<li key=${keyOf(answer)}>
-        <${Dot} colour=${colour} />
-        <span>${breakable(answer.title)}</span>
-        <button type="button" aria-label=${`Remove ${answer.title}`} onClick=${() => remove(answer)}>×</button>
-      </li>`,
-        )
-      }
-    </ul>
-    ${
-      names.length
-        ? html`<div>
-      <${SpanBar} view=${view} change=${change} onAll=${showAll} />
-      <${ErrorLine} error=${error && `The chart could not be had: ${error.message}`} />
-      <${PlotCard} chart=${chart} view=${view} change=${change} onAll=${showAll} touch=${touch} />
-      <div class="series-cards">
-        ${stored.map((each) => html`<${SeriesCard} key=${keyOf(each.answer)} drawn=${each} chart=${chart} onChange=${reload} />`)}
-      </div>
-    </div>`
-        : html`<${NewestSeries} />`
-    }
+    <ul class="chips" aria-label="Series shown">${chips.length > 1 && chips}</ul>
+    ${names.length ? shown : html`<${NewestSeries} />`}
   </div>`;
 }
 
-/** @param {{ chart?: Chart, view: View, change: (alter: () => void) => void, onAll: () => void, touch: object }} props */
+/**
+ * @param {{ chart?: Chart, view: View, change: (alter: () => void) => void, onAll: () => void, touch: object }} props
+ */
 function PlotCard({ chart, view, change, onAll, touch }) {
   /** @param {KeyboardEvent} event */
   function onKey(event) {

@@ -7,7 +7,10 @@ const READINGS_WANTED = 60;
 // Days say more about a meter than minutes do, and a day more about a door.
 const SPAN_OF_KIND = { measurement: 0, meter: 7 * DAY_MS, state: DAY_MS };
 
-/** Return the shortest of SPANS that the readings fill up to now, or 0. @param {import("#api").ListedSeries[]} rows @param {number} now */
+/**
+ * Return the shortest of SPANS that the readings fill up to now, or 0.
+ * @param {import("#api").ListedSeries[]} rows @param {number} now
+ */
 export function filledSpan(rows, now) {
   const least = Math.max(
     ...rows.map(({ kind, time_ms = now, first_time_ms, reading_count }) => {

@@ -6,16 +6,19 @@ import { isSwitch } from "../series.js";
 /** @import { ChartAnswer } from "#api" */
 /**
  * @template {keyof ChartAnswer} [Has=never]
- * @typedef {{ answer: ChartAnswer & Required<Pick<ChartAnswer, Has>>, colour: string, look: "bars" | "timeline" | "line" }} Drawn
+ * @typedef {{ answer: ChartAnswer & Required<Pick<ChartAnswer, Has>>, colour: string,
+ *   look: "bars" | "timeline" | "line" }} Drawn
  */
 /**
  * @typedef {object} Panel What one plot shows. The plot is made anew only when `shape` changes.
  * @property {Drawn[]} drawn
  * @property {unknown} shape
  * @property {object[]} series
- * @property {{ height?: number, paint?: (plot: import("uplot")) => void, ticks?: (width: number) => unknown } & Record<string, unknown>} options
+ * @property {{ height?: number, paint?: (plot: import("uplot")) => void,
+ *   ticks?: (width: number) => unknown } & Record<string, unknown>} options
  * @property {(number | null | undefined)[][]} data
- * @property {(time_ms: number, reach_ms: number) => { when: string, title: string, colour: string, text: string }[]} readAt
+ * @property {(time_ms: number, reach_ms: number) => { when: string, title: string, colour: string,
+ *   text: string }[]} readAt
  */
 
 const SPARSE_POINTS = 80;

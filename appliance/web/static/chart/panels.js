@@ -13,14 +13,18 @@ import { Touch } from "./touch.js";
 /**
  * @import { Chart } from "./chart.js"
  * @import { Drawn, Panel } from "./lines.js"
- * @typedef {{ place: number, area: DOMRect, left: number, isFinger: boolean }} Pointer `left`: from the edge of the area
+ * @typedef {{ place: number, area: DOMRect, left: number, isFinger: boolean }} Pointer
+ *   `left`: from the edge of the area
  */
 
 const HEIGHT = 340;
 const HEIGHT_OF_MANY = 210;
 const REACH_PX = 16;
 
-/** Return the main way in which a series is drawn. @param {Drawn["answer"]} answer @param {boolean} isLineWanted @returns {Drawn["look"]} */
+/**
+ * Return the main way in which a series is drawn.
+ * @param {Drawn["answer"]} answer @param {boolean} isLineWanted @returns {Drawn["look"]}
+ */
 export function lookOf(answer, isLineWanted) {
   if (answer.bars) return "bars";
   return !answer.exists || (answer.kind === "state" && !isLineWanted) ? "timeline" : "line";
@@ -30,7 +34,10 @@ export function lookOf(answer, isLineWanted) {
 const byUnit = (some) =>
   [...new Set(some.map(({ answer }) => answer.unit))].map((unit) => some.filter(({ answer }) => answer.unit === unit));
 
-/** Return the panels. A series with nothing to draw gets none: an empty grid would look like zeros. @param {Drawn[]} drawn @param {string} per */
+/**
+ * Return the panels. A series with nothing to draw gets none: an empty grid would look like zeros.
+ * @param {Drawn[]} drawn @param {string} per
+ */
 export function panelsOf(drawn, per) {
   const lines = drawn.filter(({ answer, look }) => look === "line" && answer.times_ms.length);
   const timelines = drawn
@@ -41,7 +48,8 @@ export function panelsOf(drawn, per) {
 }
 
 /**
- * @param {{ chart?: Chart, touch: { current: Touch | null }, onSelect: (range: number[]) => void, onMoved: (shares: number[]) => void }} props
+ * @param {{ chart?: Chart, touch: { current: Touch | null }, onSelect: (range: number[]) => void,
+ *   onMoved: (shares: number[]) => void }} props
  *   `onSelect`: the mouse chose a range. `onMoved`: fingers did; see touch.js.
  */
 export function Panels({ chart, touch, onSelect, onMoved, ...attributes }) {
@@ -60,7 +68,10 @@ export function Panels({ chart, touch, onSelect, onMoved, ...attributes }) {
     if (!area) return setPointer(null);
     setPointer({ place: placeOf(target), area, left: Math.min(Math.max(x - area.left, 0), area.width - 1), isFinger });
   }
-  /** Move what is drawn already. The readings of the new range come when the fingers are lifted. @param {number[]} shares */
+  /**
+   * Move what is drawn already. The readings of the new range come when the fingers are lifted.
+   * @param {number[]} shares
+   */
   function preview(...shares) {
     setPointer(null);
     const [begin, end] = latest.current.range;
@@ -119,20 +130,15 @@ export function Panels({ chart, touch, onSelect, onMoved, ...attributes }) {
   const onMouse = (/** @type {MouseEvent & { target: Node }} */ event) => point(event.clientX, event.target, false);
   return html`<div class=${classes("plot", chart && !panels.length && "empty")} tabindex="0" role="img" ref=${box}
     onMouseMove=${onMouse} onMouseLeave=${() => setPointer(null)} ...${attributes}>
-    ${panels.map(
-      ({ drawn }) => html`<div class="panel">
-      ${
-        chart?.drawn.length !== 1 &&
-        html`<div class="legend">
-        ${drawn.map(({ answer, colour }) => html`<span><${Dot} colour=${colour} />${answer.title}</span>`)}
-      </div>`
-      }
-      <div />
-    </div>`,
-    )}
+    ${panels.map(({ drawn }) => html`<div class="panel">${chart?.drawn.length !== 1 && legendOf(drawn)}<div /></div>`)}
     ${pointer && panels[pointer.place] && html`<${Tip} pointer=${pointer} panels=${panels} range=${range} />`}
   </div>`;
 }
+
+/** @param {Drawn[]} drawn */
+const legendOf = (drawn) => html`<div class="legend">
+  ${drawn.map(({ answer, colour }) => html`<span><${Dot} colour=${colour} />${answer.title}</span>`)}
+</div>`;
 
 /** @param {{ pointer: Pointer, panels: Panel[], range: number[] }} props */
 function Tip({ pointer: { place, area, left }, panels, range: [begin, end] }) {

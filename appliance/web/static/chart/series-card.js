@@ -17,11 +17,15 @@ import { hasTimeline, lasting, moments, statesOf } from "./timeline.js";
 const FIGURES_MAX = 12;
 const CHANGES_SHOWN = 10;
 
-/** @param {{ drawn: Drawn, chart: import("./chart.js").Chart, onChange: () => unknown }} props `onChange`: the series was renamed, pinned or given an alarm */
+/**
+ * @param {{ drawn: Drawn, chart: import("./chart.js").Chart, onChange: () => unknown }} props
+ *   `onChange`: the series was renamed, pinned or given an alarm
+ */
 export function SeriesCard({ drawn, chart, onChange }) {
   const { answer } = drawn;
   const { sensor, metric, title } = answer;
   const figures = figuresToShow(drawn, chart.per, live.now());
+  const restCount = figures.length - FIGURES_MAX;
   const alarm = async () => (await import("../alarms/alarm-form.js")).editAlarm({ series: { sensor, metric } });
   const edit = async () => (await import("../home/edit.js")).editSeries({ sensor, metric });
   const pin = isPinned(answer) ? "Unpin from Home" : "Pin to Home";
@@ -35,15 +39,8 @@ export function SeriesCard({ drawn, chart, onChange }) {
       <h2><${Dot} colour=${drawn.colour} /><span>${breakable(title)}</span></h2>
       ${ownName(answer)}
     </header>
-    <dl>
-      ${figures.slice(0, FIGURES_MAX).map(
-        ({ name, value, note, colour }) => html`<div>
-        <dt>${colour && html`<${Dot} colour=${colour} />`}<bdi>${name}</bdi></dt>
-        <dd>${value}${note && html`<small>${note}</small>`}</dd>
-      </div>`,
-      )}
-    </dl>
-    <p class="hint">${figures.length > FIGURES_MAX && `${figures.length - FIGURES_MAX} more held for a shorter time.`}</p>
+    <dl>${figures.slice(0, FIGURES_MAX).map(figureLine)}</dl>
+    <p class="hint">${restCount > 0 && `${restCount} more held for a shorter time.`}</p>
     <div class="series-actions">
       <${Button} aria-label=${`Alarm on this: ${title}`} onPress=${() => alarm().then(onChange)}>
         <${Icon} name="alarms" />Alarm on this
@@ -60,6 +57,12 @@ export function SeriesCard({ drawn, chart, onChange }) {
     ${hasBars(drawn) && html`<${BarTable} drawn=${drawn} per=${chart.per} />`}
   </section>`;
 }
+
+/** @param {import("./chart-figures.js").Figure} figure */
+const figureLine = ({ name, value, note, colour }) => html`<div>
+  <dt>${colour && html`<${Dot} colour=${colour} />`}<bdi>${name}</bdi></dt>
+  <dd>${value}${note && html`<small>${note}</small>`}</dd>
+</div>`;
 
 /** Show the newest changes of a state. @param {{ drawn: Drawn<"timeline"> }} props */
 function Changes({ drawn }) {

@@ -66,5 +66,6 @@ export function LookList({ drawn, view, change }) {
   const usual = hasMeter ? Object.keys(SPAN_OF_BARS).map((per) => [`Per ${per}`, per]) : [["Timeline", ""]];
   const look = hasMeter ? view.per || "line" : view.look === "line" ? "line" : "";
   const show = (/** @type {Change} */ event) => change(() => view.showAs(event.currentTarget.value));
-  return html`<select aria-label="Show as" value=${look} onChange=${show}>${[...usual, ["Line", "line"]].map(option)}</select>`;
+  const options = [...usual, ["Line", "line"]].map(option);
+  return html`<select aria-label="Show as" value=${look} onChange=${show}>${options}</select>`;
 }

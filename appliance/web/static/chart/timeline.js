@@ -42,7 +42,10 @@ function labelOf(state, answer) {
   return format.describedText(state.text, answer, Infinity);
 }
 
-/** Return the states with `label` and `colour`. A state of rest is grey, so that others stand out. @param {Drawn<"timeline">} drawn */
+/**
+ * Return the states with `label` and `colour`. A state of rest is grey, so that others stand out.
+ * @param {Drawn<"timeline">} drawn
+ */
 export function statesOf({ answer, colour }) {
   const states = answer.timeline.states.map((state) => ({ ...state, label: labelOf(state, answer) }));
   const greyOf = (/** @type {typeof states[0]} */ { other, label }) => {
@@ -96,7 +99,10 @@ export function timelinePanel(drawn) {
   };
 }
 
-/** Paint rare states last, and thick enough to see. @param {import("uplot")} plot @param {Stretch[]} stretches @param {ReturnType<typeof statesOf>} states */
+/**
+ * Paint rare states last, and thick enough to see.
+ * @param {import("uplot")} plot @param {Stretch[]} stretches @param {ReturnType<typeof statesOf>} states
+ */
 function paint({ ctx, bbox, valToPos }, stretches, states) {
   const colours = states.map(({ colour }) => plainColour(colour));
   const inks = states.map(({ colour }) => cssColour([RESTING, UNKNOWN].includes(colour) ? "--text" : "--card"));
@@ -118,7 +124,10 @@ function paint({ ctx, bbox, valToPos }, stretches, states) {
   }
 }
 
-/** Return how long each state held. @param {Drawn<"timeline">} drawn @returns {import("./chart-figures.js").Figure[]} */
+/**
+ * Return how long each state held.
+ * @param {Drawn<"timeline">} drawn @returns {import("./chart-figures.js").Figure[]}
+ */
 export function durationsOf(drawn) {
   const states = statesOf(drawn);
   const total = states.reduce((sum, state) => sum + state.duration_ms, 0);

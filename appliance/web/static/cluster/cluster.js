@@ -17,7 +17,10 @@ const CERTIFICATE_SOON_S = 14 * DAY_S;
 /** @type {Partial<Record<ObservedStatus["role"], string>>} */
 const ROLE_LOOKS = { leader: "lead", follower: "good", quarantined: "bad", removed: "bad" };
 
-/** @typedef {{ title: string, label: string, read: (pace: Pace) => number | null, tick: (value: number) => string }} Graph */
+/**
+ * @typedef {{ title: string, label: string, read: (pace: Pace) => number | null,
+ *   tick: (value: number) => string }} Graph
+ */
 
 /** @type {Graph[]} */
 const GRAPHS = [
@@ -91,6 +94,7 @@ function NodeCard({ name, best }) {
   const status = live.statusOf(name);
   const isSilent = live.isSilent(name);
   const look = isSilent ? "bad" : status && (ROLE_LOOKS[status.role] ?? "warn");
+  const facts = status ? factsOf(status, best) : [];
   const why = status
     ? `Last heard ${format.ago(live.silentSince(name))}. What follows is from then.`
     : `${live.own} has no link to it.`;
@@ -101,7 +105,7 @@ function NodeCard({ name, best }) {
     </h3>
     ${isSilent && html`<p class="why">${why}</p>`}
     <dl class="facts">
-      ${status && factsOf(status, best).map(([label, text, meter]) => html`<dt>${label}</dt><dd><span>${text}</span>${meter}</dd>`)}
+      ${facts.map(([label, text, meter]) => html`<dt>${label}</dt><dd><span>${text}</span>${meter}</dd>`)}
     </dl>
   </li>`;
 }
@@ -114,7 +118,8 @@ function factsOf(status, best) {
   const [median, longest] = [status.commit_latency_us_median, status.commit_latency_us_max].map(format.latency);
   const { disk_free_bytes: free, disk_size_bytes: size, written_bytes: written } = resources;
   const used = size && free !== null ? 1 - free / size : null;
-  const meter = html`<meter min="0" max="1" low="0.8" high="0.9" optimum="0" value=${used} aria-label="Disk of ${name}" />`;
+  const meter = html`<meter min="0" max="1" low="0.8" high="0.9" optimum="0" value=${used}
+    aria-label="Disk of ${name}" />`;
   const perDay = format.bytes(((written ?? NaN) / uptime_seconds) * DAY_S);
   const clock = resources.clock_synchronized;
   return [

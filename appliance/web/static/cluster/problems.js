@@ -27,7 +27,10 @@ export const leaderStatus = (live) =>
 /** Return whether the page knows that readings are stored. @param {Live} live */
 export const areWritesStored = (live) => Boolean(leaderStatus(live)?.has_quorum) && !reported(live).some(mayStopWrites);
 
-/** Return each problem once, worst first. A silent node is one, with all that the others say of it. @param {Live} live */
+/**
+ * Return each problem once, worst first. A silent node is one, with all that the others say of it.
+ * @param {Live} live
+ */
 export function problemsOf(live) {
   const silent = live.names().filter((name) => live.isSilent(name));
   const told = reported(live);

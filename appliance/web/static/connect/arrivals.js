@@ -105,7 +105,10 @@ export function ArrivalList({ arrivals, empty, only }) {
   </div>`;
 }
 
-/** Return a selection for `ArrivalList`: what comes by one way from this name, or without a name since the page was opened. */
+/**
+ * Return a selection for `ArrivalList`: what comes by one way from this name, or without a name since the page was
+ * opened.
+ */
 export function useSender(/** @type {string} */ way, name = "") {
   const opened_ms = useRef(performance.now()).current;
   return (/** @type {Entry} */ { sender, age_ms }) =>
@@ -114,7 +117,9 @@ export function useSender(/** @type {string} */ way, name = "") {
     (sender.name ? sender.name === name : age_ms <= performance.now() - opened_ms);
 }
 
-/** @param {{ title: Children, look: string, verdict: string, detail: string, hint: Children, children: Children }} props */
+/**
+ * @param {{ title: Children, look: string, verdict: string, detail: string, hint: Children, children: Children }} props
+ */
 export const ArrivalRow = ({ title, look, verdict, detail, hint, children }) =>
   html`<li class="arrival">
     <div class="arrival-head"><strong>${title}</strong><span class="pill ${look}">${verdict}</span></div>
@@ -154,10 +159,11 @@ function ArrivedSeries({ keys, hasValues }) {
     const row = answer?.series.find((each) => keyOf(each) === key);
     const link = html`<a href=${chartLink(key)}>${breakable(row?.name ?? key.replace("\n", " "))}</a>`;
     if (!row) return html`<li key=${key}>${link}</li>`;
+    const value = row.text === undefined ? described(row.value, row) : describedText(row.text, row);
     const device = `#/home?${new URLSearchParams({ device: row.device })}`;
     return html`<li key=${key}>
       <span><a href=${device}>${breakable(row.device_name)}</a>${row.name !== row.device_name && [" · ", link]}</span>
-      ${hasValues && html`<strong>${row.text === undefined ? described(row.value, row) : describedText(row.text, row)}</strong>`}
+      ${hasValues && html`<strong>${value}</strong>`}
     </li>`;
   });
 }

@@ -2,11 +2,11 @@
 // The programs that the page knows, and the values for the form or the file of each.
 
 /**
- * @typedef {string | symbol | { label: string, value?: string, hint?: string, choice?: string }} Step A sentence, a `value`
- *   to copy, a `choice` in a box or a list, or CERTIFICATE.
- * @typedef {{ title: string, about: string, icon: string, way: string, filter?: string, checkName?: (name: string) => string,
- *   rights: { publish?: string[], read?: string[] }, steps: (values: object) => Step[] }} Program `way`: how it comes in.
- *   `rights`: of its new MQTT user or token. An MQTT user without any may use all topics.
+ * @typedef {string | symbol | { label: string, value?: string, hint?: string, choice?: string }} Step
+ *   A sentence, a `value` to copy, a `choice` in a box or a list, or CERTIFICATE.
+ * @typedef {{ title: string, about: string, icon: string, way: string, rights: { publish?: string[], read?: string[] },
+ *   filter?: string, checkName?: (name: string) => string, steps: (values: object) => Step[] }} Program
+ *   `way`: how it comes in. `rights`: of its new MQTT user or token. An MQTT user without any may use all topics.
  */
 
 export const CERTIFICATE = Symbol("the certificate of the cluster's CA");

@@ -36,6 +36,7 @@ export function AlarmBox({ home, onChange }) {
   function line([alarm, series]) {
     const { wording, value, muted } = series;
     const refuse = (/** @type {string} */ text) => setError(text && `Not ${muted ? "unmuted" : "muted"}: ${text}`);
+    const mute = html`<${MuteButton} alarm=${alarm} series=${series} onChange=${onChange} onError=${refuse} />`;
     return html`<li key=${ringingKey([alarm, series])} class=${classes(series.phase, muted && "muted")}>
       <span class="sign" aria-hidden="true">▲</span>
       <span class="grow">
@@ -44,7 +45,7 @@ export function AlarmBox({ home, onChange }) {
         <span>${home && ringingSentence(alarm, series, home.now_ms)}</span>
       </span>
       ${muted && html`<span class="pill">muted</span>`}
-      ${answer?.may_mute && html`<${MuteButton} alarm=${alarm} series=${series} onChange=${onChange} onError=${refuse} />`}
+      ${answer?.may_mute && mute}
     </li>`;
   }
   return html`<div>
@@ -60,7 +61,10 @@ export function AlarmBox({ home, onChange }) {
   </div>`;
 }
 
-/** Return the latest beginnings and ends, but not what rang before the page was opened. @param {RingingAlarms} [answer] */
+/**
+ * Return the latest beginnings and ends, but not what rang before the page was opened.
+ * @param {RingingAlarms} [answer]
+ */
 function useAnnouncement(answer) {
   const known = useRef(/** @type {Map<string, string> | null} */ (null));
   const [said, setSaid] = useState(/** @type {string | null} */ (null));

@@ -43,7 +43,10 @@ function iconOf(row) {
   return "gauge";
 }
 
-/** Return the amount and the note of a row. A meter shows what it counted today, and notes its total. @param {Row} row */
+/**
+ * Return the amount and the note of a row. A meter shows what it counted today, and notes its total.
+ * @param {Row} row
+ */
 function figuresOf(row) {
   const value = countedToday(row, curveOf(row)?.today, row.now_ms);
   if (value === null) return { amount: html`<span class="num"><${Newest} row=${row} /></span>` };
@@ -69,13 +72,17 @@ export function ValueRow({ row, onCurve, children }) {
   </li>`;
 }
 
-/** Show the top of a card: icon, heading, and one value in large type. @param {ValueProps & { heading: Children, label?: string }} props */
+/**
+ * Show the top of a card: icon, heading, and one value in large type.
+ * @param {ValueProps & { heading: Children, label?: string }} props
+ */
 function MainValue({ row, onCurve, heading, label, children }) {
   const { curve, warning, attributes } = useRow(row, { look: "first", countsToday: true, onCurve });
   const { amount, note } = figuresOf(row);
   const icon = iconOf(row);
+  const badge = classes("badge", `${icon}-badge`, isActive(format.newest(row)) && "active");
   return html`<div ...${attributes}>
-    <span class=${classes("badge", `${icon}-badge`, isActive(format.newest(row)) && "active")}><${Icon} name=${icon} /></span>
+    <span class=${badge}><${Icon} name=${icon} /></span>
     ${heading}
     <span class="label">
       <a class="whole" href=${chartLink(keyOf(row))} data-key=${`chart ${keyOf(row)}`}>
@@ -92,7 +99,10 @@ function MainValue({ row, onCurve, heading, label, children }) {
 const MoreButton = (attributes) =>
   html`<button type="button" class="quiet open" ...${attributes}><${Icon} name="more" /></button>`;
 
-/** @param {{ card: import("#api").DeviceCard, now_ms: number, onOpen: () => void }} props `onOpen` shows all of the device */
+/**
+ * @param {{ card: import("#api").DeviceCard, now_ms: number, onOpen: () => void }} props
+ *   `onOpen` shows all of the device
+ */
 export function DeviceCard({ card, now_ms, onOpen }) {
   const { device, name, heard_ms, offline_ms, more_count } = card;
   const id = useId();

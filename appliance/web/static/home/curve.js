@@ -18,7 +18,10 @@ const GAP_AFTER = 3;
 
 const known = (/** @type {Means} */ means) => means.filter((each) => each !== null);
 
-/** Join the windows of a sensor that writes less often than once in each. @param {Means} means @param {number} usual_ms */
+/**
+ * Join the windows of a sensor that writes less often than once in each.
+ * @param {Means} means @param {number} usual_ms
+ */
 export function bridged(means, usual_ms) {
   const joined = [...means];
   let last = -1;
@@ -34,7 +37,8 @@ export function bridged(means, usual_ms) {
 }
 
 /**
- * Return 1 for each window in which a state had its active value, else 0. Without a reading, an unmixed window's state holds.
+ * Return 1 for each window in which a state had its active value, else 0. Without a reading, an unmixed window's state
+ * holds.
  * @param {Means} means @param {number} active
  */
 export function activity(means, active) {
@@ -46,7 +50,10 @@ export function activity(means, active) {
   });
 }
 
-/** Return how much a total rose from each window to the next. A fall is a restart, and leaves a gap. @param {Means} means */
+/**
+ * Return how much a total rose from each window to the next. A fall is a restart, and leaves a gap.
+ * @param {Means} means
+ */
 export const rises = (means) =>
   means.map((mean, place) => {
     const before = means[place - 1] ?? null;

@@ -33,7 +33,10 @@ export const keysInView = () => [...new Set(rowsInView().map((row) => row.key))]
 /** @param {import("../series.js").SeriesName} name */
 export const curveOf = (name) => kept.get(keyOf(name))?.curve;
 
-/** Return the `ref` for the element of a row. `onCurve` is called when its curve has arrived. @param {WatchedRow} row */
+/**
+ * Return the `ref` for the element of a row. `onCurve` is called when its curve has arrived.
+ * @param {WatchedRow} row
+ */
 export function useCurveInView(row) {
   const ref = useRef(/** @type {Element | null} */ (null));
   useLayoutEffect(() => {

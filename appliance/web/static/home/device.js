@@ -14,7 +14,8 @@ import { EditButton, useKeptFocus } from "./rows.js";
 
 /**
  * @import { DeviceAnswer, HomeRow } from "#api"
- * @typedef {{ device: string, name: string, onChange: () => void }} DeviceProps `onChange`: the reader has changed something
+ * @typedef {{ device: string, name: string, onChange: () => void }} DeviceProps
+ *   `onChange`: the reader has changed something
  */
 
 const REFRESH_MS = 5000;
@@ -55,20 +56,22 @@ function Shelves({ answer: { series, series_count, heard_ms, now_ms }, onEdit })
     heard_ms && `last heard ${format.ago(heard_ms, now_ms)}`,
   ];
   /** @param {HomeRow} row */
-  const item = (row) =>
-    html`<${ValueRow} key=${keyOf(row)} row=${{ ...row, heard_ms, now_ms }}>
-      ${isOwner() && html`<${EditButton} label=${row.name} data-key=${keyOf(row)} onPress=${() => onEdit(editSeries(row))} />`}
-    <//>`;
+  function item(row) {
+    const key = keyOf(row);
+    const edit = html`<${EditButton} label=${row.name} data-key=${key} onPress=${() => onEdit(editSeries(row))} />`;
+    return html`<${ValueRow} key=${key} row=${{ ...row, heard_ms, now_ms }}>${isOwner() && edit}<//>`;
+  }
   const shelves = SHELVES.map((title, shelf) => {
     const own = series.filter((row) => shelfOf(row) === shelf);
     return own.length > 0 && html`<h3>${title}</h3><ul class="values">${own.map(item)}</ul>`;
   });
   const rest = series_count - series.length;
+  const restLink = `#/sensors?${new URLSearchParams({ q: device_name })}`;
   return html`<div class="device-top">
       <span class="about muted">${about.filter(Boolean).join(" · ")}</span>
       ${isOwner() && html`<${Button} onPress=${() => onEdit(editDevice(device))}>Edit device<//>`}
     </div>
     ${shelves}
-    ${rest > 0 && html`<p><a href=${`#/sensors?${new URLSearchParams({ q: device_name })}`}>${format.count(rest)} more on Sensors</a></p>`}
+    ${rest > 0 && html`<p><a href=${restLink}>${format.count(rest)} more on Sensors</a></p>`}
     ${!isOwner() && html`<${OwnerNotice} purpose="rename, hide or move this" />`}`;
 }

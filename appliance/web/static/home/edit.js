@@ -78,7 +78,10 @@ const tellUnread = (failure) => toast(`The form could not be read: ${failure.mes
 const StoredAs = ({ series }) =>
   html`<p class="stored-as">Stored as ${breakable(series.sensor)} ${breakable(series.metric)}, which does not change.</p>`;
 
-/** Open the form of a series. Resolve to whether something may have changed. @param {import("../series.js").SeriesName} name */
+/**
+ * Open the form of a series. Resolve to whether something may have changed.
+ * @param {import("../series.js").SeriesName} name
+ */
 export async function editSeries(name) {
   const answer = await get("/api/v1/description", { s: keyOf(name) }).catch(tellUnread);
   return Boolean(answer && (await openDialog(html`<${isOwner() ? SeriesForm : PinOffer} answer=${answer} />`)));
@@ -196,6 +199,7 @@ function DeviceForm({ answer }) {
   return html`<${FormDialog} title=${`Edit ${now.name}`} form=${form} onSubmit=${save} buttons=${buttons}>
     <${Field} label="Name" placeholder=${automatic.name} autocapitalize="sentences" ...${field("name")} />
     <${Field} label="Room" ...${room} />
-    <${Checkbox} label="Hide from Home" name="hidden" hint="Its readings are still stored, and its alarms still ring." />
+    <${Checkbox} label="Hide from Home" name="hidden"
+      hint="Its readings are still stored, and its alarms still ring." />
   <//>`;
 }

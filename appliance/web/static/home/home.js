@@ -68,6 +68,7 @@ export default function HomePage({ parameters }) {
   const search = (/** @type {{ q: string }} */ { q }) => setQuery({ q, offsets: [0] });
   const turn = (/** @type {{ offset: number }} */ { offset }) =>
     setQuery({ q, offsets: [offset, ...offsets.filter((each) => each < offset)] });
+  const hiddenCount = showsHidden ? 0 : (shown?.hidden_count ?? 0);
   const title = showsHidden
     ? html`<div class="bar"><h1>Hidden</h1><a href="#/home">Back to Home</a></div>`
     : html`<h1 class="sr">Home</h1>`;
@@ -87,12 +88,15 @@ export default function HomePage({ parameters }) {
     </div>
     <div class="bar after">
       <${Pager} class="together" previous=${offsets[1] ?? null} next=${shown?.next_offset ?? null} onTurn=${turn} />
-      ${shown && shown.hidden_count > 0 && !showsHidden && html`<a href="#/home?hidden">${format.count(shown.hidden_count)} hidden series</a>`}
+      ${hiddenCount > 0 && html`<a href="#/home?hidden">${format.count(hiddenCount)} hidden series</a>`}
     </div>
   <//>`;
 }
 
-/** Keep the card that the reader looks at in its place, while a render changes what is above it. In columns, browsers do not. */
+/**
+ * Keep the card that the reader looks at in its place, while a render changes what is above it. In columns, browsers do
+ * not.
+ */
 function useSteadyCards() {
   const topOf = (/** @type {Element} */ element) => element.getBoundingClientRect().top;
   const cards =
@@ -106,7 +110,10 @@ function useSteadyCards() {
   });
 }
 
-/** This renders each second, and Preact skips the children, which stay the same. @param {{ children: unknown }} props */
+/**
+ * This renders each second, and Preact skips the children, which stay the same.
+ * @param {{ children: unknown }} props
+ */
 const GreyWhenCutOff = ({ children }) =>
   html`<div class=${classes("home", useLive().isCutOff && "unheard")}>${children}</div>`;
 
@@ -132,7 +139,10 @@ function newestReading(cards) {
   return hasAll && newest_ms > 0 && `Newest reading: ${format.ago(newest_ms, now_ms)}.`;
 }
 
-/** @param {{ cards: Cards, onDevice: (card: Cards["groups"][number]) => void, onSeries: (row: Cards["pinned"][number]) => void }} props */
+/**
+ * @param {{ cards: Cards, onDevice: (card: Cards["groups"][number]) => void,
+ *   onSeries: (row: Cards["pinned"][number]) => void }} props
+ */
 function Rooms({ cards, onDevice, onSeries }) {
   const { groups, now_ms } = cards;
   const tiles = (isWhole(cards) ? cards.pinned : []).map(
@@ -140,16 +150,17 @@ function Rooms({ cards, onDevice, onSeries }) {
   );
   const rooms = [...new Set(groups.map((card) => card.room))];
   const isAlone = rooms.length + tiles.length === 1;
+  /** @param {Cards["groups"][number]} card */
+  const deviceCard = (card) =>
+    html`<${DeviceCard} key=${card.device} card=${card} now_ms=${now_ms} onOpen=${() => onDevice(card)} />`;
   /** @param {string} room */
   function section(room) {
     const own = groups.filter((card) => card.room === room);
     return html`<div key=${room} class=${classes("room", (isAlone || own.length > SMALL_ROOM_CARDS) && "large")}>
       <h2 class=${classes(!room && isAlone && "sr")}>${room || (isAlone ? "Devices" : "Other devices")}</h2>
-      <div class="cards">
-        ${own.map((card) => html`<${DeviceCard} key=${card.device} card=${card} now_ms=${now_ms} onOpen=${() => onDevice(card)} />`)}
-      </div>
+      <div class="cards">${own.map(deviceCard)}</div>
     </div>`;
   }
-  return html`${tiles.length > 0 && html`<section class="pinned"><h2>Pinned</h2><ul class="pins">${tiles}</ul></section>`}
-    <div class="rooms">${rooms.map(section)}</div>`;
+  const pinned = html`<section class="pinned"><h2>Pinned</h2><ul class="pins">${tiles}</ul></section>`;
+  return html`${tiles.length > 0 && pinned}<div class="rooms">${rooms.map(section)}</div>`;
 }

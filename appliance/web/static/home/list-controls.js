@@ -5,7 +5,10 @@ import { html, useLayoutEffect, useRef } from "../ui/preact.js";
 
 const SEARCH_AFTER_MS = 150;
 
-/** Put each change of a list's state into the address, for the way back from a chart. @param {string} page @param {Record<string, string | false>} state */
+/**
+ * Put each change of a list's state into the address, for the way back from a chart.
+ * @param {string} page @param {Record<string, string | false>} state
+ */
 export function useAddress(page, state) {
   const kept = new URLSearchParams(Object.entries(state).flatMap(([name, value]) => (value ? [[name, value]] : [])));
   const address = `#/${page}${kept.toString() && `?${kept}`}`;
@@ -18,7 +21,8 @@ export function useAddress(page, state) {
 
 /**
  * Show a search field. `/` goes to it, and Escape empties it.
- * @param {{ label: string, first: string, onSearch: (changed: { q: string }) => void }} props other props are attributes of the input
+ * @param {{ label: string, first: string, onSearch: (changed: { q: string }) => void }} props
+ *   other props are attributes of the input
  */
 export function Search({ label, first, onSearch, ...attributes }) {
   const input = useRef(/** @type {HTMLInputElement | null} */ (null));
@@ -39,12 +43,14 @@ export function Search({ label, first, onSearch, ...attributes }) {
     }
   });
   return html`<label class="sr" for="search">${label}</label>
-    <input type="search" id="search" autocomplete="off" defaultValue=${first} ref=${input} onInput=${() => searchIn(SEARCH_AFTER_MS)} ...${attributes} />`;
+    <input type="search" id="search" autocomplete="off" defaultValue=${first} ref=${input}
+      onInput=${() => searchIn(SEARCH_AFTER_MS)} ...${attributes} />`;
 }
 
 /** @param {{ children: import("../ui/preact.js").Children }} props */
 export const SearchBar = ({ children, ...attributes }) =>
-  html`<form class="bar" role="search" onSubmit=${(/** @type {Event} */ event) => event.preventDefault()} ...${attributes}>${children}</form>`;
+  html`<form class="bar" role="search" onSubmit=${(/** @type {Event} */ event) => event.preventDefault()}
+    ...${attributes}>${children}</form>`;
 
 /**
  * @param {{ previous: number | null, next: number | null, onTurn: (changed: { offset: number }) => void }} props

@@ -8,7 +8,9 @@ import { Button, classes } from "../ui/parts.js";
 import { html, useLayoutEffect } from "../ui/preact.js";
 import { curveOf, useCurveInView } from "./curves.js";
 
-/** @typedef {import("../series.js").SeriesRow & { now_ms: number }} Row a series, with the node's time when it was read */
+/**
+ * @typedef {import("../series.js").SeriesRow & { now_ms: number }} Row a series, with the node's time when it was read
+ */
 
 /**
  * Return the curve of a row, the warning about its age, and the attributes of its element.
@@ -39,14 +41,20 @@ export const AgeWarning = ({ warning }) => (warning ? html`<span class="old">⚠
 export const EditButton = ({ label, ...props }) =>
   html`<${Button} class="quiet open" aria-label=${`Edit ${label}`} ...${props}><${Icon} name="edit" /><//>`;
 
-/** Give a lost focus to the element with this `data-key`. @param {Element | null} within @param {string | null} [key] */
+/**
+ * Give a lost focus to the element with this `data-key`.
+ * @param {Element | null} within @param {string | null} [key]
+ */
 export function refocus(within, key) {
   if (!key || document.activeElement !== document.body) return;
   const found = /** @type {HTMLElement | null} */ (within?.querySelector(`[data-key="${CSS.escape(key)}"]`));
   found?.focus({ preventScroll: true });
 }
 
-/** Keep the focus on an element with a `data-key` when a render moves it to another list. @param {{ current: Element | null }} within */
+/**
+ * Keep the focus on an element with a `data-key` when a render moves it to another list.
+ * @param {{ current: Element | null }} within
+ */
 export function useKeptFocus(within) {
   const key = document.activeElement?.getAttribute("data-key");
   useLayoutEffect(() => refocus(within.current, key));

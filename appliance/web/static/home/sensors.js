@@ -42,7 +42,8 @@ async function readRows(parameters) {
 }
 
 /**
- * Return the list of a query. The rows of a list that is shown keep their places, and only those in view are read again.
+ * Return the list of a query. The rows of a list that is shown keep their places, and only those in view are read
+ * again.
  * @param {ListQuery} query @param {List} [shown] @returns {Promise<List>}
  */
 async function readList(query, shown) {
@@ -86,6 +87,7 @@ export default function SensorsPage({ parameters }) {
     if (await editSeries(row)) change({ offset, edit_count: query.edit_count + 1 });
   }
   const heads = COLUMNS.map((column) => html`<${ColumnHead} column=${column} sort=${sort} onChange=${change} />`);
+  const editHead = html`<th scope="col" class="edit-cell"><span class="sr">Edit</span></th>`;
   const rows = list?.rows.map((row) => html`<${SensorRow} key=${keyOf(row)} row=${row} onEdit=${() => edit(row)} />`);
   const next = list && offset + PAGE < list.total ? offset + PAGE : null;
   return html`<h1>Sensors</h1>
@@ -100,7 +102,7 @@ export default function SensorsPage({ parameters }) {
     <${ErrorLine} error=${error && `The sensors could not be read: ${error.message}`} />
     <div class="card scroll" tabindex="0" role="region" aria-label="Series">
       <table class="series">
-        <thead><tr>${heads}${isOwner() && html`<th scope="col" class="edit-cell"><span class="sr">Edit</span></th>`}</tr></thead>
+        <thead><tr>${heads}${isOwner() && editHead}</tr></thead>
         <tbody>${rows}</tbody>
       </table>
     </div>
@@ -114,7 +116,8 @@ function ColumnHead({ column, sort, onChange }) {
   const isSorted = sort === first || sort === reversed(first);
   const order = sort.startsWith("-") ? "descending" : "ascending";
   return html`<th scope="col" class=${look} aria-sort=${isSorted ? order : null}>
-    <button type="button" class="sort" onClick=${() => onChange({ sort: isSorted ? reversed(sort) : first })}>${title}</button>
+    <button type="button" class="sort"
+      onClick=${() => onChange({ sort: isSorted ? reversed(sort) : first })}>${title}</button>
   </th>`;
 }
 

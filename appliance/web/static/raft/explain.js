@@ -10,7 +10,8 @@ const THESIS = "Ongaro’s thesis";
 
 /**
  * A story event is one that an election, a link or a rescue is made of; the others are everyday replication.
- * @type {Record<string, [isStory: boolean, words: (event: LiveEvent) => string, title: string, text: string, source: string]>}
+ * @type {Record<string, [isStory: boolean, words: (event: LiveEvent) => string, title: string, text: string,
+ *   source: string]>}
  */
 const KINDS = {
   started_pre_vote: [

@@ -11,7 +11,9 @@ import { linkUp } from "./moment.js";
 /** @import { Player } from "./player.js" */
 
 /** @typedef {[x: number, y: number]} Point */
-/** @typedef {{ from: string, to?: string, look?: string, tag?: string }} Message Without `to`, a ring around its node. */
+/**
+ * @typedef {{ from: string, to?: string, look?: string, tag?: string }} Message Without `to`, a ring around its node.
+ */
 
 const WIDE = 640;
 const NARROW = 430;
@@ -39,7 +41,8 @@ export function Picture({ player, moment }) {
   const nodes = names.map((name) => {
     const { isAway, role, term } = moment.of(name);
     const look = isAway ? "away" : role === "leader" ? "lead" : role;
-    return html`<g transform="translate(${place(name).join(" ")})" class=${look} style=${{ "--c": live.colourOf(name) }}>
+    return html`<g transform="translate(${place(name).join(" ")})" class=${look}
+      style=${{ "--c": live.colourOf(name) }}>
       <circle r=${RADIUS} class="body" />
       <text class="name" y="-8">${name.length > 13 ? `${name.slice(0, 12)}…` : name}</text>
       <text class="role" y="12">${roleOf(name)}</text>
@@ -49,7 +52,8 @@ export function Picture({ player, moment }) {
   const messages = useMessages(player, moment).map(({ from, to, look, tag, part }) => {
     const [cx, cy] = to ? between(place(from), place(to), part) : place(from);
     if (!to)
-      return html`<circle cx=${cx} cy=${cy} r=${RADIUS + part * 40} opacity=${1 - part} class="burst" stroke="var(--accent)" />`;
+      return html`<circle cx=${cx} cy=${cy} r=${RADIUS + part * 40} opacity=${1 - part}
+        class="burst" stroke="var(--accent)" />`;
     return html`<circle cx=${cx} cy=${cy} r=${look === "beat" ? 5 : 9} class="message ${look}" />
       ${tag && html`<text x=${cx} y=${cy - 14} class="tag" aria-hidden="true">${tag}</text>`}`;
   });
@@ -62,7 +66,8 @@ export function Picture({ player, moment }) {
 }
 
 /**
- * Return the messages on their way, each with the part of the way that is behind it. Heartbeats are sent while time runs.
+ * Return the messages on their way, each with the part of the way that is behind it. Heartbeats are sent while time
+ * runs.
  * @param {Player} player @param {Moment} moment
  */
 function useMessages(player, moment) {
@@ -105,8 +110,8 @@ function pointOf(index, count, width) {
 }
 
 /**
- * Return a point on the way from one node's edge to the other's. It lies to the right of their link, so that question and
- * answer do not meet.
+ * Return a point on the way from one node's edge to the other's. It lies to the right of their link, so that question
+ * and answer do not meet.
  * @param {Point} from @param {Point} to @param {number} part @returns {Point}
  */
 function between([x1, y1], [x2, y2], part) {

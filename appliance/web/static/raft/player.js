@@ -77,7 +77,10 @@ export class Player extends EventTarget {
     this.runTo(Math.min(this.time + passed_ms * pace, present));
   }
 
-  /** Go on to a time, or to the first story event that the one before it leaves no room for yet. @param {number} goal */
+  /**
+   * Go on to a time, or to the first story event that the one before it leaves no room for yet.
+   * @param {number} goal
+   */
   runTo(goal) {
     const events = this.live.events;
     for (let place = this.place(); place < events.length && events[place].at_ms <= goal; place += 1) {

@@ -76,7 +76,8 @@ function Controls({ player }) {
   const setSpeed = (/** @type {InputChange} */ event) => player.setSpeed(Number(event.currentTarget.value));
   const toggleSlowing = () => (player.isSlowing = !player.isSlowing);
   return html`<div class="player" role="group" aria-label="Playback">
-    <button type="button" class="primary" onClick=${() => player.toggle()}>${player.isPaused ? "Play" : "Pause"}</button>
+    <button type="button" class="primary"
+      onClick=${() => player.toggle()}>${player.isPaused ? "Play" : "Pause"}</button>
     <button type="button" aria-label="Step back to the event before" onClick=${() => player.step(-1)}>‹ Step</button>
     <button type="button" aria-label="Step on to the next event" onClick=${() => player.step(1)}>Step ›</button>
     <input type="range" min=${-SCRUB_S} max="0" step="0.1" aria-label="Seconds before now" ref=${scrub}
@@ -94,7 +95,10 @@ function Controls({ player }) {
   </div>`;
 }
 
-/** Show the end of the log on each node: which entries it holds, and which are committed. @param {{ moment: Moment }} props */
+/**
+ * Show the end of the log on each node: which entries it holds, and which are committed.
+ * @param {{ moment: Moment }} props
+ */
 function Logs({ moment }) {
   const end = Math.max(...moment.names.map((name) => moment.of(name).last), 0);
   const indexes = Array.from({ length: LOG_CELLS }, (_, place) => end - LOG_CELLS + 1 + place);

@@ -67,7 +67,8 @@ export const TokensSection = section(
   "Tokens",
   () => call("AccessService/ListTokens"),
   ({ tokens }) =>
-    html`<${Items} rows=${tokens.map(tokenRow)} empty="No token yet. Programs need one to write or read by HTTP and gRPC." />
+    html`<${Items} rows=${tokens.map(tokenRow)}
+      empty="No token yet. Programs need one to write or read by HTTP and gRPC." />
       <div class="actions"><${ChangeButton} onPress=${askForToken}>Add a token<//></div>`,
 );
 

@@ -49,8 +49,10 @@ export function ChangeButton({ onPress, ...props }) {
 }
 
 /**
- * Show a button such as "Revoke", which asks first. `what` completes its name and its question. `text` says what follows.
- * @param {{ verb: string, what: string, text: string, onConfirm: () => unknown, title?: string, action?: string }} props
+ * Show a button such as "Revoke", which asks first. `what` completes its name and its question. `text` says what
+ * follows.
+ * @param {{ verb: string, what: string, text: string, onConfirm: () => unknown, title?: string,
+ *   action?: string }} props
  */
 export function DeleteButton({ verb, what, text, onConfirm, title = `${verb} ${what}?`, action = verb }) {
   const ask = () => confirm(title, text, { action, onConfirm });

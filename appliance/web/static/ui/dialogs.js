@@ -12,8 +12,8 @@ const Closing = createContext((/** @type {unknown} */ _result) => {});
 export const useClose = () => useContext(Closing);
 
 /**
- * Show content that has a `Dialog` or `FormDialog` in it. Resolve when that is closed: to undefined, unless it was closed
- * with a result.
+ * Show content that has a `Dialog` or `FormDialog` in it. Resolve when that is closed: to undefined, unless it was
+ * closed with a result.
  * @param {Children} content @returns {Promise<any>}
  */
 export function openDialog(content) {
@@ -65,10 +65,13 @@ export function FormDialog({ title, onSubmit, ...props }) {
 
 /**
  * Ask before a step that cannot be undone. Resolve to whether the reader agreed and `onConfirm` succeeded.
- * @param {string} title @param {Children} text @param {{ action?: string, look?: string, onConfirm?: () => unknown }} options
+ * @param {string} title
+ * @param {Children} text
+ * @param {{ action?: string, look?: string, onConfirm?: () => unknown }} options
  */
 export async function confirm(title, text, { action = "Delete", look = "danger", onConfirm = () => {} } = {}) {
-  const question = html`<${FormDialog} title=${title} submit=${action} look=${look} onSubmit=${onConfirm}><p>${text}</p><//>`;
+  const question = html`<${FormDialog} title=${title} submit=${action} look=${look}
+    onSubmit=${onConfirm}><p>${text}</p><//>`;
   return (await openDialog(question)) !== undefined;
 }
 

@@ -8,7 +8,8 @@ import { createContext, html, useContext, useState } from "./preact.js";
  * @import { Children } from "./preact.js"
  * @typedef {Record<string, string | boolean>} Values
  * @typedef {HTMLInputElement & { check?: () => unknown }} Input
- * @typedef {{ name: string, label: Children, hint?: Children, check?: (value: any) => unknown, onChange?: (value: any) => void }} FieldProps
+ * @typedef {{ name: string, label: Children, hint?: Children, check?: (value: any) => unknown,
+ *   onChange?: (value: any) => void }} FieldProps
  *   `check` returns a message for a wrong value. Other props are attributes: type, required, placeholder, inputmode.
  */
 
@@ -21,7 +22,10 @@ export class FieldError extends Error {
   }
 }
 
-/** Return the state of a form whose values the page reads or changes before it is sent. @template {Values} V @param {V} first */
+/**
+ * Return the state of a form whose values the page reads or changes before it is sent.
+ * @template {Values} V @param {V} first
+ */
 export function useForm(first) {
   const [values, setValues] = useState(first);
   const [errors, setErrors] = useState(/** @type {Record<string, string>} */ ({}));
@@ -49,11 +53,11 @@ const faultOf = (input) =>
   input.required && !input.value.trim() ? "Fill this in." : input.validationMessage || input.check?.();
 
 /**
- * Show a form. It checks its visible fields, awaits `onSubmit`, and shows what that throws. A refusal of the node stands
- * beside the field that has the name of the request's field.
- * @param {{ form?: FormState, values?: Values, onSubmit: (values: any) => unknown, onCancel?: () => void, submit?: string,
- *   look?: string, buttons?: Children, children: Children }} props `form` is from `useForm`. Without it, `values` are the
- *   first values. `buttons` stand beside the one that submits.
+ * Show a form. It checks its visible fields, awaits `onSubmit`, and shows what that throws. A refusal of the node
+ * stands beside the field that has the name of the request's field.
+ * @param {{ form?: FormState, values?: Values, onSubmit: (values: any) => unknown, onCancel?: () => void,
+ *   submit?: string, look?: string, buttons?: Children, children: Children }} props
+ *   `form` is from `useForm`. Without it, `values` are the first values. `buttons` stand beside the one that submits.
  */
 export function Form({ form, values = {}, onSubmit, onCancel, submit = "Save", look = "primary", buttons, children }) {
   const own = useForm(values);
@@ -126,14 +130,17 @@ function useField({ name, hint, check, onChange, ...attributes }, property = "va
   return { id, input, lines };
 }
 
-/** @param {FieldProps & { suggestions?: string[], multiline?: boolean }} props `suggestions`: texts that the browser offers */
+/**
+ * @param {FieldProps & { suggestions?: string[], multiline?: boolean }} props
+ *   `suggestions`: texts that the browser offers
+ */
 export function Field({ label, suggestions, multiline, ...props }) {
   const { id, input, lines } = useField(props);
   const list = suggestions && `${id}-list`;
-  const plain = { autocomplete: "off", autocapitalize: "off", spellcheck: false, list };
+  const attributes = { autocomplete: "off", autocapitalize: "off", spellcheck: false, list, ...input };
   return html`<div class="field">
     <label for=${id}>${label}</label>
-    ${multiline ? html`<textarea rows="3" ...${plain} ...${input} />` : html`<input type="text" ...${plain} ...${input} />`}
+    ${multiline ? html`<textarea rows="3" ...${attributes} />` : html`<input type="text" ...${attributes} />`}
     ${lines}
     ${suggestions && html`<datalist id=${list}>${suggestions.map((text) => html`<option value=${text} />`)}</datalist>`}
   </div>`;

@@ -88,7 +88,10 @@ export function useRedraw() {
   return () => redraw(undefined);
 }
 
-/** Return a reference to the value of the newest render, for code that outlives a render. @template T @param {T} value */
+/**
+ * Return a reference to the value of the newest render, for code that outlives a render.
+ * @template T @param {T} value
+ */
 export function useLatest(value) {
   const latest = useRef(value);
   latest.current = value;

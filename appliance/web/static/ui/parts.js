@@ -26,7 +26,10 @@ export const Warning = ({ children }) => html`<div class="notice caution">${chil
 /** @param {{ colour: string }} props */
 export const Dot = ({ colour }) => html`<span class="dot" style=${{ "--c": colour }} />`;
 
-/** Show a failure. It is there without one too: a screen reader announces only a change. @param {{ error?: Error | string }} props */
+/**
+ * Show a failure. It is there without one too: a screen reader announces only a change.
+ * @param {{ error?: Error | string }} props
+ */
 export const ErrorLine = ({ error, ...attributes }) =>
   html`<p class="error" role="alert" ...${attributes}>${error instanceof Error ? error.message : error || null}</p>`;
 
@@ -107,7 +110,10 @@ async function copy(code) {
   }
 }
 
-/** Show a value, which may have several lines, with a button that copies it. @param {{ label?: string, text: string, hint?: Children }} props */
+/**
+ * Show a value, which may have several lines, with a button that copies it.
+ * @param {{ label?: string, text: string, hint?: Children }} props
+ */
 export function Copyable({ label = "", text, hint }) {
   const code = useRef(/** @type {HTMLElement | null} */ (null));
   const [word, setWord] = useState("Copy");
