@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from appliance import limits
+from appliance.web.views.home import TextLimits
 from appliance.web.views.static_files import load_static
 
 STATIC = Path(__file__).resolve().parents[2] / "appliance" / "web" / "static"
@@ -115,6 +116,5 @@ async def test_a_file_that_is_known_already_is_not_sent_again(http) -> None:
 
 
 def test_the_forms_of_series_and_devices_check_the_limits_of_the_node() -> None:
-    found = dict(re.findall(r"const (\w+)_BYTES_MAX = (\d+);", read(STATIC / "home" / "edit.js")))
-    assert int(found["NAME"]) == limits.NAME_BYTES_MAX == limits.DISPLAY_NAME_BYTES_MAX
-    assert int(found["UNIT"]) == limits.UNIT_BYTES_MAX
+    assert TextLimits().name == limits.NAME_BYTES_MAX == limits.DISPLAY_NAME_BYTES_MAX
+    assert TextLimits().unit == limits.UNIT_BYTES_MAX
