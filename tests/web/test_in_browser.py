@@ -130,12 +130,13 @@ def test_login_tells_a_visitor_the_command(tour):
         expect(page.locator(".login code")).to_have_text("sudo raftberry login")
 
 
-def test_the_theme_is_set_before_the_node_answers(tour):
+def test_the_theme_and_the_links_are_there_before_the_node_answers(tour):
     with tour.page(f"{tour.dev.web(1)}/healthz") as page:
         page.emulate_media(color_scheme="dark")
         page.route("**/api/v1/session", lambda _: None)
         page.goto(tour.dev.web(1))
         assert page.locator("html").get_attribute("data-theme") == "dark"
+        expect(page.get_by_role("link", name="Settings")).to_be_visible()
 
 
 def test_every_script_loads_and_every_page_has_a_test_here(tour):

@@ -37,28 +37,32 @@ const MissingPage = () =>
   html`<h1>No such page</h1>
     <p>There is none at ${location.hash}; go <a href="#/home">home</a>.</p>`;
 
+const SKIP_LINK = "#main";
 let visitCount = 0;
+let route = "";
 let shown = "";
 let isStarting = false;
 
+/** @param {string} name @param {import("./ui/preact.js").Children} page */
+const drawFrame = (name, page) =>
+  render(
+    html`<a class="skip" href=${SKIP_LINK}>Skip to the content</a>
+      <${Header} current=${name} onRepeat=${show} />
+      <main id="main" tabindex="-1">${page}</main>
+      <${Footer} />`,
+    document.body,
+  );
+
 /** Build the page of the address anew. */
 function show() {
-  const [given, query] = location.hash.replace(/^#\/?/, "").split("?");
-  // "Skip to the content" is a hash too.
-  if (location.hash === "#main" && shown) return;
-  const name = given && location.hash !== "#main" ? given : "home";
+  if (location.hash !== SKIP_LINK) route = location.hash;
+  const [given, query] = route.replace(/^#\/?/, "").split("?");
+  const name = given || "home";
   const [title, load] = isLocked() ? PAGES.login : Object.hasOwn(PAGES, name) ? PAGES[name] : MISSING;
   document.title = `${title} · Raftberry`;
   live.setPaced(name !== "raft");
   visitCount += 1;
-  render(
-    html`<a class="skip" href="#main">Skip to the content</a>
-      <${Header} current=${name} onRepeat=${show} />
-      <main id="main" tabindex="-1"><${LazyPage} key=${visitCount} load=${load}
-        parameters=${new URLSearchParams(query)} /></main>
-      <${Footer} />`,
-    document.body,
-  );
+  drawFrame(name, html`<${LazyPage} key=${visitCount} load=${load} parameters=${new URLSearchParams(query)} />`);
   // A new page is announced; the first one is where the reader begins anyway.
   if (shown && shown !== name) document.querySelector("main")?.focus({ preventScroll: true });
   shown = name;
@@ -93,10 +97,11 @@ document.addEventListener("session", () => isStarting || showSession());
 addEventListener("hashchange", ({ oldURL }) => {
   if (LOGIN_LINK.test(location.hash)) return start();
   keepPlace(oldURL);
-  show();
+  if (location.hash !== SKIP_LINK) show();
   if (oldURL) returnToPlace(document.querySelector("main"));
 });
 start();
+drawFrame("", null);
 
 // A reader who opens another page later does not wait for it, and gets it even if the node is away.
 setTimeout(() => {

@@ -19,7 +19,6 @@ function applyTheme() {
   document.dispatchEvent(new Event("themechange"));
 }
 
-// The first render waits for the node, and the page must not be white until then.
 applyTheme();
 dark.addEventListener("change", applyTheme);
 
