@@ -18,7 +18,7 @@ from appliance.api.columns import MESSAGE_BYTES_TARGET, READINGS_PER_PIECE_MAX, 
 from appliance.limits import KIB, MIB
 from appliance.node.reads.series_search import SeriesFilter
 from appliance.node.reads.watches import AppliedEffects
-from appliance.state.written import Run, WrittenBatch
+from appliance.state.written import WrittenBatch, WrittenRun
 from appliance.tsdb.encoding.batch import KIND_MASK
 from appliance.tsdb.encoding.kinds import TEXT_KIND
 from appliance.tsdb.encoding.series_keys import Names, names_of, number_key, varint
@@ -156,7 +156,7 @@ def _part_fields(written: WrittenBatch, parts: Parts, texts: _TextFields) -> Ite
             yield [readings_bytes.numbers(_READINGS_TAG, key, kind, times[own], values[own])]
 
 
-def _run_fields(run: Run, texts: _TextFields) -> list[bytes]:
+def _run_fields(run: WrittenRun, texts: _TextFields) -> list[bytes]:
     """Return a run as Readings fields, each at most half as large as a message."""
     times, values = run.raw_columns()
     if run.kind == TEXT_KIND:

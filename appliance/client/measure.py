@@ -49,7 +49,7 @@ class Measured:
         return self.cpu_share >= IS_LIMIT_SHARE
 
 
-class _Run:
+class _TimedThreads:
     """Threads that work until the time is over, and the first of their errors."""
 
     def __init__(self, seconds: float) -> None:
@@ -96,7 +96,7 @@ class _Run:
 
 def measure_calls(call: Callable[[int, int], int], *, clients: int, seconds: float) -> Measured:
     """Measure `call(client, number)`, which makes one call and returns the number of its items."""
-    run = _Run(seconds)
+    run = _TimedThreads(seconds)
 
     def one(client: int) -> None:
         latencies_s: list[float] = []
@@ -128,7 +128,7 @@ def measure_stream(
 ) -> Measured:
     """Measure one StreamWrite call with `in_flight` unanswered messages. `message(number)` creates a message."""
     assert 0 < in_flight <= limits.STREAM_IN_FLIGHT_MAX
-    run = _Run(seconds)
+    run = _TimedThreads(seconds)
     slots = threading.Semaphore(in_flight)
     sent_s = list[float]()
 

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 import numpy as np
 
 from appliance.query.values import Integers
-from appliance.times.calendar_windows import CalendarWindows, Run, Step, ZoneOffsets
+from appliance.times.calendar_windows import CalendarWindows, Step, WindowRun, ZoneOffsets
 from appliance.times.nanoseconds import DAY_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.query.windows import WindowGrid
 
@@ -79,9 +79,9 @@ class Windows:
             return None
         return CalendarWindows(Step(nano=self.width_ns), self.zone)
 
-    def _runs(self, first_ns: int, last_ns: int) -> list[Run]:
+    def _runs(self, first_ns: int, last_ns: int) -> list[WindowRun]:
         calendar = self._calendar()
         if calendar is None:
-            return [Run(first_ns - (first_ns - self.offset_ns) % self.width_ns, self.width_ns)]
+            return [WindowRun(first_ns - (first_ns - self.offset_ns) % self.width_ns, self.width_ns)]
         runs = calendar.runs(first_ns - self.offset_ns, last_ns - self.offset_ns)
-        return [Run(run.begin + self.offset_ns, run.width_ns) for run in runs]
+        return [WindowRun(run.begin + self.offset_ns, run.width_ns) for run in runs]

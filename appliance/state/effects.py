@@ -18,7 +18,7 @@ from appliance.state.legacy_operations import batch_by_ref
 from appliance.state.operations import decode_command
 from appliance.state.results import EntryEffects, EntryOutcome, KeyChange, KeyEvent, KeyEventKind
 from appliance.state.write_operations import FindKeys
-from appliance.state.written import Run, Written, WrittenBatch, run_of
+from appliance.state.written import Written, WrittenBatch, WrittenRun, run_of
 from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, SeriesIds
 from appliance.tsdb.encoding.batch_codec import Column, decode_series, decode_times
 from appliance.tsdb.encoding.columns import CODEC_RAW
@@ -68,7 +68,9 @@ def _written(operation: command_pb2.Operation, find_keys: FindKeys) -> Iterable[
             one = operation.write_one
             (key,) = _keys_by_ref([one.series >> 1], find_keys)
             kind = FLOAT_KIND + (one.series & 1)
-            return (Run(key, kind, CODEC_RAW, 1, _TIME.pack(one.time_unix_nano), _VALUE.pack(one.value)),)
+            return (
+                WrittenRun(key, kind, CODEC_RAW, 1, _TIME.pack(one.time_unix_nano), _VALUE.pack(one.value)),
+            )
         case "write_batch":
             return _batch(operation.write_batch, find_keys)
         case "change_broker":
@@ -94,7 +96,7 @@ def _batch(write: command_pb2.WriteBatch, find_keys: FindKeys) -> Sequence[Writt
     runs = write.runs[:]
     keys = _keys([run.series >> KIND_BITS for run in runs], names, find_keys)
     long_runs = [
-        Run(key, run.series & KIND_MASK, run.codec, run.count, run.times, run.values, texts)
+        WrittenRun(key, run.series & KIND_MASK, run.codec, run.count, run.times, run.values, texts)
         for key, run in zip(keys, runs, strict=True)
     ]
     count = write.count
@@ -105,7 +107,7 @@ def _batch(write: command_pb2.WriteBatch, find_keys: FindKeys) -> Sequence[Writt
     if not runs and first == column.item(-1) and not np.count_nonzero(column != first):
         (key,) = _keys([first >> KIND_BITS], names, find_keys)
         times = decode_times(write.times, count).tobytes()
-        return [Run(key, first & KIND_MASK, CODEC_RAW, count, times, write.values, texts)]
+        return [WrittenRun(key, first & KIND_MASK, CODEC_RAW, count, times, write.values, texts)]
     places = np.array([(run.position, run.series) for run in runs], np.int64)
     series, begins, lengths, run_parts = _parts(column, places)
     identity = (b"%d" % count, write.series, places.tobytes(), *names)

@@ -20,7 +20,7 @@ from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of
 from raftberry.internal.v1 import command_pb2
 
 
-class Run(Struct, frozen=True, gc=False):
+class WrittenRun(Struct, frozen=True, gc=False):
     """Readings of one series, as two encoded columns. The values of a series of text are positions in `texts`."""
 
     key: SeriesKey
@@ -44,7 +44,7 @@ class Run(Struct, frozen=True, gc=False):
         )
         return columns.times.tobytes(), columns.values.tobytes()
 
-    def runs(self) -> Iterator[Run]:
+    def runs(self) -> Iterator[WrittenRun]:
         yield self
 
 
@@ -61,7 +61,7 @@ class WrittenBatch:
     keys: list[SeriesKey]
     begins: Column
     lengths: Column
-    long_runs: dict[int, Run]
+    long_runs: dict[int, WrittenRun]
     packed_times: bytes
     values: bytes
     texts: Sequence[bytes]
@@ -70,13 +70,13 @@ class WrittenBatch:
     def times(self) -> Column:
         return decode_times(self.packed_times, len(self.values) >> 3)
 
-    def run(self, part: int) -> Run:
+    def run(self, part: int) -> WrittenRun:
         """Return the readings of one part."""
         if part in self.long_runs:
             return self.long_runs[part]
         begin = self.begins.item(part)
         count = self.lengths.item(part)
-        return Run(
+        return WrittenRun(
             self.keys[part],
             self.series.item(part) & KIND_MASK,
             CODEC_RAW,
@@ -86,7 +86,7 @@ class WrittenBatch:
             self.texts,
         )
 
-    def runs(self) -> Iterator[Run]:
+    def runs(self) -> Iterator[WrittenRun]:
         return map(self.run, range(len(self.keys)))
 
     @property
@@ -94,13 +94,15 @@ class WrittenBatch:
         return np.frombuffer(self.values, np.int64)
 
 
-Written = Run | WrittenBatch
+Written = WrittenRun | WrittenBatch
 
 
-def run_of(columns: command_pb2.SeriesColumns) -> Run:
+def run_of(columns: command_pb2.SeriesColumns) -> WrittenRun:
     """Return the columns of a write by name as a run."""
     key = key_of(columns.sensor, columns.metric)
-    return Run(key, FLOAT_KIND + columns.integer, columns.codec, columns.count, columns.times, columns.values)
+    return WrittenRun(
+        key, FLOAT_KIND + columns.integer, columns.codec, columns.count, columns.times, columns.values
+    )
 
 
 def number_columns(written: Written) -> Iterator[command_pb2.SeriesColumns]:

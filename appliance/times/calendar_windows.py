@@ -134,7 +134,7 @@ def parse_step(text: str) -> Step:
     return step
 
 
-class Run(NamedTuple):
+class WindowRun(NamedTuple):
     """Windows of equal length: at `begin`, `begin + width_ns` and so on, up to the start of the next run."""
 
     begin: int
@@ -151,7 +151,7 @@ class CalendarWindows:
     step: Step
     zone: ZoneInfo | ZoneOffsets
 
-    def runs(self, first: int, last: int) -> list[Run]:
+    def runs(self, first: int, last: int) -> list[WindowRun]:
         """Return the windows that hold the times from first to last, as runs in ascending order.
 
         The first run begins at or before first. A run's last window ends where the next run begins.
@@ -185,12 +185,12 @@ class CalendarWindows:
         """
         return (self.step.nano or self.step.months * 31 * DAY_NS) + 2 * DAY_NS
 
-    def _spans(self, first: int, last: int) -> list[Run]:
+    def _spans(self, first: int, last: int) -> list[WindowRun]:
         width = self.step.nano
         origin = _MONDAY_NS if self.step.is_weekly else 0
         changes = _offset_changes(self.zone, first - self._longest_ns, last + self._longest_ns)
         start, offset = changes[0]
-        runs = [Run((start + offset - origin) // width * width + origin - offset, width)]
+        runs = [WindowRun((start + offset - origin) // width * width + origin - offset, width)]
         for change, later in changes[1:]:
             label = (change - 1 + offset - origin) // width
             begin = label * width + origin - offset
@@ -204,14 +204,14 @@ class CalendarWindows:
             following = (next_label + 1) * width + origin - later
             is_repeated = next_label < label or (next_label == label and width <= offset - later)
             if next_label > label or is_repeated:
-                runs += [Run(begin, change - begin), Run(change, following - change)]
+                runs += [WindowRun(begin, change - begin), WindowRun(change, following - change)]
             else:
-                runs.append(Run(begin, following - begin))
-            runs.append(Run(following, width))
+                runs.append(WindowRun(begin, following - begin))
+            runs.append(WindowRun(following, width))
             offset = later
         return runs
 
-    def _months(self, first: int, last: int) -> list[Run]:
+    def _months(self, first: int, last: int) -> list[WindowRun]:
         count = self.step.months
         changes = _offset_changes(self.zone, first - self._longest_ns, last + self._longest_ns)
         month = _month_of(first - DAY_NS) // count * count
@@ -219,7 +219,7 @@ class CalendarWindows:
         while begins[-1] <= last:
             month += count
             begins.append(_begin_of_month(month, changes))
-        return [Run(begin, end - begin) for begin, end in pairwise(begins)]
+        return [WindowRun(begin, end - begin) for begin, end in pairwise(begins)]
 
 
 def _month_of(time: int) -> int:

@@ -20,7 +20,7 @@ from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode
 from appliance.state.settings import operations
 from appliance.state.settings.table import SettingsTable
-from appliance.state.settings.values import BrokerSwitches, MqttUser, Source
+from appliance.state.settings.values import BrokerSwitches, MqttUser, StoredSource
 from appliance.util.mqtt_address import check_topics, parse_broker, without_login
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import mqtt_pb2, reading_pb2
@@ -112,11 +112,11 @@ class MqttService(Service):
     async def SetMqttSource(
         self, request: mqtt_pb2.SetMqttSourceRequest, context: Context
     ) -> mqtt_pb2.SetMqttSourceResponse:
-        source = Source(
+        source = StoredSource(
             request.url.strip(), _filters("topics", request.topics), _certificates(request.ca_pem)
         )
         # The state checks the sizes in the same way. An entry that it refuses would still hold the password.
-        Source.of(source.message())
+        StoredSource.of(source.message())
         try:
             parse_broker(source.url, ca_pem=source.ca)
         except ValueError as error:

@@ -54,7 +54,7 @@ class Recognised(NamedTuple):
     fingerprint: int | None
 
 
-class _Form(NamedTuple):
+class _RequestForm(NamedTuple):
     """The elements of a request. `caller` may write all its series.
 
     copy: their bytes. Each comparison first overwrites the times and values in it with those of the new request.
@@ -74,7 +74,7 @@ class _Form(NamedTuple):
 class _Seen:
     """Requests of one likeness. miss_count: the number of them in a row that were not recognised."""
 
-    form: _Form | None = None
+    form: _RequestForm | None = None
     miss_count: int = 0
 
 
@@ -138,7 +138,7 @@ def _likeness(raw: bytes) -> _Likeness:
     return len(raw), raw[: min(at, 2 * limits.NAME_BYTES_MAX)]
 
 
-def _form_of(raw: bytes, batch: Batch, keys: Sequence[SeriesKey], caller: Caller) -> _Form | None:
+def _form_of(raw: bytes, batch: Batch, keys: Sequence[SeriesKey], caller: Caller) -> _RequestForm | None:
     """Return the form of a valid request, or None unless it begins with its elements, all in the usual form."""
     parts = wire_pb2.WriteRequestParts.FromString(raw).readings[:]
     copy = bytearray(wire_pb2.WriteRequestParts(readings=parts).SerializeToString())
@@ -149,4 +149,6 @@ def _form_of(raw: bytes, batch: Batch, keys: Sequence[SeriesKey], caller: Caller
     begins = field_sizes(joined.sizes).cumsum() - joined.sizes
     time_at, value_at, untimed = reading_places(layout, begins, batch.lengths)
     checksum = series_checksum(batch, keys) if batch.lengths is None else None
-    return _Form(copy, np.array([time_at, value_at]), untimed, batch.series, batch.lengths, checksum, caller)
+    return _RequestForm(
+        copy, np.array([time_at, value_at]), untimed, batch.series, batch.lengths, checksum, caller
+    )

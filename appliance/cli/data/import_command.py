@@ -15,7 +15,7 @@ import click
 from appliance.cli.common import connect, connection_options, note
 from appliance.cli.data.import_options import reading_options
 from appliance.cli.data.import_retention import find_dropped
-from appliance.cli.data.import_source import Source, SourceType, read_source, source_name
+from appliance.cli.data.import_source import ImportSource, SourceType, read_source, source_name
 from appliance.cli.questions import confirm
 from appliance.cli.time_options import TimeType
 from appliance.client.connection import Connection
@@ -54,7 +54,7 @@ from appliance.util.units import Duration
 @reading_options
 @connection_options
 def import_files(
-    files: tuple[Source, ...],
+    files: tuple[ImportSource, ...],
     sensor: str,
     metric: str,
     prefix: str,

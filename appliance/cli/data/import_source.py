@@ -41,18 +41,18 @@ from appliance.tools.importer.workbook import read_workbook
 STANDARD_INPUT: Final = Path("-")
 PASSWORD_VARIABLE: Final = "INFLUX_PASSWORD"
 
-Source = Path | Database
+ImportSource = Path | Database
 
 
-class SourceType(click.ParamType[Source]):
+class SourceType(click.ParamType[ImportSource]):
     """A file that exists, `-`, or the address of a database."""
 
     name = "file"
     _path = click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path)
 
     def convert(
-        self, value: str | Source, param: click.Parameter | None, ctx: click.Context | None
-    ) -> Source:
+        self, value: str | ImportSource, param: click.Parameter | None, ctx: click.Context | None
+    ) -> ImportSource:
         """Return what a word of the command line names."""
         if isinstance(value, Path | Database):
             return value
@@ -64,14 +64,16 @@ class SourceType(click.ParamType[Source]):
             self.fail(str(error), param, ctx)
 
 
-def source_name(source: Source) -> str:
+def source_name(source: ImportSource) -> str:
     """Return a source as messages show it."""
     if isinstance(source, Database):
         return str(source)
     return "standard input" if source == STANDARD_INPUT else click.format_filename(source.name)
 
 
-def read_source(source: Source, collected: Collected, options: ImportOptions, policy: str) -> SourceSummary:
+def read_source(
+    source: ImportSource, collected: Collected, options: ImportOptions, policy: str
+) -> SourceSummary:
     """Read everything into `collected`. FileRefused names the source."""
     try:
         if isinstance(source, Database):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from appliance.devices.description import Layer
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known.keys import layer_of, listed_row, row_by_words
-from appliance.devices.known.table import RANK_DIAGNOSTIC, Form, Program, table
+from appliance.devices.known.table import RANK_DIAGNOSTIC, NameForm, Program, table
 from appliance.devices.known.words import labelled, readable, tidy
 
 
@@ -26,7 +26,7 @@ def describe_program(series: SeriesFacts) -> Layer | None:
     return None
 
 
-def _describe(series: SeriesFacts, program: Program, form: Form, groups: dict[str, str]) -> Layer:
+def _describe(series: SeriesFacts, program: Program, form: NameForm, groups: dict[str, str]) -> Layer:
     parts = defaultdict(
         str, {name: text.upper() if name.isupper() else text for name, text in groups.items()}
     )

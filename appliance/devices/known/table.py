@@ -35,7 +35,7 @@ class Row(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     texts: tuple[str, ...] = ()
 
 
-class Form(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class NameForm(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One form of a program's names. The texts are templates, which the groups of `match` fill."""
 
     match: str
@@ -61,7 +61,7 @@ _Rows = dict[str, Row | list[Row]]
 
 class _Program(Struct, forbid_unknown_fields=True):
     program: str
-    series: list[Form]
+    series: list[NameForm]
     keys: _Rows
     tidy: bool = False
 
@@ -112,7 +112,7 @@ class Keys:
 class Program(Struct, frozen=True):
     """A program. `tidy` says that its names of devices are ids, such as `tasmota_A1B2C3`."""
 
-    forms: list[tuple[re.Pattern[str], Form]]
+    forms: list[tuple[re.Pattern[str], NameForm]]
     keys: Keys
     tidy: bool
 

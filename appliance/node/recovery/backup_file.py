@@ -39,7 +39,7 @@ _REMEDY: Final = "this file cannot be restored; take another backup"
 assert SNAPSHOT_CHUNK_BYTES <= BLOCK_BYTES_MAX
 
 
-class Source(Protocol):
+class BackupInput(Protocol):
     """The source of a backup: a file, or the chunks of a call."""
 
     def read(self, size: int, /) -> bytes: ...
@@ -64,7 +64,7 @@ def encode_backup(header: backup_pb2.BackupHeader, reader: StoreReader) -> Itera
 class BackupReader:
     """Reads a backup, checking as it goes. header is there at once; records() must be read to its end."""
 
-    def __init__(self, source: Source, *, where: str = "backup") -> None:
+    def __init__(self, source: BackupInput, *, where: str = "backup") -> None:
         """Read the header. where: the name of the backup in errors.
 
         Raises CorruptData if this is not a backup, or a damaged one, or of a format that this version does not know.

@@ -12,7 +12,7 @@ from appliance.query.influxql.costs import Context
 from appliance.query.influxql.lexer import UnfitStatement
 from appliance.query.influxql.matching import match_of
 from appliance.tsdb.index.search import Schema, Search
-from appliance.tsdb.index.sources import Source, TagKeepsChanging, tags_test
+from appliance.tsdb.index.sources import FieldSource, TagKeepsChanging, tags_test
 from appliance.tsdb.index.tag_index import IndexView
 from appliance.tsdb.selector import Condition, Pattern, Selector
 
@@ -35,7 +35,7 @@ class Catalog:
         """Return the fields and tag keys of each measurement that is meant. names: all that the statement uses."""
         return self.search.schemas(measurement, names, self._memory.add, times)
 
-    def sources(self, selector: Selector) -> Iterator[Source]:
+    def sources(self, selector: Selector) -> Iterator[FieldSource]:
         """Yield one source for each series and field. The caller reserves what it keeps (`size_of`).
 
         Raises StatementError.
@@ -43,7 +43,7 @@ class Catalog:
         with refusing_changing_tags():
             yield from self.search.plan(selector).sources()
 
-    def tags_test(self, condition: Condition | None) -> Callable[[Source], bool]:
+    def tags_test(self, condition: Condition | None) -> Callable[[FieldSource], bool]:
         """Return the test of a source by a condition whose tags are among the `tag_keys` of its selector."""
         return tags_test(condition, self.search.match_of)
 
@@ -56,7 +56,7 @@ async def open_catalog(context: Context) -> Catalog:
     return Catalog(context, index.view())
 
 
-def size_of(source: Source) -> int:
+def size_of(source: FieldSource) -> int:
     """Return the estimated memory of a source."""
     tags = source.tags
     return SOURCE_BYTES + TAG_BYTES * len(tags) + sum(map(len, tags)) + sum(map(len, tags.values()))

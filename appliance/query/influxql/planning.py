@@ -30,7 +30,7 @@ from appliance.query.influxql.functions import FUNCTIONS, Math, Transform
 from appliance.query.influxql.lexer import UnfitStatement
 from appliance.query.influxql.show_times import whole_weeks
 from appliance.query.values import Type
-from appliance.tsdb.index.sources import Source, TagKeepsChanging
+from appliance.tsdb.index.sources import FieldSource, TagKeepsChanging
 from appliance.tsdb.selector import AllOf, AnyOf, Condition, Operator, Pattern, Selector, TagCondition
 
 TYPES: Final = {
@@ -62,7 +62,7 @@ class Plan:
     beside: list[Name]
     """The names that stand outside these functions."""
 
-    series: list[Source] = field(default_factory=list)
+    series: list[FieldSource] = field(default_factory=list)
     first_position: int = 0
     """The position of the first of its series in the scan."""
 
@@ -233,12 +233,12 @@ class Planner:
         plan.first_position = len(self.refs)
         self.refs += (source.ref for source in plan.series)
 
-    def _series(self, plan: Plan, selector: Selector) -> list[Source]:
+    def _series(self, plan: Plan, selector: Selector) -> list[FieldSource]:
         found = self._catalog.sources(selector)
         if plan.statement.series_limit:
             kept = self._limited_groups(plan, selector)
             found = (source for source in found if _series_key(source, plan.group_tags) in kept)
-        series: list[Source] = []
+        series: list[FieldSource] = []
         for source in found:
             series.append(source)
             if len(series) > costs.SERIES_MAX:
@@ -273,7 +273,7 @@ def tags_among_arguments(expression: Expression) -> list[Name]:
     return [each for each in expression.arguments[1:] if isinstance(each, Name)]
 
 
-def _series_key(source: Source, tags: tuple[str, ...]) -> tuple[str, str]:
+def _series_key(source: FieldSource, tags: tuple[str, ...]) -> tuple[str, str]:
     """Return the measurement, and the text by which InfluxDB sorts groups for SLIMIT."""
     values = {tag: value for tag in tags if (value := source.tag(tag))}
     return source.measurement, "|".join((*values, *values.values()))

@@ -27,7 +27,7 @@ from appliance.query.influxql.statements import (
     ShowTagValues,
 )
 from appliance.tsdb.index.search import Plan, Search
-from appliance.tsdb.index.sources import MEASUREMENT_TAG, Source, TagKeepsChanging, tags_test
+from appliance.tsdb.index.sources import MEASUREMENT_TAG, FieldSource, TagKeepsChanging, tags_test
 from appliance.tsdb.selector import AllOf, AnyOf, Condition, Pattern, Selector, TagCondition
 
 Row = tuple[str, ...]
@@ -104,10 +104,10 @@ class Shown:
         self._search.check()
         return AnyOf((TagCondition(MEASUREMENT_TAG, "=~", pattern_of(measurements)), condition))
 
-    def _examples(self) -> Iterator[Source]:
+    def _examples(self) -> Iterator[FieldSource]:
         return (source for plan in self._plans(None) for source in plan.examples())
 
-    def _sources(self, condition: Condition | None) -> Iterator[Source]:
+    def _sources(self, condition: Condition | None) -> Iterator[FieldSource]:
         return (source for plan in self._plans(condition) for source in plan.sources(each_origin=True))
 
     def _measurements(self, condition: Condition | None) -> set[str]:
@@ -134,7 +134,7 @@ class Shown:
             }
         return self._measurements_without(condition)
 
-    def _has_match(self, source: Source, condition: TagCondition) -> bool:
+    def _has_match(self, source: FieldSource, condition: TagCondition) -> bool:
         """Return whether a series passes by a value that it has, and not by lacking the tag."""
         test = self._search.match_of(condition.value).test
         values = source.tags.get(condition.tag), source.implied_tag(condition.tag)
@@ -160,7 +160,7 @@ class Shown:
                 by_implied.add(source.measurement)
         return (with_tag - excluded) | by_implied
 
-    def _with_any_tag(self, keys: frozenset[str], condition: Condition | None) -> Iterator[Source]:
+    def _with_any_tag(self, keys: frozenset[str], condition: Condition | None) -> Iterator[FieldSource]:
         for plan in self._plans(condition, keys):
             plan.require_any_tag(keys)
             yield from plan.sources(each_origin=True)

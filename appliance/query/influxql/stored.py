@@ -25,7 +25,7 @@ from appliance.query.influxql.results import batches_of
 from appliance.query.points import WORK_BYTES, Points, aligned, size_bytes
 from appliance.query.values import VALUE_BYTES, Integers, Numbers, Type, Values
 from appliance.query.windows import Windows
-from appliance.tsdb.index.sources import Source
+from appliance.tsdb.index.sources import FieldSource
 from appliance.tsdb.selector import TagCondition
 
 BATCH_READINGS: Final = 150_000
@@ -310,7 +310,7 @@ class _Rows:
     """Joins the readings of a sensor's fields to rows."""
 
     def __init__(
-        self, series: list[Source], groups: Integers, condition: Expression | None, workspace: Workspace
+        self, series: list[FieldSource], groups: Integers, condition: Expression | None, workspace: Workspace
     ) -> None:
         self._condition = condition
         self._workspace = workspace

@@ -13,7 +13,7 @@ from appliance.errors import InvalidArgument
 from appliance.state.alarms.url_parts import parameters_of
 
 
-class _Form(NamedTuple):
+class _UrlPattern(NamedTuple):
     """The URL of one service. path, required and optional have regular expressions."""
 
     example: str
@@ -23,19 +23,19 @@ class _Form(NamedTuple):
 
 
 _FORMS: Final = {
-    "telegram": _Form(
+    "telegram": _UrlPattern(
         "https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT",
         r".*/bot\d+(:|%3[Aa])[\w-]+/sendMessage",
         {"chat_id": r"-?\d+|@\w+"},
         {"message_thread_id": r"\d{1,18}"},
     ),
-    "gotify": _Form(
+    "gotify": _UrlPattern(
         "https://HOST/message?token=TOKEN",
         r".*/message",
         {"token": r"[\w.-]+"},
         {"priority": r"\d|10"},
     ),
-    "pushover": _Form(
+    "pushover": _UrlPattern(
         "https://api.pushover.net/1/messages.json?token=APP_TOKEN&user=USER_KEY",
         r".*/1/messages\.json",
         {"token": r"[A-Za-z0-9]{30}", "user": r"[A-Za-z0-9]{30}"},

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, Source
+from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, StoredSource
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.settings_pb2 import ChangeSettings, MqttSource, PutMqttUsers
 
@@ -31,7 +31,7 @@ def delete_user(name: str) -> Operation:
     return Operation(change_settings=ChangeSettings(delete_user=name))
 
 
-def set_source(source: Source) -> Operation:
+def set_source(source: StoredSource) -> Operation:
     return Operation(change_settings=ChangeSettings(set_source=source.message()))
 
 

@@ -28,7 +28,7 @@ from appliance.errors import (
 )
 from appliance.limits import MQTT_USERS_BYTES_MAX, MQTT_USERS_MAX
 from appliance.state.record_format import FORMAT, check_format
-from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, Source, check_address
+from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, StoredSource, check_address
 from raftberry.internal.v1 import settings_pb2
 
 _ADDRESS: Final = b"a"
@@ -45,7 +45,7 @@ class SettingsTable:
         self.address = ""
         self.broker = BrokerSwitches()
         self.users: dict[str, MqttUser] = {}
-        self.source: Source | None = None
+        self.source: StoredSource | None = None
         self.serving = ServingNode()
         self.version = 0
         """A number that rises with each change of this table. It is not replicated."""
@@ -73,7 +73,7 @@ class SettingsTable:
             case "delete_user":
                 self._delete_user(change.delete_user)
             case "set_source":
-                self.source = Source.of(change.set_source) if change.set_source.url else None
+                self.source = StoredSource.of(change.set_source) if change.set_source.url else None
                 self._store(_SOURCE, self.source.message().SerializeToString() if self.source else b"")
             case "name_serving":
                 self._name_serving(ServingNode.of(change.name_serving))
@@ -180,7 +180,7 @@ class SettingsTable:
         elif key == _SERVING:
             self.serving = ServingNode.of(settings_pb2.ServingNode.FromString(content))
         elif key == _SOURCE:
-            self.source = Source.of(settings_pb2.MqttSource.FromString(content))
+            self.source = StoredSource.of(settings_pb2.MqttSource.FromString(content))
         else:
             user = MqttUser.of(settings_pb2.MqttUser.FromString(content))
             self.users[user.name] = user

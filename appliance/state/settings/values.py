@@ -58,7 +58,7 @@ class MqttUser:
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class StoredSource:
     """The user's own broker. url: may hold a password. ca: the trusted certificates as PEM."""
 
     url: str = field(repr=False)

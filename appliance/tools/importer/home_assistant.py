@@ -24,7 +24,7 @@ from appliance.limits import TEXT_BYTES_MAX
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.home_assistant_fields import (
     ABSENT,
-    Form,
+    StateForm,
     attribute_fields,
     name_field,
     read_state,
@@ -155,7 +155,7 @@ class _HistoryReader:
         self._entities: dict[int, str] = dict(
             database.execute("SELECT metadata_id, entity_id FROM states_meta WHERE entity_id IS NOT NULL")
         )
-        self._targets: dict[tuple[int, int | None, Form], _Target] = {}
+        self._targets: dict[tuple[int, int | None, StateForm], _Target] = {}
         self._first_s: dict[int, float] = {}
         """The time of the first state of each series."""
 
@@ -183,7 +183,7 @@ class _HistoryReader:
         form, value = read_state(state)
         key = (entity, attributes, form)
         target = self._targets.get(key) or self._find_target(*key)
-        if form is Form.TEXT:
+        if form is StateForm.TEXT:
             self.report.text_count += 1
         elif math.isfinite(value):
             self.report.state_count += 1
@@ -192,11 +192,11 @@ class _HistoryReader:
                 self._first_s[target.series] = time_s
         for series, number in target.others:
             found.add(series, time_s, number)
-        if form is not Form.NUMBER:
+        if form is not StateForm.NUMBER:
             found.texts.append((target.text_series, time_s, state))
         found.texts += [(series, time_s, text) for series, text in target.texts]
 
-    def _find_target(self, entity_id: int, attributes_id: int | None, form: Form) -> _Target:
+    def _find_target(self, entity_id: int, attributes_id: int | None, form: StateForm) -> _Target:
         """Return the series that receive the values of states with these attributes."""
         row = self._database.execute(
             "SELECT shared_attrs FROM state_attributes WHERE attributes_id = ?", (attributes_id,)
@@ -214,9 +214,9 @@ class _HistoryReader:
         fields = attribute_fields(attributes, form).items()
         others = tuple((series(field), value) for field, value in fields if not isinstance(value, str))
         target = _Target(
-            0 if form is Form.TEXT else series("value"),
+            0 if form is StateForm.TEXT else series("value"),
             others,
-            0 if form is Form.NUMBER else series("state", is_text=True),
+            0 if form is StateForm.NUMBER else series("state", is_text=True),
             # A cached text that is too long must still be too long.
             tuple(
                 (series(field, is_text=True), value[: TEXT_BYTES_MAX + 1])

@@ -29,7 +29,7 @@ _WITH_NUMBER: Final = re.compile(r"[^.]*\d\.?\d[^.]*")
 _NO_DIGIT: Final = re.compile(r"[^\d.]+")
 
 
-class Form(Enum):
+class StateForm(Enum):
     """The form of a state. The value of each member holds the field names that the state itself uses."""
 
     NUMBER = ("value",)
@@ -37,13 +37,13 @@ class Form(Enum):
     TEXT = ("state",)
 
 
-def read_state(state: str) -> tuple[Form, float]:
+def read_state(state: str) -> tuple[StateForm, float]:
     """Return the form of a state and its number, which is NaN for text."""
     try:
-        return Form.NUMBER, float(state)
+        return StateForm.NUMBER, float(state)
     except ValueError:
         word = _WORDS.get(state)
-        return (Form.TEXT, math.nan) if word is None else (Form.WORD, word)
+        return (StateForm.TEXT, math.nan) if word is None else (StateForm.WORD, word)
 
 
 def name_field(entity: str, unit: str, field: str) -> tuple[str, str]:
@@ -58,7 +58,7 @@ def unit_of(attributes: Mapping[str, object]) -> str:
     return "" if unit is None else str(unit)
 
 
-def attribute_fields(attributes: Mapping[str, object], form: Form) -> dict[str, float | str]:
+def attribute_fields(attributes: Mapping[str, object], form: StateForm) -> dict[str, float | str]:
     """Return the numbers and texts that the attributes of a state give, by field name."""
     fields: dict[str, float | str] = dict.fromkeys(form.value, math.nan)
     for name, value in attributes.items():

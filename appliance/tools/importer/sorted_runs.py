@@ -53,7 +53,7 @@ class SortedRuns:
 
         self._parts: list[Readings] = []
         self._part_count = 0
-        self._runs: list[_Run] = []
+        self._runs: list[_SortedRun] = []
         self._file = -1
         self._mark = _Mark()
 
@@ -131,10 +131,10 @@ class SortedRuns:
             folder = SPOOL_FOLDER if os.access(SPOOL_FOLDER, os.W_OK) else None
             self._file, name = tempfile.mkstemp(prefix="raftberry-import-", dir=folder)
             os.unlink(name)
-        self._runs.append(_Run.write(self._file, self._sorted(parts)))
+        self._runs.append(_SortedRun.write(self._file, self._sorted(parts)))
 
 
-class _Run:
+class _SortedRun:
     """A sorted run in the file, stored column by column."""
 
     def __init__(self, file: int, start: int, count: int) -> None:
@@ -148,7 +148,7 @@ class _Run:
         return self._start + self.count * _READING_BYTES
 
     @classmethod
-    def write(cls, file: int, readings: Readings) -> _Run:
+    def write(cls, file: int, readings: Readings) -> _SortedRun:
         """Append the readings to the file."""
         start = os.lseek(file, 0, os.SEEK_END)
         with open(file, "ab", buffering=0, closefd=False) as out:
@@ -173,7 +173,7 @@ class _Run:
 class _Cursor:
     """The position in a run during a merge."""
 
-    def __init__(self, run: _Run, piece: int) -> None:
+    def __init__(self, run: _SortedRun, piece: int) -> None:
         self._run = run
         self._piece = piece
         self._next = 0

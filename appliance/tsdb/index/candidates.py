@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from appliance.names.from_tags import SENSOR_TAGS
 from appliance.tsdb.index import terms
-from appliance.tsdb.index.postings import NO_ROWS, Rows, Run, groups_of
+from appliance.tsdb.index.postings import NO_ROWS, PostingRun, Rows, groups_of
 from appliance.tsdb.index.sources import MEASUREMENT_TAG, MatchOf
 from appliance.tsdb.index.tag_index import IndexView
 from appliance.tsdb.selector import AllOf, Condition, TagCondition, comparisons_of
@@ -112,7 +112,7 @@ class Candidates:
         for key in _keys_of(condition.tag):
             for run in self._view.tags.slices(terms.tag_range(key)):
                 if (is_kept := is_wanted[run.rows]).any():
-                    runs.append(Run(run.terms[is_kept], run.rows[is_kept], {}))
+                    runs.append(PostingRun(run.terms[is_kept], run.rows[is_kept], {}))
         test, _, part = self._match_of(condition.value)
         value_count = sum(np.count_nonzero(run.terms[1:] != run.terms[:-1]) for run in runs)
         if value_count * ROWS_PER_VALUE_MIN > size_of(parts):

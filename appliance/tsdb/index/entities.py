@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from appliance.names.origin_sets import is_plain
 from appliance.tsdb.encoding.series_keys import names_of
 from appliance.tsdb.index import terms
-from appliance.tsdb.index.forms import Form, SeriesRows, with_labels
+from appliance.tsdb.index.forms import SeriesForm, SeriesRows, with_labels
 from appliance.tsdb.index.postings import NO_ROWS, Postings, Rows
 
 
-def entity_terms(series: SeriesRows, row: int, forms: list[Form]) -> list[int]:
+def entity_terms(series: SeriesRows, row: int, forms: list[SeriesForm]) -> list[int]:
     """Return a term for each form of a series that belongs to an entity."""
     if series.extras[row].labels:
         forms = series.unlabelled_forms(row)
@@ -67,7 +67,7 @@ class NewestTags:
         self._visible = visible
         self._newest_rows: dict[tuple[str, str], int] = {}
 
-    def forms(self, row: int) -> list[Form]:
+    def forms(self, row: int) -> list[SeriesForm]:
         """Return the forms of a series."""
         series = self._series
         if not self._entities.is_mixed(row) or not series.is_written(row):
@@ -75,7 +75,7 @@ class NewestTags:
         forms = series.unlabelled_forms(row)
         return [with_labels(self._updated(row, form), series.extras[row].labels) for form in forms]
 
-    def _updated(self, row: int, form: Form) -> Form:
+    def _updated(self, row: int, form: SeriesForm) -> SeriesForm:
         if not form.is_entity:
             return form
         entity = names_of(self._series.keys[row])[0], form.measurement
@@ -93,7 +93,7 @@ class NewestTags:
         """Among series with the same last time, one whose tags have changed had the later line."""
         return self._series.last_times[row], not is_plain(self._series.origins[row]), row
 
-    def _form_of(self, row: int, entity: tuple[str, str]) -> Form | None:
+    def _form_of(self, row: int, entity: tuple[str, str]) -> SeriesForm | None:
         sensor = names_of(self._series.keys[row])[0]
         forms = self._series.unlabelled_forms(row)
         return next((form for form in forms if form.is_entity and (sensor, form.measurement) == entity), None)

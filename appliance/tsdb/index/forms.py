@@ -28,7 +28,7 @@ TYPE_OF_KIND: Final = {
 }
 
 
-class Form(Struct, gc=False):
+class SeriesForm(Struct, gc=False):
     """One form of a series. Its labels are among the tags."""
 
     measurement: str
@@ -70,7 +70,7 @@ class SeriesRows(NamedTuple):
     first_times: memoryview
     last_times: memoryview
 
-    def forms(self, row: int) -> list[Form]:
+    def forms(self, row: int) -> list[SeriesForm]:
         """Return the written forms of a series, or the derived one. There are none without readings."""
         packed = self.origins[row]
         kind = self.kinds[row]
@@ -85,12 +85,12 @@ class SeriesRows(NamedTuple):
         tags = shown_tags_of(sensor)
         tags.update((key, value) for key, value in (labels or {}).items() if value)
         return [
-            Form(
+            SeriesForm(
                 *measurement_and_field(metric), TYPE_OF_KIND[kind], tags, has_name_tags=True, is_derived=True
             )
         ]
 
-    def unlabelled_forms(self, row: int) -> list[Form]:
+    def unlabelled_forms(self, row: int) -> list[SeriesForm]:
         """Return the written forms of a series, without its labels."""
         if self.kinds[row] not in TYPE_OF_KIND:
             return []
@@ -121,19 +121,19 @@ class SeriesRows(NamedTuple):
         packed = self.origins[row]
         return bool(packed) if is_plain(packed) else bool(unpack(packed).kept)
 
-    def former_form(self, row: int, forms: list[Form]) -> Form | None:
+    def former_form(self, row: int, forms: list[SeriesForm]) -> SeriesForm | None:
         """Return the former form of a series with these forms, unless one of them has its names."""
         names = measurement_and_field(names_of(self.keys[row])[1])
         if any((form.measurement, form.field) == names for form in forms):
             return None
         return self.renamed(row, forms, *names) if forms else None
 
-    def renamed(self, row: int, forms: list[Form], measurement: str, field: str) -> Form:
+    def renamed(self, row: int, forms: list[SeriesForm], measurement: str, field: str) -> SeriesForm:
         """Return the form of a series under names that come from its sensor or its metric."""
         first = forms[0]
         tags = shown_tags_of(names_of(self.keys[row])[0]) | first.tags if first.has_name_tags else first.tags
         field_type = self.common_type(row, forms)
-        return Form(
+        return SeriesForm(
             measurement,
             field,
             field_type,
@@ -144,7 +144,7 @@ class SeriesRows(NamedTuple):
             is_renamed=True,
         )
 
-    def common_type(self, row: int, forms: list[Form]) -> FieldType:
+    def common_type(self, row: int, forms: list[SeriesForm]) -> FieldType:
         """Return the type of these forms. If they differ, return the type in which the values are stored."""
         first = forms[0].field_type
         return (
@@ -153,7 +153,7 @@ class SeriesRows(NamedTuple):
             else TYPE_OF_KIND.get(self.kinds[row], first)
         )
 
-    def tag_pairs(self, row: int, forms: list[Form]) -> set[tuple[str, str]]:
+    def tag_pairs(self, row: int, forms: list[SeriesForm]) -> set[tuple[str, str]]:
         """Return the keys and values of a series for the index: its tags, and those that its name implies."""
         sensor = names_of(self.keys[row])[0]
         leading, name_tags = split_sensor(sensor)
@@ -176,7 +176,7 @@ def rows_of(stats: SeriesStats) -> SeriesRows:
     )
 
 
-def with_labels(form: Form, labels: Mapping[str, str] | None) -> Form:
+def with_labels(form: SeriesForm, labels: Mapping[str, str] | None) -> SeriesForm:
     """Return a written form with labels. A written tag wins over a label, unless it keeps changing."""
     if not labels:
         return form
@@ -185,10 +185,10 @@ def with_labels(form: Form, labels: Mapping[str, str] | None) -> Form:
     return replace(form, tags=tags | added, changing=tuple(key for key in changing if key not in added))
 
 
-def _written(origin: bytes, changing: tuple[str, ...]) -> Form:
+def _written(origin: bytes, changing: tuple[str, ...]) -> SeriesForm:
     texts = iter(texts_of(origin))
     field = next(texts)
     measurement = next(texts)
     tags = dict(zip(texts, texts, strict=False))
     has_name_tags = not tags or (len(tags) == 1 and "sensor" in tags)
-    return Form(measurement, field, FIELD_TYPES[origin[0]], tags, has_name_tags, changing)
+    return SeriesForm(measurement, field, FIELD_TYPES[origin[0]], tags, has_name_tags, changing)

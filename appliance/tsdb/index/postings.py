@@ -24,7 +24,7 @@ RANGES_SLICED_MAX: Final = 16
 """The most ranges that are taken from a run one by one."""
 
 
-class Run(NamedTuple):
+class PostingRun(NamedTuple):
     terms: Terms
     rows: Rows
     stale_counts: dict[int, int]
@@ -37,13 +37,13 @@ class Run(NamedTuple):
 class Postings(NamedTuple):
     """Sorted runs. Each is at least twice as long as the next, until they reach RUN_MAX."""
 
-    runs: tuple[Run, ...] = ()
+    runs: tuple[PostingRun, ...] = ()
 
     def added(self, terms: Sequence[int], rows: Sequence[int]) -> Postings:
         if not terms:
             return self
         runs = list(self.runs)
-        parts = [Run(np.array(terms, np.int64), np.array(rows, np.int32), {})]
+        parts = [PostingRun(np.array(terms, np.int64), np.array(rows, np.int32), {})]
         size = len(terms)
         while runs and len(runs[-1].terms) < 2 * size and len(runs[-1].terms) + size <= RUN_MAX:
             size += len(runs[-1].terms)
@@ -52,7 +52,7 @@ class Postings(NamedTuple):
         # A stable sort merges what is sorted already.
         order = all_terms.argsort(kind="stable")
         return Postings(
-            (*runs, Run(all_terms[order], np.concatenate([part.rows for part in parts])[order], {}))
+            (*runs, PostingRun(all_terms[order], np.concatenate([part.rows for part in parts])[order], {}))
         )
 
     def rows_in(self, ranges: Sequence[range]) -> list[Rows]:
@@ -72,16 +72,16 @@ class Postings(NamedTuple):
                 parts.append(rows[np.arange(len(shifts)) + shifts])
         return parts
 
-    def slices(self, wanted: range) -> Iterator[Run]:
+    def slices(self, wanted: range) -> Iterator[PostingRun]:
         """Yield the part of each run that lies in a range, unless it is empty."""
         bounds = np.array([wanted.start, wanted.stop], np.int64)
         for terms, rows, stale_counts in self.runs:
             begin, end = terms.searchsorted(bounds).tolist()
             if begin < end:
-                yield Run(terms[begin:end], rows[begin:end], stale_counts)
+                yield PostingRun(terms[begin:end], rows[begin:end], stale_counts)
 
 
-def groups_of(run: Run) -> Iterator[tuple[int, Rows]]:
+def groups_of(run: PostingRun) -> Iterator[tuple[int, Rows]]:
     """Yield each term of a run that is not empty, with its rows."""
     terms, rows, _ = run
     if terms[0] == terms[-1]:

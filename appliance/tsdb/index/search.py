@@ -16,10 +16,10 @@ from appliance.tsdb.encoding.series_keys import names_of
 from appliance.tsdb.index import terms
 from appliance.tsdb.index.candidates import Candidates, Parts, size_of
 from appliance.tsdb.index.entities import NewestTags
-from appliance.tsdb.index.forms import Form
+from appliance.tsdb.index.forms import SeriesForm
 from appliance.tsdb.index.implied import ComparedNames
 from appliance.tsdb.index.shapes import Shapes
-from appliance.tsdb.index.sources import MatchOf, Source, TagKeepsChanging, tags_test
+from appliance.tsdb.index.sources import FieldSource, MatchOf, TagKeepsChanging, tags_test
 from appliance.tsdb.index.tag_index import IndexView
 from appliance.tsdb.selector import IsVisible, Match, Pattern, Selector, comparisons_of
 
@@ -188,7 +188,7 @@ class Plan:
         by_measurement, by_sensor = self._rows()
         self._found = self._search.candidates.with_any_tag(by_measurement, keys), by_sensor
 
-    def sources(self, *, each_origin: bool = False) -> Iterator[Source]:
+    def sources(self, *, each_origin: bool = False) -> Iterator[FieldSource]:
         """Yield the sources, in the same order on every node. Raises TagKeepsChanging.
 
         A series is one source for each field, unless `each_origin` asks for all its sets of tags.
@@ -203,7 +203,7 @@ class Plan:
                     raise TagKeepsChanging(source, key)
             yield source
 
-    def examples(self, times: range | None = None) -> Iterator[Source]:
+    def examples(self, times: range | None = None) -> Iterator[FieldSource]:
         """Yield enough sources to show each field, type and set of tag keys, also among those that overlap `times`.
 
         The selector has no condition.
@@ -257,7 +257,7 @@ class Plan:
         key = terms.LEADING if split_sensor(self._sensor)[0] == self._sensor else terms.SENSOR
         return self._search.view.tags.rows_in([terms.tag_range(key, self._sensor)])
 
-    def _is_meant(self, form: Form) -> bool:
+    def _is_meant(self, form: SeriesForm) -> bool:
         return (self._fields is None or form.field in self._fields) and self._is_measurement(form.measurement)
 
     def _takes_former(self, field: str | None) -> bool:
@@ -280,10 +280,10 @@ class Plan:
         self,
         rows: Iterable[int],
         of_sensor: Sequence[int],
-        forms_of: Callable[[int], list[Form]],
+        forms_of: Callable[[int], list[SeriesForm]],
         *,
         each_origin: bool,
-    ) -> Iterator[Source]:
+    ) -> Iterator[FieldSource]:
         """Yield the sources among the candidates. A sensor stands for the measurement only if no metric does."""
         series = self._series
         is_sensor_needed = bool(of_sensor)
@@ -325,19 +325,19 @@ class Plan:
         is_meant = (self._fields is None or field in self._fields) and self._is_measurement(measurement)
         return (measurement, field) if is_meant else None
 
-    def _renamed(self, row: int, forms: list[Form], measurement: str, field: str) -> list[Form]:
+    def _renamed(self, row: int, forms: list[SeriesForm], measurement: str, field: str) -> list[SeriesForm]:
         if self._series.is_written(row) and not self._takes_former(field):
             return []
         return [self._series.renamed(row, forms, measurement, field)]
 
-    def _passing(self, row: int, forms: list[Form], *, each_origin: bool) -> list[Source]:
+    def _passing(self, row: int, forms: list[SeriesForm], *, each_origin: bool) -> list[FieldSource]:
         series = self._series
         value_type = VALUE_TYPES.get(series.kinds[row])
         if value_type is None:
             return []
-        sources: list[Source] = []
+        sources: list[FieldSource] = []
         for form in forms:
-            source = Source(
+            source = FieldSource(
                 row,
                 series.refs[row],
                 series.keys[row],

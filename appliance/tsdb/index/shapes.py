@@ -12,8 +12,8 @@ import numpy as np
 
 from appliance.tsdb.encoding.series_keys import names_of
 from appliance.tsdb.index import terms
-from appliance.tsdb.index.forms import Form
-from appliance.tsdb.index.postings import Postings, Rows, Run, groups_of
+from appliance.tsdb.index.forms import SeriesForm
+from appliance.tsdb.index.postings import PostingRun, Postings, Rows, groups_of
 from appliance.tsdb.index.tag_index import IndexView
 from appliance.tsdb.selector import IsVisible
 
@@ -33,7 +33,7 @@ class Shapes:
 
     def examples(
         self, postings: Postings, wanted: range, times: range | None = None
-    ) -> Iterator[tuple[int, Form]]:
+    ) -> Iterator[tuple[int, SeriesForm]]:
         """Yield the row and the form of a series for each shape in a range of terms.
 
         If a series with the shape overlaps `times`, one of those is among them.
@@ -54,7 +54,7 @@ class Shapes:
                     # The series may have changed just now, so that this view lacks its new shape.
                     yield from ((row, form) for form in self._forms(postings, row))
 
-    def rows_where(self, postings: Postings, is_meant: Callable[[Form], bool]) -> list[Rows]:
+    def rows_where(self, postings: Postings, is_meant: Callable[[SeriesForm], bool]) -> list[Rows]:
         """Return the rows that may have a form whose shape passes a test."""
         verdicts: dict[int, bool] = {}
         found = []
@@ -87,7 +87,9 @@ class Shapes:
             for _, form in self.examples(postings, terms.shape_range(measurement, field))
         )
 
-    def _example(self, postings: Postings, run: Run, term: int, rows: Rows) -> tuple[int, Form] | None:
+    def _example(
+        self, postings: Postings, run: PostingRun, term: int, rows: Rows
+    ) -> tuple[int, SeriesForm] | None:
         """Return the first visible series that still has a shape."""
         stale_count = run.stale_counts.get(term, 0)
         for position, row in enumerate(rows[stale_count:].data, stale_count):
@@ -103,17 +105,19 @@ class Shapes:
                     run.stale_counts[term] = stale_count
         return None
 
-    def _example_in(self, postings: Postings, term: int, rows: Rows, times: range) -> tuple[int, Form] | None:
+    def _example_in(
+        self, postings: Postings, term: int, rows: Rows, times: range
+    ) -> tuple[int, SeriesForm] | None:
         """Return the first visible series that still has a shape, and overlaps a range."""
         series = self._view.series
         firsts, lasts = np.asarray(series.first_times)[rows], np.asarray(series.last_times)[rows]
         overlapping = rows[(firsts < times.stop) & (lasts >= times.start)]
-        return self._example(postings, Run(np.empty(0, np.int64), overlapping, {}), term, overlapping)
+        return self._example(postings, PostingRun(np.empty(0, np.int64), overlapping, {}), term, overlapping)
 
     def _may_see(self, row: int) -> bool:
         return self.is_visible is None or self.is_visible(*names_of(self._view.series.keys[row]))
 
-    def _forms(self, postings: Postings, row: int) -> list[Form]:
+    def _forms(self, postings: Postings, row: int) -> list[SeriesForm]:
         """Return the forms of a series that belong into these postings."""
         series = self._view.series
         if postings is self._view.derived and series.is_written(row):

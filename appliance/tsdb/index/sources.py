@@ -29,7 +29,7 @@ MatchOf = Callable[[str | Pattern], Match]
 class TagKeepsChanging(NotApplied):
     """A question uses a tag that has no one value for a series."""
 
-    def __init__(self, source: Source, key: str) -> None:
+    def __init__(self, source: FieldSource, key: str) -> None:
         super().__init__(
             f"the tag {key} of series {source.sensor}/{source.metric} keeps changing, so nothing is selected or "
             f"grouped by it: {CHANGING_ADVICE}"
@@ -37,7 +37,7 @@ class TagKeepsChanging(NotApplied):
         self.key = key
 
 
-class Source(Struct, gc=False):
+class FieldSource(Struct, gc=False):
     """One series as one field of one measurement."""
 
     row: int
@@ -84,13 +84,13 @@ class Source(Struct, gc=False):
         return "" if value and self.is_hidden(self.measurement, key, value) else value
 
 
-def tags_test(condition: Condition | None, match_of: MatchOf) -> Callable[[Source], bool]:
+def tags_test(condition: Condition | None, match_of: MatchOf) -> Callable[[FieldSource], bool]:
     """Return the test of a source. It raises TagKeepsChanging if the result depends on such a tag."""
     if condition is None:
         return lambda _: True
     test = _test(condition, match_of)
 
-    def passes(source: Source) -> bool:
+    def passes(source: FieldSource) -> bool:
         result = test(source)
         if isinstance(result, str):
             raise TagKeepsChanging(source, result)
@@ -99,14 +99,14 @@ def tags_test(condition: Condition | None, match_of: MatchOf) -> Callable[[Sourc
     return passes
 
 
-def _test(condition: Condition, match_of: MatchOf) -> Callable[[Source], bool | str]:
+def _test(condition: Condition, match_of: MatchOf) -> Callable[[FieldSource], bool | str]:
     """Return a test whose result is true, false, or the key of a changing tag on which it depends."""
     if isinstance(condition, TagCondition):
         return _comparison(condition, match_of(condition.value).test)
     tests = [_test(each, match_of) for each in condition.conditions]
     deciding = not isinstance(condition, AllOf)
 
-    def joined(source: Source) -> bool | str:
+    def joined(source: FieldSource) -> bool | str:
         undecided: bool | str = not deciding
         for test in tests:
             result = test(source)
@@ -119,14 +119,14 @@ def _test(condition: Condition, match_of: MatchOf) -> Callable[[Source], bool | 
     return joined
 
 
-def _comparison(condition: TagCondition, test: Callable[[str], bool]) -> Callable[[Source], bool | str]:
+def _comparison(condition: TagCondition, test: Callable[[str], bool]) -> Callable[[FieldSource], bool | str]:
     """Return the test of one tag. A missing tag is empty. `=` and `=~` also accept the implied value."""
     key = condition.tag
     is_negated = condition.is_negated
     if key == MEASUREMENT_TAG:
         return lambda source: test(source.measurement) is not is_negated
 
-    def compare(source: Source) -> bool | str:
+    def compare(source: FieldSource) -> bool | str:
         if key in source.changing:
             return key
         if is_negated:

@@ -19,7 +19,7 @@ from appliance.model import FLOAT_TYPE
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.chunks import clip, load_chunks, without
 from appliance.tsdb.encoding.columns import Columns, concatenate, sort_keep_last
-from appliance.tsdb.query.reader import Order, Run, StoredReadings, begin_of, memory_order
+from appliance.tsdb.query.reader import Order, StoredReadings, StoredRun, begin_of, memory_order
 from appliance.tsdb.series.view import SeriesView
 
 AHEAD_READINGS_MIN: Final = 50_000
@@ -53,7 +53,7 @@ def read_ascending(
     """
     where = f"series {view.sensor}/{view.metric}"
 
-    def begin(batch: list[Run]) -> tuple[Run, Decoding]:
+    def begin(batch: list[StoredRun]) -> tuple[StoredRun, Decoding]:
         chunks = [run.chunk for run in batch]
         decode = partial(load_chunks, chunks, value_type=view.value_type or FLOAT_TYPE, where=where)
         if helper is None or sum([chunk.count for chunk in chunks]) < AHEAD_READINGS_MIN:
@@ -113,7 +113,7 @@ def one_ahead(items: Iterator[Item]) -> Iterator[Item]:
 
 
 def _merged(
-    batches: Iterator[tuple[Run, Decoding]], first: int, last: int, check: Callable[[], None]
+    batches: Iterator[tuple[StoredRun, Decoding]], first: int, last: int, check: Callable[[], None]
 ) -> Iterator[Columns]:
     """Yield the readings of the batches in order of time. Each batch comes with its first run."""
     opened: Opened = []
@@ -130,7 +130,9 @@ def _merged(
         yield _merge(complete)
 
 
-def _within(runs: Iterator[Run], first: int, last: int, check: Callable[[], None]) -> Iterator[Run]:
+def _within(
+    runs: Iterator[StoredRun], first: int, last: int, check: Callable[[], None]
+) -> Iterator[StoredRun]:
     for run in runs:
         if run.chunk.max_time >= first and run.chunk.min_time <= last:
             yield run
@@ -138,9 +140,9 @@ def _within(runs: Iterator[Run], first: int, last: int, check: Callable[[], None
             check()
 
 
-def _batches(runs: Iterator[Run], readings_max: int) -> Iterator[list[Run]]:
+def _batches(runs: Iterator[StoredRun], readings_max: int) -> Iterator[list[StoredRun]]:
     """Yield runs that can be decoded as one. A run that overlaps another comes alone, because its order counts."""
-    batch: list[Run] = []
+    batch: list[StoredRun] = []
     capacity = 0
     reached = TIME_MIN - 1
     for run, following in pairwise(chain(runs, [None])):
@@ -185,10 +187,10 @@ def rechunk(pieces: Iterator[Columns], size: int) -> Iterator[Columns]:
         yield concatenate(waiting)
 
 
-def _memory_runs(view: SeriesView) -> list[Run]:
+def _memory_runs(view: SeriesView) -> list[StoredRun]:
     """Return the runs from memory. They are newer than the store's readings, or equal to them."""
     chunks = view.head.chunks(view.row, view.cuts, value_type=view.value_type or FLOAT_TYPE)
-    return sorted((Run(memory_order(index), chunk) for index, chunk in enumerate(chunks)), key=begin_of)
+    return sorted((StoredRun(memory_order(index), chunk) for index, chunk in enumerate(chunks)), key=begin_of)
 
 
 Opened = list[tuple[Order, Columns]]

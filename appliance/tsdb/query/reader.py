@@ -64,7 +64,7 @@ GATHERED_READINGS_MAX: Final = 1 << 18
 Item = TypeVar("Item")
 
 
-class Run(Struct, frozen=True, eq=False, gc=False):
+class StoredRun(Struct, frozen=True, eq=False, gc=False):
     """Readings that were written together. Those within the spans of `dropped` are not valid."""
 
     order: Order
@@ -101,12 +101,12 @@ class StoredReadings:
         self._was_asked = False
         self._has_late: bool | None = None
 
-    def runs(self, view: SeriesView, first: int, last: int) -> Iterator[Run]:
+    def runs(self, view: SeriesView, first: int, last: int) -> Iterator[StoredRun]:
         """Yield the runs that may hold readings with first <= time <= last, in order of their first time."""
         ref = view.series_ref
         dropped = view.dropped
         placement = self._placement(ref)
-        runs: list[Iterable[Run]] = []
+        runs: list[Iterable[StoredRun]] = []
         if placement.waiting_count:
             runs.append(self._tail_runs(ref, dropped))
         if placement.next_sequence:
@@ -115,7 +115,7 @@ class StoredReadings:
             found = self._gathered.get(ref)
             if found is None or first < self._gathered_span[0] or last > self._gathered_span[1]:
                 found = self._segment_chunks(ref, placement.compacted_index, first, last)
-            runs.append([Run((_SEGMENT, 0, 0), chunk, dropped) for chunk in found])
+            runs.append([StoredRun((_SEGMENT, 0, 0), chunk, dropped) for chunk in found])
         yield from heapq.merge(*runs, key=begin_of)
 
     def placements(self, refs: Refs) -> NDArray[np.int64]:
@@ -254,10 +254,10 @@ class StoredReadings:
         record = self._reader.get("heads", key)
         return () if record is None else decode_tail(key, record).chunks
 
-    def _tail_runs(self, ref: int, dropped: tuple[Span, ...]) -> list[Run]:
+    def _tail_runs(self, ref: int, dropped: tuple[Span, ...]) -> list[StoredRun]:
         chunks = self._tail_chunks(ref)
         return sorted(
-            (Run((_TAIL, index, 0), chunk, dropped) for index, chunk in enumerate(chunks)), key=begin_of
+            (StoredRun((_TAIL, index, 0), chunk, dropped) for index, chunk in enumerate(chunks)), key=begin_of
         )
 
     def _segment_chunks(self, ref: int, compacted_index: int, first: int, last: int) -> list[Chunk]:
@@ -309,7 +309,7 @@ def _decoded_stats(key: bytes, record: bytes) -> StoredStats:
     return StoredStats(key, record)
 
 
-def begin_of(run: Run) -> int:
+def begin_of(run: StoredRun) -> int:
     return run.chunk.min_time
 
 
@@ -328,15 +328,15 @@ def check_record(table: str, key: bytes, record: bytes) -> None:
             load_chunk(chunk, value_type=block.value_type, where=f"store blocks {key.hex()}")
 
 
-def _block_runs(records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...]) -> Iterator[Run]:
+def _block_runs(records: Iterator[tuple[bytes, bytes]], dropped: tuple[Span, ...]) -> Iterator[StoredRun]:
     """Yield the chunks of blocks, by min_time: those of one block may lie after the beginning of the next."""
-    waiting: list[tuple[int, Order, Run]] = []
+    waiting: list[tuple[int, Order, StoredRun]] = []
     for key, record in records:
         block = decode_block(key, record)
         while waiting and waiting[0][0] <= block.min_time:
             yield heapq.heappop(waiting)[2]
         for index, chunk in enumerate(block.chunks):
             order = _BLOCK, block.sequence, index
-            heapq.heappush(waiting, (chunk.min_time, order, Run(order, chunk, dropped)))
+            heapq.heappush(waiting, (chunk.min_time, order, StoredRun(order, chunk, dropped)))
     while waiting:
         yield heapq.heappop(waiting)[2]

@@ -14,7 +14,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.times.calendar_windows import CalendarWindows, Run
+from appliance.times.calendar_windows import CalendarWindows, WindowRun
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.pieces import Piece
@@ -38,7 +38,7 @@ class WindowGrid:
     step_ns: int = 0
     calendar: CalendarWindows | None = None
     offset_ns: int = 0
-    _runs: list[Run] = field(default_factory=list)
+    _runs: list[WindowRun] = field(default_factory=list)
     """The calendar's runs between the first and the last time asked for. To find them takes tens of microseconds."""
 
     _begins: Times = field(default_factory=lambda: np.empty(0, np.int64))
@@ -84,10 +84,10 @@ class WindowGrid:
         """Return the width of the window that holds a time."""
         return self.runs_between(time, time)[0].width_ns
 
-    def runs_between(self, first: int, last: int) -> list[Run]:
+    def runs_between(self, first: int, last: int) -> list[WindowRun]:
         """Return the windows that hold the times from first to last, as runs of equal ones."""
         if self.calendar is None:
-            return [Run(first - (first - self.offset_ns) % self.step_ns, self.step_ns)]
+            return [WindowRun(first - (first - self.offset_ns) % self.step_ns, self.step_ns)]
         if not self._first <= first <= last <= self._last:
             if self._runs:
                 first_known = min(first, self._first)
@@ -100,7 +100,7 @@ class WindowGrid:
                 self._first = first
                 self._last = last
             runs = self.calendar.runs(self._first - self.offset_ns, self._last - self.offset_ns)
-            self._runs = [Run(run.begin + self.offset_ns, run.width_ns) for run in runs]
+            self._runs = [WindowRun(run.begin + self.offset_ns, run.width_ns) for run in runs]
             self._begins = _begins_of(self._runs, self._first, self._last)
         begin = bisect_right(self._runs, first, key=_begin) - 1
         return self._runs[begin : bisect_right(self._runs, last, key=_begin)]
@@ -111,13 +111,16 @@ class Numbering:
 
     def __init__(self, grid: WindowGrid, first: int, last: int) -> None:
         self._grid = grid
-        runs = list(grid.runs_between(first, last)) if grid.has_steps else [Run(0, 1)]
+        runs = list(grid.runs_between(first, last)) if grid.has_steps else [WindowRun(0, 1)]
         begin, width = runs[0]
         begin += max(first - begin, 0) // width * width * grid.has_steps
-        runs[0] = Run(begin, width)
+        runs[0] = WindowRun(begin, width)
         if begin < TIME_MIN:
             goes_on = begin + width <= last and (len(runs) == 1 or begin + width < runs[1].begin)
-            runs[:1] = [Run(TIME_MIN, begin + width - TIME_MIN), *[Run(begin + width, width)] * goes_on]
+            runs[:1] = [
+                WindowRun(TIME_MIN, begin + width - TIME_MIN),
+                *[WindowRun(begin + width, width)] * goes_on,
+            ]
         ends = [*(run.begin for run in runs[1:]), last + 1 if grid.has_steps else 1]
         counts = [(end - 1 - run.begin) // run.width_ns + 1 for run, end in zip(runs, ends, strict=True)]
         self.count = sum(counts)
@@ -164,11 +167,11 @@ class Numbering:
         return piece.series.repeat(window_counts), numbers[begins], begins
 
 
-def _begin(run: Run) -> int:
+def _begin(run: WindowRun) -> int:
     return run.begin
 
 
-def _split_run(times: Times, run: Run) -> tuple[Times, Indexes]:
+def _split_run(times: Times, run: WindowRun) -> tuple[Times, Indexes]:
     """Return what split does, where all the times lie in windows of one length."""
     width = run.width_ns
     first = int(times[0])
@@ -179,7 +182,7 @@ def _split_run(times: Times, run: Run) -> tuple[Times, Indexes]:
         return np.array([max(begin, TIME_MIN)], np.int64), np.zeros(1, np.intp)
     if begin < TIME_MIN:
         cut = int(np.searchsorted(times, begin + width))
-        labels, indexes = _split_run(times[cut:], Run(begin + width, width))
+        labels, indexes = _split_run(times[cut:], WindowRun(begin + width, width))
         return np.insert(labels, 0, TIME_MIN), np.insert(indexes + cut, 0, 0)
     if count <= len(times) // WINDOW_READINGS_MIN:
         return _held(times, _add(begin, np.arange(count, dtype=np.uint64) * np.uint64(width)))
@@ -202,7 +205,7 @@ def _held(times: Times, labels: Times) -> tuple[Times, Indexes]:
     return labels[is_held], indexes[is_held]
 
 
-def _begins_of(runs: list[Run], first: int, last: int) -> Times:
+def _begins_of(runs: list[WindowRun], first: int, last: int) -> Times:
     """Return the starts of the windows that hold times from first to last, or nothing if they are too many."""
     parts: list[Times] = []
     count = 0

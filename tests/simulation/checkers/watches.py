@@ -19,7 +19,7 @@ from appliance.errors import HistoryGone, IndexNotReached, NotApplied
 from appliance.node.reads.watches import AppliedEffects, Watches
 from appliance.node.workers import ThreadWorkers
 from appliance.state import KeyEventKind
-from appliance.state.written import Run
+from appliance.state.written import WrittenRun
 from appliance.tsdb.encoding.kinds import TEXT_KIND
 from appliance.tsdb.encoding.series_keys import text_key
 from tests.simulation.checkers.base import Checker
@@ -221,7 +221,7 @@ class WatchChecker(Checker):
         self._move_later(reader)
 
 
-def _readings_of(run: Run) -> list[KeyedReading]:
+def _readings_of(run: WrittenRun) -> list[KeyedReading]:
     times, raw = run.raw_columns()
     values = values_of([run.kind] * run.count, raw, run.texts)
     # The key of a deleted series does not say whether it held text. Watches go by the kind.

@@ -10,14 +10,14 @@ from appliance import errors, limits
 from appliance.model import MemberId, Verdict
 from appliance.state.settings import operations
 from appliance.state.settings.table import SettingsTable
-from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, Source
+from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, StoredSource
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.settings_pb2 import ChangeSettings
 from tests.state.fakes import Cluster
 
 SWITCHES = BrokerSwitches(is_on=True, is_anonymous=True, topics=("t/#",))
 USER = MqttUser("wall", "hash", ("p",), ("s",))
-SOURCE = Source("mqtt://h", ("#",), "ca")
+SOURCE = StoredSource("mqtt://h", ("#",), "ca")
 SERVING = ServingNode(MemberId(7), 2, 1)
 
 EVERYTHING = (
@@ -172,7 +172,7 @@ def test_texts_and_lists_are_limited(above: int) -> None:
         operations.put_users([MqttUser("u", "h", (text,))]),
         operations.put_users([MqttUser("u", "h", (), filters)]),
         operations.set_broker(BrokerSwitches(topics=filters)),
-        operations.set_source(Source("mqtt://h", (), "c" * (limits.MQTT_CA_BYTES_MAX + above))),
+        operations.set_source(StoredSource("mqtt://h", (), "c" * (limits.MQTT_CA_BYTES_MAX + above))),
     ):
         if above:
             assert isinstance(refusal(SettingsTable(), change), errors.InvalidArgument)
@@ -202,4 +202,4 @@ def test_a_record_that_cannot_be_read_is_not_skipped(
 
 
 def test_secrets_are_not_in_the_text_of_a_value() -> None:
-    assert "secret" not in repr((MqttUser("u", "secret"), Source("mqtt://u:secret@h")))
+    assert "secret" not in repr((MqttUser("u", "secret"), StoredSource("mqtt://u:secret@h")))

@@ -16,17 +16,17 @@ from appliance.model import ValueType
 from appliance.tsdb.encoding.chunks import Span, pack_chunk
 from appliance.tsdb.encoding.columns import Columns
 from appliance.tsdb.query.iterator import read_ascending
-from appliance.tsdb.query.reader import Run, begin_of
+from appliance.tsdb.query.reader import StoredRun, begin_of
 
 DROPPED = Span(30, 50)
 
 
-def run_of(order: int, begin: int, count: int, has_dropped: bool = False) -> Run:
+def run_of(order: int, begin: int, count: int, has_dropped: bool = False) -> StoredRun:
     columns = Columns(np.arange(begin, begin + count), np.full(count, order))
-    return Run((0, order, 0), pack_chunk(columns), (DROPPED,) if has_dropped else ())
+    return StoredRun((0, order, 0), pack_chunk(columns), (DROPPED,) if has_dropped else ())
 
 
-def read(runs: list[Run], at_once: int, first: int = 0, last: int = 10_000) -> list[Columns]:
+def read(runs: list[StoredRun], at_once: int, first: int = 0, last: int = 10_000) -> list[Columns]:
     view: Any = Mock(value_type=ValueType.INTEGER, head=Mock(chunks=lambda *_, **__: []))
     store: Any = Mock(runs=lambda *_: sorted(runs, key=begin_of))
     return list(read_ascending(view, store, first=first, last=last, at_once=at_once))

@@ -13,7 +13,7 @@ from appliance.tools.importer.numbers import COMMA, POINT, Kind, separator_in, v
 from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
 from appliance.tools.importer.table.influx_columns import Role, roles_of_version_1, roles_of_version_2
-from appliance.tools.importer.table.layout import Form, Layout
+from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.time_plan import TimePlan, may_be_epoch
 from appliance.tools.importer.table.written_times import time_shape
@@ -141,7 +141,7 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
             values = _history_columns(layout, table, others, options)
         else:
             values = _value_columns(layout, _value_indexes(layout, table, others, options))
-    if not values and layout.form is not Form.INFLUX:
+    if not values and layout.form is not TableForm.INFLUX:
         _refuse_without_values(names, table, times, keys)
     if options.metric and len(values) > 1:
         columns = listed(quoted(names[one.place]) for one in values)
@@ -153,7 +153,9 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
     key_names = names if naming in (Naming.INFLUX_1, Naming.INFLUX_2) else folded
     # InfluxDB's own columns need no reason.
     reasons = tuple(
-        "" if index in ignored or layout.form is Form.INFLUX else _why_not_read(folded[index], table, index)
+        ""
+        if index in ignored or layout.form is TableForm.INFLUX
+        else _why_not_read(folded[index], table, index)
         for index in left_out
     )
     return ColumnPlan(
@@ -225,7 +227,7 @@ def _naming(layout: Layout, folded: Sequence[str], options: ImportOptions) -> Na
         return Naming.COLUMNS
     if "_measurement" in layout.names or "_field" in layout.names:
         return Naming.INFLUX_2
-    if layout.form is Form.INFLUX or ("name" in folded and "tags" in folded):
+    if layout.form is TableForm.INFLUX or ("name" in folded and "tags" in folded):
         return Naming.INFLUX_1
     return Naming.COLUMNS
 
@@ -293,7 +295,7 @@ def _value_indexes(
     names = layout.names
     if options.takes_plain_form(names):
         indexes = [index for index in indexes if names[index].casefold() == "value"][:1]
-        if layout.form is Form.PLAIN and not any(
+        if layout.form is TableForm.PLAIN and not any(
             table.columns[one].shapes_of_kind(Kind.TEXT) for one in indexes
         ):
             return indexes

@@ -14,7 +14,7 @@ from appliance.tools.importer.refusal import column_label
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import Holds
-from appliance.tools.importer.table.layout import Form
+from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.mixed_cells import Guesses, mark_texts
 from appliance.tools.importer.table.mixing import MixingGuard
 from appliance.tools.importer.table.options import ImportOptions
@@ -51,7 +51,7 @@ class Converter:
             collected,
             bad,
             origins,
-            is_plain=plan.layout.form is Form.PLAIN,
+            is_plain=plan.layout.form is TableForm.PLAIN,
         )
         self._mixing = MixingGuard(plan, options)
         self._guesses = Guesses(collected)

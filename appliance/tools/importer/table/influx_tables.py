@@ -23,7 +23,7 @@ from appliance.tools.importer.table.blocks import (
     block_of_text,
     whole_rows,
 )
-from appliance.tools.importer.table.layout import Form, Layout
+from appliance.tools.importer.table.layout import Layout, TableForm
 
 ANNOTATIONS: Final = ("#datatype", "#group", "#default")
 
@@ -45,7 +45,7 @@ def influx_layout(rows: Sequence[Row], separator: str) -> Layout | None:
         first = filled[-1][1]
         if len(first) < 2 or not _NANOSECONDS.fullmatch(first[1]):
             return None
-    return Layout(separator, tuple(header), line, 0, 0, form=Form.INFLUX, time_index=index)
+    return Layout(separator, tuple(header), line, 0, 0, form=TableForm.INFLUX, time_index=index)
 
 
 def declared(layout: Layout, annotation: str) -> tuple[str, ...]:

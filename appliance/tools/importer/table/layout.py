@@ -52,7 +52,7 @@ _WORDS: Final = re.compile(r"[^\W\d_]+")
 _CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
-class Form(Enum):
+class TableForm(Enum):
     """The kinds of tables whose header says how to read them."""
 
     OTHER = auto()
@@ -82,7 +82,7 @@ class Layout:
     """The sensor of each column, in an export that has a column for each series. They stand in the row above the
     names."""
 
-    form: Form = Form.OTHER
+    form: TableForm = TableForm.OTHER
     time_index: int | None = None
     """The column of the times, if the layout decides it."""
 
@@ -105,7 +105,9 @@ def plain_layout(beginning: str, options: ImportOptions) -> Layout | None:
     """Return the layout if the table has the plain form, else None."""
     line, row = next(read_rows(beginning, ","), (0, []))
     names = tuple(cell.strip() for cell in row)
-    return Layout(",", names, line, line, 0, form=Form.PLAIN) if options.takes_plain_form(names) else None
+    return (
+        Layout(",", names, line, line, 0, form=TableForm.PLAIN) if options.takes_plain_form(names) else None
+    )
 
 
 def split_beginning(beginning: str, separator: str = "") -> tuple[str, list[Row]]:

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import ROW_NUMBERS
-from appliance.tools.importer.table.layout import Form
+from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.survey import TablePlan
 
@@ -30,7 +30,7 @@ class MixingGuard:
 
     def __init__(self, plan: TablePlan, options: ImportOptions) -> None:
         self._names = plan.layout.names
-        self._is_plain = plan.layout.form is Form.PLAIN
+        self._is_plain = plan.layout.form is TableForm.PLAIN
         chosen = {name.casefold() for name in options.left_out}
         self._sample = np.empty((3, 0), np.int64)
         """The sampled rows, each with its line number, its source and a hash of its time."""

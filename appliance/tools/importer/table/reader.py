@@ -21,7 +21,13 @@ from appliance.tools.importer.table.blocks import Block, read_blocks
 from appliance.tools.importer.table.columns import check_named_columns
 from appliance.tools.importer.table.conversion import Converter
 from appliance.tools.importer.table.influx_tables import influx_layout, read_tables
-from appliance.tools.importer.table.layout import Form, Layout, find_layout, plain_layout, split_beginning
+from appliance.tools.importer.table.layout import (
+    Layout,
+    TableForm,
+    find_layout,
+    plain_layout,
+    split_beginning,
+)
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.row_sources import Origins
 from appliance.tools.importer.table.survey import Survey, TablePlan
@@ -78,7 +84,7 @@ def read_table(
 ) -> TableReport:
     """Read a whole file into `collected`. Raise FileRefused if it cannot be read, or can be read in two ways."""
     collected.begin_source()
-    source = _Source(path, options, file_sensor, now_unix_nano, on_progress, grid)
+    source = _TableFile(path, options, file_sensor, now_unix_nano, on_progress, grid)
     try:
         return _read_whole_lines(source, collected, options.encoding)
     except UnicodeDecodeError as error:
@@ -119,7 +125,7 @@ def _first_layout(text: OpenText, options: ImportOptions, grid: Grid | None) -> 
 
 
 @dataclass(frozen=True, slots=True)
-class _Source:
+class _TableFile:
     """A file, and what is needed to read it."""
 
     path: Path
@@ -132,7 +138,7 @@ class _Source:
     grid: Grid | None
 
 
-def _read_whole_lines(source: _Source, collected: Collected, encoding: str) -> TableReport:
+def _read_whole_lines(source: _TableFile, collected: Collected, encoding: str) -> TableReport:
     """Read a file. If its last line has no line end and cannot be read, read the file again without that line."""
     reader = _TableReader(source, collected, encoding, drops_unfinished=False)
     try:
@@ -155,7 +161,7 @@ def _read_whole_lines(source: _Source, collected: Collected, encoding: str) -> T
 class _Conversion:
     """Converts the tables of a file, each by its own plan."""
 
-    def __init__(self, source: _Source, collected: Collected) -> None:
+    def __init__(self, source: _TableFile, collected: Collected) -> None:
         self.converters: dict[Layout, Converter] = {}
         self.bad = BadCells(skips=source.options.skips_bad_cells)
         self._origins: Origins = {}
@@ -176,7 +182,7 @@ class _TableReader:
     """Reads one file in one encoding, once or twice."""
 
     def __init__(
-        self, source: _Source, collected: Collected, encoding: str, *, drops_unfinished: bool
+        self, source: _TableFile, collected: Collected, encoding: str, *, drops_unfinished: bool
     ) -> None:
         """If `encoding` is empty, the byte-order mark decides."""
         self.unfinished = ""
@@ -242,7 +248,7 @@ class _TableReader:
                     failure = layout, error
         check_named_columns([name for one in (first, *filled) for name in one.names], self._source.options)
         plans = {layout: survey.plan() for layout, survey in filled.items()}
-        if not plans and first.form is not Form.PLAIN:
+        if not plans and first.form is not TableForm.PLAIN:
             raise NoTable("it has a header and no readings")
         if plans and not any(plan.columns.values for plan in plans.values()):
             raise FileRefused(
@@ -284,7 +290,7 @@ class _TableReader:
 
 
 def _tables(text: OpenText, first: Layout) -> Iterator[tuple[Layout, Block]]:
-    if first.form is Form.INFLUX:
+    if first.form is TableForm.INFLUX:
         return read_tables(text, first)
     blocks = read_blocks(
         text, separator=first.separator, width=len(first.names), skipped_lines=first.skipped_lines

@@ -5,7 +5,7 @@ from __future__ import annotations
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.refusal import Unreadable
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.layout import Form
+from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.survey import TablePlan
 
 
@@ -15,7 +15,7 @@ class ShortRows:
     def __init__(self, plan: TablePlan) -> None:
         self._width = len(plan.layout.names)
         used = (*plan.times.columns, *plan.columns.keys, *(one.place for one in plan.columns.values))
-        is_plain = plan.layout.form is Form.PLAIN
+        is_plain = plan.layout.form is TableForm.PLAIN
         self._needed = max(set(used) - set(plan.columns.keys if is_plain else ())) + 1
         self._time_index = max(plan.times.columns)
         self._ends_in_time = self._time_index == self._width - 1 and not is_plain

@@ -9,7 +9,7 @@ from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import ColumnPlan, plan_columns, plan_wide_columns
 from appliance.tools.importer.table.date_order import DateEvidence
-from appliance.tools.importer.table.layout import Form, Layout, names_time
+from appliance.tools.importer.table.layout import Layout, TableForm, names_time
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
@@ -53,7 +53,7 @@ class Survey:
             stats.add(whole)
             self._time_columns = find_time_columns(self._layout, stats, whole, self._options)
             self._stats = self._no_stats(frozenset(self._time_columns[:1]))
-        if self._layout.form is Form.PLAIN:
+        if self._layout.form is TableForm.PLAIN:
             index = [name.casefold() for name in self._layout.names].index("value")
             block.columns[index] = with_usual_digits(block.columns[index])
         column = block.columns[self._time_columns[0]]

@@ -11,7 +11,7 @@ from typing import Final
 from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
-from appliance.tools.importer.table.layout import Form, Layout, names_time
+from appliance.tools.importer.table.layout import Layout, TableForm, names_time
 from appliance.tools.importer.table.number_times import (
     BY_SIZE,
     NUMBER_SHAPE,
@@ -93,7 +93,7 @@ def plan_times(
 ) -> TimePlan:
     """Return how to read the times in these columns. Raise FileRefused if there is no way, or more than one."""
     stats = table.columns[indexes[0]]
-    is_plain = layout.form is Form.PLAIN and not options.skips_bad_cells
+    is_plain = layout.form is TableForm.PLAIN and not options.skips_bad_cells
     shapes = time_cells(stats)
     numbers = [shape for shape in shapes if NUMBER_SHAPE.fullmatch(shape)]
     others = [shape for shape in shapes if not _is_written(shape) and not NUMBER_SHAPE.fullmatch(shape)]
@@ -111,7 +111,7 @@ def plan_times(
     zone, source = _zone_of(
         [layout.names[index] for index in indexes], layout.stated_zone, stats, unit, options
     )
-    return TimePlan(indexes, unit, order, layout.form is Form.PLAIN, zone, source)
+    return TimePlan(indexes, unit, order, layout.form is TableForm.PLAIN, zone, source)
 
 
 def time_cells(stats: ColumnStats) -> list[str]:
