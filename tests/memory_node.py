@@ -25,7 +25,7 @@ from appliance.consensus import ConsensusOptions
 from appliance.errors import NoLeader, NotApplied
 from appliance.model import ClusterId, Member, MemberId
 from appliance.names.origins import Origin, encode_origin
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
@@ -72,7 +72,7 @@ class Outbox:
 
     def __init__(self) -> None:
         self.messages: list[Message] = []
-        self.delivery = Delivery(Verdict.SENT)
+        self.delivery = Delivery(DeliveryVerdict.SENT)
 
     def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
         self.messages.append(message)

@@ -29,38 +29,38 @@ RETRY_DELAY_MS: Final = 250
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class ErrorStatus:
     """Code and reason of one class of error."""
 
     code: StatusCode
     reason: str
 
 
-TABLE: Final[dict[type[errors.RaftberryError], Verdict]] = {
-    errors.InvalidArgument: Verdict(StatusCode.INVALID_ARGUMENT, "INVALID_ARGUMENT"),
-    errors.NoLeader: Verdict(StatusCode.UNAVAILABLE, "NO_LEADER"),
-    errors.Overloaded: Verdict(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
-    errors.SeriesLimitReached: Verdict(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
-    errors.TextSeriesLimitReached: Verdict(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
-    errors.ConditionFailed: Verdict(StatusCode.FAILED_PRECONDITION, "CONDITION_FAILED"),
-    errors.SequenceTooOld: Verdict(StatusCode.OUT_OF_RANGE, "SEQUENCE_TOO_OLD"),
-    errors.SequenceReused: Verdict(StatusCode.FAILED_PRECONDITION, "SEQUENCE_REUSED"),
-    errors.HistoryGone: Verdict(StatusCode.OUT_OF_RANGE, "HISTORY_GONE"),
-    errors.IndexNotReached: Verdict(StatusCode.OUT_OF_RANGE, "INDEX_NOT_REACHED"),
-    errors.ClientStalled: Verdict(StatusCode.ABORTED, "CLIENT_STALLED"),
-    errors.NotFound: Verdict(StatusCode.NOT_FOUND, "NOT_FOUND"),
+TABLE: Final[dict[type[errors.RaftberryError], ErrorStatus]] = {
+    errors.InvalidArgument: ErrorStatus(StatusCode.INVALID_ARGUMENT, "INVALID_ARGUMENT"),
+    errors.NoLeader: ErrorStatus(StatusCode.UNAVAILABLE, "NO_LEADER"),
+    errors.Overloaded: ErrorStatus(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
+    errors.SeriesLimitReached: ErrorStatus(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
+    errors.TextSeriesLimitReached: ErrorStatus(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
+    errors.ConditionFailed: ErrorStatus(StatusCode.FAILED_PRECONDITION, "CONDITION_FAILED"),
+    errors.SequenceTooOld: ErrorStatus(StatusCode.OUT_OF_RANGE, "SEQUENCE_TOO_OLD"),
+    errors.SequenceReused: ErrorStatus(StatusCode.FAILED_PRECONDITION, "SEQUENCE_REUSED"),
+    errors.HistoryGone: ErrorStatus(StatusCode.OUT_OF_RANGE, "HISTORY_GONE"),
+    errors.IndexNotReached: ErrorStatus(StatusCode.OUT_OF_RANGE, "INDEX_NOT_REACHED"),
+    errors.ClientStalled: ErrorStatus(StatusCode.ABORTED, "CLIENT_STALLED"),
+    errors.NotFound: ErrorStatus(StatusCode.NOT_FOUND, "NOT_FOUND"),
     # No client gets this error: the node repeats the same write with the names of the series.
-    errors.SeriesGone: Verdict(StatusCode.UNAVAILABLE, "NOT_APPLIED"),
-    errors.Quarantined: Verdict(StatusCode.UNAVAILABLE, "QUARANTINED"),
-    errors.Unauthenticated: Verdict(StatusCode.UNAUTHENTICATED, "UNAUTHENTICATED"),
-    errors.PermissionDenied: Verdict(StatusCode.PERMISSION_DENIED, "PERMISSION_DENIED"),
-    errors.RateLimited: Verdict(StatusCode.RESOURCE_EXHAUSTED, "RATE_LIMITED"),
-    errors.NotApplied: Verdict(StatusCode.UNAVAILABLE, "NOT_APPLIED"),
-    errors.OutcomeUnknown: Verdict(StatusCode.DEADLINE_EXCEEDED, "DEADLINE"),
+    errors.SeriesGone: ErrorStatus(StatusCode.UNAVAILABLE, "NOT_APPLIED"),
+    errors.Quarantined: ErrorStatus(StatusCode.UNAVAILABLE, "QUARANTINED"),
+    errors.Unauthenticated: ErrorStatus(StatusCode.UNAUTHENTICATED, "UNAUTHENTICATED"),
+    errors.PermissionDenied: ErrorStatus(StatusCode.PERMISSION_DENIED, "PERMISSION_DENIED"),
+    errors.RateLimited: ErrorStatus(StatusCode.RESOURCE_EXHAUSTED, "RATE_LIMITED"),
+    errors.NotApplied: ErrorStatus(StatusCode.UNAVAILABLE, "NOT_APPLIED"),
+    errors.OutcomeUnknown: ErrorStatus(StatusCode.DEADLINE_EXCEEDED, "DEADLINE"),
 }
 """A subclass that is not named here gets the verdict of its nearest base."""
 
-_INTERNAL: Final = Verdict(StatusCode.INTERNAL, "INTERNAL")
+_INTERNAL: Final = ErrorStatus(StatusCode.INTERNAL, "INTERNAL")
 
 
 def status_of(error: BaseException) -> status_pb2.Status:
@@ -107,7 +107,7 @@ def is_internal(error: BaseException) -> bool:
     return _verdict(error) is _INTERNAL
 
 
-def _verdict(error: BaseException) -> Verdict:
+def _verdict(error: BaseException) -> ErrorStatus:
     for base in type(error).__mro__:
         if base in TABLE:
             return TABLE[base]
@@ -115,7 +115,7 @@ def _verdict(error: BaseException) -> Verdict:
 
 
 def _details(
-    error: BaseException, verdict: Verdict
+    error: BaseException, verdict: ErrorStatus
 ) -> list[error_details_pb2.ErrorInfo | error_details_pb2.BadRequest | error_details_pb2.RetryInfo]:
     is_known = isinstance(error, errors.NotApplied) and not error.leaves_doubt
     outcome = NOT_APPLIED if is_known else OUTCOME_UNKNOWN

@@ -105,7 +105,7 @@ class ClientServer:
             policy.PolicyService(node),
             mqtt.MqttService(node, describe_broker, ask_peers),
             tokens.AccessService(node, fingerprint, inviter),
-            sample.KeyValueService(node),
+            sample.SampleValueService(node),
             sample.RaftService(node),
             *extras,
         )

@@ -42,7 +42,7 @@ _SHORT_MAX: Final = 256
 Parts = NDArray[np.intp]
 
 
-class Wanted(NamedTuple):
+class WantedSeries(NamedTuple):
     """The series that a watcher wants. key: equal only for watchers that want the same."""
 
     is_wanted: SeriesFilter
@@ -72,7 +72,7 @@ class WatchMessages:
         self._decoded: BoundedCache[Hashable, tuple[list[Names], Parts]] = BoundedCache(DECODED_BYTES_MAX)
         """The names of the different series of a list, and each part's place among them. All filters share them."""
 
-    def of(self, applied: AppliedEffects, wanted: Wanted) -> list[bytes]:
+    def of(self, applied: AppliedEffects, wanted: WantedSeries) -> list[bytes]:
         """Return the encoded messages of one entry. Only the last has the index."""
         fields: list[bytes] = []
         texts = _NO_TEXTS
@@ -91,7 +91,7 @@ class WatchMessages:
         *groups, last = _grouped(fields)
         return [*map(b"".join, groups), b"".join([_INDEX_TAG, varint(applied.index), *last])]
 
-    def _wanted_parts(self, written: WrittenBatch, wanted: Wanted) -> Parts:
+    def _wanted_parts(self, written: WrittenBatch, wanted: WantedSeries) -> Parts:
         key = wanted.key, written.identity
         parts = self._judged.get(key)
         if parts is None:

@@ -15,7 +15,7 @@ from appliance.config.sections import BackupOptions
 from appliance.daemon.backup_folder import BackupFolder
 from appliance.errors import NoLeader, RaftberryError
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.reads.scan import RunningScan
 from appliance.times.clock import Clock, system_clock
 from raftberry.v1 import reading_pb2
@@ -155,7 +155,7 @@ class Backups:
 
 
 def _sent(found: Mapping[str, Delivery]) -> set[str]:
-    return {name for name, delivery in found.items() if delivery.verdict is Verdict.SENT}
+    return {name for name, delivery in found.items() if delivery.verdict is DeliveryVerdict.SENT}
 
 
 @asynccontextmanager

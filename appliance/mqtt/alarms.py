@@ -19,7 +19,7 @@ from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.message import Publication
 from appliance.mqtt.source.connection import SourceConnection
 from appliance.mqtt.source.reader import SourceSettings, source_of
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.node.core import NodeCore
 from appliance.node.status.observing import ObservingLinks
 from appliance.notify.requests import is_ringing, plain_json
@@ -121,8 +121,8 @@ class AlarmPublisher:
         if source := source_of(self._configured, settings):
             brokers.append(source.broker)
         deliveries = await asyncio.gather(*(self._deliver(each, message, may_send) for each in brokers))
-        unsent = (each for each in deliveries if each.verdict is not Verdict.SENT)
-        done(next(unsent, deliveries[0]) if deliveries else Delivery(Verdict.FAILED, NO_BROKER))
+        unsent = (each for each in deliveries if each.verdict is not DeliveryVerdict.SENT)
+        done(next(unsent, deliveries[0]) if deliveries else Delivery(DeliveryVerdict.FAILED, NO_BROKER))
 
     async def _deliver(
         self, broker: BrokerRelay | BrokerAddress, message: Message, may_send: Callable[[], bool]
@@ -135,23 +135,25 @@ class AlarmPublisher:
                 client_id = f"raftberry-{secrets.token_hex(4)}"
                 with closing(SourceConnection(broker, client_id, (), is_remembered=False)) as connection:
                     if failure := await connection.failure_to_open():
-                        return Delivery(Verdict.FAILED, failure)
+                        return Delivery(DeliveryVerdict.FAILED, failure)
                     return await self._publish(connection, message, may_send)
         except TimeoutError:
-            return Delivery(Verdict.FAILED, f"the broker does not answer within {self._timeout_s:g} s")
+            return Delivery(
+                DeliveryVerdict.FAILED, f"the broker does not answer within {self._timeout_s:g} s"
+            )
         except Exception as error:
             log.exception("message to %s", message.target.name)
-            return Delivery(Verdict.FAILED, f"internal error: {type(error).__name__}")
+            return Delivery(DeliveryVerdict.FAILED, f"internal error: {type(error).__name__}")
 
     async def _publish(
         self, broker: BrokerRelay | SourceConnection, message: Message, may_send: Callable[[], bool]
     ) -> Delivery:
         if not may_send():
-            return Delivery(Verdict.WITHHELD)
+            return Delivery(DeliveryVerdict.WITHHELD)
         for publication in _publications_of(message, self._state().alarms.told_names()):
             if failure := await broker.publish(publication):
-                return Delivery(Verdict.FAILED, failure)
-        return Delivery(Verdict.SENT)
+                return Delivery(DeliveryVerdict.FAILED, failure)
+        return Delivery(DeliveryVerdict.SENT)
 
 
 def _publications_of(message: Message, ringing: Collection[str]) -> Iterator[Publication]:

@@ -32,7 +32,7 @@ from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.status.arrival_reports import ArrivalReports
 from appliance.node.status.arrivals import Arrivals
 from appliance.node.status.events import EventSubscription
-from appliance.node.status.figures import Figures, figures
+from appliance.node.status.figures import NodeFigures, figures
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.pace import Pace
 from appliance.node.status.report import own_problems, report
@@ -409,7 +409,7 @@ class Node:
             address_holder=self.serving.holder_name(),
         )
 
-    def figures(self) -> Figures:
+    def figures(self) -> NodeFigures:
         return figures(self._core, self.turns, watch_count=self.live_watches.count)
 
     def elapsed_ns(self) -> int:

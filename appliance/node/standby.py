@@ -22,7 +22,7 @@ from appliance.node.runtime import Node
 from appliance.node.status.arrival_reports import ArrivalReports
 from appliance.node.status.arrivals import Arrivals
 from appliance.node.status.events import EventSubscription
-from appliance.node.status.figures import Figures
+from appliance.node.status.figures import NodeFigures
 from appliance.node.status.status import NodeStatus
 from appliance.node.writes.outcome import Done
 from appliance.state import OperationResult, StateMachine
@@ -51,8 +51,8 @@ class StandbyNode:
     def status(self) -> NodeStatus:
         return self._status
 
-    def figures(self) -> Figures:
-        return Figures()
+    def figures(self) -> NodeFigures:
+        return NodeFigures()
 
     def has_quorum(self) -> bool:
         return False

@@ -17,7 +17,7 @@ from typing import Final
 import h11
 
 from appliance import __version__
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.notify.connections import (
     REQUEST_TIMEOUT_S,
     NotSent,
@@ -58,11 +58,11 @@ class Answer:
 def verdict_of(response: Answer) -> Delivery:
     """Return the result of a delivery by the receiver's status alone. The receiver's text is never shown."""
     if 200 <= response.status < 300:
-        return Delivery(Verdict.SENT)
+        return Delivery(DeliveryVerdict.SENT)
     reason = f"it answered {response.status}"
     if 300 <= response.status < 400:
         reason += ", a redirect: set the address that it leads to"
-    return Delivery(Verdict.FAILED, reason, response.retry_after_ns)
+    return Delivery(DeliveryVerdict.FAILED, reason, response.retry_after_ns)
 
 
 @dataclass(frozen=True, slots=True)

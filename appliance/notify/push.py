@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any, Final
 from urllib.parse import urlencode
 
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.notify.http_post import Answer, verdict_of
 from appliance.notify.requests import Body, is_ringing, json_body
 from appliance.notify.texts import cut, text_of, title_of
@@ -102,12 +102,12 @@ def push_verdict(kind: str, answer: Answer) -> Delivery:
     delivery = verdict_of(answer)
     fields = _fields(answer.content)
     is_declined = fields.get("ok") is False if kind == "telegram" else fields.get("status", 1) != 1
-    if delivery.verdict is Verdict.SENT and not is_declined:
+    if delivery.verdict is DeliveryVerdict.SENT and not is_declined:
         return delivery
     hint = _hint(kind, answer.status, fields)
     reason = delivery.reason or "it did not take the message"
     return Delivery(
-        Verdict.FAILED,
+        DeliveryVerdict.FAILED,
         f"{reason}: {hint}" if hint else reason,
         max(delivery.retry_after_ns, _asked_wait_ns(kind, answer.status, fields)),
         is_permanent=answer.status < 500 and answer.status not in _TEMPORARY,

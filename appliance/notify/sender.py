@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from appliance.errors import InvalidArgument
-from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
 from appliance.notify.connections import NotSent, Withheld
 from appliance.notify.http_post import Answer, HttpPost, verdict_of
 from appliance.notify.push import push_request, push_verdict
@@ -52,7 +52,11 @@ class WebhookSender:
     def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
         if message.target.kind == "mqtt":
             if self._mqtt is None:
-                done(Delivery(Verdict.FAILED, "this node knows no MQTT broker: set mqtt.url on every node"))
+                done(
+                    Delivery(
+                        DeliveryVerdict.FAILED, "this node knows no MQTT broker: set mqtt.url on every node"
+                    )
+                )
             else:
                 self._mqtt.send(message, may_send, done)
             return
@@ -63,7 +67,7 @@ class WebhookSender:
                 delivery = self._deliver(message, may_send, is_loopback_allowed)
             except Exception as error:
                 log.exception("message to %s", message.target.name)
-                delivery = Delivery(Verdict.FAILED, f"internal error: {type(error).__name__}")
+                delivery = Delivery(DeliveryVerdict.FAILED, f"internal error: {type(error).__name__}")
             self._on_loop(lambda: done(delivery))
 
         threading.Thread(target=request, name=f"notice-{message.target.name}"[:15], daemon=True).start()
@@ -73,9 +77,9 @@ class WebhookSender:
         try:
             return send(message, may_send, is_loopback_allowed)
         except Withheld:
-            return Delivery(Verdict.WITHHELD)
+            return Delivery(DeliveryVerdict.WITHHELD)
         except (NotSent, InvalidArgument) as error:
-            return Delivery(Verdict.FAILED, str(error))
+            return Delivery(DeliveryVerdict.FAILED, str(error))
 
     def _post(self, message: Message, may_send: Callable[[], bool], is_loopback_allowed: bool) -> Delivery:
         kind = message.target.kind

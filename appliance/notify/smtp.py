@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.notify.connections import (
     NotSent,
     Resolve,
@@ -170,11 +170,13 @@ class _Submission:
         ]
         reason = "; ".join(map(str, refusals))
         if all(one.is_permanent for one in refusals):
-            return Delivery(Verdict.SENT, reason)
-        return Delivery(Verdict.FAILED, reason, reached=self._reached)
+            return Delivery(DeliveryVerdict.SENT, reason)
+        return Delivery(DeliveryVerdict.FAILED, reason, reached=self._reached)
 
     def failed(self, error: _Refused) -> Delivery:
-        return Delivery(Verdict.FAILED, str(error), is_permanent=error.is_permanent, reached=self._reached)
+        return Delivery(
+            DeliveryVerdict.FAILED, str(error), is_permanent=error.is_permanent, reached=self._reached
+        )
 
     def _submit(self, ids: frozenset[int], recipients: list[str]) -> None:
         client = self._client

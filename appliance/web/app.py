@@ -60,7 +60,7 @@ QUEUES: Final = {"searches": 4, "alarms": 1, "metrics": 1}
 """The number of requests of each queue that run at once. A search needs a few bytes for each series."""
 
 
-class View(NamedTuple):
+class ViewRoute(NamedTuple):
     """The handler of a GET address."""
 
     answer: Callable[[Request], Awaitable[Struct | Response]]
@@ -72,16 +72,16 @@ class View(NamedTuple):
 
 
 VIEWS: Final = {
-    "/api/v1/session": View(get_session, has_budget=False),
-    "/api/v1/cluster": View(get_cluster, has_budget=False),
-    "/api/v1/live": View(get_live, has_budget=False),
-    "/api/v1/home": View(get_home, "searches"),
-    "/api/v1/description": View(get_description, "searches"),
-    "/api/v1/device": View(get_device, "searches"),
-    "/api/v1/series": View(list_series, "searches"),
-    "/api/v1/curves": View(get_curves),
-    "/api/v1/chart": View(get_chart),
-    "/api/v1/alarms": View(get_alarms, "alarms"),
+    "/api/v1/session": ViewRoute(get_session, has_budget=False),
+    "/api/v1/cluster": ViewRoute(get_cluster, has_budget=False),
+    "/api/v1/live": ViewRoute(get_live, has_budget=False),
+    "/api/v1/home": ViewRoute(get_home, "searches"),
+    "/api/v1/description": ViewRoute(get_description, "searches"),
+    "/api/v1/device": ViewRoute(get_device, "searches"),
+    "/api/v1/series": ViewRoute(list_series, "searches"),
+    "/api/v1/curves": ViewRoute(get_curves),
+    "/api/v1/chart": ViewRoute(get_chart),
+    "/api/v1/alarms": ViewRoute(get_alarms, "alarms"),
 }
 """The addresses from which the pages read. packaging/page_types.py makes their types from the return annotations."""
 
@@ -111,13 +111,13 @@ def make_web_server(
             Route("/ca.pem", get_authority),
             Route("/healthz", healthz),
             Route("/readyz", readyz),
-            _route("/metrics", View(get_metrics, "metrics")),
+            _route("/metrics", ViewRoute(get_metrics, "metrics")),
             *(_route(path, view) for path, view in VIEWS.items()),
             Route("/api/v1/session", post_session, methods=["POST"]),
             Route("/api/v1/session", delete_session, methods=["DELETE"]),
             Route(CALL_PATH + "{service}/{method}", post_call, methods=["POST"]),
             Route("/api/v1/backup", get_backup),
-            _route("/api/v1/readings", View(get_readings)),
+            _route("/api/v1/readings", ViewRoute(get_readings)),
             Route("/", serve_static),
             Route("/{path:path}", serve_static),
         ],
@@ -152,7 +152,7 @@ def make_web_server(
     return WebServer(gate, address, posts=posts, tls=tls, arrivals=node.arrivals)
 
 
-def _route(path: str, view: View) -> Route:
+def _route(path: str, view: ViewRoute) -> Route:
     async def encoded(request: Request) -> Response:
         answer = await view.answer(request)
         return answer if isinstance(answer, Response) else JsonResponse(answer)

@@ -8,7 +8,7 @@ import pytest
 
 from appliance import features, limits
 from appliance.api.columns import MESSAGE_BYTES_TARGET
-from appliance.api.watch_messages import Wanted, WatchMessages
+from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.node.reads.watches import AppliedEffects
 from appliance.state import written
 from appliance.state.operations import delete_series
@@ -17,7 +17,7 @@ from raftberry.internal.v1 import command_pb2
 from raftberry.v1.reading_pb2 import Readings, WatchResponse
 from tests.api.write.writing import WritingNode, random_readings, request_of, rows_of
 
-ALL = Wanted(lambda *_: True, True, "all")
+ALL = WantedSeries(lambda *_: True, True, "all")
 
 
 def applied(node, *elements):
@@ -43,7 +43,7 @@ def test_each_filter_gets_its_readings(level, count):
         elements = random_readings(rng, count, has_text=level == features.BATCHES)
         entry = applied(node, *elements)
         for prefix, has_text in [("", True), ("", False), ("kä", True), ("s1", False), ("none", True)]:
-            wanted = Wanted(
+            wanted = WantedSeries(
                 lambda name, _, prefix=prefix: name.startswith(prefix), has_text, (prefix, has_text)
             )
             assert rows_of(readings_in(messages.of(entry, wanted))) == [
@@ -82,7 +82,7 @@ def test_a_filter_judges_each_series_of_a_list_once():
     applied(node, *singles(20))
     for _ in range(3):
         messages.of(
-            applied(node, *singles(20) * 3), Wanted(lambda *names: asked.append(names), False, "filter")
+            applied(node, *singles(20) * 3), WantedSeries(lambda *names: asked.append(names), False, "filter")
         )
     assert len(asked) == 20
 
@@ -91,7 +91,7 @@ def test_a_run_that_no_watcher_wants_is_not_decompressed(monkeypatch):
     long = Readings(sensor="long", metric="m", time_unix_nano=range(1_000), value=range(1_000))
     monkeypatch.delattr(written, "unpack")
     entry = applied(WritingNode(), long, *singles(2))
-    told = WatchMessages().of(entry, Wanted(lambda sensor, _: sensor != "long", True, "short"))
+    told = WatchMessages().of(entry, WantedSeries(lambda sensor, _: sensor != "long", True, "short"))
     assert readings_in(told) == singles(2)
 
 

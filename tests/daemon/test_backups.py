@@ -13,7 +13,7 @@ from appliance.config.sections import BackupOptions
 from appliance.daemon.backup_folder import BackupFolder
 from appliance.daemon.backups import Backups
 from appliance.errors import NoLeader
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.recovery.backup_file import encode_backup
 from appliance.storage.memory import MemoryDisk, MemoryStore
 from appliance.util.units import Duration
@@ -56,7 +56,7 @@ class FakeNode:
             self.chunks = list(encode_backup(backup_pb2.BackupHeader(node="pi-1"), reader))
         self.scans: list[Scan] = []
         self.said: list[tuple[str, str]] = []
-        self.verdict = Verdict.SENT
+        self.verdict = DeliveryVerdict.SENT
         self.asked: list[int] = []
         self.is_alone = False
 
@@ -173,9 +173,9 @@ async def test_a_lasting_problem_and_its_end_are_each_reported_once(home: Home) 
     chunks, home.node.chunks = home.node.chunks, [b"rubbish"]
     await home.later()
     assert home.node.said == []
-    home.node.verdict = Verdict.FAILED
+    home.node.verdict = DeliveryVerdict.FAILED
     await home.later(600 * 10**9)
-    home.node.verdict = Verdict.SENT
+    home.node.verdict = DeliveryVerdict.SENT
     home.node.said.clear()
     await home.later(600 * 10**9)
     await home.later(600 * 10**9)

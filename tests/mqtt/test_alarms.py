@@ -18,7 +18,7 @@ from appliance.mqtt.converter import is_notification
 from appliance.mqtt.message import Publication
 from appliance.mqtt.source.connection import SourceConnection
 from appliance.mqtt.source.reader import SourceSettings
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.state import StateMachine, StateOptions
 from appliance.state.alarms.rules import Target
 from appliance.util.mqtt_address import BrokerAddress
@@ -74,7 +74,7 @@ async def kept(broker: Mosquitto) -> dict[str, Publication]:
 async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> None:
     cold, damp = message("mqtt", "hall", ringing=False), message("mqtt", "attic", alarm="damp +5 #1")
     both = Message(TARGET, cold.events + damp.events, (0, 0))
-    assert await send(broker.port, both, "freezer", "damp +5 #1") == Delivery(Verdict.SENT)
+    assert await send(broker.port, both, "freezer", "damp +5 #1") == Delivery(DeliveryVerdict.SENT)
     found = await kept(broker)
     assert list(found) == ["home/alarms/freezer", "home/alarms/damp %2B5 %231"]
     assert all(arrival.retain for arrival in found.values())
@@ -90,7 +90,7 @@ async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> 
 async def test_a_test_message_is_published_but_not_retained(broker: Mosquitto) -> None:
     reader = connection(broker.port, "home/#")
     await reader.connected.wait()
-    assert await send(broker.port, Message(TARGET, note="This is a test.")) == Delivery(Verdict.SENT)
+    assert await send(broker.port, Message(TARGET, note="This is a test.")) == Delivery(DeliveryVerdict.SENT)
     (arrival,) = await reader.take()
     reader.close()
     assert (arrival.topic, json.loads(arrival.payload)["text"]) == ("home/alarms", "This is a test.")
@@ -101,7 +101,7 @@ async def test_a_test_message_is_published_but_not_retained(broker: Mosquitto) -
 @pytest.mark.slow
 async def test_a_former_leader_publishes_nothing(broker: Mosquitto) -> None:
     delivery = await send(broker.port, replace(message("mqtt", "hall"), target=TARGET), may_send=False)
-    assert delivery == Delivery(Verdict.WITHHELD)
+    assert delivery == Delivery(DeliveryVerdict.WITHHELD)
     assert await kept(broker) == {}
 
 
@@ -110,10 +110,10 @@ async def test_a_message_to_an_absent_or_silent_broker_counts_as_not_sent() -> N
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         delivery = await send(closed.getsockname()[1], sent)
-        assert (delivery.verdict, delivery.reason) == (Verdict.FAILED, "Connection refused")
+        assert (delivery.verdict, delivery.reason) == (DeliveryVerdict.FAILED, "Connection refused")
     with socket.create_server(("127.0.0.1", 0)) as silent:
         delivery = await send(silent.getsockname()[1], sent, timeout_s=0.2)
-        assert delivery == Delivery(Verdict.FAILED, "the broker does not answer within 0.2 s")
+        assert delivery == Delivery(DeliveryVerdict.FAILED, "the broker does not answer within 0.2 s")
 
 
 def test_messages_of_devices_near_a_targets_topic_are_not_alarms() -> None:

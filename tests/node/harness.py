@@ -17,7 +17,7 @@ import pysyncobj.syncobj as syncobj
 from appliance import features
 from appliance.consensus import ConsensusOptions
 from appliance.model import ClusterId, Member, MemberId
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.node.core import NodeCore
 from appliance.node.hooks import NodeHooks
 from appliance.node.identity import Self
@@ -96,7 +96,7 @@ class Receiver:
     `answer` is its reply to a message, or None for a late one (see `late`).
     """
 
-    answer: Callable[[MemberId, Message], Delivery | None] = lambda *_: Delivery(Verdict.SENT)
+    answer: Callable[[MemberId, Message], Delivery | None] = lambda *_: Delivery(DeliveryVerdict.SENT)
     taken: list[tuple[MemberId, Message]] = field(default_factory=list)
     late: list[Callable[[Delivery], None]] = field(default_factory=list)
 
@@ -115,10 +115,10 @@ class Phone:
 
     def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
         if not may_send():
-            self.workers.read(lambda: Delivery(Verdict.WITHHELD), done)
+            self.workers.read(lambda: Delivery(DeliveryVerdict.WITHHELD), done)
             return
         answer = self.receiver.answer(self.sender, message)
-        if answer is None or answer.verdict is Verdict.SENT:
+        if answer is None or answer.verdict is DeliveryVerdict.SENT:
             self.receiver.taken.append((self.sender, message))
         if answer is None:
             self.receiver.late.append(done)

@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.notify.push import push_request
 from tests.notify.delivering import HOST, Tls, alarm_message, deliver
 
@@ -62,7 +62,7 @@ def post(tls: Tls, kind: str, status: int = 200, answer: object = None) -> tuple
 
 def test_telegram_gets_text_without_a_parse_mode(tls: Tls) -> None:
     delivery, posted = post(tls, "telegram", answer={"ok": True})
-    assert (delivery.verdict, posted.path) == (Verdict.SENT, f"/bot123:{KEY}/sendMessage")
+    assert (delivery.verdict, posted.path) == (DeliveryVerdict.SENT, f"/bot123:{KEY}/sendMessage")
     assert posted.fields == {
         "chat_id": "-100",
         "message_thread_id": 7,
@@ -74,7 +74,7 @@ def test_telegram_gets_text_without_a_parse_mode(tls: Tls) -> None:
 def test_gotify_gets_plain_text_and_its_token_in_a_header(tls: Tls) -> None:
     delivery, posted = post(tls, "gotify", answer={"id": 1})
     assert (delivery.verdict, posted.path, posted.headers["X-Gotify-Key"]) == (
-        Verdict.SENT,
+        DeliveryVerdict.SENT,
         "/gotify/message",
         KEY,
     )
@@ -84,7 +84,7 @@ def test_gotify_gets_plain_text_and_its_token_in_a_header(tls: Tls) -> None:
 
 def test_pushover_gets_a_form_without_html(tls: Tls) -> None:
     delivery, posted = post(tls, "pushover", answer={"status": 1})
-    assert (delivery.verdict, posted.path) == (Verdict.SENT, "/1/messages.json")
+    assert (delivery.verdict, posted.path) == (DeliveryVerdict.SENT, "/1/messages.json")
     keys = {"token": KEY, "user": USER, "sound": "siren"}
     assert posted.fields == keys | {"title": "warm", "message": LINE, "priority": "1"}
 
@@ -109,7 +109,7 @@ def test_an_error_is_permanent_or_names_a_wait(
     tls: Tls, kind: str, status: int, answer: object, said: str, wait_s: int | None
 ) -> None:
     delivery, _ = post(tls, kind, status, answer)
-    assert (delivery.verdict, delivery.is_permanent) == (Verdict.FAILED, wait_s is None)
+    assert (delivery.verdict, delivery.is_permanent) == (DeliveryVerdict.FAILED, wait_s is None)
     assert delivery.retry_after_ns == (wait_s or 0) * 10**9
     assert said in delivery.reason
     assert KEY not in delivery.reason

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.notify.http_post import HttpPost
 from appliance.notify.sender import WebhookSender
 from appliance.state.alarms.rules import Target
@@ -70,4 +70,4 @@ def test_a_receiver_that_echoes_the_sequence_id_can_replace_messages(
     for separators in ((",", ":"), (", ", ": ")):
         content = json.dumps(answered, separators=separators).encode()
         delivery = send("raftberry-1", in_pieces(content))
-        assert (delivery.verdict, delivery.is_replaceable) == (Verdict.SENT, is_replaceable)
+        assert (delivery.verdict, delivery.is_replaceable) == (DeliveryVerdict.SENT, is_replaceable)

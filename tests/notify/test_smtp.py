@@ -19,7 +19,7 @@ from urllib.parse import quote
 import pytest
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope
 
-from appliance.node.alarms.interfaces import Verdict
+from appliance.node.alarms.interfaces import DeliveryVerdict
 from appliance.notify.sender import trusted_authorities
 from tests.notify.delivering import HOST, Tls, alarm_message, deliver
 
@@ -114,7 +114,7 @@ def test_an_alarm_arrives_as_plain_text(
 ) -> None:
     with mail_server(tls, scheme, without) as mailbox:
         delivery = deliver(alarm_message("email", mailbox.url(scheme), "Kühltruhe <b>"), tls.client)
-    assert (delivery.verdict, delivery.reason, mailbox.logins) == (Verdict.SENT, "", [mechanism])
+    assert (delivery.verdict, delivery.reason, mailbox.logins) == (DeliveryVerdict.SENT, "", [mechanism])
     assert (mailbox.envelopes[0].mail_from, mailbox.envelopes[0].rcpt_tos) == (USER, ["b+x@example.org"])
     line = "Kühltruhe <b> is -7 °C, above -10 °C"
     assert (mailbox.mail()["Subject"], mailbox.mail().get_content()) == (f"warm: {line}", f"{line}\r\n")
@@ -132,7 +132,9 @@ def test_a_subject_leaves_out_a_title_that_its_line_repeats(tls: Tls) -> None:
 )
 def test_a_name_stays_text_in_the_subject_and_the_body(tls: Tls, name: str) -> None:
     with mail_server(tls) as mailbox:
-        assert deliver(alarm_message("email", mailbox.url(), name), tls.client).verdict is Verdict.SENT
+        assert (
+            deliver(alarm_message("email", mailbox.url(), name), tls.client).verdict is DeliveryVerdict.SENT
+        )
     mail = mailbox.mail()
     assert (len(mail.keys()), mail["Bcc"], mail.defects) == (9, None, [])
     assert name.split()[0][:100] in mail["Subject"]
@@ -166,7 +168,7 @@ def test_the_environment_names_more_authorities(tls: Tls, tmp_path: Path) -> Non
             deliver(alarm_message("email", mailbox.url()), trusted_authorities(environment)).verdict
             for environment in ({"SSL_CERT_FILE": str(file)}, {"SSL_CERT_FILE": f"{file}.missing"})
         ]
-    assert verdicts == [Verdict.SENT, Verdict.FAILED]
+    assert verdicts == [DeliveryVerdict.SENT, DeliveryVerdict.FAILED]
 
 
 def test_a_wrong_password_is_permanent_and_is_not_repeated_in_the_reason(tls: Tls) -> None:
@@ -184,9 +186,9 @@ def test_a_refused_recipient_keeps_no_other_from_being_told(
         mailbox.refusals["a@example.org"] = answer
         alone = deliver(alarm_message("email", mailbox.url(to="a@example.org")), tls.client)
         both = deliver(alarm_message("email", mailbox.url(to="a@example.org,b@example.org")), tls.client)
-    assert (alone.verdict, alone.is_permanent) == (Verdict.FAILED, is_permanent)
+    assert (alone.verdict, alone.is_permanent) == (DeliveryVerdict.FAILED, is_permanent)
     assert (both.verdict, both.reason) == (
-        Verdict.SENT if is_permanent else Verdict.FAILED,
+        DeliveryVerdict.SENT if is_permanent else DeliveryVerdict.FAILED,
         f"the mail server refused recipient 1 ({answer[:3]})",
     )
     assert [envelope.rcpt_tos for envelope in mailbox.envelopes] == [["b@example.org"]]
@@ -201,7 +203,11 @@ def test_a_deferred_recipient_is_tried_again_and_nobody_gets_a_line_twice(tls: T
         again = deliver(replace(alarm_message("email", url), reached=first.reached), tls.client)
         mailbox.refusals = {"a@example.org": later} if later else {}
         last = deliver(replace(alarm_message("email", url, count=2), reached=again.reached), tls.client)
-    assert [one.verdict for one in (first, again, last)] == [Verdict.FAILED, Verdict.FAILED, Verdict.SENT]
+    assert [one.verdict for one in (first, again, last)] == [
+        DeliveryVerdict.FAILED,
+        DeliveryVerdict.FAILED,
+        DeliveryVerdict.SENT,
+    ]
     assert last.reason == (later and "the mail server refused recipient 1 (550)")
     line_counts = sorted(
         (one.rcpt_tos, len(Mailbox(envelopes=[one]).mail().get_content().splitlines()))
@@ -215,7 +221,7 @@ def test_mail_obeys_the_address_check_and_the_loss_of_leadership(tls: Tls) -> No
         message = alarm_message("email", mailbox.url())
         assert "this very machine" in deliver(message, tls.client, is_local=False).reason
         assert mailbox.logins == []
-        assert deliver(message, tls.client, may_send=lambda: False).verdict is Verdict.WITHHELD
+        assert deliver(message, tls.client, may_send=lambda: False).verdict is DeliveryVerdict.WITHHELD
     assert mailbox.envelopes == []
 
 
@@ -252,4 +258,4 @@ def test_a_server_that_misbehaves_ends_the_request(
         delivery = deliver(alarm_message("email", url), tls.client, timeout_s=timeout_s)
         server.shutdown(socket.SHUT_RDWR)
         thread.join()
-    assert (delivery.verdict, delivery.reason) == (Verdict.FAILED, reason)
+    assert (delivery.verdict, delivery.reason) == (DeliveryVerdict.FAILED, reason)

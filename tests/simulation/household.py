@@ -13,7 +13,7 @@ from functools import partial
 
 from appliance import features
 from appliance.errors import NotApplied
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
 from appliance.state.alarms.operations import delete_alarm, set_alarm, set_alarm_target
@@ -79,7 +79,7 @@ class Phone:
         """Return the outcome for the sender. If the phone does not answer, the sender learns that later."""
         fate = 1.0 if self.is_well else self.rng.random()
         if fate < 0.25:
-            return Delivery(Verdict.FAILED, "down")
+            return Delivery(DeliveryVerdict.FAILED, "down")
         self.on_message(process, message)
         is_answered = fate >= 0.4
         if is_answered and self.rng.random() < self.hand_over_rate:
@@ -87,7 +87,9 @@ class Phone:
         for event in message.events:
             found = Received(process, self.schedule.now_ns, is_answered)
             self.received.setdefault(event.id, []).append(found)
-        return Delivery(Verdict.SENT) if is_answered else Delivery(Verdict.FAILED, "no answer")
+        return (
+            Delivery(DeliveryVerdict.SENT) if is_answered else Delivery(DeliveryVerdict.FAILED, "no answer")
+        )
 
     def _hand_over(self, process: Process) -> None:
         targets = [
@@ -113,7 +115,7 @@ class PhoneSender:
         phone, process = self.phone, self.process
 
         def connected() -> None:
-            delivery = phone.take(process, message) if may_send() else Delivery(Verdict.WITHHELD)
+            delivery = phone.take(process, message) if may_send() else Delivery(DeliveryVerdict.WITHHELD)
             answer_ns = phone.rng.randint(*phone.answer_ms) * MILLISECOND_NS
             phone.schedule.after(answer_ns, lambda: process.call(partial(done, delivery)))
 

@@ -14,7 +14,7 @@ from appliance.api.alarms.preview import preview_of
 from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.spelled_globs import stored_globs
 from appliance.names.spelling import kept_name
-from appliance.node.alarms.interfaces import Verdict
+from appliance.node.alarms.interfaces import DeliveryVerdict
 from appliance.node.standby import AnyNode
 from appliance.state.alarms.operations import delete_alarm, mute_alarm, set_alarm
 from appliance.state.alarms.rules import Rule, rule_message, rule_of
@@ -105,7 +105,7 @@ class AlarmService(Service):
         delivery = await self._node.test_alarm_target(validate.name("target", request.target))
         return alarm_pb2.TestAlarmTargetResponse(
             node=self._node.name,
-            sent=delivery.verdict is Verdict.SENT,
+            sent=delivery.verdict is DeliveryVerdict.SENT,
             reason=delivery.reason,
             duration_nano=time.monotonic_ns() - began_ns,
         )

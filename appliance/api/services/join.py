@@ -39,7 +39,7 @@ class Welcome:
     configuration: Configuration
 
 
-class Admission(Protocol):
+class Admitter(Protocol):
     """Takes members in."""
 
     @property
@@ -54,7 +54,7 @@ class JoinService(Service):
 
     descriptor = join_pb2.DESCRIPTOR.services_by_name["JoinService"]
 
-    def __init__(self, admission: Admission) -> None:
+    def __init__(self, admission: Admitter) -> None:
         self._admission = admission
 
     async def GetAuthority(

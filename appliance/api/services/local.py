@@ -9,7 +9,7 @@ from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.node.alarms.heartbeats import check_interval
-from appliance.node.alarms.interfaces import Verdict
+from appliance.node.alarms.interfaces import DeliveryVerdict
 from appliance.node.standby import AnyNode
 from appliance.state.alarms.operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarms.rules import Target
@@ -113,7 +113,7 @@ class LocalService(Service):
         if target.kind != "ntfy":
             return
         delivery = await self._node.try_heartbeat(target)
-        if delivery.verdict is not Verdict.SENT:
+        if delivery.verdict is not DeliveryVerdict.SENT:
             raise ConditionFailed(f"{target.name} was not reached ({delivery.reason}): nothing was changed")
         if not delivery.is_replaceable:
             raise ConditionFailed(

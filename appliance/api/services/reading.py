@@ -27,7 +27,7 @@ from appliance.api.columns import grouped
 from appliance.api.slices import in_slices, unchanged
 from appliance.api.span_deletes import delete_span
 from appliance.api.spelled_globs import readable, stored_globs
-from appliance.api.watch_messages import Wanted, WatchMessages
+from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.api.watching import FanOut, run_watch
 from appliance.api.write.arrivals import note_write, sender_of
 from appliance.api.write.conversions import Conversions
@@ -149,7 +149,7 @@ class ReadingService(Service):
         # The search for a glob with two spellings is `*`, so the request's own globs belong to the key.
         includes_text = request.include_text
         key = sensor, metric, request.sensor, request.metric, includes_text, present_caller().read_scopes
-        make = partial(self._watch_messages.of, wanted=Wanted(is_wanted, includes_text, key))
+        make = partial(self._watch_messages.of, wanted=WantedSeries(is_wanted, includes_text, key))
         responses = self._fan_out.shared(key, make)
         after_index = request.after_index if request.HasField("after_index") else None
         await run_watch(

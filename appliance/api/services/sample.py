@@ -22,7 +22,7 @@ VALUE_KEY: Final = "api.v1/value"
 _VALUE_BYTES: Final = 4
 
 
-class KeyValueService(Service):
+class SampleValueService(Service):
     """The sample's key-value pair: one uint32, 0 before the first Set."""
 
     descriptor = key_value_pb2.DESCRIPTOR.services_by_name["KeyValueService"]

@@ -42,7 +42,7 @@ _LENGTH_BYTES_MAX: Final = 4
 Mask = NDArray[np.bool_]
 
 
-class Layout(NamedTuple):
+class ElementLayout(NamedTuple):
     """The places of the fields in each element, counted from its beginning.
 
     time_at is 0 for an element without times. is_usual is false for one that has another form, is wrong, or has
@@ -130,7 +130,7 @@ def join(parts: list[bytes]) -> Joined:
     return Joined(b"".join([*parts, bytes(8)]), sizes.cumsum() - sizes, sizes)
 
 
-def layout_of(joined: Joined, *, are_rewritten: bool = False) -> Layout:
+def layout_of(joined: Joined, *, are_rewritten: bool = False) -> ElementLayout:
     """Find the fields of all elements. Only in rewritten ones is it certain that only texts follow a text."""
     body = np.frombuffer(joined.body, np.uint8)
     begins = joined.begins
@@ -154,7 +154,9 @@ def layout_of(joined: Joined, *, are_rewritten: bool = False) -> Layout:
     is_usual &= (sensor_at - begins <= 3) & (metric_at - sensor_at - sensor_size <= 3)
     is_usual &= has_values & (kinds != NO_KIND) & (lengths > 0) & (time_size & 7 == 0)
     time_at = (time_at - begins) * is_timed
-    return Layout(key_size, kinds, lengths, time_at, np.where(is_text, time_at, value_at - begins), is_usual)
+    return ElementLayout(
+        key_size, kinds, lengths, time_at, np.where(is_text, time_at, value_at - begins), is_usual
+    )
 
 
 def _fields(body: NDArray[np.uint8], at: Column) -> tuple[NDArray[np.uint8], Column, Column]:
@@ -177,7 +179,7 @@ def _fields(body: NDArray[np.uint8], at: Column) -> tuple[NDArray[np.uint8], Col
 
 
 def _rewrite_unusual(
-    parts: list[bytes], joined: Joined, layout: Layout
+    parts: list[bytes], joined: Joined, layout: ElementLayout
 ) -> Generator[None, None, Joined | None]:
     """Replace the unusual elements in `parts` and `layout`, and return bytes that hold the new ones too.
 
@@ -209,7 +211,7 @@ def _rewrite_unusual(
 
 
 def reading_places(
-    layout: Layout, begins: Column, lengths: Column | None
+    layout: ElementLayout, begins: Column, lengths: Column | None
 ) -> tuple[Column, Column, NDArray[np.intp] | None]:
     """Return the places of each reading's time and value, and the positions of the readings without a time.
 

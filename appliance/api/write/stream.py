@@ -34,7 +34,7 @@ STREAM_IN_FLIGHT_BYTES_MAX: Final = 2 * limits.MESSAGE_BYTES_MAX
 
 
 @dataclass(slots=True)
-class _InFlight:
+class _PendingWrite:
     """A request and its outcome. None: there is no outcome yet."""
 
     sequence: int
@@ -54,7 +54,7 @@ class StreamWriter:
         self._fail = fail
         self._caller = present_caller()
         self._sender = sender_of(call, self._caller)
-        self._in_flight: deque[_InFlight] = deque()
+        self._in_flight: deque[_PendingWrite] = deque()
         self._in_flight_bytes = 0
         self._is_reading = False
         self._is_sending = False
@@ -104,19 +104,19 @@ class StreamWriter:
             self._answer()
         self._read_on()
 
-    def _submit(self, raw: bytes, converted: command_pb2.Operation | Exception) -> _InFlight:
+    def _submit(self, raw: bytes, converted: command_pb2.Operation | Exception) -> _PendingWrite:
         try:
             if isinstance(converted, Exception):
                 raise converted
-            request = _InFlight(converted.sequence, len(raw))
+            request = _PendingWrite(converted.sequence, len(raw))
             self._node.submit(converted, partial(self._told, request), deadline_ns=None)
         except NotApplied as error:
             failures.drop_frames(error)
-            return _InFlight(sequence_of(raw), len(raw), error)
+            return _PendingWrite(sequence_of(raw), len(raw), error)
         note_write(self._node.arrivals, self._sender, raw)
         return request
 
-    def _told(self, request: _InFlight, outcome: OperationResult | Exception) -> None:
+    def _told(self, request: _PendingWrite, outcome: OperationResult | Exception) -> None:
         request.outcome = outcome
         if not self._has_left:
             self._answer()

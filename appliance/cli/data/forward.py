@@ -14,7 +14,7 @@ from appliance import errors
 from appliance.cli.common import connect, connection_options, note
 from appliance.cli.time_options import TimeType
 from appliance.client.texts import require_text
-from appliance.tools.forward.delivery import Delivery
+from appliance.tools.forward.delivery import LineDelivery
 from appliance.tools.forward.forwarding import Forwarding, Selection
 from appliance.tools.forward.leader_check import LeaderDuty, OffDuty
 from appliance.tools.forward.lines import Dialect, LineFormat
@@ -121,7 +121,7 @@ def forward(
                     connection,
                     partial(_open_tail, endpoints, timeout),
                     PositionStore(connection, position_name),
-                    Delivery(Connection(receiver), str(receiver), say=note),
+                    LineDelivery(Connection(receiver), str(receiver), say=note),
                     line_format,
                     selection,
                     start_ns=start_ns,
@@ -147,7 +147,7 @@ def _open_tail(endpoints: tuple[str, ...], timeout: Duration, request: reading_p
 
 def _find_dialect(receiver: Receiver) -> Dialect:
     connection = Connection(receiver)
-    Delivery(connection, str(receiver), say=note).wait_for_response()
+    LineDelivery(connection, str(receiver), say=note).wait_for_response()
     connection.close()
     return connection.dialect
 

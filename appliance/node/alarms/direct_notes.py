@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
 from appliance.node.alarms.notification_queue import TargetQueue
 from appliance.node.parts import NodeParts
 
@@ -68,7 +68,7 @@ class DirectNotes:
 
     def _sent(self, listener: _Listener, message: Message, delivery: Delivery) -> None:
         listener.queue.ended(delivery, self._node.clock.monotonic_ns())
-        if delivery.verdict is Verdict.SENT:
+        if delivery.verdict is DeliveryVerdict.SENT:
             listener.is_told = message.is_problem
             if listener.waiting is message:
                 listener.waiting = None

@@ -12,7 +12,7 @@ from typing import Final
 
 from appliance.errors import InvalidArgument
 from appliance.model import hex_id
-from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
 from appliance.node.alarms.notification_queue import RETRY_AFTER_MAX_NS
 from appliance.node.parts import NodeParts
 from appliance.state.alarms.rules import Target
@@ -71,10 +71,10 @@ class Heartbeats:
         self._sender.send(Message(target, note=note, sequence=sequence_of(self._node)), lambda: True, done)
 
     def _sent(self, target: Target, delivery: Delivery) -> None:
-        if delivery.verdict is Verdict.SENT:
+        if delivery.verdict is DeliveryVerdict.SENT:
             self._failures.pop(target, None)
         elif target in self._next_ns:
-            if delivery.verdict is Verdict.FAILED:
+            if delivery.verdict is DeliveryVerdict.FAILED:
                 self._failures[target] = delivery.reason
             wait_ns = max(RETRY_NS, min(delivery.retry_after_ns, RETRY_AFTER_MAX_NS))
             self._next_ns[target] = min(self._next_ns[target], self._node.clock.monotonic_ns() + wait_ns)

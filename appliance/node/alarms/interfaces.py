@@ -39,7 +39,7 @@ class Message:
     reached: Reached = frozenset()
 
 
-class Verdict(Enum):
+class DeliveryVerdict(Enum):
     SENT = "sent"
     FAILED = "failed"
     WITHHELD = "withheld"
@@ -56,7 +56,7 @@ class Delivery:
     failed. A message that was sent has a reason if some of its recipients were refused for good.
     """
 
-    verdict: Verdict
+    verdict: DeliveryVerdict
     reason: str = ""
     retry_after_ns: int = 0
     is_replaceable: bool = False
@@ -76,4 +76,4 @@ class NoSender:
     """Sender of nodes that send nothing, such as those of tests without alarms."""
 
     def send(self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]) -> None:
-        done(Delivery(Verdict.FAILED, "this node sends no messages"))
+        done(Delivery(DeliveryVerdict.FAILED, "this node sends no messages"))

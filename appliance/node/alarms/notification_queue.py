@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.times.retry_delay import RetryDelay
 
@@ -45,11 +45,11 @@ class TargetQueue:
     def ended(self, delivery: Delivery, now_ns: int) -> None:
         """Set the time of the next request: 30 s after a successful one, longer after each failure."""
         self.is_busy = False
-        if delivery.verdict is Verdict.WITHHELD:
+        if delivery.verdict is DeliveryVerdict.WITHHELD:
             self._refused_until_ns = 0
             return
         self._refused_until_ns = now_ns + REFUSED_RETRY_NS if delivery.is_permanent else 0
-        if delivery.verdict is Verdict.SENT:
+        if delivery.verdict is DeliveryVerdict.SENT:
             self.failure = ""
             self._next_ns = self._other_next_ns = now_ns + NEXT_AFTER_NS
             self._retry_delay_ns.reset()

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from appliance import features
 from appliance.errors import NotApplied, NotFound, RateLimited
-from appliance.node.alarms.interfaces import Delivery, Message, NotificationSender, Reached, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender, Reached
 from appliance.node.alarms.notification_queue import TargetQueue
 from appliance.node.alarms.wording import Wordings
 from appliance.node.parts import NodeParts
@@ -192,7 +192,7 @@ class NotificationDelivery:
         keys = self._sending.pop(target)
         self._queues[target].ended(delivery, self._node.clock.monotonic_ns())
         self._failures = {key: failure for key, failure in self._failures.items() if key[1] != target}
-        if delivery.verdict is Verdict.SENT:
+        if delivery.verdict is DeliveryVerdict.SENT:
             is_kept = self._node.state.feature_level >= features.REMINDERS
             failure = delivery.reason[:FAILURE_CHARACTERS_MAX] if is_kept else ""
             self._closing.update(dict.fromkeys(keys, _Ending(is_given_up=False, failure=failure)))
@@ -201,7 +201,7 @@ class NotificationDelivery:
             self._failures.update(dict.fromkeys(keys, delivery.reason[:FAILURE_CHARACTERS_MAX]))
         if delivery.reached:
             self._reached[target] = delivery.reached
-        if delivery.verdict is not Verdict.WITHHELD:
+        if delivery.verdict is not DeliveryVerdict.WITHHELD:
             self.counts[delivery.verdict.value] += 1
         self._node.request_wake()
 

@@ -74,7 +74,7 @@ class Sender(NamedTuple):
 
 
 @dataclass(slots=True)
-class Entry:
+class ArrivalEntry:
     """The writes of one sender, or its refusals of one kind."""
 
     first_ns: int
@@ -92,8 +92,8 @@ class Entry:
 class Arrivals:
     def __init__(self, wall_ns: Callable[[], int] = time.time_ns) -> None:
         self._wall_ns = wall_ns
-        self._senders: dict[Sender, Entry] = {}
-        self._refusals: dict[tuple[Sender, Reason], Entry] = {}
+        self._senders: dict[Sender, ArrivalEntry] = {}
+        self._refusals: dict[tuple[Sender, Reason], ArrivalEntry] = {}
         self._sampled_s = -1
         self._sample_count = 0
 
@@ -101,7 +101,7 @@ class Arrivals:
         """Note a sender that was let in, and need not have written."""
         self._entry(self._senders, sender)
 
-    def note_write(self, sender: Sender) -> Entry | None:
+    def note_write(self, sender: Sender) -> ArrivalEntry | None:
         """Count a write or a message. Return the sender's entry if the caller should add the series to it."""
         entry = self._entry(self._senders, sender)
         entry.count += 1
@@ -151,14 +151,14 @@ class Arrivals:
             )
         return report
 
-    def _entry(self, entries: dict[Key, Entry], key: Key) -> Entry:
+    def _entry(self, entries: dict[Key, ArrivalEntry], key: Key) -> ArrivalEntry:
         now_ns = self._wall_ns()
         entry = entries.get(key)
         if entry is None:
             if len(entries) >= ENTRIES_MAX:
                 for old in sorted(entries, key=lambda each: entries[each].last_ns)[: ENTRIES_MAX // 10]:
                     del entries[old]
-            entry = entries[key] = Entry(now_ns, now_ns)
+            entry = entries[key] = ArrivalEntry(now_ns, now_ns)
         entry.last_ns = now_ns
         return entry
 
@@ -168,7 +168,7 @@ def mqtt_sender(user: str, client_id: str, address: str) -> Sender:
     return Sender(Way.BROKER, user, _shown(client_id), address)
 
 
-def _latest(entries: dict[Key, Entry], count: int) -> list[tuple[Key, Entry]]:
+def _latest(entries: dict[Key, ArrivalEntry], count: int) -> list[tuple[Key, ArrivalEntry]]:
     return heapq.nlargest(count, entries.items(), key=lambda item: item[1].last_ns)
 
 

@@ -16,7 +16,7 @@ from raftberry.internal.v1 import command_pb2
 
 
 @dataclass(frozen=True, slots=True)
-class Figures:
+class NodeFigures:
     commits: Histogram = field(default_factory=lambda: Histogram(COMMIT_BOUNDS_NS))
     """Durations of the journal's commits."""
 
@@ -45,8 +45,8 @@ class Figures:
     """The reason why this node refuses writes although it serves. Empty: it accepts them."""
 
 
-def figures(core: NodeCore, turns: Turns, *, watch_count: int) -> Figures:
-    return Figures(
+def figures(core: NodeCore, turns: Turns, *, watch_count: int) -> NodeFigures:
+    return NodeFigures(
         commits=core.pipeline.durations,
         readings_applied_count=core.writes.reading_count,
         event_counts=core.events.counts,

@@ -39,7 +39,7 @@ class Port(Protocol):
     def close(self) -> None: ...
 
 
-class Delivery:
+class LineDelivery:
     """Sends lines until they are taken."""
 
     def __init__(

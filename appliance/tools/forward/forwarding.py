@@ -21,7 +21,7 @@ from appliance.client.connection import Connection
 from appliance.names.roll_ups import is_roll_up
 from appliance.rpc.methods import GET_STATUS, LIST_SERIES, QUERY
 from appliance.times.nanoseconds import HOUR_NS
-from appliance.tools.forward.delivery import Delivery
+from appliance.tools.forward.delivery import LineDelivery
 from appliance.tools.forward.leader_check import OffDuty
 from appliance.tools.forward.lines import LineFormat
 from appliance.tools.forward.log_tail import LogTail
@@ -73,7 +73,7 @@ class Forwarding:
         connection: Connection,
         open_tail: Callable[[reading_pb2.WatchRequest], LogTail],
         store: PositionStore,
-        delivery: Delivery,
+        delivery: LineDelivery,
         line_format: LineFormat,
         selection: Selection,
         *,

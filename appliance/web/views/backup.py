@@ -36,10 +36,10 @@ async def get_backup(request: Request) -> Response:
     backup = await request.app.state.node.backup(
         reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=time.monotonic_ns() + BARRIER_NS
     )
-    return _Download(backup, time.strftime("raftberry-%Y-%m-%d.backup"))
+    return _BackupDownload(backup, time.strftime("raftberry-%Y-%m-%d.backup"))
 
 
-class _Download(StreamingResponse):
+class _BackupDownload(StreamingResponse):
     def __init__(self, backup: RunningScan[bytes], file_name: str) -> None:
         headers = {"content-disposition": f'attachment; filename="{file_name}"', "cache-control": "no-store"}
         pieces = (piece async for batch in backup for piece in batch)

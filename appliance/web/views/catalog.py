@@ -85,7 +85,7 @@ class Cards:
 
 
 @dataclass(frozen=True, slots=True)
-class Catalog:
+class SeriesCatalog:
     """A label and a grade for each of the names, in their order, and the cards that follow from these.
 
     `labels` are texts of AT_ONCE lines. A line holds room, device name, device and display name, separated by tabs.
@@ -132,7 +132,7 @@ class Catalogs:
     def __init__(self, node: WebNode, names: Names) -> None:
         self._node = node
         self._names = names
-        self._kept: Catalog | None = None
+        self._kept: SeriesCatalog | None = None
         self._version: Hashable = None
         self._stored_version: Hashable = None
         self._made_s = 0.0
@@ -140,17 +140,17 @@ class Catalogs:
         self._renewal: asyncio.Task[None] | None = None
         self._extending = asyncio.Lock()
 
-    def is_behind(self, catalog: Catalog) -> bool:
+    def is_behind(self, catalog: SeriesCatalog) -> bool:
         """Tell whether a catalog is incomplete, or lacks a change that the owner or a discovery message has made."""
         return (
             catalog is not self._kept or Descriptions(self._node.state).stored_version != self._stored_version
         )
 
-    async def complete(self) -> Catalog:
+    async def complete(self) -> SeriesCatalog:
         """Return a catalog of all series."""
         return await self.of((await self._names.by_name()).names)
 
-    async def at_once(self) -> Catalog:
+    async def at_once(self) -> SeriesCatalog:
         """Return a catalog without a long wait. The first one of many series holds only some of them."""
         names = (await self._names.by_name()).names
         if self._kept is None and names.count > SMALL_COUNT:
@@ -158,7 +158,7 @@ class Catalogs:
             return await _catalog(names.first(SMALL_COUNT), self._node.state)
         return await self.of(names)
 
-    async def of(self, names: SortedNames) -> Catalog:
+    async def of(self, names: SortedNames) -> SeriesCatalog:
         """Return a catalog of these names. If they are many, their descriptions may be some seconds old."""
         is_small = names.count <= SMALL_COUNT
         if is_small and self._renewal is not None:
@@ -238,7 +238,7 @@ def _lines(texts: Sequence[str]) -> Iterator[str]:
 
 
 def _entries(
-    names: SortedNames, state: StateMachine, earlier: Catalog | None
+    names: SortedNames, state: StateMachine, earlier: SeriesCatalog | None
 ) -> Iterator[tuple[str, int] | None]:
     """Yield the label and the grade of each name. An earlier catalog gives those of the names that it has.
 
@@ -268,7 +268,9 @@ def _entries(
         yield label, grade if metric == name[1] else Shelf.ROLL_UP << _SHELF_SHIFT
 
 
-async def _catalog(names: SortedNames, state: StateMachine, earlier: Catalog | None = None) -> Catalog:
+async def _catalog(
+    names: SortedNames, state: StateMachine, earlier: SeriesCatalog | None = None
+) -> SeriesCatalog:
     labels: list[str] = []
     lines: list[str] = []
     graded = array("H")
@@ -283,7 +285,7 @@ async def _catalog(names: SortedNames, state: StateMachine, earlier: Catalog | N
     cards, rooms = await _cards(labels, graded)
     is_hidden = grades >> _SHELF_SHIFT == Shelf.HIDDEN
     pinned = cards.places[grades[cards.places] & _PINNED != 0]
-    return Catalog(
+    return SeriesCatalog(
         names, labels, grades, await cards.where(~is_hidden), await cards.where(is_hidden), pinned, rooms
     )
 

@@ -24,7 +24,7 @@ from appliance.names.roll_ups import rolled_from
 from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.web.views.alarms import AlarmIndex, RingingAlarms, ringing_alarms
-from appliance.web.views.catalog import Cards, Catalog, Catalogs, Shelf, shelf_of
+from appliance.web.views.catalog import Cards, Catalogs, SeriesCatalog, Shelf, shelf_of
 from appliance.web.views.curves import AHEAD_NS, Curves
 from appliance.web.views.names import Indexes, Name
 from appliance.web.views.parameters import series_names, whole
@@ -205,12 +205,12 @@ class _Page:
     """The sources of one answer."""
 
     state: StateMachine
-    catalog: Catalog
+    catalog: SeriesCatalog
     alarms: AlarmIndex
     curves: Curves
 
     @classmethod
-    async def of(cls, request: Request, catalog: Catalog) -> _Page:
+    async def of(cls, request: Request, catalog: SeriesCatalog) -> _Page:
         parts = request.app.state
         await parts.alarms.look()
         return cls(parts.node.state, catalog, parts.alarms, parts.curves)

@@ -25,7 +25,7 @@ from starlette.responses import Response
 from appliance.model import Role
 from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.source.subscriber import Subscriber
-from appliance.node.status.figures import Figures
+from appliance.node.status.figures import NodeFigures
 from appliance.node.status.status import NodeStatus, PeerStatus
 from appliance.web.process_info import ProcessInfo, WebNode
 from appliance.web.views.process_metrics import PROCESS_METRICS
@@ -151,7 +151,7 @@ def _info(status: NodeStatus) -> Metric:
     return family
 
 
-def _health(status: NodeStatus, figures: Figures) -> Iterator[Metric]:
+def _health(status: NodeStatus, figures: NodeFigures) -> Iterator[Metric]:
     roles = GaugeMetricFamily("raftberry_role", "1 for the role this node has now.", labels=["role"])
     for role in Role:
         roles.add_metric([role.value], float(status.role is role))
@@ -193,7 +193,7 @@ def _health(status: NodeStatus, figures: Figures) -> Iterator[Metric]:
     )
 
 
-def _reading_alarms(figures: Figures) -> Iterator[Metric]:
+def _reading_alarms(figures: NodeFigures) -> Iterator[Metric]:
     """Yield the figures of alarms that users set. The node's own problems are in raftberry_alarms."""
     alarms = GaugeMetricFamily(
         "raftberry_reading_alarms",
@@ -245,7 +245,7 @@ def lag_entries(status: NodeStatus, peer: PeerStatus) -> int:
     return max(status.last_index - peer.match_index, 0)
 
 
-def _counters(figures: Figures) -> Iterator[Metric]:
+def _counters(figures: NodeFigures) -> Iterator[Metric]:
     yield CounterMetricFamily(
         "raftberry_readings_applied_total",
         "Readings applied by this node since it started.",
@@ -271,7 +271,7 @@ def _counters(figures: Figures) -> Iterator[Metric]:
     yield dropped
 
 
-def _histogram(figures: Figures) -> Metric:
+def _histogram(figures: NodeFigures) -> Metric:
     family = HistogramMetricFamily(
         "raftberry_commit_duration_seconds", "How long a commit of the journal took: this node's fsync."
     )
@@ -281,7 +281,7 @@ def _histogram(figures: Figures) -> Metric:
     return family
 
 
-def _turns(figures: Figures) -> Iterator[Metric]:
+def _turns(figures: NodeFigures) -> Iterator[Metric]:
     longest = GaugeMetricFamily(
         "raftberry_loop_turn_seconds_max",
         "Longest that one piece of work held the node's loop, of the last one to two minutes.",

@@ -85,7 +85,7 @@ class SortedNames:
 
 
 @dataclass(frozen=True, slots=True)
-class Selection:
+class NameSelection:
     """Some of the names, in any order."""
 
     names: SortedNames
@@ -98,9 +98,9 @@ class Selection:
         """Return up to `limit` names, from `offset` on."""
         return self.names.at(self.places[offset : offset + limit])
 
-    def where(self, is_wanted: NDArray[np.bool_]) -> Selection:
+    def where(self, is_wanted: NDArray[np.bool_]) -> NameSelection:
         """Return the wanted names. `is_wanted` is in the order of all names."""
-        return Selection(self.names, self.places[is_wanted[self.places]])
+        return NameSelection(self.names, self.places[is_wanted[self.places]])
 
 
 class Names:
@@ -111,19 +111,19 @@ class Names:
 
     def __init__(self, node: WebNode) -> None:
         self._node = node
-        self._all = Selection(SortedNames(), np.empty(0, np.uint32))
+        self._all = NameSelection(SortedNames(), np.empty(0, np.uint32))
         self._made_s = -math.inf
         self._version = (-1, -1)
         self._sorting = asyncio.Lock()
 
-    async def by_name(self) -> Selection:
+    async def by_name(self) -> NameSelection:
         """Return all names, sorted."""
         async with self._sorting:
             now_s = time.monotonic()
             version = self._node.state.series_version
             if version != self._version and now_s - self._made_s >= NAMES_KEPT_S:
                 names = await SortedNames.of(self._node.state.series_names(include_text=True))
-                self._all = Selection(names, np.arange(names.count, dtype=np.uint32))
+                self._all = NameSelection(names, np.arange(names.count, dtype=np.uint32))
                 self._made_s = now_s
                 self._version = version
             return self._all

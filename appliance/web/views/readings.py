@@ -105,10 +105,10 @@ async def get_readings(request: Request) -> Response:
         await result.aclose()
         raise
     body = (_csv if output == "csv" else _json)(first, batches, with_types=spec.include_text)
-    return _Download(result, body, headers)
+    return _ReadingsDownload(result, body, headers)
 
 
-class _Download(StreamingResponse):
+class _ReadingsDownload(StreamingResponse):
     """A response that always ends its read transaction."""
 
     def __init__(self, result: QueryResult, body: AsyncIterator[str], headers: dict[str, str]) -> None:

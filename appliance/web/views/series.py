@@ -31,7 +31,7 @@ from appliance.tsdb.series.row import Series
 from appliance.web.process_info import WebNode
 from appliance.web.views.alarms import AlarmIndex
 from appliance.web.views.catalog import Catalogs
-from appliance.web.views.names import Name, Names, Selection
+from appliance.web.views.names import Name, Names, NameSelection
 from appliance.web.views.parameters import series_names, whole
 from appliance.web.views.sliced import ROWS_AT_ONCE, in_order, slices
 from appliance.web.views.values import SeriesRow, described
@@ -53,10 +53,10 @@ class Order:
 
 
 @dataclass(frozen=True, slots=True)
-class Sorted:
+class KeptOrder:
     """Sorted names, which are used until `end_s`."""
 
-    names: Selection
+    names: NameSelection
     end_s: float
 
 
@@ -101,10 +101,10 @@ class Orders:
         self._catalogs = catalogs
         self._node = node
         self._names = names
-        self._kept: OrderedDict[Order, Sorted] = OrderedDict()
+        self._kept: OrderedDict[Order, KeptOrder] = OrderedDict()
         self._sorting = asyncio.Lock()
 
-    async def find(self, text: str, order: Order) -> Selection:
+    async def find(self, text: str, order: Order) -> NameSelection:
         """Return the series whose stored or display names contain each word of the text, in this order."""
         names = await (self._names.by_name() if order == Order() else self._all(order))
         if not text:
@@ -112,20 +112,20 @@ class Orders:
         catalog = await self._catalogs.of(names.names)
         return names.where(await catalog.containing(text))
 
-    async def _all(self, order: Order) -> Selection:
+    async def _all(self, order: Order) -> NameSelection:
         async with self._sorting:
             kept = self._kept.pop(order, None)
             if kept is None or time.monotonic() >= kept.end_s:
                 begun_s = time.monotonic()
                 names = await self._sort(order)
                 now_s = time.monotonic()
-                kept = Sorted(names, now_s + max(KEPT_S_MIN, KEPT_FOR_EACH_S * (now_s - begun_s)))
+                kept = KeptOrder(names, now_s + max(KEPT_S_MIN, KEPT_FOR_EACH_S * (now_s - begun_s)))
             self._kept[order] = kept
             if len(self._kept) > ORDERS_MAX:
                 self._kept.popitem(last=False)
             return kept.names
 
-    async def _sort(self, order: Order) -> Selection:
+    async def _sort(self, order: Order) -> NameSelection:
         names = (await self._names.by_name()).names
         indexes = array("I")
         last = array("I")
@@ -142,7 +142,7 @@ class Orders:
         async for pairs in in_order(starmap(ranked, enumerate(names))):
             indexes.extend(index for _, index in pairs)
         direction = -1 if order.is_descending else 1
-        return Selection(names, np.concatenate((np.frombuffer(indexes, np.uint32)[::direction], last)))
+        return NameSelection(names, np.concatenate((np.frombuffer(indexes, np.uint32)[::direction], last)))
 
 
 class ListedSeries(SeriesRow, kw_only=True):

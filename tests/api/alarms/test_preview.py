@@ -10,7 +10,7 @@ import pytest
 from grpc import aio
 
 from appliance import limits
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.alarms.wording import Wordings
 from appliance.rpc.methods import LIST_ALARMS, PREVIEW_ALARM, SET_ALARM
 from appliance.state.alarms.operations import (
@@ -194,7 +194,7 @@ def test_bytes_are_said_in_a_larger_unit() -> None:
 
 
 async def test_episodes_say_when_an_alarm_rang_and_what_became_of_its_messages(api: Api) -> None:
-    api.node.outbox.delivery = Delivery(Verdict.FAILED, "it answered 500")
+    api.node.outbox.delivery = Delivery(DeliveryVerdict.FAILED, "it answered 500")
     await api.node.commit(set_alarm(OPEN))
     await write(api.node, (DOOR, "contact", 0.0))
     # The leader takes the message, sends it, and records its failure.

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from grpc import StatusCode
 
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.rpc.methods import (
     LIST_ALARMS,
     MUTE_ALARM,
@@ -73,7 +73,7 @@ async def test_an_invalid_alarm_is_refused_with_its_field(
 
 
 async def test_a_list_shows_ringing_alarms_with_their_start_and_message(api: Api) -> None:
-    api.node.outbox.delivery = Delivery(Verdict.FAILED, "it answered 500")
+    api.node.outbox.delivery = Delivery(DeliveryVerdict.FAILED, "it answered 500")
     for operation in (set_alarm_target(PHONE), set_alarm(FREEZER), set_alarm(SILENT)):
         await api.node.commit(operation)
     await api.node.store("freezer", "temperature", {NOW_NS: -7.5})
@@ -111,7 +111,7 @@ async def test_a_mute_names_an_alarm_and_perhaps_a_series(api: Api) -> None:
 
 async def test_a_test_says_which_node_sent_it_and_why_it_failed(api: Api) -> None:
     await api.node.commit(set_alarm_target(PHONE))
-    api.node.outbox.delivery = Delivery(Verdict.FAILED, "it answered 500")
+    api.node.outbox.delivery = Delivery(DeliveryVerdict.FAILED, "it answered 500")
     answer = await api.call(TEST_ALARM_TARGET, target="phone")
     assert (answer.node, answer.sent, answer.reason) == ("node-1", False, "it answered 500")
     assert [message.target for message in api.node.outbox.messages] == [PHONE]

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from appliance import features, limits
-from appliance.api.watch_messages import Wanted, WatchMessages
+from appliance.api.watch_messages import WantedSeries, WatchMessages
 from appliance.api.write import known_requests, layout
 from appliance.api.write import request as write_request
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, PermissionDenied
@@ -47,7 +47,9 @@ def texts(*values, sensor="door"):
 
 def written_rows(node, raw):
     index = node.write(raw).index
-    told = WatchMessages().of(AppliedEffects(index, node.effects(index)), Wanted(lambda *_: True, True, ""))
+    told = WatchMessages().of(
+        AppliedEffects(index, node.effects(index)), WantedSeries(lambda *_: True, True, "")
+    )
     return rows_of([one for message in told for one in WatchResponse.FromString(message).readings])
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from appliance.errors import InvalidArgument
 from appliance.node.alarms.heartbeats import RETRY_NS, check_interval
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.state.alarms.operations import delete_alarm_target, set_alarm_target
 from appliance.state.alarms.rules import Target
 from tests.node.alarms.test_keeper import MINUTE_MS, SECOND_MS, SECOND_NS, isolate, submit
@@ -70,22 +70,22 @@ def test_a_new_leader_goes_on_at_once_and_the_old_one_is_silent(home: Cluster) -
 
 @pytest.mark.slow
 def test_a_heartbeat_that_failed_is_tried_again_soon(home: Cluster) -> None:
-    home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "down")
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.FAILED, "down")
     submit(home, set_alarm_target(WATCHDOG))
     home.run_for(SECOND_MS + 3 * RETRY_NS // 10**6)
     assert notes(home) == []
-    home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
     home.run_for(RETRY_NS // 10**6 + SECOND_MS)
     assert len(notes(home)) == 1
 
 
 def test_a_failed_heartbeat_is_a_problem_until_one_arrives(calm_home: Cluster) -> None:
-    calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "it answered 429")
+    calm_home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.FAILED, "it answered 429")
     submit(calm_home, set_alarm_target(DARK))
     calm_home.run_for(10 * SECOND_MS)
     heartbeats = calm_home.leader.core.heartbeats
     assert heartbeats.problem().startswith("the heartbeat to dark failed (it answered 429)")
-    calm_home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    calm_home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
     calm_home.run_for(MINUTE_MS)
     assert heartbeats.problem() == ""
 

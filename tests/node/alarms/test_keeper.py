@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from appliance.errors import Overloaded, RateLimited
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.options import REFUSE
 from appliance.node.status.figures import figures
 from appliance.node.turns import Turns
@@ -145,7 +145,7 @@ def test_a_leader_that_is_cut_off_while_sending_has_its_message_sent_again(home:
     read(home, -5.0)
     home.run_for(SECOND_MS)
     assert len(home.receiver.taken) == 1
-    home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
     isolate(home, home.leader)
     home.run_for(10 * SECOND_MS)
     assert len(home.receiver.taken) == 1, "its report may still come"
@@ -163,7 +163,7 @@ def test_a_report_in_time_keeps_a_new_leader_from_sending(home: Cluster) -> None
     isolate(home, first)
     home.run_for(5 * SECOND_MS)
     home.connect()
-    home.receiver.late.pop()(Delivery(Verdict.SENT))
+    home.receiver.late.pop()(Delivery(DeliveryVerdict.SENT))
     home.run_for(2 * MINUTE_MS)
     assert home.leader is not first
     assert home.receiver.lines() == [1]
@@ -172,7 +172,7 @@ def test_a_report_in_time_keeps_a_new_leader_from_sending(home: Cluster) -> None
 
 @pytest.mark.slow
 def test_a_receiver_that_is_down_shows_in_the_status_and_gets_everything_later(calm_home: Cluster) -> None:
-    calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
+    calm_home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.FAILED, "connection refused")
     submit(calm_home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
     read(calm_home, -5.0)
     calm_home.run_for(11 * MINUTE_MS)
@@ -183,7 +183,7 @@ def test_a_receiver_that_is_down_shows_in_the_status_and_gets_everything_later(c
     index = leader.core.state.position.index
     calm_home.run_for(5 * MINUTE_MS)
     assert leader.core.state.position.index == index, "trying again writes nothing"
-    calm_home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    calm_home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
     calm_home.run_for(6 * MINUTE_MS)
     (_, message) = calm_home.receiver.taken[0]
     assert message.ages_ns[0] > 15 * 60 * SECOND_NS
@@ -193,7 +193,7 @@ def test_a_receiver_that_is_down_shows_in_the_status_and_gets_everything_later(c
 
 def test_a_message_is_given_up_in_the_end(calm_home: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("appliance.node.alarms.notifications.GIVE_UP_AFTER_NS", 5 * 60 * SECOND_NS)
-    calm_home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
+    calm_home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.FAILED, "connection refused")
     submit(calm_home, set_alarm(Rule("freezer", "freezer", "t", Condition.ABOVE, -10.0, -12.0)))
     read(calm_home, -5.0)
     calm_home.run_for(4 * MINUTE_MS)
@@ -303,13 +303,13 @@ def test_the_figures_count_series_by_state_and_messages(home: Cluster) -> None:
             found.open_notification_count,
         )
 
-    home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "connection refused")
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.FAILED, "connection refused")
     submit(home, set_alarm(FREEZER))
     read(home, -5.0)
     assert shown() == ({"running": 1}, {}, 0)
     home.run_for(61 * SECOND_MS)
     assert shown() == ({"ringing": 1}, {"failed": 1}, 1)
-    home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
     submit(home, mute_alarm("freezer"))
     home.run_for(10 * SECOND_MS)
     assert shown() == ({"muted": 1}, {"failed": 1, "sent": 1}, 0)

@@ -9,7 +9,7 @@ import pytest
 
 from appliance import features
 from appliance.errors import ConditionFailed
-from appliance.node.alarms.interfaces import Delivery, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.notify.requests import is_ringing
 from appliance.notify.texts import text_of
 from appliance.state.alarms.operations import set_alarm_target
@@ -50,13 +50,13 @@ def test_a_dead_node_is_told_once_after_two_minutes_and_when_it_is_back(home: Cl
 def test_a_dead_leader_is_told_by_the_next(home: Cluster) -> None:
     dead = home.leader
     home.receiver.answer = lambda sender, _: Delivery(
-        Verdict.FAILED if sender == dead.member.member_id else Verdict.SENT
+        DeliveryVerdict.FAILED if sender == dead.member.member_id else DeliveryVerdict.SENT
     )
     isolate(home, dead)
     home.run_for(125 * SECOND_MS)
     assert told(home) == [(f"Node {dead.member.name} has not answered for 2 min", True)]
     home.connect()
-    home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
     home.run_for(MINUTE_MS)
     assert told(home)[1:] == [(f"Node {dead.member.name} is back", False)]
 
@@ -76,7 +76,7 @@ def test_a_node_without_a_majority_tells_by_itself() -> None:
         submit(made, set_alarm_target(PHONE))
         name, other = leader.member.name, made.followers[0].member.name
         made.receiver.answer = lambda sender, _: Delivery(
-            Verdict.SENT if sender == leader.member.member_id else Verdict.FAILED
+            DeliveryVerdict.SENT if sender == leader.member.member_id else DeliveryVerdict.FAILED
         )
         isolate(made, leader)
         made.run_for(3 * MINUTE_MS)
@@ -108,9 +108,9 @@ def test_a_full_disk_of_a_follower_is_told_and_its_end_too(home: Cluster) -> Non
 def test_a_quarantined_node_tells_until_it_is_heard(home: Cluster) -> None:
     node = home.followers[0]
     home.run_for(5 * SECOND_MS)
-    home.receiver.answer = lambda *_: Delivery(Verdict.FAILED, "down")
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.FAILED, "down")
     node.core.quarantine("a block is damaged")
-    home.receiver.answer = lambda *_: Delivery(Verdict.SENT)
+    home.receiver.answer = lambda *_: Delivery(DeliveryVerdict.SENT)
     home.run_for(MINUTE_MS)
     ((text, ringing),) = told(home)
     assert ringing

@@ -11,7 +11,7 @@ from appliance import features
 from appliance.errors import ConditionFailed
 from appliance.model import MemberId
 from appliance.node.alarms import keeper
-from appliance.node.alarms.interfaces import Delivery, Message, Verdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.node.alarms.notification_queue import (
     NEXT_AFTER_NS,
     REFUSED_RETRY_NS,
@@ -33,7 +33,7 @@ from tests.node.alarms.test_keeper import (
 from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster
 
 REPEATING = replace(FREEZER, for_ns=0, repeat_ns=300 * SECOND_NS)
-REFUSED = Delivery(Verdict.FAILED, "the token is wrong", is_permanent=True)
+REFUSED = Delivery(DeliveryVerdict.FAILED, "the token is wrong", is_permanent=True)
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ def test_a_refused_message_waits_with_its_reason_until_the_target_is_mended(home
 
     def answer(_: MemberId, message: Message) -> Delivery:
         attempts.append(message.target.url)
-        return REFUSED if message.target == ALARMS_ONLY else Delivery(Verdict.SENT)
+        return REFUSED if message.target == ALARMS_ONLY else Delivery(DeliveryVerdict.SENT)
 
     def failures() -> set[str]:
         return {one.core.state.alarms.events.by_id[1].notices[0].failure for one in home.machines.values()}
@@ -94,9 +94,9 @@ def test_a_refused_message_waits_with_its_reason_until_the_target_is_mended(home
 def test_a_retry_knows_who_was_reached_and_the_history_keeps_who_was_not(home: Cluster) -> None:
     reached = frozenset({("b@example.org", 1)})
     answers = [
-        Delivery(Verdict.FAILED, "refused (450)", reached=reached),
-        Delivery(Verdict.FAILED, "no answer"),
-        Delivery(Verdict.SENT, "refused (550)"),
+        Delivery(DeliveryVerdict.FAILED, "refused (450)", reached=reached),
+        Delivery(DeliveryVerdict.FAILED, "no answer"),
+        Delivery(DeliveryVerdict.SENT, "refused (550)"),
     ]
     home.receiver.answer = lambda *_: answers.pop(0)
     submit(home, set_alarm(replace(FREEZER, for_ns=0)))
@@ -112,7 +112,7 @@ def test_a_deferred_recipient_delays_no_news_for_the_others() -> None:
     queue = TargetQueue()
     for _ in range(10):
         queue.begin("first")
-        queue.ended(Delivery(Verdict.FAILED, reached=frozenset({("b@example.org", 1)})), 0)
+        queue.ended(Delivery(DeliveryVerdict.FAILED, reached=frozenset({("b@example.org", 1)})), 0)
     assert [queue.is_free(NEXT_AFTER_NS, request) for request in ("first", "second")] == [False, True]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from appliance import errors
-from appliance.tools.forward.delivery import PAUSE_S_MAX, REFUSALS_IN_A_ROW_MAX, REFUSALS_SHOWN, Delivery
+from appliance.tools.forward.delivery import PAUSE_S_MAX, REFUSALS_IN_A_ROW_MAX, REFUSALS_SHOWN, LineDelivery
 from appliance.tools.forward.receiver import NotTaken, PartlyRefused, Refused, TooLarge
 
 LINES = [f"m,sensor=s value={number} {number}\n" for number in range(64)]
@@ -38,7 +38,7 @@ class Trial:
         self.said: list[str] = []
         self.pauses: list[float] = []
         self.receiver = FakeReceiver(judge)
-        self.delivery = Delivery(
+        self.delivery = LineDelivery(
             self.receiver,
             "big",
             say=self.said.append,
