@@ -28,12 +28,13 @@ from appliance.ingest.influx.routes import make_routes, plain_endpoints
 from appliance.node.access.access import Access
 from appliance.node.access.logins import Logins
 from appliance.node.budget import Budget
+from appliance.node.standby import AnyNode
 from appliance.node.status.observing import Observing
 from appliance.query.influxql.handler import Queries
 from appliance.times.clock import system_clock
 from appliance.web.logins.routes import delete_session, get_session, post_session
 from appliance.web.logins.sessions import Sessions
-from appliance.web.process_info import ProcessInfo, WebNode
+from appliance.web.process_info import ProcessInfo
 from appliance.web.server.gate import Gate, error_response
 from appliance.web.server.plain_posts import PlainPosts
 from appliance.web.server.port import WebServer
@@ -88,7 +89,7 @@ VIEWS: Final = {
 
 def make_web_server(
     address: str,
-    node: WebNode,
+    node: AnyNode,
     process_info: ProcessInfo,
     access: Access,
     observing: Observing,

@@ -1,4 +1,4 @@
-"""The node, and the facts about its process that the node itself does not have. Loop thread only."""
+"""The facts about a node's process that the node itself does not have. Loop thread only."""
 
 from __future__ import annotations
 
@@ -11,12 +11,8 @@ from appliance.ingest.influx.handler import SharedIngest
 from appliance.model import Resources
 from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.source.reader import SourceReader
-from appliance.node.runtime import Node
-from appliance.node.standby import StandbyNode
 from appliance.node.status.observing import ObservedStatus
 from appliance.node.status.status import NodeStatus
-
-WebNode = Node | StandbyNode
 
 
 @dataclass(frozen=True, slots=True)

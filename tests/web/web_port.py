@@ -12,11 +12,12 @@ from appliance.api.write.request import WriteRequests
 from appliance.consensus import EventLog
 from appliance.node.access.access import EVERYONE, Access
 from appliance.node.access.tokens import hash_token
+from appliance.node.standby import AnyNode
 from appliance.node.status.observing import Observing
 from appliance.state.access import TokenRecord, token_message
 from appliance.times.clock import system_clock
 from appliance.web.app import make_web_server
-from appliance.web.process_info import ProcessInfo, WebNode, describe
+from appliance.web.process_info import ProcessInfo, describe
 from appliance.web.server.port import WebServer
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import reading_pb2
@@ -26,7 +27,7 @@ MS = 1_000_000
 
 
 def web_server(
-    node: WebNode, *, needs_token: bool = False, services: Any = None, **process: Any
+    node: AnyNode, *, needs_token: bool = False, services: Any = None, **process: Any
 ) -> WebServer:
     """Return the server, not yet started. `process` are fields of ProcessInfo."""
     info = ProcessInfo(Path(__file__).parent, **process)
@@ -36,7 +37,7 @@ def web_server(
     return make_web_server("127.0.0.1:0", node, info, access, observing, services or {})
 
 
-def client(node: WebNode, *, base_url: str = "http://127.0.0.1:7442", **options: Any) -> httpx.AsyncClient:
+def client(node: AnyNode, *, base_url: str = "http://127.0.0.1:7442", **options: Any) -> httpx.AsyncClient:
     """Return a client that calls the routes of a new `web_server` without a socket."""
     transport = httpx.ASGITransport(web_server(node, **options).app, raise_app_exceptions=False)
     return httpx.AsyncClient(transport=transport, base_url=base_url)

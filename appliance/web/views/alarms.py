@@ -20,12 +20,12 @@ from appliance.api.alarms.listing import AlarmListing, ListedAlarm
 from appliance.api.alarms.messages import alarm_message
 from appliance.names.globs import matcher
 from appliance.node.alarms.wording import Wordings
+from appliance.node.standby import AnyNode
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.rules import Rule, rule_message
 from appliance.state.alarms.series import Value
 from appliance.state.alarms.texts import Wording
 from appliance.times.nanoseconds import MILLISECOND_NS
-from appliance.web.process_info import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.sliced import ROWS_AT_ONCE, in_order, slices
 from appliance.web.views.values import as_json_number
@@ -100,7 +100,7 @@ class RingingAlarms(Struct):
 class AlarmIndex:
     """The instances of all alarms by their series, and those that ring, the newest first."""
 
-    def __init__(self, node: WebNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self.ringing: list[AlarmInstance] = []
         self._node = node
         self._by_series: dict[Name, list[AlarmInstance]] = {}
@@ -148,7 +148,7 @@ class AlarmIndex:
 
 
 async def ringing_alarms(request: Request) -> RingingAlarms:
-    node: WebNode = request.app.state.node
+    node: AnyNode = request.app.state.node
     index: AlarmIndex = request.app.state.alarms
     await index.look()
     return RingingAlarms(
@@ -165,7 +165,7 @@ async def ringing_alarms(request: Request) -> RingingAlarms:
 
 async def get_alarms(request: Request) -> AlarmsAnswer:
     """Answer GET /api/v1/alarms."""
-    node: WebNode = request.app.state.node
+    node: AnyNode = request.app.state.node
     listing = AlarmListing(node.state, node.elapsed_ns())
     return AlarmsAnswer(
         alarms=[await _shown(node, listing, one) async for one in listing.alarms()],
@@ -175,7 +175,7 @@ async def get_alarms(request: Request) -> AlarmsAnswer:
     )
 
 
-async def _shown(node: WebNode, listing: AlarmListing, listed: ListedAlarm) -> ShownAlarm:
+async def _shown(node: AnyNode, listing: AlarmListing, listed: ListedAlarm) -> ShownAlarm:
     return ShownAlarm(
         alarm=_json(alarm_message(listed.rule)),
         wording=_wording(listed.rule, listed.wording),
@@ -188,7 +188,7 @@ async def _shown(node: WebNode, listing: AlarmListing, listed: ListedAlarm) -> S
     )
 
 
-def _ringing(node: WebNode, instance: AlarmInstance) -> RingingSeries:
+def _ringing(node: AnyNode, instance: AlarmInstance) -> RingingSeries:
     wording = Wordings(node.state).of_instance(instance)
     value = node.state.alarms.value_of(instance)
     return RingingSeries(

@@ -13,10 +13,10 @@ from zoneinfo import ZoneInfo
 from msgspec import Struct
 
 from appliance.errors import InvalidArgument
+from appliance.node.standby import AnyNode
 from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
 from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.process_info import WebNode
 from appliance.web.views.history import History, counted_earlier
 from appliance.web.views.names import Name
 from appliance.web.views.store_reads import read_columns
@@ -47,7 +47,7 @@ def bar_windows(per: str, zone: ZoneInfo | None, start: int, end: int) -> Calend
 
 
 async def bars(
-    node: WebNode, name: Name, start: int, end: int, windows: CalendarWindows, history: History
+    node: AnyNode, name: Name, start: int, end: int, windows: CalendarWindows, history: History
 ) -> MeterBars:
     """Return the bars of the span [start, end)."""
     later = islice(windows.begins(start, end - 1), 1, None)

@@ -23,8 +23,8 @@ from numpy.typing import NDArray
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.names.roll_ups import rolled_from
+from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
-from appliance.web.process_info import WebNode
 from appliance.web.views.names import Indexes, Name, Names, SortedNames
 from appliance.web.views.sliced import AT_ONCE, in_order, slices
 
@@ -129,7 +129,7 @@ class SeriesCatalog:
 class Catalogs:
     """The newest catalog of this node's series."""
 
-    def __init__(self, node: WebNode, names: Names) -> None:
+    def __init__(self, node: AnyNode, names: Names) -> None:
         self._node = node
         self._names = names
         self._kept: SeriesCatalog | None = None

@@ -21,10 +21,10 @@ from appliance.devices.description import Kind
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
 from appliance.names.roll_ups import usual_ns
+from appliance.node.standby import AnyNode
 from appliance.times.calendar_windows import CalendarWindows, Step
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, WEEK_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.process_info import WebNode
 from appliance.web.views.alarms import AlarmIndex, AlarmJson
 from appliance.web.views.bars import MeterBars, bar_windows, bars
 from appliance.web.views.history import (
@@ -156,7 +156,7 @@ class ChartAnswer(DescribedSeries, kw_only=True):
 async def get_chart(request: Request) -> ChartAnswer:
     """Answer GET /api/v1/chart?sensor&metric&start&end&points&timezone&per, with times in milliseconds."""
     asked = _chart_request(request)
-    node: WebNode = request.app.state.node
+    node: AnyNode = request.app.state.node
     charts: ReadSlots = request.app.state.charts
     name = (asked.sensor, asked.metric)
     description = Descriptions(node.state).describe(*name)
@@ -205,7 +205,7 @@ def _width_max_ns(asked: ChartRequest) -> int:
     return TIME_MAX
 
 
-def _kept_from_ms(node: WebNode, asked: ChartRequest, history: History) -> float | None:
+def _kept_from_ms(node: AnyNode, asked: ChartRequest, history: History) -> float | None:
     both = (node.state.find_series(asked.sensor, asked.metric, is_text=each) for each in (False, True))
     kept_from = max((series.dropped_before for series in both if series), default=asked.start)
     if history.first and history.parts_in(asked.start, asked.end):
@@ -228,7 +228,7 @@ def _is_large(value: object) -> bool:
     return isinstance(value, int) and abs(value) > SAFE_INTEGER_MAX
 
 
-async def _readings(node: WebNode, asked: ChartRequest) -> tuple[list[float], Column] | None:
+async def _readings(node: AnyNode, asked: ChartRequest) -> tuple[list[float], Column] | None:
     """Return times and values. None if there are more than `asked.points`; no more than one beyond that is read."""
     spec = QuerySpec(asked.sensor, asked.metric, start=asked.start, end=asked.end, limit=asked.points + 1)
     times, values = (await read_columns(node, spec))[Aggregation.RAW]
@@ -236,7 +236,7 @@ async def _readings(node: WebNode, asked: ChartRequest) -> tuple[list[float], Co
 
 
 async def _add_windows(
-    answer: ChartAnswer, node: WebNode, asked: ChartRequest, parts: Sequence[RollUpPart]
+    answer: ChartAnswer, node: AnyNode, asked: ChartRequest, parts: Sequence[RollUpPart]
 ) -> None:
     """Add the windows of the readings, and before them those of these parts of the history."""
     asked = replace(asked, step_min_ns=max((usual_ns(part.width) for part in parts), default=0))
@@ -268,7 +268,7 @@ async def _add_windows(
     answer.last = [point.last for point in points.values()]
 
 
-async def _increase(node: WebNode, asked: ChartRequest, history: History) -> float | None:
+async def _increase(node: AnyNode, asked: ChartRequest, history: History) -> float | None:
     """Return how much a meter rose from start to end, which is None if there are too few readings."""
     spec = QuerySpec(
         asked.sensor, asked.metric, start=asked.start, end=asked.end, aggregations=(Aggregation.INCREASE,)

@@ -19,9 +19,9 @@ from starlette.requests import Request
 
 from appliance.devices.description import Description, Kind
 from appliance.devices.descriptions import Descriptions
+from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.process_info import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.parameters import series_names, whole
 from appliance.web.views.store_reads import ReadSlots, read_chunks, read_columns
@@ -88,7 +88,7 @@ class CurvesAnswer(Struct):
 class Curves:
     """The curves of this node's series. Each is read when a page asks for it."""
 
-    def __init__(self, node: WebNode, slots: ReadSlots) -> None:
+    def __init__(self, node: AnyNode, slots: ReadSlots) -> None:
         self._node = node
         self._slots = slots
         self._kept: OrderedDict[Name, Curve] = OrderedDict()

@@ -9,10 +9,10 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
 from appliance.model import Role
-from appliance.web.process_info import WebNode
+from appliance.node.standby import AnyNode
 
 
-def unready_reason(node: WebNode) -> str:
+def unready_reason(node: AnyNode) -> str:
     """Return why writes through this node are refused at present. Empty if they are taken."""
     status = node.status()
     if status.role in (Role.QUARANTINED, Role.FOUNDING, Role.REMOVED):

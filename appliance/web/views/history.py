@@ -12,10 +12,10 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from appliance.names.roll_ups import Width, roll_up_metric, usual_ns
+from appliance.node.standby import AnyNode
 from appliance.times.calendar_windows import CalendarWindows
 from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, TIME_MIN
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
-from appliance.web.process_info import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.store_reads import read_chunks, read_columns
 
@@ -58,7 +58,7 @@ class History:
         return [part for part in self.parts if part.start < end and start < part.end]
 
 
-async def find_history(node: WebNode, name: Name, start: int, width_max_ns: int = TIME_MAX) -> History:
+async def find_history(node: AnyNode, name: Name, start: int, width_max_ns: int = TIME_MAX) -> History:
     """Return the history of a series, which has no parts if its readings begin before `start`.
 
     Roll-ups are found by their names, because they outlive their policy.
@@ -89,7 +89,7 @@ async def find_history(node: WebNode, name: Name, start: int, width_max_ns: int 
 
 
 async def counted_earlier(
-    node: WebNode, history: History, start: int, end: int, windows: CalendarWindows | None = None
+    node: AnyNode, history: History, start: int, end: int, windows: CalendarWindows | None = None
 ) -> list[tuple[float, float]]:
     """Return what a meter counted in [start, end) up to its first kept reading, as times in ms and amounts.
 
@@ -121,7 +121,7 @@ async def counted_earlier(
     return amounts
 
 
-async def _opening_total(node: WebNode, part: RollUpPart) -> float | None:
+async def _opening_total(node: AnyNode, part: RollUpPart) -> float | None:
     """Return the minimum of the first window. None if it may be a glitch or a restart, rather than where it began."""
     low = await _one(node, QuerySpec(*part.name("min"), start=part.start, limit=1))
     _, highs = (await read_columns(node, QuerySpec(*part.name("max"), limit=2)))[Aggregation.RAW]
@@ -137,16 +137,16 @@ def _rise(earlier: float, later: float) -> float:
     return max(later if later < RESTART_SHARE * earlier else later - earlier, 0)
 
 
-def _dropped_before(node: WebNode, name: Name) -> int:
+def _dropped_before(node: AnyNode, name: Name) -> int:
     series = node.state.find_series(*name)
     return series.dropped_before if series else TIME_MIN
 
 
-async def _one(node: WebNode, spec: QuerySpec) -> TimedValue | None:
+async def _one(node: AnyNode, spec: QuerySpec) -> TimedValue | None:
     return (await _first_of_each(node, spec)).get(spec.metric)
 
 
-async def _first_of_each(node: WebNode, spec: QuerySpec) -> dict[str, TimedValue]:
+async def _first_of_each(node: AnyNode, spec: QuerySpec) -> dict[str, TimedValue]:
     """Return the first reading that a query gives for each metric."""
     found: dict[str, TimedValue] = {}
     for chunk in await read_chunks(node, spec):
@@ -192,7 +192,7 @@ def _joined(earlier: WindowPoint, later: WindowPoint, share: float) -> WindowPoi
 
 
 async def add_rolled_points(
-    points: dict[float, WindowPoint], node: WebNode, spec: QuerySpec, part: RollUpPart, *, is_meter: bool
+    points: dict[float, WindowPoint], node: AnyNode, spec: QuerySpec, part: RollUpPart, *, is_meter: bool
 ) -> None:
     """Add the windows of `spec` from a roll-up. The last value is a meter's last maximum, or else the last mean."""
     found: list[dict[float, float | None]] = []

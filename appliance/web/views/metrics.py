@@ -25,9 +25,10 @@ from starlette.responses import Response
 from appliance.model import Role
 from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.source.subscriber import Subscriber
+from appliance.node.standby import AnyNode
 from appliance.node.status.figures import NodeFigures
 from appliance.node.status.status import NodeStatus, PeerStatus
-from appliance.web.process_info import ProcessInfo, WebNode
+from appliance.web.process_info import ProcessInfo
 from appliance.web.views.process_metrics import PROCESS_METRICS
 
 NS_PER_S: Final = 1e9
@@ -83,7 +84,7 @@ async def get_metrics(request: Request) -> Response:
 class NodeCollector(Collector):
     """Collects the figures of one node for one scrape."""
 
-    def __init__(self, node: WebNode, process_info: ProcessInfo) -> None:
+    def __init__(self, node: AnyNode, process_info: ProcessInfo) -> None:
         self._node = node
         self._process_info = process_info
 

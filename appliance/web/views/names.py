@@ -18,7 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.node.budget import Budget
-from appliance.web.process_info import WebNode
+from appliance.node.standby import AnyNode
 from appliance.web.views.sliced import AT_ONCE, in_order, slices
 
 Name = tuple[str, str]
@@ -109,7 +109,7 @@ class Names:
     They are read again when a series was added or deleted, at most once per NAMES_KEPT_S.
     """
 
-    def __init__(self, node: WebNode) -> None:
+    def __init__(self, node: AnyNode) -> None:
         self._node = node
         self._all = NameSelection(SortedNames(), np.empty(0, np.uint32))
         self._made_s = -math.inf

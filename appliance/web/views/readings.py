@@ -29,13 +29,13 @@ from appliance.model import TEXT_TYPE
 from appliance.node.access.access import Caller
 from appliance.node.interfaces import QueryResult
 from appliance.node.reads.series_search import search_for
+from appliance.node.standby import AnyNode
 from appliance.times.calendar_windows import CalendarWindows, Step, parse_step
 from appliance.times.iso import BareNumber, read_time
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
 from appliance.util.spreadsheet_text import to_spreadsheet
 from appliance.util.text_cells import TYPE_COLUMN, text_cell
 from appliance.web.logins.sessions import Sessions
-from appliance.web.process_info import WebNode
 from appliance.web.server.responses import JsonResponse
 from appliance.web.views.parameters import time_zone, whole
 
@@ -81,7 +81,7 @@ async def get_readings(request: Request) -> Response:
     With text=true each row has the type of its value too.
     """
     sessions: Sessions = request.app.state.sessions
-    node: WebNode = request.app.state.node
+    node: AnyNode = request.app.state.node
     caller = sessions.caller(request)
     if request.scope["http_version"] == "1.0":
         text = (
@@ -212,7 +212,7 @@ _FIRST: Final = "1677-09-21T00:12:43.145224192"
 """The lowest time of 64 bits. numpy uses its number for "not a time"."""
 
 
-def _query_of(request: Request, node: WebNode, caller: Caller) -> tuple[QuerySpec, str]:
+def _query_of(request: Request, node: AnyNode, caller: Caller) -> tuple[QuerySpec, str]:
     """Return the query and the format of the answer. Raise InvalidArgument, or PermissionDenied."""
     asked = request.query_params
     for name in asked:

@@ -25,10 +25,10 @@ from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
 from appliance.limits import NAME_BYTES_MAX
 from appliance.names.roll_ups import is_roll_up
+from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.series.row import Series
-from appliance.web.process_info import WebNode
 from appliance.web.views.alarms import AlarmIndex
 from appliance.web.views.catalog import Catalogs
 from appliance.web.views.names import Name, Names, NameSelection
@@ -97,7 +97,7 @@ COLUMNS: Final[Mapping[str, Callable[[StateMachine, Name], Any]]] = {
 class Orders:
     """The names of all series, in each order that pages ask for."""
 
-    def __init__(self, node: WebNode, names: Names, catalogs: Catalogs) -> None:
+    def __init__(self, node: AnyNode, names: Names, catalogs: Catalogs) -> None:
         self._catalogs = catalogs
         self._node = node
         self._names = names
@@ -166,7 +166,7 @@ async def list_series(request: Request) -> SeriesAnswer:
     `sort` is one of COLUMNS. With `-` before it, the highest value comes first. With s=SENSOR%0AMETRIC the answer has
     only these series, for a page that shows them already.
     """
-    node: WebNode = request.app.state.node
+    node: AnyNode = request.app.state.node
     orders: Orders = request.app.state.orders
     alarms: AlarmIndex = request.app.state.alarms
     offset = whole(request, "offset", default=0, high=10_000_000)
@@ -195,7 +195,7 @@ def _order(request: Request) -> Order:
     return Order(column, is_descending=column != text, with_rollups=with_rollups)
 
 
-def _row(node: WebNode, alarms: AlarmIndex, name: Name) -> ListedSeries | None:
+def _row(node: AnyNode, alarms: AlarmIndex, name: Name) -> ListedSeries | None:
     """Return one row for the numbers and the text of a name."""
     state = node.state
     infos = list(state.series(*name, include_text=True))

@@ -17,9 +17,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
+from appliance.node.standby import AnyNode
 from appliance.node.status.observing import Observation, ObservedStatus, Observer, Observing
 from appliance.web.logins.sessions import Sessions
-from appliance.web.process_info import ProcessInfo, WebNode, describe
+from appliance.web.process_info import ProcessInfo, describe
 from appliance.web.views.parameters import whole
 
 KEEP_ALIVE_S: Final = 15.0
@@ -41,7 +42,7 @@ class LiveHello(Struct):
 
 async def get_cluster(request: Request) -> ClusterAnswer:
     """Answer GET /api/v1/cluster with this node's own status."""
-    node: WebNode = request.app.state.node
+    node: AnyNode = request.app.state.node
     process_info: ProcessInfo = request.app.state.process_info
     return ClusterAnswer(node.name, describe(node.status(), process_info))
 

@@ -9,9 +9,9 @@ from contextlib import aclosing, asynccontextmanager
 from typing import Final
 
 from appliance.errors import Overloaded
+from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.query.spec import Aggregation, QueryChunk, QuerySpec
-from appliance.web.process_info import WebNode
 
 CHARTS_AT_ONCE: Final = 1
 """The number of charts that are read at once. The readers' pool has two threads."""
@@ -45,7 +45,7 @@ class ReadSlots:
 
 
 async def read_columns(
-    node: WebNode, spec: QuerySpec
+    node: AnyNode, spec: QuerySpec
 ) -> dict[Aggregation, tuple[list[float], list[float | None]]]:
     """Return the times in milliseconds and the values of each aggregation. NaN and infinities are None."""
     found: dict[Aggregation, tuple[list[float], list[float | None]]] = {
@@ -58,7 +58,7 @@ async def read_columns(
     return found
 
 
-async def read_chunks(node: WebNode, spec: QuerySpec) -> list[QueryChunk]:
+async def read_chunks(node: AnyNode, spec: QuerySpec) -> list[QueryChunk]:
     """Return the whole result of a query. Its limit or its windows must keep it small."""
     async with aclosing(await node.query(spec)) as result:
         return [chunk async for chunks in result for chunk in chunks]

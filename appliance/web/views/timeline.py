@@ -18,10 +18,10 @@ from msgspec import UNSET, Struct, UnsetType
 from numpy.typing import NDArray
 
 from appliance.node.budget import Budget
+from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.query.spec import QuerySpec
-from appliance.web.process_info import WebNode
 from appliance.web.views.names import Name
 from appliance.web.views.values import as_json_number
 
@@ -115,7 +115,7 @@ class _Readings:
         return self._codes[value]
 
 
-async def timeline(node: WebNode, name: Name, start: int, end: int, *, is_state: bool) -> Timeline:
+async def timeline(node: AnyNode, name: Name, start: int, end: int, *, is_state: bool) -> Timeline:
     """Return the timeline of the span [start, end). Unless `is_state`, all numbers count as one value."""
     states: list[dict[str, Any]] = []
     texts = _Readings("text", states)
@@ -144,7 +144,7 @@ async def timeline(node: WebNode, name: Name, start: int, end: int, *, is_state:
 
 
 async def _backwards(
-    node: WebNode, name: Name, start: int, end: int, *, is_text: bool
+    node: AnyNode, name: Name, start: int, end: int, *, is_text: bool
 ) -> AsyncGenerator[tuple[Times, NDArray[Any]]]:
     """Yield times and values, from the end back to the reading that held at the start."""
     if start >= end or not node.state.find_series(*name, is_text=is_text):
