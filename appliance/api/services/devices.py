@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import Counter
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
 
@@ -17,27 +17,18 @@ from appliance import limits
 from appliance.api import validate
 from appliance.api.access import present_caller
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.services.device_edits import (
-    DEVICE_FIELDS,
-    KINDS,
-    ROOM_FIELD,
-    SERIES_FIELDS,
-    check_reset,
-    edit_of,
-    is_empty,
-    owner_fields,
-)
 from appliance.api.services.device_search import DeviceSearch, has_words
 from appliance.api.slices import ITEMS_PER_MESSAGE
 from appliance.devices.description import Description
 from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument, NotApplied, NotFound, OutcomeUnknown
+from appliance.limits import DISPLAY_NAME_BYTES_MAX
 from appliance.names.roll_ups import rolled_from
 from appliance.names.spelling import composed
 from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode
 from appliance.state import OperationResult
-from appliance.state.descriptions.layer import EMPTY, check_text
+from appliance.state.descriptions.layer import EMPTY, TEXT_BYTES_MAX, Kind, Layer, check_text
 from appliance.tsdb.encoding.series_keys import Names
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SetOwnerFields
@@ -47,6 +38,24 @@ SERIES_PER_OPERATION: Final = limits.DESCRIBED_PER_OPERATION_MAX // 2
 """Each series may bring a device."""
 
 SORTED_PER_TURN: Final = 2_000
+
+KINDS: Final = {
+    Kind.MEASUREMENT: device_pb2.KIND_MEASUREMENT,
+    Kind.METER: device_pb2.KIND_METER,
+    Kind.STATE: device_pb2.KIND_STATE,
+}
+
+SERIES_FIELDS: Final = {
+    field: field for field in ("name", "unit", "kind", "diagnostic", "hidden", "pinned", "device", "words")
+}
+DEVICE_FIELDS: Final = {"name": "device_name", "room": "room", "hidden": "hidden"}
+"""The fields of a request, each with its field of the layer."""
+
+ROOM_FIELD: Final = {"room": "room"}
+
+_RESET_IF_EMPTY: Final = ("name", "device")
+
+Request = device_pb2.SetDescriptionRequest | device_pb2.SetDeviceRequest
 
 
 class DeviceService(Service):
@@ -273,3 +282,59 @@ async def _device_id(search: DeviceSearch, wanted: str) -> str:
 
 def _words(search: str) -> set[str]:
     return set(composed(check_text("search", search)).casefold().split())
+
+
+def check_reset(reset: Sequence[str], *fields: Mapping[str, str]) -> None:
+    known = [name for some in fields for name in some]
+    if len(reset) > len(known) or not set(reset) <= set(known):
+        raise InvalidArgument("reset", f"it takes these fields, each once: {', '.join(known)}")
+
+
+def edit_of(request: Request, fields: Mapping[str, str]) -> SetOwnerFields.Edit:
+    """Return the edit that a request makes of some fields. Raises InvalidArgument."""
+    edit = SetOwnerFields.Edit(reset=[fields[name] for name in request.reset if name in fields])
+    for descriptor, given in request.ListFields():
+        name = descriptor.name
+        if name not in fields:
+            continue
+        if name in request.reset:
+            raise InvalidArgument(name, "it is both set and reset")
+        if name == "words":
+            edit.layer.words.extend(_words_of(given))
+            continue
+        value = given
+        if name == "kind":
+            value = _kind_of(given)
+        elif isinstance(given, str):
+            bytes_max = TEXT_BYTES_MAX[fields[name]]
+            value = composed(check_text(name, given, bytes_max).strip(), bytes_max)
+        if value == "" and name in _RESET_IF_EMPTY:
+            edit.reset.append(fields[name])
+        else:
+            setattr(edit.layer, fields[name], value)
+    return edit
+
+
+def is_empty(edit: SetOwnerFields.Edit) -> bool:
+    return not edit.reset and not edit.layer.ListFields()
+
+
+def owner_fields(layer: Layer, fields: Mapping[str, str]) -> list[str]:
+    """Return the fields of a request that a layer sets."""
+    return [name for name, field in fields.items() if getattr(layer, field) is not None]
+
+
+def _words_of(given: Sequence[str]) -> list[str]:
+    if len(given) != 2:
+        raise InvalidArgument("words", "give one word for 0 and one for 1")
+    zero, one = (composed(check_text("words", word).strip(), DISPLAY_NAME_BYTES_MAX) for word in given)
+    if zero and zero.casefold() == one.casefold():
+        raise InvalidArgument("words", "the words for 0 and for 1 are the same")
+    return [zero, one]
+
+
+def _kind_of(number: int) -> Kind:
+    for kind, known in KINDS.items():
+        if known == number:
+            return kind
+    raise InvalidArgument("kind", f"{number} is not known; use KIND_MEASUREMENT, KIND_METER or KIND_STATE")

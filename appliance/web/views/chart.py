@@ -1,4 +1,4 @@
-"""Answers requests for the points of a chart.
+"""Answers requests for the points of a chart, and for the bars of a meter.
 
 Invariant: an answer has at most POINTS_MAX points, whatever is stored. A span with more readings is drawn as the
 minimum, mean and maximum of windows, which are computed in the readers' pool. The answer comes from this node's own
@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import math
 import time
+from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Final
 from zoneinfo import ZoneInfo
 
@@ -22,11 +24,10 @@ from appliance.devices.descriptions import Descriptions
 from appliance.errors import InvalidArgument
 from appliance.names.roll_ups import usual_ns
 from appliance.node.standby import AnyNode
-from appliance.times.calendar_windows import CalendarWindows, Step
-from appliance.times.nanoseconds import MILLISECOND_NS, TIME_MAX, WEEK_NS
+from appliance.times.calendar_windows import CalendarWindows, Step, find_zone
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, MILLISECOND_NS, TIME_MAX, WEEK_NS
 from appliance.tsdb.query.spec import Aggregation, QuerySpec
 from appliance.web.views.alarms import AlarmIndex, AlarmJson
-from appliance.web.views.bars import MeterBars, bar_windows, bars
 from appliance.web.views.history import (
     History,
     RollUpPart,
@@ -36,6 +37,7 @@ from appliance.web.views.history import (
     counted_earlier,
     find_history,
 )
+from appliance.web.views.names import Name
 from appliance.web.views.parameters import milliseconds, series_part, time_zone, whole
 from appliance.web.views.store_reads import ReadSlots, read_columns
 from appliance.web.views.timeline import Timeline, timeline
@@ -57,6 +59,57 @@ WINDOWED: Final = (Aggregation.MIN, Aggregation.MEAN, Aggregation.MAX, Aggregati
 METER_UNITS: Final = frozenset({"Wh", "kWh", "MWh", "m³", "ft³"})
 METER_ENDINGS: Final = ("_total", "_wh", "_watt_hours", "_kwh", "_kilowatt_hours")
 """A measurement with such a unit or metric may be a meter, so its chart tells the increase too."""
+
+BARS_MAX: Final = 1_000
+BAR_STEPS: Final = {"hour": Step(HOUR_NS), "day": Step(DAY_NS), "month": Step(months=1)}
+
+
+class MeterBars(Struct):
+    edges_ms: list[float]
+    """Bar i lies between the edges i and i + 1."""
+
+    counted: list[float | None]
+    """None for a bar that has no reading to count from, or none at all."""
+
+    after_gap: list[int]
+    """The places of the bars that also hold what was counted in the empty bars before them."""
+
+
+def bar_windows(per: str, zone: ZoneInfo | None, start: int, end: int) -> CalendarWindows:
+    """Return the windows of bars. Raises InvalidArgument if `per` is unknown, or the span would have too many."""
+    if per not in BAR_STEPS:
+        raise InvalidArgument("per", f"{per[:40]!r} is none of {', '.join(BAR_STEPS)}")
+    step = BAR_STEPS[per]
+    if end - start > BARS_MAX * (step.nano or 28 * DAY_NS):
+        raise InvalidArgument("per", f"the span has more than {BARS_MAX} bars of one {per}")
+    return CalendarWindows(step, zone or find_zone("UTC"))
+
+
+async def bars(
+    node: AnyNode, name: Name, start: int, end: int, windows: CalendarWindows, history: History
+) -> MeterBars:
+    """Return the bars of the span [start, end). They add up to its increase."""
+    later = islice(windows.begins(start, end - 1), 1, None)
+    edges_ms = [edge / MILLISECOND_NS for edge in (start, *later, end)]
+    spec = QuerySpec(*name, start=start, end=end, aggregations=(Aggregation.INCREASE,), calendar=windows)
+    times_ms, increases = (await read_columns(node, spec))[Aggregation.INCREASE]
+    # The first window may begin before the span.
+    found = {max(time_ms, edges_ms[0]): each for time_ms, each in zip(times_ms, increases, strict=True)}
+    counted = [found.get(edge) for edge in edges_ms[:-1]]
+    for time_ms, amount in await counted_earlier(node, history, start, end, windows):
+        place = max(bisect_right(edges_ms, time_ms, hi=len(counted)) - 1, 0)
+        counted[place] = (counted[place] or 0) + amount
+    before = QuerySpec(*name, end=start, descending=True, limit=1)
+    last_ms, _ = (await read_columns(node, before))[Aggregation.RAW]
+    is_heard = bool(last_ms)
+    is_gap = is_heard and last_ms[0] * MILLISECOND_NS < windows.begin_of(start - 1)
+    after_gap = []
+    for place, each in enumerate(counted):
+        if each and is_gap:
+            after_gap.append(place)
+        is_gap = is_heard and each is None
+        is_heard = is_heard or each is not None
+    return MeterBars(edges_ms, counted, after_gap)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from typing import Any
 import httpx
 import pytest
 
-from appliance.web.views.bars import BARS_MAX
+from appliance.web.views.chart import BARS_MAX
 from tests.memory_node import memory_node
 from tests.web.web_port import (
     client,
