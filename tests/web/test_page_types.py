@@ -39,5 +39,6 @@ def types() -> str:
 
 @pytest.mark.parametrize("hint", [dict[str, Any], list, HomeRow | defstruct("HomeRow", [])])
 def test_an_unknown_type_or_two_records_of_one_name_are_refused(hint: object) -> None:
-    with pytest.raises(TypeError):
-        GENERATOR["Records"]().type_of(hint)
+    records = GENERATOR["Records"](GENERATOR["Messages"](is_input=False))
+    with pytest.raises(TypeError, match=r"has no type in TypeScript|have one name"):
+        records.type_of(hint)

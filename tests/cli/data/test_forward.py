@@ -93,9 +93,8 @@ def test_a_restored_cluster_does_not_trust_the_index_of_the_old_one(node, raftbe
     receiver.lines.clear()
     node.status["cluster_id"] = "c2"
     write(node, "kitchen", "temperature", THEN + 1)
-    node.run(node.node.trim_log)
     raftberry("forward", receiver.url, "--once")
-    assert line("kitchen", "temperature", THEN + 1) in receiver.lines
+    assert set(receiver.lines) == {line("kitchen", "temperature", time) for time in (THEN, THEN + 1)}
 
 
 @pytest.mark.parametrize("failures", [[0], [502], [504], [503, 503]])
