@@ -23,9 +23,7 @@ from raftberry.v1 import policy_pb2, reading_pb2
 
 
 class PolicyService(Service):
-    """The calls about policies. Invalid policies are refused where the change is
-    applied.
-    """
+    """The calls about policies. Invalid policies are refused where the change is applied."""
 
     descriptor = policy_pb2.DESCRIPTOR.services_by_name["PolicyService"]
 
