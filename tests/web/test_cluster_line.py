@@ -74,7 +74,7 @@ def test_a_single_node_gets_advice_and_no_problem(tmp_path: Path) -> None:
 
 def test_a_problem_that_stops_writes_comes_first_and_nothing_says_that_writes_go_on(tmp_path: Path) -> None:
     line, problems = shown(tmp_path, B_DEAD, a=has(NO_BACKUP), c=has(FULL))
-    assert line == "3 problems: c: no space …"
+    assert line == "b has been silent since 0:10. 3 problems: c: no space …"
     assert problems == ["c: no space", "b is not heard by a", "a: no backup"]
 
 
@@ -88,7 +88,8 @@ def test_a_dead_node_is_one_problem_also_if_an_earlier_version_reports_it_too(tm
 
 def test_a_sentence_of_an_earlier_version_is_shown_and_may_stop_writes(tmp_path: Path) -> None:
     line, problems = shown(tmp_path, B_DEAD, c={"problems": None, "alarms": ["something"]})
-    assert (line, problems) == ("2 problems: c: something …", ["c: something", "b is not heard by a"])
+    assert line == "b has been silent since 0:10. 2 problems: c: something …"
+    assert problems == ["c: something", "b is not heard by a"]
 
 
 def test_the_line_does_not_speak_for_a_leader_that_is_not_heard(tmp_path: Path) -> None:

@@ -32,16 +32,21 @@ export function clusterLine(live) {
     return { text: `No majority${when}: nothing is stored. You see what ${live.own} had then.`, look: "bad" };
   }
   const [worst, ...others] = problemsOf(live).filter((problem) => problem.code !== "no_copy");
-  if (silent.length && !mayStopWrites(worst)) {
-    const begun = Math.min(...silent.map((name) => live.silentSince(name)).filter(Boolean));
-    const how = Number.isFinite(begun) ? `been silent since ${format.since(begun)}` : "gone silent";
-    const comfort = areWritesStored(live) ? " Readings are still stored." : "";
-    return { text: `${format.list(silent)} ${silent.length === 1 ? "has" : "have"} ${how}.${comfort}`, look: "warn" };
-  }
   if (worst) {
-    const text = others.length ? `${others.length + 1} problems: ${worst.text} …` : `1 problem: ${worst.text}`;
-    return { text, look: worst.stops_writes ? "bad" : "warn" };
+    const count = others.length ? `${others.length + 1} problems: ${worst.text} …` : `1 problem: ${worst.text}`;
+    // A silent node is always named. Beside it, only a problem that may stop writes is told.
+    const sentences = silent.length
+      ? [silenceOf(live, silent), mayStopWrites(worst) && count, areWritesStored(live) && "Readings are still stored."]
+      : [count];
+    return { text: sentences.filter(Boolean).join(" "), look: worst.stops_writes ? "bad" : "warn" };
   }
   if (names.length > 1) return { text: `All ${names.length} nodes work.`, look: "good" };
   return { text: "Your readings are on this Pi only. Add a Pi, or download a backup.", link: "#/settings" };
+}
+
+/** @param {Live} live @param {string[]} silent */
+function silenceOf(live, silent) {
+  const begun = Math.min(...silent.map((name) => live.silentSince(name)).filter(Boolean));
+  const how = Number.isFinite(begun) ? `been silent since ${format.since(begun)}` : "gone silent";
+  return `${format.list(silent)} ${silent.length === 1 ? "has" : "have"} ${how}.`;
 }
