@@ -72,6 +72,21 @@ def test_chart_draws_each_kind_of_series_and_sets_an_alarm(tour):
         field(page, "Limit").fill("-10")
         submit(page)
         expect(page.locator(".chart-note")).to_contain_text("rings above -10")
+        press(page, "Remove Freezer Temperature")
+        expect(page.locator(".u-over")).to_have_count(2)
+        expect(page.locator(".plot")).to_be_focused()
+
+
+def test_back_skips_the_step_of_a_dialog_also_after_a_reload(tour):
+    with tour.owner_page("#/settings") as page:
+        page.get_by_role("link", name="Home", exact=True).click()
+        press(page, "All of Bedroom")
+        page.get_by_role("dialog").get_by_role("link", name="Temperature").click()
+        expect(page.locator(".u-over")).to_be_visible()
+        page.reload()
+        for title in ("Home", "Settings"):
+            page.go_back()
+            expect(page).to_have_title(f"{title} · Raftberry")
 
 
 def test_chart_asks_again_at_a_press_after_a_failure(tour):

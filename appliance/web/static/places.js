@@ -1,4 +1,5 @@
-// Back and Forward return to the place on a page that the reader left. A browser cannot: the page is empty at first.
+// Back and Forward. They return to the place on a page that the reader left, which a browser cannot, because the page
+// is empty at first. While a dialog is open, Back closes it.
 
 const PLACES_MAX = 50;
 const FILLED_WITHIN_MS = 5000;
@@ -38,3 +39,24 @@ export function returnToPlace(content) {
   };
   growth.observe(content);
 }
+
+/** Add a step to the history, so that Back closes the dialog on top and stays on the page. */
+export function catchBack() {
+  if (history.state === "dialog") return;
+  history.replaceState("below dialog", "");
+  history.pushState("dialog", "");
+}
+
+/** @param {PopStateEvent} event */
+function onBack({ state }) {
+  if (state !== "below dialog") return;
+  history.replaceState(null, "");
+  const open = [...document.querySelectorAll("dialog")].filter((each) => each.open);
+  // The dialog was closed in another way, so the reader means the page before.
+  if (!open.length) return history.back();
+  open.pop()?.close();
+  if (open.length) catchBack();
+}
+
+// The steps outlast a reload.
+addEventListener("popstate", onBack);

@@ -139,7 +139,13 @@ export default function ChartPage({ parameters }) {
     setNames([...names, { sensor, metric }]);
   }
 
-  const remove = (/** @type {Name} */ name) => setNames(names.filter((each) => keyOf(each) !== keyOf(name)));
+  /** @param {Name} name */
+  function remove(name) {
+    setNames(names.filter((each) => keyOf(each) !== keyOf(name)));
+    // The button that has the focus goes with the series.
+    /** @type {HTMLElement | null} */ (document.querySelector(".plot"))?.focus({ preventScroll: true });
+  }
+
   const drawn = chart?.drawn ?? [];
   const alone = drawn.length === 1 ? drawn[0].answer : null;
   const stored = drawn.filter(({ answer }) => answer.exists || answer.timeline);

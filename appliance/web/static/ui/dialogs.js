@@ -1,5 +1,6 @@
 // Dialogs, which are sheets from the bottom on a phone. Back closes one, and so does leaving the page.
 
+import { catchBack } from "../places.js";
 import { Form } from "./forms.js";
 import { useId, useListener } from "./hooks.js";
 import { createContext, html, render, useContext, useLayoutEffect, useRef } from "./preact.js";
@@ -81,22 +82,3 @@ export const showOnce = (title, content) =>
 
 const Done = () =>
   html`<div class="actions"><button type="button" class="primary" onClick=${useClose()}>Done</button></div>`;
-
-/** Add a step to the history, so that Back closes the dialog on top and stays on the page. */
-function catchBack() {
-  if (history.state === "dialog") return;
-  history.replaceState("below dialog", "");
-  history.pushState("dialog", "");
-  addEventListener("popstate", onBack);
-}
-
-/** @param {PopStateEvent} event */
-function onBack({ state }) {
-  if (state !== "below dialog") return;
-  history.replaceState(null, "");
-  const open = [...document.querySelectorAll("dialog")].filter((each) => each.open);
-  // The dialog was closed in another way, so the reader means the page before.
-  if (!open.length) return history.back();
-  open.pop()?.close();
-  if (open.length) catchBack();
-}
