@@ -47,7 +47,7 @@ class Page(Enum):
     NONE = auto()
     OWNER = auto()
     READER = auto()
-    """Those of every caller that may see the dashboard. The handler checks the caller's scopes, as it does for gRPC."""
+    """Every caller that may see the dashboard. The handler checks the caller's scopes, as it does for gRPC."""
 
 
 class Method(Generic[Request, Response]):
