@@ -155,8 +155,10 @@ async def test_the_number_of_metrics_does_not_depend_on_the_series(node) -> None
     await store_each(node, [("kitchen", "temperature")])
     few = await scrape(node)
     await store_each(node, ((f"s{number}", "value") for number in range(500)))
-    # The turns of the loop have their own few labels, which come with the first turn of a kind.
-    assert not [name for name, _ in few.keys() ^ (await scrape(node)).keys() if "_loop_" not in name]
+    changed = few.keys() ^ (await scrape(node)).keys()
+    # Turns of the loop and events have their own few labels, which come with the first one of a kind.
+    assert not [name for name, _ in changed if "_loop_" not in name and "_consensus_events_" not in name]
+    assert not [value for _, labels in changed for _, value in labels if re.search(r"\bs\d+\b", value)]
 
 
 async def test_every_metric_of_ours_has_a_help_text_and_units_that_prometheus_names(http) -> None:
