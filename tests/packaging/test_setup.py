@@ -1,4 +1,4 @@
-"""What script/setup asks of apt, pip and npm, in a copy of it whose apt serves two small packages."""
+"""The calls of script/setup to apt, pip and npm, in a copy of it whose apt serves two small packages."""
 
 from __future__ import annotations
 
