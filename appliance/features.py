@@ -70,7 +70,7 @@ LOGINS: Final = 11
 REMINDERS: Final = 11
 """Alarms may repeat their notification, and targets may be e-mail, Telegram, Gotify or Pushover."""
 
-LEVEL: Final = 11
+LEVEL: Final = 12
 """The highest level that this version knows."""
 
 REQUIRED: Final[Mapping[str, int]] = {
