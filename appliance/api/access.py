@@ -15,6 +15,7 @@ from typing import Any, Final
 import grpc
 
 from appliance.api.calls import Context, Handler, Handlers, abort
+from appliance.api.open_streams import OpenStreams
 from appliance.errors import RaftberryError
 from appliance.node.access.access import EVERYONE, Access, Caller, token_of
 from appliance.rpc.methods import METHODS, Token
@@ -55,8 +56,9 @@ class GatedHandlers(grpc.GenericRpcHandler):
     If `access` is None, as on the local socket, every caller may do everything.
     """
 
-    def __init__(self, handlers: Handlers, access: Access | None) -> None:
+    def __init__(self, handlers: Handlers, access: Access | None, streams: OpenStreams) -> None:
         self._handlers = handlers
+        self._streams = streams
         self._access = access
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
@@ -73,7 +75,16 @@ class GatedHandlers(grpc.GenericRpcHandler):
         except RaftberryError as error:
             return _refusal(error)
         _CALLER.set(caller)
+        if caller.is_limited and isinstance(handler, grpc.RpcMethodHandler) and handler.response_streaming:
+            return self._ending_with_token(handler, caller)
         return handler
+
+    def _ending_with_token(self, handler: Any, caller: Caller) -> Handler:
+        def begin(raw: bytes, context: Context) -> Any:
+            self._streams.add(context, caller)
+            return handler.unary_stream(raw, context)
+
+        return grpc.unary_stream_rpc_method_handler(begin, None, handler.response_serializer)
 
 
 def _authorization(details: grpc.HandlerCallDetails) -> str | None:

@@ -21,6 +21,7 @@ from appliance import limits
 from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
 from appliance.api.calls import Service, log
+from appliance.api.open_streams import OpenStreams
 from appliance.api.services import cluster, devices, key_value, mqtt, policy, reading, sample, tokens
 from appliance.api.write.arrivals import note_end
 from appliance.errors import ConfigurationError
@@ -114,6 +115,7 @@ class ClientServer:
 
         self._node = node
         self._access = access
+        self._streams = OpenStreams()
         self._address = address
         self._credentials = credentials
         self._health = health.aio.HealthServicer()
@@ -154,12 +156,13 @@ class ClientServer:
             self._health_task.cancel()
         await self._health.enter_graceful_shutdown()
         await server.stop(grace)
+        self._streams.close()
         if self._address.startswith(UNIX_PREFIX):
             Path(self._address.removeprefix(UNIX_PREFIX)).unlink(missing_ok=True)
         log.info("client port closed address=%s port=%d", self._address, self.port)
 
     def _new_server(self) -> Server:
-        gate = GatedHandlers(self.handlers, self._access)
+        gate = GatedHandlers(self.handlers, self._access, self._streams)
         short_names = {path: path.rpartition(".")[2] for path in self.handlers}
 
         def on_end(call: Call) -> None:

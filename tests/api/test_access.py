@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from dataclasses import asdict
 from typing import Any
 from unittest.mock import patch
 
@@ -14,10 +15,12 @@ from grpc import aio
 
 from api.v1 import key_value_pb2 as sample_pb2
 from api.v1 import raft_pb2
+from appliance.api import open_streams, visible_status
 from appliance.api.services import key_value
 from appliance.api.watch_messages import WatchMessages
 from appliance.node.access.access import Access
 from appliance.node.access.tokens import hash_token
+from appliance.node.status.status import Problem, with_problems
 from appliance.rpc.methods import (
     CREATE_TOKEN,
     DELETE,
@@ -25,6 +28,7 @@ from appliance.rpc.methods import (
     GET,
     GET_LATEST,
     GET_SAMPLE,
+    GET_STATUS,
     LIST,
     LIST_SERIES,
     LIST_TOKENS,
@@ -36,12 +40,14 @@ from appliance.rpc.methods import (
     SET_SERIES,
     STREAM_WRITE,
     WATCH,
+    WATCH_EVENTS,
     WATCH_KEYS,
     WRITE,
     Method,
     Token,
 )
 from appliance.state.access import TokenRecord, token_message
+from appliance.state.membership import AddLearner
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import access_pb2, cluster_pb2, device_pb2, key_value_pb2, reading_pb2
 from tests.api.harness import Api, reason_of, serving
@@ -54,6 +60,7 @@ TOKENS = {
     "twin": TokenRecord("twin", b"", read=("greenhouse/*",), key_read=("heating/*",)),
     "cook": TokenRecord("cook", b"", read=("kitchen/*",), key_read=("oven/*",)),
     "operator": TokenRecord("operator", b"", write=("*",), is_operator=True),
+    "wall": TokenRecord("wall", b"", read=("*",)),
     "slow": TokenRecord("slow", b"", write=("*",), requests_per_second=1),
 }
 
@@ -213,6 +220,56 @@ async def test_a_watch_shows_only_what_the_token_may_read_and_ends_with_it(secur
     with pytest.raises(aio.AioRpcError) as end:
         await watch.read()
     assert end.value.code() is grpc.StatusCode.UNAUTHENTICATED
+
+
+@pytest.mark.parametrize("method", [WATCH, WATCH_KEYS, WATCH_EVENTS], ids=lambda one: one.name)
+async def test_an_idle_stream_ends_with_its_token(secured: Api, method: Method) -> None:
+    fields = {"is_prefix": True} if method is WATCH_KEYS else {}
+    with patch.object(open_streams, "CHECK_EVERY_S", 0.01):
+        revoked, kept = (secured.using(token).stream(method, **fields) for token in ("reader", "twin"))
+        for stream in (revoked, kept):
+            await stream.initial_metadata()
+        await secured.using("operator").call(REVOKE_TOKEN, name="reader")
+        with pytest.raises(aio.AioRpcError) as end:
+            async for _ in revoked:
+                pass
+    assert end.value.code() is grpc.StatusCode.UNAUTHENTICATED
+    assert kept.cancel()
+
+
+@pytest.mark.parametrize(
+    ("token", "sees_names"), [("writer", False), ("reader", False), ("wall", True), ("operator", True)]
+)
+async def test_a_problem_that_is_not_listed_shows_a_limited_token_only_its_code(
+    secured: Api, token: str, sees_names: bool
+) -> None:
+    node = secured.node
+    await node.change_members(AddLearner(2, "node-2", "h:1", promote=False), deadline_ns=None)
+    problems = [Problem("no_majority", "no majority"), Problem("added_tomorrow", "cellar/safe is open")]
+    own = with_problems(node.status(), problems)
+    of_peer = {"name": "node-2", "role": "follower", "alarms": list(own.alarms)}
+
+    async def ask_peers(*_: object) -> dict[str, Any]:
+        return {"node-2": of_peer | {"problems": list(map(asdict, problems))}, "node-1": of_peer}
+
+    access = Access(lambda: node.state.access, FakeClock(), is_token_required=True)
+    async with serving(node, access=access, ask_peers=ask_peers) as api:
+        with patch.object(node, "status", return_value=own):
+            alone = await api.using(token).call(GET_STATUS)
+            whole = await api.using(token).call(GET_STATUS, asks_peers=True)
+    without_codes, peer = whole.peer_statuses
+    for status in (alone, whole, peer):
+        assert status.alarms[0] == "no majority"
+        assert status.alarms[1].startswith("cellar/safe" if sees_names else "added_tomorrow: ")
+    assert len(without_codes.alarms) == 2
+    assert ("cellar" in str(whole)) is sees_names
+
+
+async def test_a_field_of_the_status_that_is_not_listed_is_hidden_from_a_limited_token(secured: Api) -> None:
+    with patch.object(visible_status, "PUBLIC_TEXT_FIELDS", visible_status.PUBLIC_TEXT_FIELDS - {"leader"}):
+        limited, whole = [await secured.using(token).call(GET_STATUS) for token in ("writer", "wall")]
+    assert (limited.name, limited.leader, limited.term) == (whole.name, "", whole.term)
+    assert whole.leader
 
 
 async def test_keys_outside_the_scope_are_not_listed(secured: Api) -> None:

@@ -23,9 +23,11 @@ from appliance.api.calls import (
     deadline_ns,
     live_stream,
 )
-from appliance.errors import ConditionFailed, InvalidArgument, NoLeader, PermissionDenied
+from appliance.api.visible_status import hide_unreadable
+from appliance.errors import ConditionFailed, InvalidArgument, NoLeader
 from appliance.model import Configuration, Member
 from appliance.node.standby import AnyNode
+from appliance.node.status.status import NodeStatus
 from appliance.state.membership import (
     AddLearner,
     Change,
@@ -45,30 +47,25 @@ AskPeers = Callable[[Collection[str], float], Awaitable[Mapping[str, Mapping[str
 """Takes names of peers and a timeout in seconds. Returns the statuses that came, as the dashboard gets them."""
 
 
+def _own_status(status: NodeStatus) -> cluster_pb2.GetStatusResponse:
+    """Return this node's status as the caller may see it."""
+    message = convert.status_message(status)
+    hide_unreadable(message, {one.text: one.code for one in status.problems or ()}, present_caller())
+    return message
+
+
 def _peer_status(fields: Mapping[str, Any] | None) -> cluster_pb2.GetStatusResponse | None:
-    """Return a peer's status as a message. None if there is none, or another version wrote it unreadably."""
+    """Return a peer's status as the caller may see it. None if there is none, or it is unreadable."""
     if fields is None:
         return None
     named = {**fields, "role": f"ROLE_{str(fields.get('role')).upper()}"}
     try:
-        return json_format.ParseDict(named, cluster_pb2.GetStatusResponse(), ignore_unknown_fields=True)
+        message = json_format.ParseDict(named, cluster_pb2.GetStatusResponse(), ignore_unknown_fields=True)
     except json_format.ParseError:
         return None
-
-
-def _readable(response: cluster_pb2.GetStatusResponse) -> cluster_pb2.GetStatusResponse:
-    """Remove the wired sensors that the caller may not read, and return the response. Any token gets a status."""
-    try:
-        may_read = present_caller().check_read("*", "*")
-    except PermissionDenied:
-        may_read = lambda _sensor, _metric: False  # noqa: E731
-    if may_read is not None:
-        for status in (response, *response.peer_statuses):
-            for index, one in reversed(list(enumerate(status.wired_sensors))):
-                if not all(may_read(one.sensor, metric) for metric in one.values or ["*"]):
-                    del status.wired_sensors[index]
-                    status.has_unreadable_wired_sensors = True
-    return response
+    codes = {one.get("text"): one.get("code") for one in fields.get("problems") or ()}
+    hide_unreadable(message, codes, present_caller())
+    return message
 
 
 def _peers_wait_s(context: Context) -> float:
@@ -94,17 +91,17 @@ class ClusterService(Service):
         self, request: cluster_pb2.GetStatusRequest, context: Context
     ) -> cluster_pb2.GetStatusResponse:
         if not request.asks_peers or self._ask_peers is None:
-            return _readable(convert.status_message(self._node.status()))
+            return _own_status(self._node.status())
         name = self._node.name
         connected = [peer.name for peer in self._node.status().peers if peer.connected and peer.name != name]
         responses = await self._ask_peers(connected, _peers_wait_s(context))
-        response = convert.status_message(self._node.status())
+        response = _own_status(self._node.status())
         for peer in response.peers:
             if (status := _peer_status(responses.get(peer.name))) is not None:
                 response.peer_statuses.append(status)
             elif peer.name != name:
                 response.silent_peers.append(peer.name)
-        return _readable(response)
+        return response
 
     async def ListArrivals(
         self, request: cluster_pb2.ListArrivalsRequest, context: Context
@@ -207,6 +204,7 @@ class ClusterService(Service):
             # The client learns that it is subscribed before the first event.
             await context.send_initial_metadata(())
             async for events in subscription:
+                present_caller().check_valid()
                 for start in range(0, len(events), EVENTS_PER_MESSAGE_MAX):
                     part = events[start : start + EVENTS_PER_MESSAGE_MAX]
                     yield cluster_pb2.WatchEventsResponse(

@@ -48,6 +48,9 @@ class Caller(Protocol):
         Raises RateLimited, and Unauthenticated if the token was revoked or has expired.
         """
 
+    def check_valid(self) -> None:
+        """Raise Unauthenticated if the token was revoked or has expired. Does not count as a request."""
+
     def check_operator(self, what: str) -> None: ...
     def check_write(self, sensor: str, metric: str) -> None: ...
     def check_read(self, sensor: str, metric: str) -> Callable[[str, str], bool] | None:
@@ -70,6 +73,8 @@ class Everyone:
     read_scopes = None
 
     def check(self) -> None: ...
+
+    def check_valid(self) -> None: ...
 
     def check_operator(self, what: str) -> None: ...
 
@@ -113,6 +118,9 @@ class TokenCaller:
     @property
     def may_read_all(self) -> bool:
         return "*" in map(_shortest, self.record.read)
+
+    def check_valid(self) -> None:
+        self._access.check(self.record)
 
     def check(self) -> None:
         self._access.check(self.record)

@@ -13,7 +13,10 @@ class Problem:
     """Something wrong with a node or the cluster. Logic reads every field but `text`, which is for people."""
 
     code: str
-    """The kind, such as `no_space`. Nodes of different versions exchange it, so it never changes."""
+    """The kind, such as `no_space`. Nodes of different versions exchange it, so it never changes.
+
+    A token with limited rights gets the code in place of the text, unless api/visible_status.py lists the code.
+    """
 
     text: str
     """The sentence of `raftberry status`. A problem with an empty text does not exist at present."""
