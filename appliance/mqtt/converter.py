@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
 from appliance import limits
@@ -31,7 +32,7 @@ from appliance.mqtt.discovery.configs import is_discovery
 from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.forms import PayloadForms
-from appliance.mqtt.messages.reader import MessageReader, MessageRefused, ParsedMessage
+from appliance.mqtt.messages.reader import MessageReader, MessageRefused, ParsedMessage, series_at
 from appliance.mqtt.messages.reader import Value as Parsed
 from appliance.mqtt.messages.text_rules import why_no_number
 from appliance.mqtt.messages.topics import Filters
@@ -190,7 +191,12 @@ class MessageConverter:
         return bool(matching) or not message.topic
 
     def _parse(self, message: Publication, arrival_ns: int) -> Steps[list[Parsed]]:
-        reader = MessageReader(message.topic, message.payload, arrival_ns, self._filters, self._exists)
+        if self.discovery.early.awaits(message.topic):
+            yield self._start(self.discovery.describe_early(message.topic))
+        is_discovered = partial(self._is_discovered, message.topic)
+        reader = MessageReader(
+            message.topic, message.payload, arrival_ns, self._filters, self._exists, is_discovered
+        )
         topic = message.topic[:EXAMPLE_CHARACTERS_MAX]
         try:
             yield from reader.read()
@@ -202,6 +208,8 @@ class MessageConverter:
                 self.set_aside.add(message.topic, str(error))
             return []
         self._count_omissions(topic, reader.found)
+        if reader.found.why_cut:
+            self.set_aside.add(message.topic, reader.found.why_cut)
         if not reader.found.values and METADATA in reader.found.counts:
             self._why_empty = "it is a command, metadata or an identifier"
         if reader.found.values:
@@ -243,7 +251,14 @@ class MessageConverter:
         """Return whether text is stored. Without the `heat` after an `off`, the latest value would stay 0."""
         if self._is_named(topic) or (series[1] in UNIT_METRICS and topic.endswith("/SENSOR")):
             return True
-        return any(self._has(_key(series, is_text=each)) for each in (True, False))
+        has_series = any(self._has(_key(series, is_text=each)) for each in (True, False))
+        return has_series or self.discovery.describes(series)
+
+    def _is_discovered(self, topic: str, spelled: Series) -> bool:
+        """Return whether discovery names a series. Of an object, it must name the value and not just the topic."""
+        if self.discovery.describes(kept_name(self._node.state.keeps_spelling, *spelled)):
+            return True
+        return self.discovery.topics.names(topic) and spelled == series_at(topic, ())
 
     def _is_named(self, topic: str) -> bool:
         """Return whether a filter or a discovery message names a topic that is read."""

@@ -58,7 +58,7 @@ def long_key_above_many(size: int) -> bytes:
 
 
 def backlog(target: Target, count: int) -> str:
-    content = b"{%s}" % b",".join(b'"k%d":%d.5' % (key, key) for key in range(300))
+    content = b"{%s}" % b",".join(b'"k%d":%d.5' % (key, key) for key in range(1_100))
     return publish(target, [("home/inverter", content)] * count)
 
 
@@ -80,5 +80,5 @@ CASES: Final = [
     Case(
         "a long topic", lambda target, size: publish(target, [("home/" + "ä" * size, b"1")]), 30_000, "passed"
     ),
-    Case("a backlog", backlog, 1_000, "passed"),
+    Case("a backlog", backlog, 300, "passed"),
 ]

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -22,12 +23,13 @@ from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX, METADATA, MQTT, Le
 from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import DiscoveryConfig, UnreadableConfig, has_wildcard, is_discovery
 from appliance.mqtt.discovery.layers import describe_entity
-from appliance.mqtt.discovery.topics import DiscoveredTopics
+from appliance.mqtt.discovery.topics import DiscoveredTopics, EarlySeries
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.spelling import kept_name
 from appliance.node.budget import Budget
 from appliance.node.runtime import Node
 from appliance.state.descriptions.discovery import Described
+from appliance.state.descriptions.layer import EMPTY
 from raftberry.internal.v1.command_pb2 import Operation
 
 log = logging.getLogger(__name__)
@@ -78,6 +80,7 @@ class Discovery:
         self._node = node
         self._left_out = left_out
         self.topics = DiscoveredTopics()
+        self.early = EarlySeries()
         self._waiting = _Payloads()
         self._with_wildcards = _Payloads()
         self._matched: dict[str, set[str]] = {}
@@ -102,6 +105,18 @@ class Discovery:
                 self._newly_matched.add(wildcard)
                 self._changed.set()
 
+    def describes(self, series: Series) -> bool:
+        """Return whether a message describes a series, be it one that an earlier reader of the broker heard."""
+        return self._node.state.descriptions.discovery.of_series(series) is not EMPTY or series in self.early
+
+    async def describe_early(self, state_topic: str) -> None:
+        """Find the series of the waiting messages that name a topic, whose first state has come."""
+        with Budget() as budget:
+            for topic in self.early.take(state_topic):
+                if payload := self._waiting.by_topic.get(topic):
+                    with suppress(Exception):  # `store_waiting` reports it.
+                        self.early.add(await self.describe(topic, payload, budget))
+
     async def run(self) -> None:
         """Store the descriptions, until cancelled. They wait while a node has a version without them."""
         while True:
@@ -121,6 +136,7 @@ class Discovery:
                 payload = self._waiting.pop(topic)
                 described = None if payload is None else await self._storable(topic, payload, budget)
                 if described is not None:
+                    self.early.add(described)
                     batch.append((topic, described))
                     count += len(described) or 1
                 if count >= limits.DESCRIBED_PER_OPERATION_MAX:
@@ -128,6 +144,8 @@ class Discovery:
                     batch, count = [], 0
                 await budget.pause()
             await self._store(batch)
+            if not self._waiting.by_topic:
+                self.early = EarlySeries()
 
     def _hear_config(self, topic: str, payload: bytes) -> None:
         try:
@@ -138,6 +156,8 @@ class Discovery:
             return
         before = self.topics.named_by(topic)
         is_kept = self.topics.hear(topic, named)
+        if not self._node.state.descriptions.discovery.of_topic(topic):
+            self.early.hear(topic, self.topics.named_by(topic))
         for each in before:
             if each in self._matched and not self.topics.has(each):
                 del self._matched[each]

@@ -8,14 +8,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from itertools import islice
 from typing import Final
 
+from appliance.ingest.readings import Series
 from appliance.limits import MIB
 from appliance.mqtt.discovery.configs import TOPIC_CHARACTERS_MAX, has_wildcard
 
 TOPICS_PER_MESSAGE_MAX: Final = 1_000
 SIZE_BYTES_MAX: Final = 16 * MIB
 SHAPES_MAX: Final = 32
+EARLY_MAX: Final = 10_000
 
 _NAME_BYTES: Final = 150
 """The memory of a kept name, besides its characters."""
@@ -78,6 +81,38 @@ class DiscoveredTopics:
             if not self._counts[each]:
                 del self._counts[each]
         self._shapes -= Counter(filter(None, map(_shape_of, named)))
+
+
+class EarlySeries:
+    """The series of new discovery messages, until their descriptions are stored.
+
+    A device sends its first state right after its discovery message, and may send the next one days later.
+    """
+
+    def __init__(self) -> None:
+        self._topics: dict[str, list[str]] = {}
+        """The discovery topics whose series are not known yet, by state topic."""
+
+        self._topic_count = 0
+        self._series: set[Series] = set()
+
+    def __contains__(self, series: Series) -> bool:
+        return series in self._series
+
+    def hear(self, topic: str, state_topics: Iterable[str]) -> None:
+        for each in islice(state_topics, EARLY_MAX - self._topic_count):
+            self._topics.setdefault(each, []).append(topic)
+            self._topic_count += 1
+
+    def awaits(self, state_topic: str) -> bool:
+        return state_topic in self._topics
+
+    def take(self, state_topic: str) -> list[str]:
+        """Return the discovery topics that name a state topic, and forget them."""
+        return self._topics.pop(state_topic, [])
+
+    def add(self, series: Iterable[Series]) -> None:
+        self._series.update(islice(series, EARLY_MAX - len(self._series)))
 
 
 def _shape_of(named: str) -> Shape | None:

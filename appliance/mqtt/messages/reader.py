@@ -33,11 +33,14 @@ from appliance.mqtt.messages.text_rules import (
     names_something,
     why_unfit,
 )
-from appliance.mqtt.messages.topics import COMMAND, Filters, is_log
+from appliance.mqtt.messages.topics import COMMAND, REQUEST, Filters, is_log
 from appliance.names.from_tags import metric_name, sensor_name, switch_value
 
-VALUES_MAX: Final = 200
-"""The most numbers in a message. As many texts are stored beside them."""
+VALUES_MAX: Final = 1_000
+"""The most numbers in a message. A roof of 100 solar panels has some 900."""
+
+TEXTS_MAX: Final = 200
+"""The most texts that are stored beside the numbers."""
 
 PAYLOAD_BYTES_MAX: Final = 64 << 10
 PATH_CHARACTERS_MAX: Final = 4_096
@@ -54,7 +57,8 @@ VALUE: Final = "value"
 IDENTIFIER: Final = "an identifier"
 IDENTIFIERS_MAX: Final = 8
 
-_TOO_MANY_TEXTS: Final = f"not stored: the message has more than {VALUES_MAX} texts"
+_TOO_MANY_TEXTS: Final = f"not stored: the message has more than {TEXTS_MAX} texts"
+_TOO_MANY_VALUES: Final = f"it has more than {VALUES_MAX} values"
 
 _NESTED: Final = (tuple, list)
 
@@ -77,6 +81,9 @@ _LINE_TIME: Final = re.compile(r" (\d{1,19})\Z", re.ASCII)
 Steps = Generator[None, None, None]
 Exists = Callable[[Series, bool], bool]
 """Tells whether a series is stored already. The second argument says whether that of text is meant."""
+
+IsDiscovered = Callable[[Series], bool]
+"""Tells whether a discovery message names a series as a state."""
 
 
 class MessageRefused(ValueError):
@@ -110,6 +117,9 @@ class ParsedMessage:
     omissions: list[Omission] = field(default_factory=list)
     identifiers: list[tuple[str, str]] = field(default_factory=list)
     """Paths and values that name the sender, and are no part of the sensor's name."""
+
+    why_cut: str = ""
+    """The reason why only the numbers that discovery names are kept, or an empty text."""
 
     def leave_out(self, reason: str, path: str, value: object, remark: str, count: int = 1) -> None:
         self.counts[reason] += count
@@ -156,12 +166,22 @@ def number_of(value: object) -> float | None:
 class MessageReader:
     """Reads one message into `found`."""
 
-    def __init__(self, topic: str, payload: bytes, now_ns: int, filters: Filters, exists: Exists) -> None:
+    def __init__(
+        self,
+        topic: str,
+        payload: bytes,
+        now_ns: int,
+        filters: Filters,
+        exists: Exists,
+        is_discovered: IsDiscovered = lambda _: False,
+    ) -> None:
         self._topic = topic
         self._payload = payload
         self._now_ns = now_ns
         self._filters = filters
         self._has_series = exists
+        self._is_discovered = is_discovered
+        self._is_object = False
         self._other_content = ""
         self._is_json = False
         self._unusable_times: dict[str, str] = {}
@@ -239,14 +259,16 @@ class MessageReader:
     def _read_plain(self, content: object, time_ns: int | None = None) -> Steps:
         """Read a value or a list, whose metric is the last level of the topic."""
         sensor, metric = _split(self._topic)
-        leaves = yield from self._numbers(metric, content)
-        yield from self._take(sensor_name(sensor), leaves, time_ns)
+        sensor = sensor_name(sensor)
+        leaves = yield from self._numbers(sensor, metric, content)
+        yield from self._take(sensor, leaves, time_ns)
 
     def _has_text_series(self) -> bool:
         """Return whether the topic has a series of text for its single values."""
         return self._exists(series_at(self._topic, ()), is_text=True)
 
     def _read_object(self, members: lenient_json.Members) -> Steps:
+        self._is_object = True
         content = dict(members)
         time_ns, time_keys, self._unusable_times = own_time(content, self._now_ns)
         device = device_of(self._topic, content)
@@ -256,11 +278,13 @@ class MessageReader:
             members = tuple(_with_domoticz_values(*member) for member in members)
         yield from self._pause()
         sensor = sensor_name(self._topic)
-        leaves = yield from self._numbers("", members, unwanted=self._without_series(sensor, time_keys))
+        leaves = yield from self._numbers(
+            sensor, "", members, unwanted=self._without_series(sensor, time_keys)
+        )
         if device is not None and (device.is_certain or not (yield from self._any_exists(sensor, leaves))):
             sensor = sensor_name(f"{self._topic}/{device.name}")
             self.found = ParsedMessage()
-            leaves = yield from self._numbers("", members, unwanted={*time_keys, *device.keys})
+            leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
         yield from self._take(sensor, leaves, time_ns)
 
     def _without_series(self, sensor: str, keys: list[str]) -> set[str]:
@@ -275,15 +299,17 @@ class MessageReader:
         return False
 
     def _numbers(
-        self, path: str, content: object, unwanted: set[str] | None = None
+        self, sensor: str, path: str, content: object, unwanted: set[str] | None = None
     ) -> Generator[None, None, list[_Leaf]]:
         """Return the leaves that hold numbers, and keep the others. Skip the paths that are `unwanted`.
 
-        Optional numbers never make a message too large: they are all left out if they do not all fit.
+        Optional numbers never make a message too large: they are all left out if they do not all fit. Numbers that
+        discovery names are kept in any case.
         """
         required: list[_Leaf] = []
         optional: list[_Leaf] = []
-        optional_count = 0
+        discovered: list[_Leaf] = []
+        counts = {False: 0, True: 0}
         self._texts = []
         self._optional_texts = []
         for leaf in _leaves(path, content):
@@ -299,19 +325,41 @@ class MessageReader:
                 self._note_text(leaf)
                 continue
             leaf.number = number
-            if leaf.is_optional:
-                optional_count += 1
-                if optional_count <= VALUES_MAX:
-                    optional.append(leaf)
-            elif len(required) < VALUES_MAX:
-                required.append(leaf)
-            else:
-                raise MessageRefused(f"it has more than {VALUES_MAX} values")
-        if len(required) + optional_count <= VALUES_MAX:
+            counts[leaf.is_optional] += 1
+            if counts[leaf.is_optional] <= VALUES_MAX:
+                (optional if leaf.is_optional else required).append(leaf)
+            elif len(discovered) < VALUES_MAX:
+                discovered += yield from self._discovered(sensor, [leaf])
+        count = counts[False] + counts[True]
+        if count <= VALUES_MAX:
             return required + optional
-        remark = f"lists are not stored if the message then has more than {VALUES_MAX} values"
-        self.found.leave_out(left_out.REFUSED, optional[0].path, optional[0].value, remark, optional_count)
-        return required
+        discovered = (yield from self._discovered(sensor, optional)) + discovered
+        if counts[False] + len(discovered) <= VALUES_MAX:
+            kept, first = required + discovered, optional[0]
+            remark = f"lists are not stored if the message then has more than {VALUES_MAX} values"
+        else:
+            kept, first = ((yield from self._discovered(sensor, required)) + discovered)[:VALUES_MAX], None
+            if not kept:
+                raise MessageRefused(_TOO_MANY_VALUES)
+            remark = f"{_TOO_MANY_VALUES}, so only those that discovery names are stored"
+            self.found.why_cut = "" if self._other_content else remark
+        self.found.leave_out(
+            left_out.REFUSED,
+            first.path if first else "",
+            first.value if first else "",
+            remark,
+            count - len(kept),
+        )
+        return kept
+
+    def _discovered(self, sensor: str, leaves: list[_Leaf]) -> Generator[None, None, list[_Leaf]]:
+        """Return the leaves that discovery names."""
+        found = []
+        for leaf in leaves:
+            if self._is_discovered((sensor, metric_name(leaf.path or VALUE))):
+                found.append(leaf)
+            yield
+        return found
 
     def _note_sender(self, leaf: _Leaf) -> None:
         """Keep a leaf that names the sender. One in a list names something else, such as a gateway."""
@@ -323,7 +371,7 @@ class MessageReader:
     def _note_text(self, leaf: _Leaf) -> None:
         """Keep a leaf that may be stored as text. Texts never make a message too large."""
         kept = self._optional_texts if leaf.is_optional else self._texts
-        if len(kept) < VALUES_MAX:
+        if len(kept) < TEXTS_MAX:
             kept.append(leaf)
         else:
             self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
@@ -351,7 +399,7 @@ class MessageReader:
                 yield
         texts: dict[Series, Value] = {}
         for leaf in self._texts + self._optional_texts:
-            if len(texts) >= VALUES_MAX:
+            if len(texts) >= TEXTS_MAX:
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
             elif remark := self._why_no_text(series := (sensor, metric_name(leaf.path or VALUE)), leaf):
                 self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, remark)
@@ -369,10 +417,17 @@ class MessageReader:
 
     def _is_reading(self, series: Series, leaf: _Leaf) -> bool:
         """Return whether a leaf that reads as a number is stored, and count it if not."""
-        if (remark := self._time_remark(leaf)) and not self._exists(series):
+        remark, other_content = self._time_remark(leaf), self._other_content
+        # A request names the wanted keys with a text, as in {"state": "ON"}.
+        if other_content == REQUEST and not (self._is_object and isinstance(leaf.value, str)):
+            other_content = ""
+        other_content = other_content or self._identifier(leaf)
+        if (remark or other_content) and self._is_discovered(series):
+            return True
+        if remark and not self._exists(series):
             self.found.leave_out(left_out.METADATA, leaf.path, leaf.value, remark)
             return False
-        return self._is_wanted(series, leaf.value, self._other_content or self._identifier(leaf))
+        return self._is_wanted(series, leaf.value, other_content)
 
     def _why_no_text(self, series: Series, leaf: _Leaf) -> str:
         """Return why a leaf that is no number is not stored as text, or an empty text if it is."""
@@ -383,7 +438,7 @@ class MessageReader:
             return "not stored: it is no text"
         if reason := why_unfit(text):
             return f"not stored: {reason}"
-        if self._exists(series, is_text=True):
+        if self._exists(series, is_text=True) or self._is_discovered(series):
             return ""
         if remark := self._time_remark(leaf):
             return remark
@@ -439,8 +494,8 @@ class MessageReader:
             return
         is_text = readings.fields & TYPE_MASK == STRING
         if len(readings) - is_text.sum() > VALUES_MAX:
-            raise MessageRefused(f"it has more than {VALUES_MAX} values")
-        is_extra = is_text & (is_text.cumsum() > VALUES_MAX)
+            raise MessageRefused(_TOO_MANY_VALUES)
+        is_extra = is_text & (is_text.cumsum() > TEXTS_MAX)
         for series, time_ns, value in readings.select(~is_extra).rows():
             content = value.decode() if isinstance(value, bytes) else value
             if self._is_wanted(series, content, self._other_content, is_text=isinstance(content, str)):

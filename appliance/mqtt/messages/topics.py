@@ -8,12 +8,17 @@ from typing import Final
 
 COMMAND: Final = "a command"
 METADATA: Final = "metadata"
+REQUEST: Final = "a request"
+"""A message at `get`. Some programs ask for a value there, and others publish it there."""
 
 _CONVENTIONS: Final = tuple(
     (re.compile(pattern), kind)
     for pattern, kind in (
         # Zigbee2MQTT, evcc, Homie, ESPHome, Shelly, ChirpStack
-        (r"/(set|get|cmd|command)(?:/[^/]*)?\Z", COMMAND),
+        (r"/(set|cmd|command)(?:/[^/]*)?\Z", COMMAND),
+        (r"\Azigbee2mqtt[^/]*/.*/(get)(?:/[^/]*)?\Z", COMMAND),
+        # openWB
+        (r"\A[^/]*/(set)/.*/get(?:/[^/]*)?\Z", COMMAND),
         # Tasmota, OpenMQTTGateway
         (r"(?:\A|/)(cmnd|commands)/", COMMAND),
         # Shelly sends its readings at events/rpc.
@@ -23,16 +28,18 @@ _CONVENTIONS: Final = tuple(
         # The Things Stack
         (r"\Av3/[^/]*/devices/[^/]*/(down)/", COMMAND),
         # Zigbee2MQTT, also under another base topic
-        (r"\Azigbee2mqtt[^/]*/(bridge)/", METADATA),
+        (r"\Azigbee2mqtt[^/]*/(bridge)/(?!state\Z)", METADATA),
         (r"/(bridge)/(?:info|devices|groups|definitions|extensions|logging|event|request|response)\b", METADATA),
         # Discovery of Home Assistant, Shelly, Tasmota and ESPHome
         (r"/(config|announce|INFO[123])\Z", METADATA),
         (r"\A(?:tasmota|esphome)/(discovery?)/", METADATA),
         # Homie's attributes
         (r"/(\$(?!state\Z|stats/)[^/]*)", METADATA),
+        # OpenBeken and openWB publish their states here.
+        (r"/(get)(?:/[^/]*)?\Z", REQUEST),
     )
 )  # fmt: skip
-"""Topics that hold no readings. The group is the level that says so."""
+"""Topics that hold no readings. The group is the level that says so. The first match counts."""
 
 _LOG_LEVELS: Final = frozenset(("debug", "log", "logging"))
 
@@ -59,7 +66,7 @@ class Filters:
         return any(self._levels[each][index : index + 1] == [level] for each in self.matching(topic))
 
     def other_content(self, topic: str) -> str:
-        """Return COMMAND or METADATA if the topic holds no readings, else an empty text.
+        """Return COMMAND, METADATA or REQUEST if the topic is of that kind, else an empty text.
 
         A filter that spells out the telling level, as `+/set` does, asks for these messages.
         """

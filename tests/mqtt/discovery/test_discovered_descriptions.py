@@ -57,6 +57,10 @@ class Reader:
                 await asyncio.sleep(0)
 
     @property
+    def problems(self) -> str:
+        return "\n".join(problem.text for problem in self._recorder.converter.problems())
+
+    @property
     def write_count(self) -> int:
         return sum(each.HasField("set_discovery") for each in self.node.operations)
 

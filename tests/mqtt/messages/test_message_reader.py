@@ -7,7 +7,7 @@ import json
 import pytest
 from paho.mqtt.client import topic_matches_sub
 
-from appliance.mqtt.messages.reader import VALUES_MAX, MessageRefused, read_message
+from appliance.mqtt.messages.reader import TEXTS_MAX, VALUES_MAX, MessageRefused, read_message
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.from_tags import series_name
 from tests.ingest.fake_node import NOW_NS
@@ -123,7 +123,7 @@ def test_a_duration_called_time_is_a_reading() -> None:
         ('{"rxInfo":[{"rssi":-101,"snr":4.5}]}', {"rxInfo.0.rssi": -101, "rxInfo.0.snr": 4.5}, {}),
         ('{"grid":[[1],[2]],"regions":["home"]}', {"grid.0.0": 1, "grid.1.0": 2, "regions.0": "home"}, {}),
         ('{"t":1,"t":2,"a.b":3,"a":{"b":4}}', {"t": 2, "a.b": 4}, {"refused": 2}),
-        (json.dumps({"forecast": [{"w": 1}] * 200, "power": 5}), {"power": 5}, {"refused": 200}),
+        (json.dumps({"forecast": [{"w": 1}] * 1_000, "power": 5}), {"power": 5}, {"refused": 1_000}),
         ('{"SerialNumber":"00123","devEui":"0000000079250001","grid":1}', {"grid": 1}, {"metadata": 2}),
         ('{"meter":{"serial_no":7,"gatewayID":8,"humid":9}}', {"meter.humid": 9}, {"metadata": 2}),
         ('{"Data":"123E45","Color":"00E100","c":"001000"}', {"Data": "123E45", "Color": "00E100", "c": "001000"}, {}),
@@ -196,7 +196,9 @@ def test_the_payload_names_the_device_only_if_the_topic_does_not(
     [
         ("zigbee2mqtt/cellar/valve/set", "zigbee2mqtt/#", "zigbee2mqtt/+/+/set"),
         ("zigbee2mqtt/lamp/set/brightness", "zigbee2mqtt/#", "zigbee2mqtt/lamp/set/brightness"),
-        ("zigbee2mqtt/bridge/state", "zigbee2mqtt/#", "zigbee2mqtt/bridge/#"),
+        ("zigbee2mqtt/bridge/health", "zigbee2mqtt/#", "zigbee2mqtt/bridge/#"),
+        ("zigbee2mqtt/lamp/get", "zigbee2mqtt/#", "zigbee2mqtt/+/get"),
+        ("openWB/set/counter/4/get/power", "openWB/#", "openWB/set/#"),
         ("cmnd/plug/POWER", "+/plug/POWER", "cmnd/#"),
         ("shelly1/command/switch:0", "#", "+/command/+"),
         ("evcc/loadpoints/1/limitSoc/set", "evcc/#", "evcc/loadpoints/1/limitSoc/set"),
@@ -222,6 +224,9 @@ def test_commands_metadata_and_identifiers_are_stored_only_if_a_filter_names_the
         "shelly1/events/rpc",
         "home/bridge/temperature",
         "home/sunset",
+        "plug1/power/get",
+        "openWB/counter/4/get/power",
+        "zigbee2mqtt/bridge/state",
         "zigbee2mqtt/hall/availability",
         "evcc/site/grid/power",
         "$SYS/broker/uptime",
@@ -298,7 +303,7 @@ def test_text_is_a_value_unless_it_is_a_time_an_identifier_or_a_command(
     assert found.counts["text"] == left_out_count
 
 
-@pytest.mark.parametrize("count", [VALUES_MAX - 1, VALUES_MAX, VALUES_MAX + 1])
+@pytest.mark.parametrize("count", [TEXTS_MAX - 1, TEXTS_MAX, TEXTS_MAX + 1])
 @pytest.mark.parametrize("is_json", [True, False])
 def test_texts_never_cost_the_numbers_of_their_message(count: int, is_json: bool) -> None:
     fields = {f"t{number}": "x" for number in range(count)} | {
@@ -306,8 +311,8 @@ def test_texts_never_cost_the_numbers_of_their_message(count: int, is_json: bool
     }
     line = "m " + ",".join(f"{key}={json.dumps(value)}" for key, value in fields.items())
     found = read_message("a/b", (json.dumps(fields) if is_json else line).encode(), NOW_NS)
-    assert len(found.values) == VALUES_MAX + min(count, VALUES_MAX)
-    assert found.counts.total() == max(0, count - VALUES_MAX)
+    assert len(found.values) == VALUES_MAX + min(count, TEXTS_MAX)
+    assert found.counts.total() == max(0, count - TEXTS_MAX)
 
 
 def test_a_line_that_may_be_a_sentence_is_stored_both_ways() -> None:

@@ -1,0 +1,78 @@
+"""A value that discovery names as a state is stored, whatever its topic or its key looks like."""
+
+from __future__ import annotations
+
+import pytest
+
+from appliance.mqtt.messages.reader import VALUES_MAX
+from tests.mqtt.discovery.test_discovered_descriptions import CONFIG, Reader
+
+
+def latest(reader: Reader) -> dict[str, object]:
+    found = reader.node.state.latest("", "", include_text=True)
+    return {f"{each.sensor} {each.metric}": each.value for each in found}
+
+
+def config(topic: str, path: str = "") -> tuple[str, dict[str, str]]:
+    return CONFIG, {"stat_t": topic} | ({"val_tpl": f"{{{{ value_json.{path} }}}}"} if path else {})
+
+
+@pytest.mark.parametrize("when", ["at once", "later", "after a restart"])
+@pytest.mark.parametrize(
+    ("topic", "path", "content", "expected"),
+    [
+        ("plug/mode/get", "", "eco", {"plug/mode get": "eco"}),
+        ("heater/target/set", "", "21", {"heater/target set": 21}),
+        ("valve/mode", "", "heat", {"valve mode": "heat"}),
+        ("pad", "scene_id", {"scene_id": 7, "group_id": 3}, {"pad scene_id": 7}),
+        ("trv", "sensor", {"sensor": "floor", "mac": "ab"}, {"trv sensor": "floor"}),
+        ("z/bridge/info", "version", {"version": "2.1.0", "key": "x", "port": 80}, {"z/bridge/info version": "2.1.0"}),
+    ],
+)  # fmt: skip
+async def test_a_named_state_is_stored(when: str, topic: str, path: str, content: object, expected) -> None:
+    reader = Reader()
+    if when == "at once":
+        await reader.send(config(topic, path), (topic, content))
+    else:
+        await reader.send(config(topic, path))
+        await (reader if when == "later" else Reader(reader.node)).send((topic, content))
+    assert latest(reader) == expected
+
+
+async def test_a_state_that_discovery_no_longer_names_is_not_stored() -> None:
+    reader = Reader()
+    await reader.send(config("heater/target/set"))
+    await reader.send((CONFIG, ""))
+    await reader.send(("heater/target/set", "21"))
+    assert not latest(reader)
+
+
+async def test_numbers_at_get_are_stored_and_requests_are_not() -> None:
+    reader = Reader()
+    await reader.send(
+        ("plug/power/get", "17.25"),
+        ("wallbox/get/voltages", "[230,231]"),
+        ("z/lamp/get", {"state": "ON", "color": ""}),
+        ("plug/1/get", ""),
+        ("zigbee2mqtt/bridge/state", {"state": "offline"}),
+    )
+    assert latest(reader) == {
+        "plug/power get": 17.25,
+        "wallbox/get voltages.0": 230,
+        "wallbox/get voltages.1": 231,
+        "zigbee2mqtt/bridge/state state": 0,
+    }
+
+
+@pytest.mark.parametrize("index", [0, VALUES_MAX - 1, VALUES_MAX + 5])
+@pytest.mark.parametrize("is_list", [False, True])
+async def test_a_named_number_is_kept_from_a_message_with_too_many(index: int, is_list: bool) -> None:
+    panels = {str(each): {"power": each} for each in range(VALUES_MAX + 10)}
+    reader = Reader()
+    await reader.send(
+        config("roof", f"panels[{index}].power"),
+        ("roof", {"panels": list(panels.values()) if is_list else panels}),
+    )
+    assert latest(reader) == {f"roof panels.{index}.power": index}
+    assert reader.left_out.counts["mqtt", "refused"] == VALUES_MAX + 9
+    assert ("only those that discovery names" in reader.problems) is not is_list
