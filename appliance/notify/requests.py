@@ -7,12 +7,14 @@ import json
 import math
 import re
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Final
 
 from appliance.node.alarms.interfaces import Message
 from appliance.notify.texts import text_of, title_of
+from appliance.state.alarms.rules import Target
+from appliance.state.alarms.urls import TargetUrl, parse_url
 from raftberry.internal.v1 import command_pb2
 
 NTFY_BYTES_MAX: Final = 4_000
@@ -30,6 +32,16 @@ class Body:
     content: bytes
     content_type: str = "application/json"
     headers: dict[str, str] = field(default_factory=dict)
+
+
+def url_of(target: Target) -> TargetUrl:
+    """Return the URL of a webhook. Without `wait=true`, Discord answers before it knows whether it keeps a message."""
+    url = parse_url(target.url)
+    if target.kind != "discord":
+        return url
+    path, _, query = url.path.partition("?")
+    others = [one for one in query.split("&") if one and one.partition("=")[0] != "wait"]
+    return replace(url, path=f"{path}?{'&'.join([*others, 'wait=true'])}")
 
 
 def body_of(message: Message) -> Body:

@@ -16,10 +16,9 @@ from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message,
 from appliance.notify.connections import NotSent, Withheld
 from appliance.notify.http_post import Answer, HttpPost, verdict_of
 from appliance.notify.push import push_request, push_verdict
-from appliance.notify.requests import body_of
+from appliance.notify.requests import body_of, url_of
 from appliance.notify.smtp import send_mail
 from appliance.state.alarms.push_urls import PUSH_KINDS
-from appliance.state.alarms.urls import parse_url
 from appliance.util.addresses import is_loopback, split_address
 
 log = logging.getLogger(__name__)
@@ -84,7 +83,7 @@ class WebhookSender:
     def _post(self, message: Message, may_send: Callable[[], bool], is_loopback_allowed: bool) -> Delivery:
         kind = message.target.kind
         is_push = kind in PUSH_KINDS
-        url, body = push_request(message) if is_push else (parse_url(message.target.url), body_of(message))
+        url, body = push_request(message) if is_push else (url_of(message.target), body_of(message))
         response = self._http.send(
             url,
             body,

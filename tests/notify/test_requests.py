@@ -8,7 +8,7 @@ import json
 import pytest
 
 from appliance.node.alarms.interfaces import Message
-from appliance.notify.requests import body_of, header_text
+from appliance.notify.requests import body_of, header_text, url_of
 from appliance.state.alarms.rules import Target
 from raftberry.internal.v1 import command_pb2
 
@@ -110,3 +110,12 @@ def test_a_warning_that_ntfy_delays_has_its_delay_and_its_sequence() -> None:
     headers = body_of(Message(dark, note="silent", sequence="raftberry-1", delay_s=900)).headers
     assert (headers["X-Delay"], headers["X-Sequence-ID"]) == ("900s", "raftberry-1")
     assert not {"X-Delay", "X-Sequence-ID"} & body_of(Message(dark, note="a test")).headers.keys()
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"), [("", "?wait=true"), ("?wait=false&thread_id=7", "?thread_id=7&wait=true")]
+)
+def test_discord_is_asked_to_report_a_failure(query: str, expected: str) -> None:
+    url = f"https://discord.com/api/webhooks/1/x{query}"
+    assert url_of(Target("chat", "discord", url)).path == f"/api/webhooks/1/x{expected}"
+    assert url_of(Target("chat", "json", url)).path == f"/api/webhooks/1/x{query}"

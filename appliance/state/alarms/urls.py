@@ -20,8 +20,10 @@ from appliance.util.addresses import join_address
 
 MQTT_PREFIX: Final = "mqtt:"
 _PORTS: Final = {"http": 80, "https": 443}
-_GOTIFY_PATH: Final = re.compile(r".*/message\?token=A[\w.-]{14}")
-"""A path with the token of a Gotify application."""
+_GOTIFY_PATH: Final = re.compile(
+    r".*/message\?(priority=\d+&)?token=(A[\w.-]{14}|A[\w.-]{22}|gtfya\.[\w.-]+)(&priority=\d+)?"
+)
+"""A path with the token of a Gotify application. Since Gotify 3 it begins with `gtfya.`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +77,7 @@ def guess_kind(url: str) -> str:
         return "ntfy"
     if host == "hooks.slack.com":
         return "slack"
-    if host in ("discord.com", "discordapp.com"):
+    if host.removeprefix("canary.").removeprefix("ptb.") in ("discord.com", "discordapp.com"):
         return "discord"
     if host == "api.telegram.org":
         return "telegram"

@@ -161,3 +161,11 @@ def test_the_sender_of_an_e_mail_is_the_user_or_else_the_first_of_up_to_ten_reci
     assert parse_mail_url(f"smtps://me%40a.example:x@mail.example?to={to}").sender == "me@a.example"
     assert parse_mail_url(f"smtps://me:x@mail.example?to={to}").sender == "0@xn--b-eha.example"
     assert parse_mail_url(f"smtps://mail.example?to={to}&from=pi@a.example").sender == "pi@a.example"
+
+
+@pytest.mark.parametrize("token", ["A" + "x" * 14, "A" + "x" * 22, "gtfya." + "x-_" * 14 + "x"])
+@pytest.mark.parametrize("query", ["token={}", "token={}&priority=3", "priority=3&token={}"])
+def test_gotify_is_known_by_the_token_of_any_version(token: str, query: str) -> None:
+    url = f"http://nas:8080/message?{query.format(token)}"
+    assert guess_kind(url) == "gotify"
+    check_url(url, "gotify")
