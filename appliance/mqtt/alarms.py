@@ -8,10 +8,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Callable, Collection, Iterator
-from contextlib import closing
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from typing import Final
 
 from appliance.model import MemberId
@@ -22,8 +23,10 @@ from appliance.mqtt.source.reader import SourceSettings, source_of
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.node.core import NodeCore
 from appliance.node.status.observing import ObservingLinks
+from appliance.notify.connections import ANSWER_TIMEOUT_S
 from appliance.notify.requests import is_ringing, plain_json
 from appliance.state import StateMachine
+from appliance.state.alarms.table import AlarmTable
 from appliance.state.alarms.urls import MQTT_PREFIX
 from appliance.util.mqtt_address import BrokerAddress
 from raftberry.internal.v1 import peer_pb2
@@ -31,6 +34,12 @@ from raftberry.internal.v1 import peer_pb2
 log = logging.getLogger(__name__)
 
 TIMEOUT_S: Final = 10.0
+"""The time to connect to a source, and for the answer of the cluster's own broker."""
+
+_OWN: Final = "own"
+_SOURCE: Final = "source"
+"""The two brokers, as recipients in `Message.reached`."""
+
 _FORBIDDEN: Final = str.maketrans({"%": "%25", "+": "%2B", "#": "%23"})
 """The characters that MQTT forbids in a message's topic: + and #. Names of alarms may contain them."""
 
@@ -117,56 +126,72 @@ class AlarmPublisher:
         self, message: Message, may_send: Callable[[], bool], done: Callable[[Delivery], None]
     ) -> None:
         settings = self._state().settings
-        brokers: list[BrokerRelay | BrokerAddress] = [self._relay()] if settings.broker.is_on else []
+        brokers: dict[str, BrokerRelay | BrokerAddress] = (
+            {_OWN: self._relay()} if settings.broker.is_on else {}
+        )
         if source := source_of(self._configured, settings):
-            brokers.append(source.broker)
-        deliveries = await asyncio.gather(*(self._deliver(each, message, may_send) for each in brokers))
-        unsent = (each for each in deliveries if each.verdict is not DeliveryVerdict.SENT)
-        done(next(unsent, deliveries[0]) if deliveries else Delivery(DeliveryVerdict.FAILED, NO_BROKER))
+            brokers[_SOURCE] = source.broker
+        reached = set(message.reached_of(brokers))
+
+        def publish_at(name: str) -> Awaitable[Delivery]:
+            part = message.part(message.lacking(name))
+            return self._deliver(
+                brokers[name], part, may_send, lambda ids: reached.update(product([name], ids))
+            )
+
+        deliveries = await asyncio.gather(*map(publish_at, filter(message.lacking, brokers)))
+        if unsent := [each for each in deliveries if each.verdict is not DeliveryVerdict.SENT]:
+            done(replace(unsent[0], reached=frozenset(reached)))
+        else:
+            done(Delivery(DeliveryVerdict.SENT) if brokers else Delivery(DeliveryVerdict.FAILED, NO_BROKER))
 
     async def _deliver(
-        self, broker: BrokerRelay | BrokerAddress, message: Message, may_send: Callable[[], bool]
+        self,
+        broker: BrokerRelay | BrokerAddress,
+        message: Message,
+        may_send: Callable[[], bool],
+        note_taken: Callable[[list[int]], None],
     ) -> Delivery:
+        """Publish at one broker. note_taken: gets the numbers of the events of each message that the broker took."""
+        timeout_s = self._timeout_s
         try:
-            async with asyncio.timeout(self._timeout_s):
+            with ExitStack() as stack:
+                publisher: BrokerRelay | SourceConnection
                 if isinstance(broker, BrokerRelay):
-                    return await self._publish(broker, message, may_send)
-                # Use a new client id each time: a broker closes a connection when another one has the same id.
-                client_id = f"raftberry-{secrets.token_hex(4)}"
-                with closing(SourceConnection(broker, client_id, (), is_remembered=False)) as connection:
-                    if failure := await connection.failure_to_open():
+                    publisher = broker
+                else:
+                    # Use a new client id each time: a broker closes a connection when another one has the same id.
+                    client_id = f"raftberry-{secrets.token_hex(4)}"
+                    publisher = SourceConnection(broker, client_id, (), is_remembered=False)
+                    stack.callback(publisher.close)
+                    if failure := await asyncio.wait_for(publisher.failure_to_open(), timeout_s):
                         return Delivery(DeliveryVerdict.FAILED, failure)
-                    return await self._publish(connection, message, may_send)
+                    timeout_s = ANSWER_TIMEOUT_S
+                for publication, ids in _publications_of(message, self._state().alarms):
+                    if not may_send():
+                        return Delivery(DeliveryVerdict.WITHHELD)
+                    if failure := await asyncio.wait_for(publisher.publish(publication), timeout_s):
+                        return Delivery(DeliveryVerdict.FAILED, failure)
+                    note_taken(ids)
+                return Delivery(DeliveryVerdict.SENT)
         except TimeoutError:
-            return Delivery(
-                DeliveryVerdict.FAILED, f"the broker does not answer within {self._timeout_s:g} s"
-            )
+            return Delivery(DeliveryVerdict.FAILED, f"the broker does not answer within {timeout_s:g} s")
         except Exception as error:
             log.exception("message to %s", message.target.name)
             return Delivery(DeliveryVerdict.FAILED, f"internal error: {type(error).__name__}")
 
-    async def _publish(
-        self, broker: BrokerRelay | SourceConnection, message: Message, may_send: Callable[[], bool]
-    ) -> Delivery:
-        if not may_send():
-            return Delivery(DeliveryVerdict.WITHHELD)
-        for publication in _publications_of(message, self._state().alarms.told_names()):
-            if failure := await broker.publish(publication):
-                return Delivery(DeliveryVerdict.FAILED, failure)
-        return Delivery(DeliveryVerdict.SENT)
 
+def _publications_of(message: Message, alarms: AlarmTable) -> Iterator[tuple[Publication, list[int]]]:
+    """Yield the messages to publish, each with the numbers of its events.
 
-def _publications_of(message: Message, ringing: Collection[str]) -> Iterator[Publication]:
-    """Yield the messages to publish: a note at the target's topic, and each alarm with its events at a subtopic.
-
-    An alarm of several series rings until the last of them is over, so its events alone do not show its state.
+    A note goes to the target's topic, and each alarm with its events to a subtopic. An alarm of several series rings
+    until the last of them is over, so its events alone do not show its state.
     """
     topic = message.target.url.removeprefix(MQTT_PREFIX)
     if not message.events:
-        yield Publication(topic, plain_json(message, is_ringing(message)).content)
-    pairs = list(zip(message.events, message.ages_ns, strict=True))
+        yield Publication(topic, plain_json(message, is_ringing(message)).content), message.ids
+    ringing = alarms.told_names(message.target.name)
     for name in dict.fromkeys(event.rule.name for event in message.events):
-        events, ages_ns = zip(*(pair for pair in pairs if pair[0].rule.name == name), strict=True)
-        own = replace(message, events=events, ages_ns=ages_ns)
+        own = message.part({event.id for event in message.events if event.rule.name == name})
         payload = plain_json(own, name in ringing).content
-        yield Publication(f"{topic}/{name.translate(_FORBIDDEN)}", payload, retain=True)
+        yield Publication(f"{topic}/{name.translate(_FORBIDDEN)}", payload, retain=True), own.ids

@@ -15,6 +15,11 @@ from typing import Final
 from appliance.notify.address_check import refusal
 
 REQUEST_TIMEOUT_S: Final = 10.0
+"""The time to open a connection, and to write a request of HTTP."""
+
+ANSWER_TIMEOUT_S: Final = 60.0
+"""The time for the answer to a request. The receiver has the message by then, so a retry would be a copy."""
+
 CONNECT_TIMEOUT_S: Final = 3.0
 """The timeout for each address but the last. A name may have addresses that do not answer."""
 

@@ -19,6 +19,7 @@ import h11
 from appliance import __version__
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.notify.connections import (
+    ANSWER_TIMEOUT_S,
     REQUEST_TIMEOUT_S,
     NotSent,
     Resolve,
@@ -72,6 +73,7 @@ class HttpPost:
     trusted: ssl.SSLContext
     resolve: Resolve = resolve
     timeout_s: float = REQUEST_TIMEOUT_S
+    answer_timeout_s: float = ANSWER_TIMEOUT_S
 
     def send(
         self,
@@ -96,9 +98,12 @@ class HttpPost:
             connection.settimeout(time_left(deadline))
             client = h11.Connection(h11.CLIENT, max_incomplete_event_size=RESPONSE_BYTES_MAX)
             connection.sendall(_request(client, url, body))
-            response = _read_head(client, connection, deadline)
+            deadline = time.monotonic() + self.answer_timeout_s
+            with plain_failures(url.host, self.answer_timeout_s):
+                response = _read_head(client, connection, deadline)
             if not wants_content:
                 return response
+            deadline = time.monotonic() + self.timeout_s
             return replace(response, content=_read_content(client, connection, deadline))
 
     def _connect(self, url: TargetUrl, is_loopback_allowed: bool, deadline: float) -> socket.socket:

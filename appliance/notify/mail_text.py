@@ -1,6 +1,7 @@
 """Writes a message as an e-mail of plain text. Pure functions, but for the date and the id of a note.
 
 Invariant: text of users reaches a header only on one line, and encoded unless it is plain ASCII. The body is base64.
+So no line begins with a dot, which SMTP would need doubled.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Hands one e-mail to a mail server, within a fixed time. It blocks, so it needs its own thread.
+"""Hands one e-mail to a mail server, with a timeout for each step. It blocks, so it needs its own thread.
 
 Invariant: the password and the message are sent only after TLS has begun and the certificate was checked. Of the
 server's answers only the codes are shown.
@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import base64
 import io
+import ipaddress
 import logging
 import smtplib
 import socket
 import ssl
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
-from dataclasses import replace
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from typing import Any, Final
 
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
@@ -36,11 +36,19 @@ log = logging.getLogger(__name__)
 ANSWER_BYTES_MAX: Final = 64 * 1024
 """The most that a server may say before TLS begins, and again afterwards."""
 
-_OWN_NAME: Final = "[127.0.0.1]"
-"""The name in EHLO. A node has no public name, and its address is of no use to the server."""
+COMMAND_TIMEOUT_S: Final = 300.0
+DATA_TIMEOUT_S: Final = 120.0
+CONFIRMATION_TIMEOUT_S: Final = 600.0
+"""The timeouts of RFC 5321, 4.5.3.2: for the greeting and each command, for DATA, and for the answer to the whole text.
+
+A server that checks a message has it already, so a client that gives up early sends copies."""
+
+QUIT_TIMEOUT_S: Final = 2.0
+
+_LOOPBACK_NAME: Final = "raftberry.local"
 
 
-class _Refused(Exception):
+class _Refused(NotSent):
     """The server answered a step with an error. Codes from 500 on are permanent."""
 
     def __init__(self, step: str, code: int) -> None:
@@ -49,9 +57,9 @@ class _Refused(Exception):
 
 
 class _BoundedReader(io.RawIOBase):
-    """Reads from a connection until a deadline or ANSWER_BYTES_MAX. smtplib has neither limit."""
+    """Reads from a connection until the deadline of a step, or ANSWER_BYTES_MAX. smtplib has neither limit."""
 
-    def __init__(self, connection: socket.socket, deadline: float) -> None:
+    def __init__(self, connection: socket.socket, deadline: Callable[[], float]) -> None:
         self._connection = connection
         self._deadline = deadline
         self._count = 0
@@ -62,10 +70,57 @@ class _BoundedReader(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         if self._count > ANSWER_BYTES_MAX:
             raise NotSent("the answer is no SMTP")
-        self._connection.settimeout(time_left(self._deadline))
+        self._connection.settimeout(time_left(self._deadline()))
         count = self._connection.recv_into(buffer)
         self._count += count
         return count
+
+
+class _Client(smtplib.SMTP):
+    """A client in which each reply has its own deadline. The caller connects it with `use`."""
+
+    def __init__(self) -> None:
+        # Without a name, smtplib would look one up.
+        super().__init__(local_hostname=_LOOPBACK_NAME)
+        self._timeout_s = COMMAND_TIMEOUT_S
+        self._deadline = 0.0
+
+    def use(self, connection: socket.socket) -> None:
+        # A new reader drops what the server sent ahead of TLS.
+        self.sock = connection
+        self.file = io.BufferedReader(_BoundedReader(connection, lambda: self._deadline))
+        self.local_hostname = own_name(connection.getsockname()[0])
+
+    def step(self, command: str, timeout_s: float) -> tuple[int, bytes]:
+        """Send a command that has a timeout of its own, and return the reply."""
+        self._timeout_s = timeout_s
+        try:
+            return self.docmd(command)
+        finally:
+            self._timeout_s = COMMAND_TIMEOUT_S
+
+    def getreply(self) -> tuple[int, bytes]:
+        self._deadline = time.monotonic() + self._timeout_s
+        try:
+            reply = super().getreply()
+        except smtplib.SMTPServerDisconnected as error:
+            if isinstance(error.__context__, TimeoutError):
+                raise NotSent(f"no answer within {self._timeout_s:g} s") from error
+            raise
+        assert self.sock is not None
+        self.sock.settimeout(COMMAND_TIMEOUT_S)
+        return reply
+
+
+def own_name(address: str) -> str:
+    """Return the name in EHLO: the connection's own address, as RFC 5321 asks of a client without a public name.
+
+    Relays refuse an address of loopback, which a connection has if it goes through a tunnel.
+    """
+    own = ipaddress.ip_address(address.partition("%")[0])
+    if own.is_loopback:
+        return _LOOPBACK_NAME
+    return f"[{own}]" if own.version == 4 else f"[IPv6:{own}]"
 
 
 def send_mail(
@@ -77,55 +132,62 @@ def send_mail(
     is_loopback_allowed: bool,
     may_send: Callable[[], bool],
 ) -> Delivery:
-    """Send a message to an e-mail target. Calls `may_send` after the login. Raises NotSent, Withheld."""
+    """Send a message to an e-mail target. Calls `may_send` before each text. timeout_s: for the connection."""
     url = parse_mail_url(message.target.url)
     deadline = time.monotonic() + timeout_s
-    with plain_failures(url.host, timeout_s), closing(smtplib.SMTP(local_hostname=_OWN_NAME)) as client:
-        client.sock = connect(
-            resolve, url.host, url.port, deadline, is_encrypted=True, is_loopback_allowed=is_loopback_allowed
-        )
-        submission = _Submission(client, url, message)
-        try:
-            _begin(client, client.sock, url, trusted, deadline)
+    client = _Client()
+    submission = _Submission(client, url, message, may_send)
+    try:
+        with plain_failures(url.host, timeout_s), closing(client), _plain_replies():
+            connection = connect(
+                resolve,
+                url.host,
+                url.port,
+                deadline,
+                is_encrypted=True,
+                is_loopback_allowed=is_loopback_allowed,
+            )
+            client.use(connection)
+            _begin(client, connection, url, trusted, timeout_s)
             if url.user:
                 _log_in(client, url)
-            if not may_send():
-                raise Withheld
             delivery = submission.run()
-        except _Refused as error:
-            return submission.failed(error)
-        except smtplib.SMTPResponseException as error:
-            return submission.failed(_Refused("the message", error.smtp_code))
-        except smtplib.SMTPServerDisconnected as error:
-            if isinstance(error.__context__, TimeoutError):
-                raise TimeoutError from error
-            raise NotSent("the mail server ended the connection") from error
-        with suppress(OSError, NotSent):
-            client.quit()
+            with suppress(OSError, NotSent):
+                client.step("QUIT", QUIT_TIMEOUT_S)
+    except NotSent as error:
+        return submission.failed(error)
+    except Withheld:
+        return Delivery(DeliveryVerdict.WITHHELD, reached=submission.reached)
     if delivery.reason:
         log.warning("message to %s: %s", message.target.name, delivery.reason)
     return delivery
 
 
+@contextmanager
+def _plain_replies() -> Iterator[None]:
+    """Turn the errors of smtplib into NotSent."""
+    try:
+        yield
+    except smtplib.SMTPResponseException as error:
+        raise _Refused("the message", error.smtp_code) from error
+    except smtplib.SMTPServerDisconnected as error:
+        raise NotSent("the mail server ended the connection") from error
+
+
 def _begin(
-    client: smtplib.SMTP, connection: socket.socket, url: MailUrl, trusted: ssl.SSLContext, deadline: float
+    client: _Client, connection: socket.socket, url: MailUrl, trusted: ssl.SSLContext, timeout_s: float
 ) -> None:
-    """Greet the server, and leave the connection encrypted."""
-
-    def use(connection: socket.socket) -> None:
-        # A new reader drops what the server sent ahead of TLS.
-        client.sock = connection
-        client.file = io.BufferedReader(_BoundedReader(connection, deadline))
-
-    use(connection if url.uses_starttls else encrypt(connection, trusted, url.host, deadline))
-    _expect("the connection", client.getreply(), 220)
-    _expect("the greeting", client.ehlo(), 250)
+    """Greet the server, and leave the connection encrypted. timeout_s: for the handshake of TLS."""
     if url.uses_starttls:
+        _expect("the connection", client.getreply(), 220)
+        _expect("the greeting", client.ehlo(), 250)
         if not client.has_extn("starttls"):
             raise NotSent("the mail server offers no STARTTLS, and nothing is sent unencrypted")
         _expect("STARTTLS", client.docmd("STARTTLS"), 220)
-        use(encrypt(connection, trusted, url.host, deadline))
-        _expect("the greeting", client.ehlo(), 250)
+    client.use(encrypt(connection, trusted, url.host, time.monotonic() + timeout_s))
+    if not url.uses_starttls:
+        _expect("the connection", client.getreply(), 220)
+    _expect("the greeting", client.ehlo(), 250)
 
 
 def _log_in(client: smtplib.SMTP, url: MailUrl) -> None:
@@ -145,19 +207,19 @@ def _log_in(client: smtplib.SMTP, url: MailUrl) -> None:
 class _Submission:
     """Gives each recipient the events that it has not got yet. Those who lack the same events share one e-mail."""
 
-    def __init__(self, client: smtplib.SMTP, url: MailUrl, message: Message) -> None:
+    def __init__(self, client: _Client, url: MailUrl, message: Message, may_send: Callable[[], bool]) -> None:
+        self._may_send = may_send
         self._client = client
         self._url = url
         self._message = message
-        self._ids = [event.id for event in message.events] or [0]
-        self._reached = message.reached & {(one, number) for one in url.recipients for number in self._ids}
+        self.reached = message.reached_of(url.recipients)
         self._refusals: dict[str, int] = {}
 
     def run(self) -> Delivery:
-        """Send the e-mails. The result is a failure while a recipient is deferred. Raises _Refused."""
+        """Send the e-mails. The result is a failure while a recipient is deferred. Raises NotSent, Withheld."""
         groups: dict[frozenset[int], list[str]] = {}
         for recipient in self._url.recipients:
-            if lacking := frozenset(one for one in self._ids if (recipient, one) not in self._reached):
+            if lacking := self._message.lacking(recipient):
                 groups.setdefault(lacking, []).append(recipient)
         for ids, recipients in groups.items():
             self._submit(ids, recipients)
@@ -171,12 +233,11 @@ class _Submission:
         reason = "; ".join(map(str, refusals))
         if all(one.is_permanent for one in refusals):
             return Delivery(DeliveryVerdict.SENT, reason)
-        return Delivery(DeliveryVerdict.FAILED, reason, reached=self._reached)
+        return Delivery(DeliveryVerdict.FAILED, reason, reached=self.reached)
 
-    def failed(self, error: _Refused) -> Delivery:
-        return Delivery(
-            DeliveryVerdict.FAILED, str(error), is_permanent=error.is_permanent, reached=self._reached
-        )
+    def failed(self, error: NotSent) -> Delivery:
+        is_permanent = isinstance(error, _Refused) and error.is_permanent
+        return Delivery(DeliveryVerdict.FAILED, str(error), is_permanent=is_permanent, reached=self.reached)
 
     def _submit(self, ids: frozenset[int], recipients: list[str]) -> None:
         client = self._client
@@ -189,18 +250,13 @@ class _Submission:
             with suppress(smtplib.SMTPServerDisconnected):
                 client.rset()
             return
-        _expect("the message", client.data(mail_of(_part_of(self._message, ids), self._url)), 250)
-        self._reached |= {(recipient, number) for recipient in taken for number in ids}
-
-
-def _part_of(message: Message, ids: frozenset[int]) -> Message:
-    """Return a message with only these of its events."""
-    places = [place for place, event in enumerate(message.events) if event.id in ids]
-    return replace(
-        message,
-        events=tuple(message.events[place] for place in places),
-        ages_ns=tuple(message.ages_ns[place] for place in places),
-    )
+        if not self._may_send():
+            raise Withheld
+        _expect("the message", client.step("DATA", DATA_TIMEOUT_S), 354)
+        # No line of the e-mail begins with a dot: see mail_text.py.
+        client.send(mail_of(self._message.part(ids), self._url))
+        _expect("the message", client.step(".", CONFIRMATION_TIMEOUT_S), 250)
+        self.reached |= {(recipient, number) for recipient in taken for number in ids}
 
 
 def _expect(step: str, reply: tuple[int, bytes], code: int) -> None:

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance.mqtt.alarms import AlarmPublisher
+from appliance.mqtt.alarms import AlarmPublisher, BrokerRelay
 from appliance.mqtt.converter import is_notification
 from appliance.mqtt.message import Publication
 from appliance.mqtt.source.connection import SourceConnection
@@ -22,6 +22,7 @@ from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.state import StateMachine, StateOptions
 from appliance.state.alarms.rules import Target
 from appliance.util.mqtt_address import BrokerAddress
+from raftberry.internal.v1 import command_pb2
 from tests.mqtt.mosquitto import Mosquitto
 from tests.notify.test_requests import message
 
@@ -46,7 +47,7 @@ async def send(
     port: int, sent: Message, *ringing: str, may_send: bool = True, timeout_s: float = 30
 ) -> Delivery:
     told: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
-    state = Mock(settings=StateMachine(StateOptions()).settings, alarms=Mock(told_names=lambda: ringing))
+    state = Mock(settings=StateMachine(StateOptions()).settings, alarms=Mock(told_names=lambda _: ringing))
     sender = AlarmPublisher(
         SourceSettings(BrokerAddress("127.0.0.1", port), ()), lambda: state, Mock(), timeout_s
     )
@@ -73,6 +74,7 @@ async def kept(broker: Mosquitto) -> dict[str, Publication]:
 @pytest.mark.slow
 async def test_the_broker_retains_the_state_of_each_alarm(broker: Mosquitto) -> None:
     cold, damp = message("mqtt", "hall", ringing=False), message("mqtt", "attic", alarm="damp +5 #1")
+    damp.events[0].id += 1
     both = Message(TARGET, cold.events + damp.events, (0, 0))
     assert await send(broker.port, both, "freezer", "damp +5 #1") == Delivery(DeliveryVerdict.SENT)
     found = await kept(broker)
@@ -114,6 +116,36 @@ async def test_a_message_to_an_absent_or_silent_broker_counts_as_not_sent() -> N
     with socket.create_server(("127.0.0.1", 0)) as silent:
         delivery = await send(silent.getsockname()[1], sent, timeout_s=0.2)
         assert delivery == Delivery(DeliveryVerdict.FAILED, "the broker does not answer within 0.2 s")
+
+
+async def test_the_own_broker_gets_each_event_once_while_the_source_is_down() -> None:
+    published: list[Publication] = []
+
+    async def publish(publication: Publication) -> str:
+        published.append(publication)
+        return ""
+
+    async def send_to_both(sent: Message) -> Delivery:
+        told: asyncio.Future[Delivery] = asyncio.get_running_loop().create_future()
+        sender.send(sent, lambda: True, told.set_result)
+        return await told
+
+    settings = StateMachine(StateOptions()).settings
+    state = Mock(settings=Mock(source=settings.source), alarms=Mock(told_names=lambda _: ()))
+    events = [command_pb2.AlarmEvent(id=number, rule={"name": "warm"}, text="hot") for number in (1, 2)]
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        source = SourceSettings(BrokerAddress("127.0.0.1", closed.getsockname()[1]), ())
+        sender = AlarmPublisher(source, lambda: state, lambda: Mock(BrokerRelay, publish=publish))
+        delivery = Delivery(DeliveryVerdict.FAILED)
+        for count in (1, 1, 2, 2):
+            sent = Message(TARGET, tuple(events[:count]), (0,) * count, reached=delivery.reached)
+            delivery = await send_to_both(sent)
+            assert (delivery.verdict, delivery.reason) == (DeliveryVerdict.FAILED, "Connection refused")
+    assert [[one["id"] for one in json.loads(each.payload)["alarms"]] for each in published] == [
+        ["1-0"],
+        ["2-0"],
+    ]
 
 
 def test_messages_of_devices_near_a_targets_topic_are_not_alarms() -> None:

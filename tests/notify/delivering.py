@@ -53,10 +53,9 @@ def deliver(
     *,
     may_send: Callable[[], bool] = lambda: True,
     is_local: bool = True,
-    timeout_s: float = 30.0,
 ) -> Delivery:
     """Send a message. Every host is 127.0.0.1."""
     results: queue.Queue[Delivery] = queue.Queue()
-    http = HttpPost(trusted, lambda *_: ["127.0.0.1"], timeout_s)
+    http = HttpPost(trusted, lambda *_: ["127.0.0.1"], 30.0)
     WebhookSender(http, lambda call: call(), lambda: is_local).send(message, may_send, results.put)
     return results.get(timeout=60)

@@ -55,7 +55,7 @@ def receiver(answer: Callable[[socket.socket], None]) -> Iterator[tuple[int, lis
 def post(
     port: int, *, timeout_s: float = 10.0, may_send: Callable[[], bool] = lambda: True
 ) -> tuple[int, int]:
-    http = HttpPost(ssl.create_default_context(), lambda *_: ["127.0.0.1"], timeout_s)
+    http = HttpPost(ssl.create_default_context(), lambda *_: ["127.0.0.1"], answer_timeout_s=timeout_s)
     url = parse_url(f"http://:token@phone.example:{port}/topic")
     answer = http.send(url, BODY, is_loopback_allowed=True, may_send=may_send)
     return answer.status, answer.retry_after_ns

@@ -12,7 +12,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from email.message import EmailMessage
+from itertools import groupby
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import quote
 
@@ -20,6 +22,7 @@ import pytest
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope
 
 from appliance.node.alarms.interfaces import DeliveryVerdict
+from appliance.notify import smtp
 from appliance.notify.sender import trusted_authorities
 from tests.notify.delivering import HOST, Tls, alarm_message, deliver
 
@@ -40,6 +43,8 @@ class Mailbox:
     envelopes: list[Envelope] = field(default_factory=list)
     logins: list[str] = field(default_factory=list)
     refusals: dict[str, str] = field(default_factory=dict)
+    names: list[str] = field(default_factory=list)
+    before_confirming: Callable[[SMTP], object] = lambda _: None
 
     def url(
         self, scheme: str = "smtps", password: str = PASSWORD, host: str = HOST, to: str = "b+x@example.org"
@@ -59,8 +64,10 @@ class Mailbox:
             envelope.rcpt_tos.append(address)
         return self.refusals.get(address, "250 OK")
 
-    async def handle_DATA(self, _server: Any, _session: Any, envelope: Envelope) -> str:
+    async def handle_DATA(self, server: SMTP, session: Any, envelope: Envelope) -> str:
         self.envelopes.append(envelope)
+        self.names.append(session.host_name)
+        self.before_confirming(server)
         return "250 OK"
 
     def mail(self) -> EmailMessage:
@@ -216,6 +223,37 @@ def test_a_deferred_recipient_is_tried_again_and_nobody_gets_a_line_twice(tls: T
     assert line_counts == [(["a@example.org"], 2)] * (not later) + [(["b@example.org"], 1)] * 2
 
 
+def test_a_server_may_take_ten_minutes_to_confirm_a_message(
+    tls: Tls, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    waits: list[float] = []
+    monkeypatch.setattr(smtp, "time_left", lambda deadline: waits.append(deadline) or 30.0)
+    monkeypatch.setattr(smtp, "time", SimpleNamespace(monotonic=lambda: 1e12))
+    monkeypatch.setattr("appliance.notify.connections.time_left", lambda _: 30.0)
+    with mail_server(tls) as mailbox:
+        assert deliver(alarm_message("email", mailbox.url()), tls.client).verdict is DeliveryVerdict.SENT
+    assert [wait - 1e12 for wait, _ in groupby(waits)] == [300, 120, 600, 2]
+
+
+def test_a_broken_connection_does_not_forget_the_recipients_before_it(tls: Tls) -> None:
+    with mail_server(tls) as mailbox:
+        mailbox.before_confirming = lambda server: len(mailbox.envelopes) == 2 and server.transport.abort()
+        message = alarm_message("email", mailbox.url(to="a@example.org,b@example.org"), count=2)
+        delivery = deliver(replace(message, reached=frozenset({("a@example.org", 1)})), tls.client)
+    assert delivery.verdict is DeliveryVerdict.FAILED
+    assert delivery.reached == {("a@example.org", 1), ("a@example.org", 2)}
+
+
+def test_the_greeting_names_the_own_address_but_never_loopback(tls: Tls) -> None:
+    with mail_server(tls) as mailbox:
+        deliver(alarm_message("email", mailbox.url()), tls.client)
+    assert mailbox.names == ["raftberry.local"]
+    assert [smtp.own_name(one) for one in ("192.168.1.5", "fd00::5%eth0")] == [
+        "[192.168.1.5]",
+        "[IPv6:fd00::5]",
+    ]
+
+
 def test_mail_obeys_the_address_check_and_the_loss_of_leadership(tls: Tls) -> None:
     with mail_server(tls) as mailbox:
         message = alarm_message("email", mailbox.url())
@@ -244,8 +282,13 @@ def _greet_without_end(connection: socket.socket) -> None:
     ],
 )
 def test_a_server_that_misbehaves_ends_the_request(
-    tls: Tls, behaviour: Callable[[socket.socket], None], timeout_s: float, reason: str
+    tls: Tls,
+    monkeypatch: pytest.MonkeyPatch,
+    behaviour: Callable[[socket.socket], None],
+    timeout_s: float,
+    reason: str,
 ) -> None:
+    monkeypatch.setattr(smtp, "COMMAND_TIMEOUT_S", timeout_s)
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve() -> None:
@@ -255,7 +298,7 @@ def test_a_server_that_misbehaves_ends_the_request(
         thread = threading.Thread(target=serve)
         thread.start()
         url = Mailbox(server.getsockname()[1]).url("smtp")
-        delivery = deliver(alarm_message("email", url), tls.client, timeout_s=timeout_s)
+        delivery = deliver(alarm_message("email", url), tls.client)
         server.shutdown(socket.SHUT_RDWR)
         thread.join()
     assert (delivery.verdict, delivery.reason) == (DeliveryVerdict.FAILED, reason)

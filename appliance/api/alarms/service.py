@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from dataclasses import replace
 from typing import Final
@@ -11,10 +12,10 @@ from appliance.api.access import present_caller
 from appliance.api.alarms.listing import AlarmListing
 from appliance.api.alarms.messages import alarm_message, rule_from
 from appliance.api.alarms.preview import preview_of
-from appliance.api.calls import Context, Service, deadline_ns
+from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns
 from appliance.api.spelled_globs import stored_globs
 from appliance.names.spelling import kept_name
-from appliance.node.alarms.interfaces import DeliveryVerdict
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.standby import AnyNode
 from appliance.state.alarms.operations import delete_alarm, mute_alarm, set_alarm
 from appliance.state.alarms.rules import Rule, rule_message, rule_of
@@ -102,7 +103,13 @@ class AlarmService(Service):
     ) -> alarm_pb2.TestAlarmTargetResponse:
         await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
         began_ns = time.monotonic_ns()
-        delivery = await self._node.test_alarm_target(validate.name("target", request.target))
+        wait_s = (answer_by_ns(context) - began_ns) / 1e9
+        try:
+            async with asyncio.timeout(wait_s):
+                delivery = await self._node.test_alarm_target(validate.name("target", request.target))
+        except TimeoutError:
+            reason = f"no answer within {wait_s:.0f} s; the node waits on, so the message may still arrive"
+            delivery = Delivery(DeliveryVerdict.FAILED, reason)
         return alarm_pb2.TestAlarmTargetResponse(
             node=self._node.name,
             sent=delivery.verdict is DeliveryVerdict.SENT,

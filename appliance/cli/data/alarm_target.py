@@ -23,6 +23,9 @@ from appliance.util.units import Duration, format_duration
 from raftberry.v1 import alarm_pb2, local_pb2
 
 COLUMNS: Final = ("target", "kind", "address", "heartbeat", "waiting", "node_problems")
+TEST_TIMEOUT_S: Final = 75.0
+"""The time to wait for a slow receiver, unless --timeout is given."""
+
 TEST_COLUMNS: Final = ("target", "node", "sent", "took", "reason")
 KINDS: Final = ("ntfy", "email", "telegram", "gotify", "pushover", "slack", "discord", "mqtt", "json")
 
@@ -148,6 +151,8 @@ def test(
         listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
         targets = {one.name: one for one in listed.targets}
         names = [name] if name else list(targets)
+        if context.get_parameter_source("timeout") is click.core.ParameterSource.DEFAULT:
+            connection.timeout_s = TEST_TIMEOUT_S
         responses = [
             connection.call(
                 TEST_ALARM_TARGET, alarm_pb2.TestAlarmTargetRequest(target=one), is_repeatable=False

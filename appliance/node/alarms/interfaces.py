@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final, Protocol
 
@@ -15,7 +15,7 @@ LINES_MAX: Final = 20
 """The most events that the text of a message names."""
 
 Reached = frozenset[tuple[str, int]]
-"""Pairs of a recipient and the number of an event that it has got. A note has the number 0."""
+"""Pairs of a recipient or a broker, and the number of an event that it has got. A note has the number 0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +37,28 @@ class Message:
     is_problem: bool = False
     wordings: Mapping[int, Wording] = field(default_factory=dict)
     reached: Reached = frozenset()
+
+    @property
+    def ids(self) -> list[int]:
+        """The numbers of its events, as `reached` has them."""
+        return [event.id for event in self.events] or [0]
+
+    def lacking(self, recipient: str) -> frozenset[int]:
+        """Return the numbers that a recipient has not got yet."""
+        return frozenset(number for number in self.ids if (recipient, number) not in self.reached)
+
+    def reached_of(self, recipients: Iterable[str]) -> Reached:
+        """Return the part of `reached` that concerns this message and these recipients."""
+        return self.reached & {(one, number) for one in recipients for number in self.ids}
+
+    def part(self, ids: Collection[int]) -> Message:
+        """Return a message with only these of its events."""
+        places = [place for place, event in enumerate(self.events) if event.id in ids]
+        return replace(
+            self,
+            events=tuple(self.events[place] for place in places),
+            ages_ns=tuple(self.ages_ns[place] for place in places),
+        )
 
 
 class DeliveryVerdict(Enum):

@@ -139,9 +139,10 @@ class AlarmTable:
         """Count the instances by state: see AlarmInstance.state."""
         return Counter(instance.state(elapsed_ns) for instance in self.instances.values())
 
-    def told_names(self) -> set[str]:
-        """Return the names of the alarms that ring and whose beginning was reported in a message."""
-        names = {instance.rule.name for instance in self.instances.values() if instance.is_told}
+    def told_names(self, target: str) -> set[str]:
+        """Return the names of the alarms that ring and whose beginning was reported in a message to a target."""
+        rules = (instance.rule for instance in self.instances.values() if instance.is_told)
+        names = {rule.name for rule in rules if not rule.to or target in rule.to}
         return names | {NODES_ALARM} if self.node_problems else names
 
     def search_some(self) -> None:
