@@ -55,6 +55,7 @@ def test_the_made_up_probe_answers_as_a_real_one_does() -> None:
         (AFTER_RESET, "85 °C, its value after a reset"),
         (w1_slave(127.9375), "127.937 °C is beyond"),
         ("", "does not answer"),
+        ("", "4.7 kΩ resistor"),
         (w1_slave(20)[:50], "holds no temperature"),
         ("\x1b[2J", r"'\x1b[2J'"),
     ],
@@ -124,6 +125,10 @@ def test_a_probe_that_vanishes_between_search_and_read_is_gone(fake: FakeSys) ->
             {"temp0_raw": 1_000, "temp_scale": 250, "temp1_raw": 1},
             "max31855-spi0-1",
             {"temperature": 250.0},
+        ),
+        *(
+            (f"{I2C}/1-0062", "scd41", {"concentration_co2_raw": 812, **scale}, "scd41-1-62", {"co2": 812.0})
+            for scale in ({"concentration_co2_scale": "0.000100"}, {})
         ),
         ("platform/dht11@11", "dht11@11", {"temp_input": 22_100}, "dht11-gpio-17", {"temperature": 22.1}),
         ("platform/4.dht11", "4.dht11", {"temp_input": 22_100}, "dht11-gpio-4", {"temperature": 22.1}),

@@ -25,7 +25,7 @@ from appliance.limits import WIRED_SENSORS_MAX
 from appliance.node.runtime import Node
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import reading_pb2
-from tests.host.fake_sys import PROBE, FakeSys, w1_slave
+from tests.host.fake_sys import I2C, PROBE, FakeSys, w1_slave
 from tests.node.harness import FakeClock
 
 SENSOR = f"wired/{PROBE}"
@@ -222,3 +222,27 @@ def test_every_may_be_zero_or_a_second(tmp_path: Path, text: str, every_ns: int)
 def test_a_wrong_option_is_refused(tmp_path: Path, key: str, text: str) -> None:
     with pytest.raises(ConfigurationError, match=f"wired.{key}"):
         load(path=None, environment={}, flags={f"wired.{key}": text}, directory=tmp_path)
+
+
+async def test_the_status_names_the_chips_and_channels_that_are_skipped(fake: FakeSys) -> None:
+    fake.iio(f"{I2C}/1-0048", "ads1015", in_voltage0_raw=5, in_voltage0_scale=2, in_voltage1_raw=5)
+    fake.iio(f"{I2C}/1-0076", "bme680", in_temp_input=20_000, in_temp_raw=7, in_resistance_input=90_000)
+    fake.hwmon(f"{I2C}/1-004c", "tmp421", temp1_input=19_000, temp2_input=40_000, temp2_fault=0)
+    fake.probe("", "26-000001b2c3d4")
+    fake.probe("", "00-800000000000")
+    clock = FakeClock()
+    one = Sampler(fake.root, clock, clock.wall_ns)
+    assert len(await one.sample("pi-1")) == 2
+    assert [(status.chip, status.skipped, status.problem) for status in one.statuses()] == [
+        ("Family 26", (), sampler.NOT_READ),
+        ("ADS1015", ("voltage0", "voltage1"), sampler.NOT_READ),
+        ("BME680", ("resistance",), ""),
+        ("TMP421", ("temp2",), ""),
+    ]
+
+
+async def test_a_co2_chip_gets_the_time_to_measure_each_channel(fake: FakeSys) -> None:
+    fake.iio(f"{I2C}/1-0062", "scd41", in_concentration_co2_raw=812, in_temp_input=20_000)
+    clock = FakeClock()
+    rows = await Sampler(fake.root, clock, clock.wall_ns, read_s_max=0).sample("pi-1")
+    assert {metric: value for (_, metric), _, value in rows} == {"co2": 812, "temperature": 20}

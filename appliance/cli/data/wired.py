@@ -17,7 +17,7 @@ from appliance.util.units import Duration
 from raftberry.v1 import cluster_pb2
 
 COLUMNS: Final = ("node", "sensor", "chip", "reading", "problem")
-UNITS: Final = {"temperature": "°C", "humidity": "%", "pressure": "hPa", "illuminance": "lx"}
+UNITS: Final = {"temperature": "°C", "humidity": "%", "pressure": "hPa", "illuminance": "lx", "co2": "ppm"}
 NONE_FOUND: Final = (
     "no wired sensor was found. Each kind needs a line in /boot/firmware/config.txt and a reboot: "
     "`dtoverlay=w1-gpio` for a DS18B20, `dtoverlay=i2c-sensor,bme280` for a BME280. docs/wired.md has the others"
@@ -30,7 +30,7 @@ NONE_FOUND: Final = (
 def wired(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
     """Show the sensors that are wired to each node, with their last values or the reason why there are none.
 
-    A node finds and stores them by itself: DS18B20, BME280, BH1750, SHT3x and others that its kernel offers.
+    A node finds and stores them by itself: DS18B20, BME280, BH1750, SHT3x, SCD41 and others that its kernel offers.
 
     \b
     Example: raftberry wired
@@ -43,6 +43,10 @@ def wired(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
     rows = [_row(status.name, sensor) for status in statuses for sensor in status.wired_sensors]
     emit(rows, COLUMNS, output)
     sys.stdout.flush()
+    for status in statuses:
+        for sensor in status.wired_sensors:
+            if sensor.skipped:
+                note(f"{sensor.sensor} has channels that are not stored: {', '.join(sensor.skipped)}")
     heard = {status.name for status in statuses}
     for name in sorted({member.name for member in survey.members_of(responses)} - heard):
         note(f"{name} does not answer, so its sensors are not shown")
@@ -65,5 +69,6 @@ def _row(node: str, sensor: cluster_pb2.WiredSensor) -> Row:
         "reading": ", ".join(f"{value:g} {UNITS.get(metric, metric)}" for metric, value in values.items()),
         "values": values,
         "problem": sensor.problem,
+        "skipped": list(sensor.skipped),
         "time": Instant(sensor.read_unix_nano) if sensor.read_unix_nano else "",
     }

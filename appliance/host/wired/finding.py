@@ -12,12 +12,18 @@ from appliance.host.wired.sensor import RANGES, Sensor
 PREFIX: Final = "wired/"
 
 
-def find_sensors(sys: Path, node: str) -> list[Sensor]:
-    """Return the sensors by name. A chip that two subsystems offer counts once."""
+def find_sensors(sys: Path, node: str, *, with_skipped: bool = False) -> list[Sensor]:
+    """Return the sensors by name. A chip that two subsystems offer counts once.
+
+    with_skipped: the chips of which no channel is read follow them.
+    """
     found: dict[str, Sensor] = {}
     for sensor in (*one_wire.find(sys), *iio.find(sys, node), *hwmon.find(sys, node)):
-        found.setdefault(sensor.name, sensor)
-    return [replace(found[name], name=f"{PREFIX}{name}") for name in sorted(found)]
+        is_taken = sensor.name in found and found[sensor.name].channels
+        if not is_taken and (sensor.channels or with_skipped):
+            found[sensor.name] = sensor
+    names = sorted(found, key=lambda name: (not found[name].channels, name))
+    return [replace(found[name], name=f"{PREFIX}{name}") for name in names]
 
 
 def is_wired(sensor: str, metric: str) -> bool:

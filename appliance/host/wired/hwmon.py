@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from appliance.host.wired.buses import display_name, locate
-from appliance.host.wired.sensor import NoReading, Sensor, entries, read_number
+from appliance.host.wired.sensor import SKIPPED_MAX, NoReading, Sensor, entries, read_number
 
 KIND: Final = "hwmon"
 
@@ -25,19 +25,18 @@ _OF_ZEROS: Final = dict.fromkeys(("aht10", "aht20", "dht20"), -50.0) | dict.from
 
 
 def find(sys: Path, node: str) -> Iterator[Sensor]:
-    """Yield the sensors, each with its first temperature and humidity."""
+    """Yield the chips, each with its first temperature and humidity."""
     for folder in entries(sys / "class/hwmon"):
         located = locate(folder)
         if located is None:
             continue
         chip, place = located
+        inputs = [file for file in entries(folder) if file.name.endswith("_input")]
         channels = {
-            _METRICS[file.name]: partial(_read, file, chip)
-            for file in entries(folder)
-            if file.name in _METRICS
+            _METRICS[file.name]: partial(_read, file, chip) for file in inputs if file.name in _METRICS
         }
-        if channels:
-            yield Sensor(f"{node}/{chip}-{place}", KIND, display_name(chip), channels)
+        skipped = tuple(file.name.removesuffix("_input") for file in inputs if file.name not in _METRICS)
+        yield Sensor(f"{node}/{chip}-{place}", KIND, display_name(chip), channels, skipped[:SKIPPED_MAX])
 
 
 def _read(file: Path, chip: str) -> float:

@@ -1,7 +1,7 @@
-"""Sensors of the kernel's Industrial I/O subsystem: BME280, BME680, BH1750, DHT22 and others.
+"""Sensors of the kernel's Industrial I/O subsystem: BME280, BME680, BH1750, SCD41, DHT22 and others.
 
 A channel has a file `_input` with its value, or a file `_raw`, whose value is (raw + offset) * scale. The units are
-thousandths of °C and of %, kPa and lx. The drivers that depart from them are named below.
+thousandths of °C and of %, kPa, lx, and % for a gas. The drivers that depart from them are named below.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from appliance.host.wired.buses import display_name, locate
-from appliance.host.wired.sensor import NoReading, Sensor, entries, read_number
+from appliance.host.wired.sensor import SKIPPED_MAX, NoReading, Sensor, entries, read_number
 
 KIND: Final = "iio"
 
@@ -22,26 +22,36 @@ _TYPES: Final = {
     "humidityrelative": ("humidity", 0.001),
     "pressure": ("pressure", 10.0),
     "illuminance": ("illuminance", 1.0),
+    "concentration_co2": ("co2", 10_000.0),
 }
 """The metric of each type of channel, and the factor from the kernel's unit to ours."""
 
 _CHANNEL: Final = re.compile(rf"in_({'|'.join(_TYPES)})(\d*|_ambient)_(input|raw)")
+_ANY_CHANNEL: Final = re.compile(r"in_(.+)_(?:input|raw)")
+
+_MEASURE_S: Final = dict.fromkeys(("scd4x", "scd40", "scd41"), 6.0) | {"scd30": 4.0}
+"""The longest wait for one channel. These drivers wait for a new measurement of the chip at each read."""
 
 
 def find(sys: Path, node: str) -> Iterator[Sensor]:
-    """Yield the sensors, each with the first channel of every metric that it has."""
+    """Yield the chips, each with the first channel of every metric that it has."""
     for folder in entries(sys / "bus/iio/devices"):
         located = locate(folder)
         if located is None:
             continue
         chip, place = located
         channels: dict[str, Callable[[], float]] = {}
+        is_read: dict[str, bool] = {}
         # By name, so `_input` comes before `_raw`.
         for file in entries(folder):
-            if found := _CHANNEL.fullmatch(file.name):
-                channels.setdefault(_TYPES[found[1]][0], partial(_read, file, found[1], chip))
-        if channels:
-            yield Sensor(f"{node}/{chip}-{place}", KIND, display_name(chip), channels)
+            if (found := _CHANNEL.fullmatch(file.name)) and _TYPES[found[1]][0] not in channels:
+                channels[_TYPES[found[1]][0]] = partial(_read, file, found[1], chip)
+                is_read[found[1] + found[2]] = True
+            elif other := _ANY_CHANNEL.fullmatch(file.name):
+                is_read.setdefault(other[1], False)
+        skipped = tuple(name for name in is_read if not is_read[name])[:SKIPPED_MAX]
+        wait_s = _MEASURE_S.get(chip, 0.0) * len(channels)
+        yield Sensor(f"{node}/{chip}-{place}", KIND, display_name(chip), channels, skipped, wait_s)
 
 
 def _read(file: Path, channel_type: str, chip: str) -> float:
@@ -49,6 +59,9 @@ def _read(file: Path, channel_type: str, chip: str) -> float:
     scale = None
     if file.name.endswith("_raw"):
         scale = _attribute(file, channel_type, "scale")
+        if scale is None and channel_type == "concentration_co2" and chip.startswith("scd4"):
+            # The first versions of its driver have no scale. The chip counts in ppm.
+            return value
         if scale is None:
             raise NoReading("its driver gives no scale, so the unit is unknown")
         value = (value + (_attribute(file, channel_type, "offset") or 0.0)) * scale

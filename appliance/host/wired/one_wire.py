@@ -24,6 +24,9 @@ CHIPS: Final = {"10": "DS18S20", "22": "DS1822", "28": "DS18B20", "3b": "DS1825"
 _THERMOCOUPLE_FAMILY: Final = "3b"
 """The MAX31850 has the family code of the DS1825, and measures far beyond its range."""
 
+_NOISE_FAMILY: Final = "00"
+"""The family code of the devices that a bus without its resistor invents."""
+
 _ID: Final = re.compile(r"([0-9a-f]{2})-[0-9a-f]+")
 _ANSWER: Final = re.compile(
     r"(?P<bytes>(?:[0-9a-f]{2} ){9}): crc=[0-9a-f]{2} (?P<verdict>YES|NO)\s+(?:[0-9a-f]{2} ){9}t=(?P<t>-?\d{1,9})"
@@ -33,13 +36,15 @@ _RESET_BYTE_6: Final = 0x0C
 
 
 def find(sys: Path) -> Iterator[Sensor]:
-    """Yield the thermometers. Their names hold the chip's own id, so they stay when a probe moves to another Pi."""
+    """Yield the chips. Their names hold the chip's own id, so they stay when a probe moves to another Pi."""
     for folder in entries(sys / "bus/w1/devices"):
         found = _ID.fullmatch(folder.name)
         if found and found[1] in CHIPS:
             yield Sensor(
                 folder.name, KIND, CHIPS[found[1]], {"temperature": partial(_read, folder, found[1])}
             )
+        elif found and found[1] != _NOISE_FAMILY:
+            yield Sensor(folder.name, KIND, f"Family {found[1]}", {})
 
 
 def _read(folder: Path, family: str) -> float:
@@ -53,7 +58,10 @@ def _read(folder: Path, family: str) -> float:
 def parse(text: str) -> float:
     """Return the temperature in the text of `w1_slave`. Raises NoReading."""
     if not text:
-        raise NoReading("it does not answer: check its wires")
+        # In newer kernels, a wrong checksum leaves the file empty too.
+        raise NoReading(
+            "it does not answer, or its checksum (CRC) is wrong: check its wires and the 4.7 kΩ resistor"
+        )
     found = _ANSWER.fullmatch(text)
     if not found:
         raise NoReading(f"w1_slave holds no temperature: {text[:20]!a}")

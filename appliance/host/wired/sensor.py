@@ -12,13 +12,17 @@ from typing import Final
 FILE_BYTES_MAX: Final = 4_096
 """The size of a page, which bounds every file of sysfs."""
 
+SKIPPED_MAX: Final = 16
+"""The number of skipped channels that are named for one chip."""
+
 RANGES: Final = {
     "temperature": (-273.15, 2_000.0),
     "humidity": (-10.0, 120.0),
     "pressure": (0.0, 100_000.0),
     "illuminance": (0.0, 1_000_000.0),
+    "co2": (1.0, 1_000_000.0),
 }
-"""The metrics, with the values that a sensor can give in °C, %, hPa and lx.
+"""The metrics, with the values that a sensor can give in °C, %, hPa, lx and ppm.
 
 In very dry or wet air some give a humidity beyond 0 to 100, and their data sheets say to limit it.
 """
@@ -41,6 +45,11 @@ class Sensor:
     kind: str
     chip: str
     channels: Mapping[str, Callable[[], float]]
+    skipped: tuple[str, ...] = ()
+    """The kernel's names of the channels that are not read."""
+
+    wait_s: float = 0.0
+    """The time for which its driver may wait for new measurements, in one read of all channels."""
 
     def read(self) -> tuple[dict[str, float], str]:
         """Return the values by metric, and the reason why some are missing."""

@@ -42,6 +42,9 @@ LOG_EVERY_NS: Final = 3_600 * SECOND_NS
 
 HANGS: Final = "its read does not end: check its wires, or reboot"
 TOO_MANY_HANG: Final = f"it is not read, because the reads of {THREADS_MAX} other sensors do not end"
+NOT_READ: Final = (
+    "it is not read: the kernel offers no temperature, humidity, pressure, illuminance or CO₂ of it"
+)
 NO_CLOCK: Final = "its values are not stored until this machine's clock is set"
 
 Result = TypeVar("Result")
@@ -70,11 +73,14 @@ class Sampler:
 
     async def sample(self, node: str) -> list[Row]:
         """Look for sensors, read each, and return the readings."""
-        found = await asyncio.wrap_future(_in_thread(lambda: find_sensors(self._sys, node)))
+        found = await asyncio.wrap_future(
+            _in_thread(lambda: find_sensors(self._sys, node, with_skipped=True))
+        )
         sensors = found[:WIRED_SENSORS_MAX]
-        self.unread_count = len(found) - len(sensors)
+        self.unread_count = sum(bool(sensor.channels) for sensor in found[WIRED_SENSORS_MAX:])
         self._note_present(sensors)
-        return [row for rows in await asyncio.gather(*map(self._sample, sensors)) for row in rows]
+        reads = (self._sample(sensor) for sensor in sensors if sensor.channels)
+        return [row for rows in await asyncio.gather(*reads) for row in rows]
 
     def _note_present(self, sensors: list[Sensor]) -> None:
         now_ns = self._clock.monotonic_ns()
@@ -83,6 +89,8 @@ class Sampler:
             if sensor.name not in self._statuses:
                 log.info("found a wired sensor sensor=%s chip=%s", sensor.name, sensor.chip)
                 self._statuses[sensor.name] = WiredSensorStatus(sensor.name, sensor.kind, sensor.chip)
+            status = replace(self._statuses[sensor.name], skipped=sensor.skipped)
+            self._statuses[sensor.name] = status if sensor.channels else replace(status, problem=NOT_READ)
         gone = self._statuses.keys() - {sensor.name for sensor in sensors}
         for rank, name in enumerate(sorted(gone, key=self._seen_ns.__getitem__, reverse=True)):
             if rank < WIRED_SENSORS_MAX and now_ns - self._seen_ns[name] < GONE_SHOWN_NS:
@@ -111,7 +119,7 @@ class Sampler:
             return {}, TOO_MANY_HANG
         read = self._reads[sensor.name] = _in_thread(sensor.read)
         try:
-            return await asyncio.wait_for(asyncio.wrap_future(read), self._read_s_max)
+            return await asyncio.wait_for(asyncio.wrap_future(read), self._read_s_max + sensor.wait_s)
         except TimeoutError:
             return {}, HANGS
 

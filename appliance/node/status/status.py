@@ -71,6 +71,7 @@ class WiredSensorStatus:
     values: Mapping[str, float] = field(default_factory=dict)
     problem: str = ""
     read_unix_nano: int = 0
+    skipped: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

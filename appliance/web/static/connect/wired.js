@@ -11,7 +11,7 @@ import { ArrivalRow } from "./arrivals.js";
 /** @import { ObservedStatus, WiredSensorStatus } from "#api" */
 
 /** @type {Record<string, string>} */
-const UNITS = { temperature: "°C", humidity: "%", pressure: "hPa", illuminance: "lx" };
+const UNITS = { temperature: "°C", humidity: "%", pressure: "hPa", illuminance: "lx", co2: "ppm" };
 const I2C_PINS = "Connect VCC to 3.3 V (pin 1), SDA to pin 3, SCL to pin 5, and GND to pin 6.";
 
 /** @param {string} overlay @param {string} [other] the other address that such a chip can have */
@@ -34,6 +34,7 @@ const CHIPS = {
   SHT3x: onI2c("sht3x", "0x45"),
   SHT4x: onI2c("sht4x"),
   AHT10: onI2c("aht10"),
+  SCD41: onI2c("scd4x"),
 };
 
 export function WiredGuide() {
@@ -68,7 +69,7 @@ function NodeRows({ name, status }) {
 }
 
 /** @param {{ wired: WiredSensorStatus, node: string }} props */
-function WiredRow({ wired: { sensor, chip, values, problem }, node }) {
+function WiredRow({ wired: { sensor, chip, values, problem, skipped }, node }) {
   const links = Object.entries(values).map(
     ([metric, number]) =>
       html`<li key=${metric}>
@@ -81,7 +82,9 @@ function WiredRow({ wired: { sensor, chip, values, problem }, node }) {
     title: `${chip} on ${node}`,
     look,
     verdict,
-    detail: problem && sentence(problem),
+    detail: [problem && sentence(problem), skipped?.length && `Channels that are not stored: ${skipped.join(", ")}`]
+      .filter(Boolean)
+      .join(" "),
     hint: breakable(sensor),
   };
   return html`<${ArrivalRow} ...${row}>${links}<//>`;
