@@ -70,6 +70,9 @@ LOGINS: Final = 11
 REMINDERS: Final = 11
 """Alarms may repeat their notification, and targets may be e-mail, Telegram, Gotify or Pushover."""
 
+BROKER_CALLS: Final = 12
+"""Frames carry the owner's calls about clients and retained messages to the serving node."""
+
 LEVEL: Final = 12
 """The highest level that this version knows."""
 

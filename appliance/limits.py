@@ -107,6 +107,12 @@ QUEUED_MESSAGES_MAX: Final = 10_000
 QUEUED_BYTES_MAX: Final = 64 * MIB
 """The total size of the messages that wait for all MQTT sessions."""
 
+BROKER_LISTED_MAX: Final = 1_000
+"""The number of MQTT clients or retained messages in one page of a list."""
+
+BROKER_DELETED_MAX: Final = 2_000
+"""The number of retained messages that one call deletes. The command and the dashboard repeat the call."""
+
 MQTT_USERS_MAX: Final = 1_000
 MQTT_USERS_BYTES_MAX: Final = 512 * KIB
 """The total size of the broker's users with their password hashes and filters."""

@@ -91,6 +91,7 @@ class ClientServer:
         extras: Iterable[Service] = (),
         ask_peers: cluster.AskPeers | None = None,
         describe_broker: mqtt.DescribeBroker = lambda: None,
+        ask_broker: mqtt.AskBroker | None = None,
     ) -> None:
         """Prepare the server. `address` may be unix:PATH. If `access` is None, clients need no token.
 
@@ -104,7 +105,7 @@ class ClientServer:
             alarms.AlarmService(node),
             devices.DeviceService(node),
             policy.PolicyService(node),
-            mqtt.MqttService(node, describe_broker, ask_peers),
+            mqtt.MqttService(node, describe_broker, ask_peers, ask_broker),
             tokens.AccessService(node, fingerprint, inviter),
             sample.SampleValueService(node),
             sample.RaftService(node),

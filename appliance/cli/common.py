@@ -127,6 +127,7 @@ _FILLED_BY: Final = {
     "time_zone": ("zone",),
     "keep_nano": ("keep",),
     "ttl_seconds": ("ttl",),
+    "filter": ("topic_filter",),
 }
 """The parameters of commands whose names differ from the request's field."""
 

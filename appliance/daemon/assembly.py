@@ -27,6 +27,7 @@ from appliance.ingest.left_out import LeftOut
 from appliance.model import Member
 from appliance.mqtt.alarms import AlarmPublisher, BrokerRelay
 from appliance.mqtt.broker.server.certificate import BrokerCertificate
+from appliance.mqtt.broker.server.owner_calls import OwnerCalls
 from appliance.mqtt.broker.server.ports import PortOptions
 from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.mqtt.source.reader import SourceReader, SourceSettings, client_id_of, hash_settings
@@ -95,6 +96,7 @@ class Parts:
     ingest: SharedIngest
     broker: BrokerServer
     source: SourceReader
+    broker_calls: OwnerCalls
 
 
 def assemble(
@@ -187,7 +189,9 @@ def assemble(
     broker = _make_broker(config, serving.trust, core, node, ingest.tallies.left_out)
     relay: BrokerRelay = BrokerRelay(core, SideLinks(core, links), broker)
     reader = SourceReader(source, core, node, ingest.tallies.left_out)
-    parts = Parts(core, node, links, upcalls, ingest, broker, reader)
+    broker_calls = OwnerCalls(node, SideLinks(core, links), broker.answer_owner)
+    upcalls.on_broker_call = broker_calls.on_frame
+    parts = Parts(core, node, links, upcalls, ingest, broker, reader, broker_calls)
     core.events.listeners.append(_event_logger(core))
     settle()
     return parts

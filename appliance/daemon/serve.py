@@ -353,6 +353,7 @@ def _local_server(
         extras=services,
         ask_peers=ask_peers,
         describe_broker=lambda: life.parts.broker.describe() if life.parts else None,
+        ask_broker=life.parts.broker_calls.ask if life.parts else None,
     )
 
 
@@ -386,6 +387,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         # The Observing is made below, because it needs this server's tally.
         ask_peers=lambda names, timeout_s: observing.peer_statuses(names, timeout_s),  # noqa: PLW0108
         describe_broker=parts.broker.describe,
+        ask_broker=parts.broker_calls.ask,
     )
     ingest = parts.ingest
     process_info = ProcessInfo(

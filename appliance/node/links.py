@@ -16,6 +16,7 @@ log = logging.getLogger(__name__)
 
 OBSERVING = frozenset({"observe", "observation"})
 BROKER = frozenset({"broker_publish", "broker_publish_reply"})
+BROKER_CALLS = frozenset({"broker_call", "broker_call_reply"})
 
 OnObserving = Callable[[MemberId, peer_pb2.Frame], None]
 
@@ -28,6 +29,9 @@ class CoreLinks:
         self._node = node
         self.on_observing: OnObserving = lambda *_: None
         """Callback for the frames of dashboards, which the core does not need."""
+
+        self.on_broker_call: OnObserving = lambda *_: None
+        """Callback for the frames that carry the owner's calls to the MQTT broker."""
 
         self._on_broker = on_broker
         """Callback for the frames that carry alarms to the MQTT broker."""
@@ -49,6 +53,8 @@ class CoreLinks:
             self.on_observing(member_id, frame)
         elif kind in BROKER:
             self._on_broker(member_id, frame)
+        elif kind in BROKER_CALLS:
+            self.on_broker_call(member_id, frame)
         else:
             self._node.guarded(partial(self._core.on_frame, member_id, frame))
 

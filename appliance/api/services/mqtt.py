@@ -7,17 +7,21 @@ thread.
 from __future__ import annotations
 
 import asyncio
+import re
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
-from appliance import limits
-from appliance.api.calls import Context, Service, deadline_ns
+from google.protobuf.message import Message
+
+from appliance import features, limits
+from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns
 from appliance.api.services.cluster import AskPeers
-from appliance.errors import InvalidArgument, NotFound
+from appliance.errors import ConditionFailed, InvalidArgument, NotFound
 from appliance.node.access.passwords import PASSWORD_BYTES_MAX, hash_password, parse_hash
 from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode
+from appliance.rpc import methods
 from appliance.state.settings import operations
 from appliance.state.settings.table import SettingsTable
 from appliance.state.settings.values import BrokerSwitches, MqttUser, StoredSource
@@ -26,9 +30,13 @@ from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import mqtt_pb2, reading_pb2
 
 ASK_PEER_S: Final = 1.0
+_PAGE_TOKEN: Final = re.compile(r"\Z|[0-9]{1,9}:")
 
 DescribeBroker = Callable[[], Mapping[str, Any] | None]
 """Returns the fields of BrokerStatus for this node, or None if it has no broker."""
+
+AskBroker = Callable[[methods.Method[Any, Any], Any, int], Awaitable[Any]]
+"""Returns the serving node's response to a request, by a deadline."""
 
 
 class MqttService(Service):
@@ -36,10 +44,17 @@ class MqttService(Service):
 
     descriptor = mqtt_pb2.DESCRIPTOR.services_by_name["MqttService"]
 
-    def __init__(self, node: AnyNode, describe: DescribeBroker, ask_peers: AskPeers | None) -> None:
+    def __init__(
+        self,
+        node: AnyNode,
+        describe: DescribeBroker,
+        ask_peers: AskPeers | None,
+        ask_broker: AskBroker | None,
+    ) -> None:
         self._node = node
         self._describe = describe
         self._ask_peers = ask_peers
+        self._ask_broker = ask_broker
 
     async def SetBroker(
         self, request: mqtt_pb2.SetBrokerRequest, context: Context
@@ -109,6 +124,22 @@ class MqttService(Service):
         operation = operations.delete_user(_name(request.name))
         return mqtt_pb2.DeleteMqttUserResponse(**await self._write(operation, context))
 
+    async def ListMqttClients(self, request: mqtt_pb2.ListMqttClientsRequest, context: Context) -> Message:
+        return await self._ask_serving_node(methods.LIST_MQTT_CLIENTS, request, context)
+
+    async def DeleteMqttClients(
+        self, request: mqtt_pb2.DeleteMqttClientsRequest, context: Context
+    ) -> Message:
+        return await self._ask_serving_node(methods.DELETE_MQTT_CLIENTS, request, context)
+
+    async def ListRetained(self, request: mqtt_pb2.ListRetainedRequest, context: Context) -> Message:
+        _check_retained_filter(request.selection.filter)
+        return await self._ask_serving_node(methods.LIST_RETAINED, request, context)
+
+    async def DeleteRetained(self, request: mqtt_pb2.DeleteRetainedRequest, context: Context) -> Message:
+        _check_retained_filter(request.selection.filter)
+        return await self._ask_serving_node(methods.DELETE_RETAINED, request, context)
+
     async def SetMqttSource(
         self, request: mqtt_pb2.SetMqttSourceRequest, context: Context
     ) -> mqtt_pb2.SetMqttSourceResponse:
@@ -148,6 +179,28 @@ class MqttService(Service):
         await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
         return self._node.state.settings
 
+    async def _ask_serving_node(
+        self, method: methods.Method[Any, Any], request: Any, context: Context
+    ) -> Message:
+        if method.is_read and not _PAGE_TOKEN.match(request.page_token):
+            raise InvalidArgument("page_token", "give the next_page_token of a response")
+        if method.is_read and request.page_size > limits.BROKER_LISTED_MAX:
+            raise InvalidArgument("page_size", f"give at most {limits.BROKER_LISTED_MAX}")
+        if not method.is_read and not request.selection.ListFields():
+            raise InvalidArgument("selection", "it has no condition: nothing was deleted")
+        settings = await self._settings(context)
+        if (level := self._node.state.feature_level) < features.BROKER_CALLS:
+            raise ConditionFailed(
+                f"this needs feature level {features.BROKER_CALLS}, the cluster has {level}: nothing was changed; "
+                "upgrade every node, the level then rises by itself"
+            )
+        if not settings.broker.is_on or self._ask_broker is None:
+            raise ConditionFailed(
+                "the broker is off: nothing was changed; `raftberry mqtt broker on` starts it"
+            )
+        response: Message = await self._ask_broker(method, request, answer_by_ns(context))
+        return response
+
     def _position(self) -> dict[str, Any]:
         position = self._node.state.position
         return {"index": position.index, "term": position.term}
@@ -184,6 +237,13 @@ def _filters(field: str, filters: Sequence[str]) -> tuple[str, ...]:
     except ValueError as error:
         raise InvalidArgument(field, str(error)) from None
     return tuple(dict.fromkeys(filters))
+
+
+def _check_retained_filter(topic_filter: str) -> None:
+    try:
+        check_topics([topic_filter] if topic_filter else [])
+    except ValueError as error:
+        raise InvalidArgument("selection.filter", str(error)) from None
 
 
 async def _hash_of(new: mqtt_pb2.NewMqttUser, settings: SettingsTable) -> str:

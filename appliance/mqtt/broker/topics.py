@@ -217,6 +217,9 @@ class RetainedTree(Generic[V]):
     def values(self) -> list[V]:
         return list(self._values.values())
 
+    def sorted_values(self) -> list[V]:
+        return list(map(self._values.__getitem__, self._keys))
+
     def walk(self, topic_filter: str) -> Iterator[list[V]]:
         """Yield the values whose topics match a filter, in slices of less than a millisecond. A slice may be empty.
 

@@ -15,6 +15,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
 from appliance.ingest.left_out import LeftOut
 from appliance.model import MemberId
 from appliance.mqtt.broker.commits.committer import CommitCounts
@@ -112,6 +114,12 @@ class BrokerServer:
             self._period.broker.publish(
                 topic, payload, qos=1, retain=is_retained, on_durable=partial(done, "")
             )
+
+    def answer_owner(self, request: Message, answer: Callable[[Message], None]) -> bool:
+        """Begin to list or delete clients or retained messages. Return False if this node does not serve."""
+        if self._period is not None:
+            self._period.broker.answer_owner(request, answer)
+        return self._period is not None
 
     def problems(self) -> list[Problem]:
         """Return the problems for the node's status."""

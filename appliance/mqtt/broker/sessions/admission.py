@@ -48,7 +48,10 @@ def problem_of(connect: Connect) -> tuple[ReasonCode, str] | None:
 def refusal_of(
     parts: BrokerParts, connect: Connect, rights: Rights, assigned_id: str | None, *, has_space: bool
 ) -> Refusal | None:
-    """Return why a client is refused. has_space: whether one more connection fits, or this one replaces another."""
+    """Make space for a client, or return why it is refused.
+
+    has_space: whether one more connection fits, or this one replaces another.
+    """
     key = session_key(rights.user, connect.client_id)
     if connect.will is not None and not rights.may_publish(connect.will.topic):
         return Refusal.NOT_AUTHORIZED
@@ -56,10 +59,10 @@ def refusal_of(
         return Refusal.CLIENT_PACKET_SIZE
     if not has_space:
         return Refusal.CONNECTIONS
-    if expiry_of(connect) and not parts.registry.fits(key):
-        return Refusal.SESSIONS
-    if connect.will is not None and not parts.wills.fits(key, connect.will):
+    if connect.will is not None and not parts.wills.make_space(key, connect.will):
         return Refusal.WILLS
+    if expiry_of(connect) and not parts.eviction.make_space_for_session(key):
+        return Refusal.SESSIONS
     return None
 
 

@@ -6,15 +6,18 @@ from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import Final
 
+from google.protobuf.message import Message
+
 from appliance import limits
 from appliance.mqtt.broker.codec.reasons import ReasonCode
 from appliance.mqtt.broker.commits.committer import Committer
+from appliance.mqtt.broker.sessions import inventory
 from appliance.mqtt.broker.sessions.connection import Connections, MqttConnection
 from appliance.mqtt.broker.sessions.counts import BrokerCounts, BrokerFigures, Refusal
 from appliance.mqtt.broker.sessions.interfaces import ClientLink, Convert, RightsOf
 from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.rights import Rights
-from appliance.mqtt.broker.sessions.scheduler import Task
+from appliance.mqtt.broker.sessions.scheduler import Task, advance
 from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, QueuePlace, Subscription
 from appliance.mqtt.message import Publication, restored_message
 from appliance.state.broker.bounds import BrokerBounds
@@ -118,6 +121,11 @@ class Broker:
         """Publish a message of the node itself, which holds no readings. If it is not stored, no callback comes."""
         self._start_when_restored(self._publish(Publication(topic, payload, qos, retain), on_durable))
 
+    def answer_owner(self, request: Message, answer: inventory.Answer) -> None:
+        """List or delete clients or retained messages. A broker that stops meanwhile gives no answer."""
+        work = inventory.answer_owner(self._parts, request, answer)
+        self._start_when_restored(self._while_serving(work))
+
     def drop_user(self, user: str) -> None:
         """Close the connections of a user that was changed or deleted, and apply its present rights to its sessions."""
         dropped = [each for each in self._connections.all if each.rights and each.rights.user == user]
@@ -169,16 +177,17 @@ class Broker:
     def _start_once(self, name: str, sweep: Callable[[], Task]) -> None:
         def run() -> Task:
             try:
-                for _ in sweep():
-                    yield
-                    if self._phase is not _BrokerPhase.SERVING:
-                        return
+                yield from self._while_serving(sweep())
             finally:
                 self._running.discard(name)
 
         if name not in self._running:
             self._running.add(name)
             self._parts.scheduler.start(run())
+
+    def _while_serving(self, task: Task) -> Task:
+        while self._phase is _BrokerPhase.SERVING and advance(task):
+            yield
 
     def _publish(self, message: Publication, on_durable: Callable[[], None] | None) -> Task:
         router = self._parts.router

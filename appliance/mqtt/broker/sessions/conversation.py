@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from enum import Enum, auto
 from typing import Final
 
@@ -142,7 +142,7 @@ def subscribe(
         if not session.rights.may_subscribe(topic_filter):
             parts.counts.refuse(Refusal.NOT_AUTHORIZED, session.client_id, topic_filter, session.sender)
             reasons.append(ReasonCode.NOT_AUTHORIZED)
-        elif not parts.subscriptions.subscribe(session, topic_filter, subscription):
+        elif not (yield from _add_subscription(parts, session, topic_filter, subscription)):
             parts.counts.refuse(Refusal.SUBSCRIPTIONS, session.client_id, topic_filter, session.sender)
             reasons.append(ReasonCode.QUOTA_EXCEEDED)
         else:
@@ -158,6 +158,18 @@ def subscribe(
         stand_in = Publication(wanted[0][0], b"")
         stand_in.size_bytes = sum([FILTER_BYTES + len(topic_filter) for topic_filter, _, _ in wanted])
         parts.queues.append(session, Replay(stand_in, 0, False, (), places=parts.retained.places(wanted)))
+
+
+def _add_subscription(
+    parts: BrokerParts, session: ClientSession, topic_filter: str, subscription: Subscription
+) -> Generator[None, None, bool]:
+    """Subscribe, if need be in the place of absent clients. Return False if the filter does not fit even so."""
+    while not parts.subscriptions.subscribe(session, topic_filter, subscription):
+        evicted = parts.eviction.end_one_for_filter(topic_filter)
+        if evicted is None:
+            return False
+        yield from parts.subscriptions.remove_unwanted(evicted)
+    return True
 
 
 def unsubscribe(

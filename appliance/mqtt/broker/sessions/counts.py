@@ -38,6 +38,8 @@ class Refusal(StrEnum):
     CLIENT_PACKET_SIZE = auto()
     EXPIRED = auto()
     NOT_STORED = auto()
+    SESSION_EVICTED = auto()
+    WILL_SENT_EARLY = auto()
 
     @property
     def text(self) -> str:
@@ -74,6 +76,8 @@ _TEXTS: Final = {
     Refusal.CLIENT_PACKET_SIZE: "a packet is larger than its client accepts",
     Refusal.EXPIRED: "a message expired before its subscriber took it",
     Refusal.NOT_STORED: "a message could not be stored, and was not acknowledged",
+    Refusal.SESSION_EVICTED: "the session that was away longest was ended, with its queue, to make space",
+    Refusal.WILL_SENT_EARLY: "the will of an absent client was published before its time, to make space",
 }
 
 _REASONS: Final = {

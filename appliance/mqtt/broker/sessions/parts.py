@@ -7,6 +7,7 @@ from collections.abc import Callable
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import BrokerCounts
+from appliance.mqtt.broker.sessions.eviction import Eviction
 from appliance.mqtt.broker.sessions.interfaces import Convert, RightsOf
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.registry import SessionRegistry
@@ -44,8 +45,13 @@ class BrokerParts:
         self.queues = Queues(bounds, numbers, self.commits, self.scheduler, clock, counts)
         self.retained = Retained(bounds, self.commits, clock)
         self.subscriptions = Subscriptions(bounds, self.commits)
-        self.router = Router(self.subscriptions, self.retained, self.queues, self.commits, counts)
-        self.wills = Wills(bounds, self.router, self.commits, rights_of, clock, counts)
         self.registry = SessionRegistry(
             bounds, numbers, self.subscriptions, self.queues, self.commits, self.scheduler, clock
+        )
+        self.eviction = Eviction(bounds, self.registry, self.subscriptions, self.queues, counts)
+        self.router = Router(
+            self.subscriptions, self.retained, self.queues, self.eviction, self.commits, counts
+        )
+        self.wills = Wills(
+            bounds, self.router, self.registry.sessions, self.commits, rights_of, clock, counts
         )

@@ -16,7 +16,7 @@ from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
 from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
 from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, NumberCounter, QueuePlace
 from appliance.mqtt.message import Publication
-from appliance.state.broker.bounds import BrokerBounds, place_bytes
+from appliance.state.broker.bounds import PLACE_BYTES, BrokerBounds, place_bytes
 from appliance.times.clock import Clock
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
@@ -51,6 +51,17 @@ class Queues:
         self.stored_bytes = 0
         self.volatile_bytes = 0
 
+    def takes(self, session: ClientSession) -> bool:
+        """Return whether the queue of a session may have one more stored place."""
+        return session.place_count < self._bounds.queued_max and not session.is_ended
+
+    def fits(self, message: Publication, targets: Iterable[tuple[ClientSession, QueuePlace]]) -> bool:
+        """Return whether the limit of all queues has space for the stored places of a new message."""
+        sizes = [
+            place_bytes(len(place.subscription_ids)) for session, place in targets if self.takes(session)
+        ]
+        return self.stored_bytes + message.size_bytes + sum(sizes) <= self._bounds.queued_bytes_max
+
     def store(
         self, message: Publication, targets: Iterable[tuple[ClientSession, QueuePlace]]
     ) -> list[BrokerChange]:
@@ -60,7 +71,7 @@ class Queues:
         change = BrokerChange()
         add = change.enqueue.places.add
         for session, place in targets:
-            if session.place_count >= self._bounds.queued_max:
+            if not self.takes(session):
                 continue
             if self.stored_bytes + _stored_bytes(place) > self._bounds.queued_bytes_max:
                 self._counts.refuse(Refusal.QUEUE_MEMORY, session.client_id, message.topic)
@@ -81,6 +92,7 @@ class Queues:
 
     def count_stored(self, session: ClientSession, place: QueuePlace) -> None:
         self.stored_bytes += _stored_bytes(place)
+        session.stored_bytes += PLACE_BYTES + place.message.size_bytes
         place.message.stored_count += 1
         session.place_count += 1
         self.place_count += 1
@@ -126,6 +138,7 @@ class Queues:
         if place.number:
             place.message.stored_count -= 1
             self.stored_bytes -= _stored_bytes(place)
+            session.stored_bytes -= PLACE_BYTES + place.message.size_bytes
         else:
             self.let_go(session, place)
 

@@ -74,7 +74,7 @@ class PublishReceiver:
             parts.router.route(message, session)
         elif packet.retain and not parts.retained.fits(message):
             self._refuse(packet, topic, Refusal.RETAINED, ReasonCode.QUOTA_EXCEEDED)
-        elif qos == 2 and not parts.registry.can_hold_id:
+        elif qos == 2 and not parts.eviction.make_space_for_packet_id():
             self._refuse(packet, topic, Refusal.PACKET_IDS, ReasonCode.QUOTA_EXCEEDED)
         elif self._is_withholding or not parts.router.can_store(qos):
             parts.counts.refuse(Refusal.NOT_STORED, session.client_id, topic, session.sender)

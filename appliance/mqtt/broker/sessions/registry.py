@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.interfaces import RightsOf
 from appliance.mqtt.broker.sessions.queues import Queues
@@ -9,12 +11,17 @@ from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import Scheduler, Task
 from appliance.mqtt.broker.sessions.session import ClientSession, NumberCounter, Replay, session_key
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
-from appliance.mqtt.broker.sessions.wills import ABSENCE_NS
 from appliance.mqtt.message import INTERVAL_S_MAX, time_of_leaving, wall_time
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttPacketId, MqttSession
+
+ABSENCE_NS: Final = 60 * SECOND_NS
+"""The time after which it is stored that a client has left. A shorter absence writes nothing."""
+
+SLEEP_NS: Final = 3_600 * SECOND_NS
+"""The same for a client that has returned before, if its session never expires. Boards on batteries come and go."""
 
 
 class SessionRegistry:
@@ -36,9 +43,13 @@ class SessionRegistry:
         self._scheduler = scheduler
         self._clock = clock
         self.sessions: dict[str, ClientSession] = {}
-        self._expiring: dict[ClientSession, bool] = {}
-        """The sessions without a client that expire, and whether it is stored since when."""
+        self.absent: dict[ClientSession, None] = {}
+        """The sessions without a client."""
 
+        self._watched: dict[ClientSession, bool] = {}
+        """The absent sessions that expire or whose time of leaving is not stored yet, and whether it is."""
+
+        self._began_ns = clock.monotonic_ns()
         self._held_count = 0
         self.persistent_count = 0
 
@@ -59,16 +70,17 @@ class SessionRegistry:
         if session is None:
             session = self._add(ClientSession(client_id, rights, self._numbers.take() if expiry_s else 0))
         session.rights = rights
-        self._expiring.pop(session, None)
+        session.was_resumed = is_resumed
+        self.absent.pop(session, None)
+        self._watched.pop(session, None)
         self.set_expiry(session, expiry_s)
         return session, is_resumed
 
     def restore(self, stored: MqttSession, rights: Rights) -> ClientSession:
         session = self._add(ClientSession(stored.client_id, rights, stored.number))
         session.expiry_s = stored.expiry_seconds
-        session.left_ns = time_of_leaving(stored.disconnected_unix_nano, self._clock)
-        if session.expiry_s != INTERVAL_S_MAX:
-            self._expiring[session] = stored.disconnected_unix_nano != 0
+        session.left_ns = min(time_of_leaving(stored.disconnected_unix_nano, self._clock), self._began_ns)
+        self._note_absent(session, is_stored=stored.disconnected_unix_nano != 0)
         return session
 
     def set_expiry(self, session: ClientSession, expiry_s: int) -> None:
@@ -83,8 +95,7 @@ class SessionRegistry:
         if not session.expiry_s:
             self.end(session)
             return
-        if session.expiry_s != INTERVAL_S_MAX:
-            self._expiring[session] = False
+        self._note_absent(session, is_stored=False)
         if session.volatile_bytes:
             stale = self._queues.remove(session, lambda place: not place.qos and type(place) is not Replay)
             self._scheduler.start(stale)
@@ -103,7 +114,8 @@ class SessionRegistry:
     def _forget(self, session: ClientSession) -> None:
         session.is_ended = True
         del self.sessions[session.key]
-        self._expiring.pop(session, None)
+        self.absent.pop(session, None)
+        self._watched.pop(session, None)
         self._held_count -= len(session.held_ids)
         self.persistent_count -= session.number > 0
         if session.place_count:
@@ -145,17 +157,27 @@ class SessionRegistry:
 
     def sweep(self, *, is_stopping: bool) -> Task:
         """End the sessions that have expired, and store since when the others wait."""
-        for session in list(self._expiring):
-            if session not in self._expiring:
+        for session in list(self._watched):
+            if session not in self._watched:
                 continue
             if self._is_expired(session):
                 self.end(session)
-            elif not self._expiring[session] and (
-                is_stopping or self._clock.monotonic_ns() >= session.left_ns + ABSENCE_NS
-            ):
-                self._expiring[session] = True
+            elif not self._watched[session] and self._is_absence_due(session, is_stopping=is_stopping):
+                self._note_absent(session, is_stored=True)
                 self._store(session, wall_time(session.left_ns, self._clock))
             yield
+
+    def _note_absent(self, session: ClientSession, *, is_stored: bool) -> None:
+        self.absent[session] = None
+        self._watched[session] = is_stored
+        if is_stored and session.expiry_s == INTERVAL_S_MAX:
+            del self._watched[session]
+
+    def _is_absence_due(self, session: ClientSession, *, is_stopping: bool) -> bool:
+        away_ns = self._clock.monotonic_ns() - session.left_ns
+        if session.expiry_s != INTERVAL_S_MAX:
+            return is_stopping or away_ns >= ABSENCE_NS
+        return away_ns >= (SLEEP_NS if session.was_resumed else ABSENCE_NS)
 
     def _add(self, session: ClientSession) -> ClientSession:
         self.sessions[session.key] = session
@@ -164,7 +186,7 @@ class SessionRegistry:
 
     def _is_expired(self, session: ClientSession) -> bool:
         end_ns = session.left_ns + session.expiry_s * SECOND_NS
-        return session in self._expiring and self._clock.monotonic_ns() >= end_ns
+        return session in self._watched and self._clock.monotonic_ns() >= end_ns
 
     def _store(self, session: ClientSession, disconnected_unix_nano: int) -> None:
         stored = MqttSession(

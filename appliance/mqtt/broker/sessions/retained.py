@@ -96,6 +96,11 @@ class Retained:
                 if is_search:
                     yield None
 
+    def matching(self, topic_filter: str) -> Iterator[list[Publication]]:
+        """Yield the messages that match a filter in slices, in the order of their topics. An empty filter means all."""
+        for slots in self._tree.walk(topic_filter) if topic_filter else [self._tree.sorted_values()]:
+            yield [slot.message for slot in slots if slot.message is not None]
+
     def expire(self) -> Task:
         for topic in list(self._expiring):
             message = self._message_of(topic)

@@ -8,6 +8,7 @@ from typing import Final
 
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
+from appliance.mqtt.broker.sessions.eviction import Eviction
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.retained import Retained
 from appliance.mqtt.broker.sessions.session import ClientSession, QueuePlace
@@ -25,12 +26,14 @@ class Router:
         subscriptions: Subscriptions,
         retained: Retained,
         queues: Queues,
+        eviction: Eviction,
         commits: CommitQueue,
         counts: BrokerCounts,
     ) -> None:
         self._subscriptions = subscriptions
         self._retained = retained
         self._queues = queues
+        self._eviction = eviction
         self._commits = commits
         self._counts = counts
         self._deferred_count = 0
@@ -56,6 +59,8 @@ class Router:
             changes = [*changes, self._retain(message, publisher)]
         targets = self._subscriptions.targets(message, publisher)
         if message.qos and (persistent := [each for each in targets if each[0].number and each[1].qos]):
+            if not self._commits.is_full:
+                self._eviction.make_space_for_places(message, persistent)
             changes = [*changes, *self._queues.store(message, persistent)]
         callback = None
         if on_durable is not None and message.qos == 2 and publisher is not None:

@@ -81,8 +81,9 @@ def session_key(user: str, client_id: str) -> str:
 
 class ClientSession:
     __slots__ = (
-        "client", "client_id", "expiry_s", "held_ids", "in_flight", "is_ended", "key", "last_packet_id", "left_ns",
-        "number", "place_count", "queue", "rights", "sender", "subscriptions", "volatile_bytes",
+        "client", "client_id", "expiry_s", "filter_usage", "held_ids", "in_flight", "is_ended", "key", "last_packet_id",
+        "left_ns", "number", "place_count", "queue", "rights", "sender", "stored_bytes", "subscriptions",
+        "volatile_bytes", "was_resumed",
     )  # fmt: skip
 
     def __init__(self, client_id: str, rights: Rights, number: int) -> None:
@@ -100,14 +101,21 @@ class ClientSession:
         self.left_ns = 0
         """The time at which its last connection ended."""
 
+        self.was_resumed = False
         self.is_ended = False
         self.subscriptions: dict[str, Subscription] = {}
+        self.filter_usage = [0] * 5
+        """Its part of each limit on subscriptions."""
+
         self.queue: deque[QueuePlace] = deque()
         """The places without a packet id."""
 
         self.in_flight: dict[int, QueuePlace] = {}
         self.last_packet_id = 0
         self.place_count = 0
+        self.stored_bytes = 0
+        """The size of its stored places, each with its whole message."""
+
         self.volatile_bytes = 0
         self.held_ids: set[int] = set()
         """The packet ids of the client's messages with QoS 2 that wait for their PUBREL."""

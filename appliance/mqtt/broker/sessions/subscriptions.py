@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from appliance.limits import WILDCARD_LEVELS_MAX
 from appliance.mqtt.broker.codec.packets import NO_LOCAL, QOS_BITS, RETAIN_AS_PUBLISHED
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.scheduler import Task
@@ -22,16 +23,21 @@ SHARED_MAX: Final = 2_000
 BUSY_PLACES: Final = 100
 """A member of a share for which so many messages wait gets more only if no other is free."""
 
+_LEVELS: Final = 4
+"""The place of the levels in a usage. The tree checks their limit, because it counts a common beginning once."""
+
 
 class Subscriptions:
     def __init__(self, bounds: BrokerBounds, commits: CommitQueue) -> None:
         self._bounds = bounds
         self._commits = commits
         self._tree: SubscriptionTree[ClientSession, Subscription] = SubscriptionTree()
-        self._size_bytes = 0
-        self._wildcard_count = 0
-        self._shared_count = 0
-        self.count = 0
+        self._usage = [0] * 5
+        """The sums of `_usage_of` for all subscriptions."""
+
+    @property
+    def count(self) -> int:
+        return self._usage[0]
 
     def subscribe(self, session: ClientSession, topic_filter: str, subscription: Subscription) -> bool:
         """Add or replace a subscription. Return False, and change nothing, at a limit."""
@@ -51,13 +57,13 @@ class Subscriptions:
     def put(self, session: ClientSession, topic_filter: str, subscription: Subscription) -> bool:
         """Like `subscribe`, but in memory only."""
         is_new = topic_filter not in session.subscriptions
-        if (is_new and not self._fits(topic_filter)) or not self._tree.add(
+        if (is_new and self.limit_met_by(topic_filter)[0] != _LEVELS) or not self._tree.add(
             topic_filter, session, subscription
         ):
             return False
         session.subscriptions[topic_filter] = subscription
         if is_new:
-            self._count(topic_filter, 1)
+            self._count(session, topic_filter, 1)
         return True
 
     def unsubscribe(self, session: ClientSession, topic_filter: str) -> bool:
@@ -65,7 +71,7 @@ class Subscriptions:
         if session.subscriptions.pop(topic_filter, None) is None:
             return False
         self._tree.remove(topic_filter, session)
-        self._count(topic_filter, -1)
+        self._count(session, topic_filter, -1)
         if session.number and not session.is_ended:
             stored = MqttSubscription(session=session.number, filter=topic_filter)
             self._commits.add(BrokerChange(unsubscribe=stored))
@@ -101,19 +107,26 @@ class Subscriptions:
                         places[session] = _place(message, subscription)
         return [*places.items(), *shared]
 
-    def _fits(self, topic_filter: str) -> bool:
-        return (
-            self.count < self._bounds.subscriptions_max
-            and self._size_bytes + len(topic_filter.encode()) <= self._bounds.subscription_bytes_max
-            and (self._wildcard_count < WILDCARD_MAX or not has_wildcard(topic_filter))
-            and (self._shared_count < SHARED_MAX or not topic_filter.startswith(SHARED_PREFIX))
-        )
+    def limit_met_by(self, topic_filter: str) -> tuple[int, int]:
+        """Return the place in a usage, and the limit there, that a new filter exceeds. If none, those of the levels."""
+        bounds = self._bounds
+        limits = (bounds.subscriptions_max, bounds.subscription_bytes_max, WILDCARD_MAX, SHARED_MAX)
+        for kind, (more, limit) in enumerate(zip(_usage_of(topic_filter), limits, strict=False)):
+            if self._usage[kind] + more > limit:
+                return kind, limit
+        return _LEVELS, WILDCARD_LEVELS_MAX
 
-    def _count(self, topic_filter: str, step: int) -> None:
-        self.count += step
-        self._size_bytes += step * len(topic_filter.encode())
-        self._wildcard_count += step * has_wildcard(topic_filter)
-        self._shared_count += step * topic_filter.startswith(SHARED_PREFIX)
+    def _count(self, session: ClientSession, topic_filter: str, step: int) -> None:
+        for kind, more in enumerate(_usage_of(topic_filter)):
+            self._usage[kind] += step * more
+            session.filter_usage[kind] += step * more
+
+
+def _usage_of(topic_filter: str) -> tuple[int, int, int, int, int]:
+    """Return what a filter adds to the subscriptions, their bytes, those with wildcards, shared ones, and levels."""
+    is_wildcard = has_wildcard(topic_filter)
+    levels = topic_filter.count("/") + 1 if is_wildcard else 0
+    return 1, len(topic_filter.encode()), is_wildcard, topic_filter.startswith(SHARED_PREFIX), levels
 
 
 def _place(message: Publication, subscription: Subscription) -> QueuePlace:

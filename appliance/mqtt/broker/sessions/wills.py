@@ -5,6 +5,7 @@ Invariant: a will leaves the durable state in the entry that publishes it.
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
@@ -13,6 +14,7 @@ from appliance.mqtt.broker.codec.packets import Will
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
 from appliance.mqtt.broker.sessions.interfaces import RightsOf
+from appliance.mqtt.broker.sessions.registry import ABSENCE_NS
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.mqtt.broker.sessions.scheduler import Task
 from appliance.mqtt.message import Publication, expiry_time, time_of_leaving, wall_time
@@ -26,9 +28,6 @@ RETURN_S: Final = 60
 
 WITHDRAWAL_NS: Final = SECOND_NS // 2
 """The time for which a withdrawn will stays stored, so that a client that returns at once writes nothing."""
-
-ABSENCE_NS: Final = 60 * SECOND_NS
-"""The time after which it is stored that a client has left. A shorter absence writes nothing."""
 
 
 class _WillPhase(Enum):
@@ -70,6 +69,7 @@ class Wills:
         self,
         bounds: BrokerBounds,
         router: Router,
+        session_keys: Container[str],
         commits: CommitQueue,
         rights_of: RightsOf,
         clock: Clock,
@@ -77,6 +77,7 @@ class Wills:
     ) -> None:
         self._bounds = bounds
         self._router = router
+        self._session_keys = session_keys
         self._commits = commits
         self._rights_of = rights_of
         self._clock = clock
@@ -93,11 +94,32 @@ class Wills:
 
         self._size_bytes = 0
 
-    def fits(self, key: str, will: Will) -> bool:
+    def make_space(self, key: str, will: Will) -> bool:
+        """Return whether a will fits. If that helps, publish the wills that have waited longest before their time."""
+        bounds = self._bounds
         old = self._entries.get(key)
-        if old is None and len(self._entries) >= self._bounds.wills_max:
+        excess_count = len(self._entries) + (old is None) - bounds.wills_max
+        excess_bytes = (
+            self._size_bytes + _size(will) - (_size(old.will) if old else 0) - bounds.will_bytes_max
+        )
+        share_bytes = bounds.will_bytes_max // bounds.wills_max
+        early: list[_Entry] = []
+        for entry in self._waiting.values():
+            if excess_count <= 0 and excess_bytes <= 0:
+                break
+            if entry is not old and (excess_count > 0 or _size(entry.will) >= share_bytes):
+                early.append(entry)
+                excess_count -= 1
+                excess_bytes -= _size(entry.will)
+        if excess_count > 0 or excess_bytes > 0:
             return False
-        return self._size_bytes + _size(will) - (_size(old.will) if old else 0) <= self._bounds.will_bytes_max
+        for entry in early:
+            if entry.phase is _WillPhase.WITHDRAWN:
+                self._delete(entry)
+            else:
+                self._counts.refuse(Refusal.WILL_SENT_EARLY, entry.client_id, entry.will.topic)
+                self._publish(entry)
+        return True
 
     def connect(self, key: str, user: str, will: Will | None, keepalive_s: int, *, is_resumed: bool) -> None:
         """Take the will of a new connection in place of the one before."""
@@ -161,12 +183,15 @@ class Wills:
             if entry.phase is _WillPhase.WITHDRAWN:
                 if is_stopping or now_ns >= entry.due_ns:
                     self._delete(entry)
-            elif now_ns >= entry.due_ns and not is_stopping:
+            elif not is_stopping and (now_ns >= entry.due_ns or self._has_lost_session(entry)):
                 self._publish(entry)
             elif entry.left_ns is not None and (is_stopping or now_ns >= entry.left_ns + ABSENCE_NS):
                 self._store(entry)
                 entry.left_ns = None
             yield
+
+    def _has_lost_session(self, entry: _Entry) -> bool:
+        return entry.phase is _WillPhase.DELAYED and entry.key not in self._session_keys
 
     def _await_return(self, entry: _Entry, phase: _WillPhase, left_ns: int) -> None:
         return_ns = self._clock.monotonic_ns() + max(RETURN_S, entry.keepalive_s) * SECOND_NS

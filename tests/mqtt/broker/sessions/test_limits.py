@@ -159,10 +159,10 @@ def test_a_full_queue_keeps_its_oldest_messages_and_costs_nobody_else() -> None:
     assert rig.counts.refusals == {Refusal.QUEUE: 2}
 
 
-def test_absent_clients_that_fill_all_queues_keep_no_message_from_a_connected_one() -> None:
+def test_a_slow_client_that_fills_all_queues_keeps_no_message_from_another() -> None:
     size_bytes = PLACE_BYTES + len("a") + KIB
     rig = Rig(queued_bytes_max=20 * size_bytes)
-    rig.subscriber("a", options=1, client_id="absent", expiry_s=NEVER).disconnect()
+    rig.subscriber("a", options=1, client_id="slow", expiry_s=NEVER)
     publisher = rig.connect()
     for _ in range(21):
         publisher.publish("a", bytes(KIB), qos=1)

@@ -1,0 +1,109 @@
+"""mqtt retained: the retained messages of the cluster's MQTT broker."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import click
+
+from appliance.cli.common import connect, connection_options, note, output_option
+from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.questions import confirm
+from appliance.cli.tables import readable
+from appliance.client.connection import Connection
+from appliance.errors import NotFound
+from appliance.rpc.methods import DELETE_RETAINED, LIST_RETAINED
+from appliance.util.units import Duration
+from raftberry.v1 import mqtt_pb2
+
+COLUMNS: Final = ("topic", "qos", "payload_bytes", "payload_start")
+SUMMARY_FROM: Final = 100
+"""The number of rows from which a table ends with the filters that match most of them."""
+
+_search_option: Final = click.option(
+    "--search", default="", metavar="TEXT", help="Only topics that have this text."
+)
+
+
+@click.group()
+def retained() -> None:
+    """Show and delete the retained messages of the cluster's broker.
+
+    \b
+    Example: sudo raftberry mqtt retained list
+    """
+
+
+@retained.command(name="list")
+@click.argument("topic_filter", default="", metavar="[FILTER]")
+@_search_option
+@connection_options
+@output_option
+def list_retained(
+    topic_filter: str, search: str, endpoints: tuple[str, ...], timeout: Duration, output: str
+) -> None:
+    """List the retained messages, or those whose topics match FILTER, with the first 200 bytes of each.
+
+    \b
+    Example: sudo raftberry mqtt retained list 'homeassistant/#'
+    """
+    request = mqtt_pb2.ListRetainedRequest(
+        selection=mqtt_pb2.RetainedSelection(filter=topic_filter, search=search)
+    )
+    with connect(endpoints, timeout) as connection:
+        first = connection.call(LIST_RETAINED, request)
+        emit(_rows(connection, request, first), COLUMNS, output)
+    if output == "table" and first.matched_count >= SUMMARY_FROM and first.branches:
+        largest = ", ".join(f"{readable('', each.filter)} ({each.count:,})" for each in first.branches)
+        note(f"most of these {first.matched_count:,} are in {largest}")
+
+
+@retained.command()
+@click.argument("topic_filter", metavar="FILTER")
+@_search_option
+@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@connection_options
+@output_option
+def delete(
+    topic_filter: str, search: str, yes: bool, endpoints: tuple[str, ...], timeout: Duration, output: str
+) -> None:
+    """Delete the retained messages whose topics match FILTER. If that has + or #, the command asks first.
+
+    Subscribers get an empty message at each topic, as when a client deletes it. Stored readings stay.
+
+    \b
+    Examples:
+      sudo raftberry mqtt retained delete cmnd/heater/POWER
+      sudo raftberry mqtt retained delete 'home/+/BTtoMQTT/#'
+    """
+    if not topic_filter:
+        raise click.UsageError("FILTER is empty. '#' means all topics.")
+    selection = mqtt_pb2.RetainedSelection(filter=topic_filter, search=search)
+    deleted_count = 0
+    with connect(endpoints, timeout) as connection:
+        if not yes and ("+" in topic_filter or "#" in topic_filter):
+            listing = mqtt_pb2.ListRetainedRequest(selection=selection, page_size=1)
+            if count := connection.call(LIST_RETAINED, listing).matched_count:
+                confirm(f"Delete the retained messages that match ({count:,})?")
+        while True:
+            request = mqtt_pb2.DeleteRetainedRequest(selection=selection)
+            response = connection.call(DELETE_RETAINED, request, is_repeatable=False)
+            deleted_count += response.deleted_count
+            if not response.remaining_count:
+                break
+    emit_one({"deleted_count": deleted_count}, output)
+    if not deleted_count:
+        raise NotFound(f"no retained message matches {topic_filter!r}")
+
+
+def _rows(
+    connection: Connection, request: mqtt_pb2.ListRetainedRequest, page: mqtt_pb2.ListRetainedResponse
+) -> Iterator[Row]:
+    while True:
+        for each in page.messages:
+            yield {column: getattr(each, column) for column in COLUMNS}
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+        page = connection.call(LIST_RETAINED, request)
