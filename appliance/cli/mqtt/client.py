@@ -18,7 +18,7 @@ from appliance.util.units import Duration
 from raftberry.v1 import mqtt_pb2
 
 COLUMNS: Final = (
-    "client_id", "user", "address", "connected", "persistent", "away_since", "subscriptions", "queued", "queued_bytes",
+    "client_id", "user", "address", "connected", "persistent", "away_since", "subscriptions", "queued", "size_bytes",
 )  # fmt: skip
 
 
@@ -113,7 +113,7 @@ def _rows(connection: Connection, selection: mqtt_pb2.MqttClientSelection) -> It
                 "away_since": None if each.connected else Instant(each.away_since_unix_nano),
                 "subscriptions": each.subscription_count,
                 "queued": each.queued_count,
-                "queued_bytes": each.queued_bytes,
+                "size_bytes": each.queued_bytes,
             }
         if not page.next_page_token:
             return
