@@ -65,7 +65,7 @@ class Conversation:
         self._answer = answer
         self.session = session
         self.sender = PublishSender(parts, session, connect, output)
-        self.receiver = PublishReceiver(parts, session, connect.version, answer)
+        self.receiver = PublishReceiver(parts, session, connect, answer)
         self.task: Task | None = None
         """The rest of the last packet's work, which comes before the next packet."""
 
@@ -89,8 +89,10 @@ class Conversation:
                 self._answer(encode.PINGRESP)
                 return None
             case Subscribe():
+                self.receiver.replay.note_subscribe(packet)
                 self.task = subscribe(parts, session, packet, self._version, self._answer)
             case Unsubscribe():
+                self.receiver.replay.note_unsubscribe(has_subscriptions=bool(session.subscriptions))
                 self.task = unsubscribe(parts, session, packet, self._version, self._answer)
             case Disconnect():
                 return self._disconnect(packet)

@@ -11,8 +11,9 @@ from functools import partial
 from typing import Final
 
 from appliance.mqtt.broker.codec import encode
-from appliance.mqtt.broker.codec.packets import MQTT_5, Publish
+from appliance.mqtt.broker.codec.packets import MQTT_5, Connect, Publish
 from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode, protocol_error
+from appliance.mqtt.broker.sessions.bridges import BridgeReplay
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.parts import BrokerParts
 from appliance.mqtt.broker.sessions.session import ClientSession
@@ -33,24 +34,25 @@ class LimitReached(PacketError):
 class PublishReceiver:
     __slots__ = (
         "_aliases", "_answer", "_is_withholding", "_parts", "_session", "_unanswered_count",
-        "_version", "alias_bytes",
+        "_version", "alias_bytes", "replay",
     )  # fmt: skip
 
     def __init__(
         self,
         parts: BrokerParts,
         session: ClientSession,
-        version: int,
+        connect: Connect,
         answer: Callable[[bytes], None],
     ) -> None:
         self._parts = parts
         self._session = session
-        self._version = version
+        self._version = connect.version
         self._answer = answer
         self._aliases: dict[int, str] = {}
         self._unanswered_count = 0
         self._is_withholding = False
         self.alias_bytes = 0
+        self.replay = BridgeReplay(connect, parts.retained, parts.clock)
 
     @property
     def wants_repeat(self) -> bool:
@@ -66,12 +68,13 @@ class PublishReceiver:
             packet.dup and qos == 1, session.sender,
         )  # fmt: skip
         parts.counts.received += 1
+        is_new = not (packet.retain and self.replay.repeats(message))
         if qos == 2 and packet.packet_id in session.held_ids:
             self._answer_when_durable(encode.pubrec(self._version, packet.packet_id))
         elif not session.rights.may_publish(topic):
             self._refuse(packet, topic, Refusal.NOT_AUTHORIZED, ReasonCode.NOT_AUTHORIZED)
         elif not qos:
-            parts.router.route(message, session)
+            parts.router.route(message, session, has_readings=is_new)
         elif packet.retain and not parts.retained.fits(message):
             self._refuse(packet, topic, Refusal.RETAINED, ReasonCode.QUOTA_EXCEEDED)
         elif qos == 2 and not parts.eviction.make_space_for_packet_id():
@@ -85,7 +88,7 @@ class PublishReceiver:
             self._unanswered_count += 1
             changes = parts.registry.hold_id(session, packet.packet_id) if qos == 2 else ()
             on_durable = partial(self._acknowledge, qos, packet.packet_id)
-            parts.router.route(message, session, changes=changes, on_durable=on_durable)
+            parts.router.route(message, session, changes=changes, has_readings=is_new, on_durable=on_durable)
 
     def release(self, packet_id: int) -> None:
         """Take a PUBREL."""

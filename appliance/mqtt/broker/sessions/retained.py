@@ -47,6 +47,13 @@ class Retained:
         size_bytes = self.size_bytes + message.size_bytes - (old.size_bytes if old else 0)
         return size_bytes <= self._bounds.retained_bytes_max
 
+    def had(self, message: Publication, version: int) -> bool:
+        """Return whether the topic has this payload, and has got no message since `version`."""
+        slot = self._tree.get(message.topic)
+        if slot is None or slot.message is None:
+            return False
+        return slot.version <= version and slot.message.payload == message.payload
+
     def replace(self, message: Publication) -> BrokerChange:
         """Retain a message that fits. An empty one only deletes."""
         if not message.payload:

@@ -12,7 +12,7 @@ from appliance.mqtt.broker.topics import covers, split_shared
 _RESERVED: Final = re.compile(r"\$(SYS|share|CONTROL)(/|$)")
 """Clients trust these topics to come from a broker, or to reach one."""
 
-_BRIDGE_STATE: Final = re.compile(r"\$SYS/broker/connection/[^/]+/state")
+BRIDGE_STATE: Final = re.compile(r"\$SYS/broker/connection/[^/]+/state")
 """A bridge of Mosquitto has its will here."""
 
 
@@ -25,7 +25,7 @@ class Rights:
     subscribe: Sequence[str] | None = None
 
     def may_publish(self, topic: str) -> bool:
-        if topic[0] == "$" and _RESERVED.match(topic) and not _BRIDGE_STATE.fullmatch(topic):
+        if topic[0] == "$" and _RESERVED.match(topic) and not BRIDGE_STATE.fullmatch(topic):
             return False
         return self.publish is None or any(covers(allowed, topic) for allowed in self.publish)
 
