@@ -28,6 +28,7 @@ from appliance.ingest.left_out import (
     LeftOut,
 )
 from appliance.ingest.readings import Row, Series
+from appliance.mqtt.clock_offsets import ClockOffsets
 from appliance.mqtt.discovery.configs import is_discovery
 from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.message import Publication, Steps
@@ -119,6 +120,7 @@ class MessageConverter:
         self.silent = SilentFilters(topics or ())
         self.stale = StaleSeries()
         self.mixed = MixedSensors()
+        self.offsets = ClockOffsets()
 
     def problems(self) -> list[Problem]:
         """Return the problems for the node's status."""
@@ -127,6 +129,8 @@ class MessageConverter:
             Problem("topics_silent", self.silent.describe()),
             Problem("text_not_stored", self.stale.describe()),
             Problem("sensors_mixed", self.mixed.describe()),
+            Problem("probes_moved", self.mixed.describe_moved()),
+            Problem("sender_time_behind", self.offsets.describe()),
         )
         return [problem for problem in found if problem.text]
 
@@ -163,6 +167,8 @@ class MessageConverter:
         values = self._forms.read(message.topic, message.payload, arrival_ns)
         if values is None:
             values = yield from self._parse(message, arrival_ns)
+        if values and (own_ns := values[0].time_ns) is not None:
+            self.offsets.hear(values[0].series[0], own_ns, arrival_ns)
         rows = yield from self._rows_of(values, message, arrival_ns)
         if rows and message.sender and (entry := self._node.arrivals.note_write(message.sender)):
             entry.add_series(series for series, _, _ in rows)
@@ -212,9 +218,8 @@ class MessageConverter:
             self.set_aside.add(message.topic, reader.found.why_cut)
         if not reader.found.values and METADATA in reader.found.counts:
             self._why_empty = "it is a command, metadata or an identifier"
-        if reader.found.values:
-            for path, identifier in reader.found.identifiers:
-                self.mixed.hear(reader.found.values[0].series[0], path, identifier)
+        if reader.found.values and reader.found.identifiers:
+            self.mixed.hear(reader.found.values[0].series[0], reader.found.identifiers)
         return reader.found.values
 
     def _rows_of(self, values: list[Parsed], message: Publication, arrival_ns: int) -> Steps[list[Row]]:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -32,6 +32,9 @@ WATCHED_MAX: Final = 10_000
 TURNS_MAX: Final = 16
 """The number of identifiers that are remembered for a key. A counter of messages takes longer to repeat."""
 
+SERIAL_CHARACTERS_MIN: Final = 6
+"""The shortest identifier that two keys do not share by chance."""
+
 
 @dataclass(frozen=True, slots=True)
 class _Record:
@@ -48,7 +51,7 @@ class SetAsideTopics:
         self._records: dict[str, _Record] = {}
 
     def add(self, topic: str, reason: str) -> None:
-        shown = _shown(topic)
+        shown = quoted(topic)
         earlier = self._records.pop(shown, None)
         self._records[shown] = _Record(earlier.count + 1 if earlier else 1, reason, self._monotonic_s())
         if len(self._records) > TOPICS_SHOWN_MAX:
@@ -97,7 +100,7 @@ class SilentFilters:
         since_s = self._reading_since_s
         if not self._silent or since_s is None or self._monotonic_s() - since_s < SILENT_AFTER_S:
             return ""
-        filters = ", ".join(map(_shown, self._silent))
+        filters = ", ".join(map(quoted, self._silent))
         return f"mqtt: no message has come yet from the topics {filters}"
 
 
@@ -125,7 +128,7 @@ class StaleSeries:
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
         parts = [
-            f"{_shown('/'.join(series))} got {_shown(word, WORD_CHARACTERS_SHOWN_MAX)}"
+            f"{quoted('/'.join(series))} got {quoted(word, WORD_CHARACTERS_SHOWN_MAX)}"
             for series, (word, last_s) in reversed(self._words.items())
             if self._monotonic_s() - last_s < SHOWN_S
         ]
@@ -136,37 +139,68 @@ class StaleSeries:
 
 
 class MixedSensors:
-    """The last sensors in which an identifier came back after another one. A device that was replaced does not."""
+    """The last sensors in which an identifier came back after another one, or took the place of another one.
+
+    A device that was replaced does neither.
+    """
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
         self._monotonic_s = monotonic_s
         self._recent: OrderedDict[int, tuple[int, ...]] = OrderedDict()
         """Hashes of the last identifiers, by the hash of sensor and path."""
 
-        self._mixed: dict[str, tuple[str, float]] = {}
+        self._places: OrderedDict[int, int] = OrderedDict()
+        """The hash of sensor and path at which an identifier was last, by the hash of sensor and identifier."""
 
-    def hear(self, sensor: str, path: str, identifier: str) -> None:
-        index, own = hash((sensor, path)), hash(identifier)
-        recent = self._recent.pop(index, ())
-        if own in recent[1:]:
-            self._mixed.pop(sensor, None)
-            self._mixed[sensor] = _shown(path), self._monotonic_s()
-            if len(self._mixed) > TOPICS_SHOWN_MAX:
-                del self._mixed[next(iter(self._mixed))]
-        self._recent[index] = (own, *(each for each in recent if each != own))[:TURNS_MAX]
-        if len(self._recent) > WATCHED_MAX:
-            self._recent.popitem(last=False)
+        self._mixed: dict[str, tuple[str, float]] = {}
+        self._moved: dict[str, tuple[str, float]] = {}
+
+    def hear(self, sensor: str, identifiers: Sequence[tuple[str, str]]) -> None:
+        """Take the paths and values of the identifiers in one message."""
+        places: dict[int, int] = {}
+        for path, identifier in identifiers:
+            index, own = hash((sensor, path)), hash((sensor, identifier))
+            recent = self._recent.pop(index, ())
+            # Tasmota numbers its probes anew when one fails.
+            if recent and own != recent[0] and self._places.get(own, index) != index:
+                self._note(self._moved, sensor, path)
+            elif own in recent[1:]:
+                self._note(self._mixed, sensor, path)
+            self._recent[index] = (own, *(each for each in recent if each != own))[:TURNS_MAX]
+            if len(identifier) >= SERIAL_CHARACTERS_MIN:
+                places[own] = index
+        self._places.update(places)
+        for each in (self._recent, self._places):
+            while len(each) > WATCHED_MAX:
+                each.popitem(last=False)
+
+    def _note(self, found: dict[str, tuple[str, float]], sensor: str, path: str) -> None:
+        found.pop(sensor, None)
+        found[sensor] = quoted(path), self._monotonic_s()
+        if len(found) > TOPICS_SHOWN_MAX:
+            del found[next(iter(found))]
 
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
-        parts = [
-            f"{_shown(sensor)} (by {path})"
-            for sensor, (path, last_s) in reversed(self._mixed.items())
+        listed = self._listed(self._mixed)
+        return listed and f"mqtt: several devices take turns in one sensor: {listed}"
+
+    def describe_moved(self) -> str:
+        """Return the problem of probes that changed their places, or an empty text."""
+        listed = self._listed(self._moved)
+        return listed and (
+            f"mqtt: a probe now writes to the series of another one: {listed}. Check whether one has failed. "
+            "In Tasmota, DS18Alias gives each probe a fixed number"
+        )
+
+    def _listed(self, found: dict[str, tuple[str, float]]) -> str:
+        return ", ".join(
+            f"{quoted(sensor)} (by {path})"
+            for sensor, (path, last_s) in reversed(found.items())
             if self._monotonic_s() - last_s < SHOWN_S
-        ]
-        return f"mqtt: several devices take turns in one sensor: {', '.join(parts)}" if parts else ""
+        )
 
 
-def _shown(text: str, characters_max: int = TOPIC_CHARACTERS_SHOWN_MAX) -> str:
+def quoted(text: str, characters_max: int = TOPIC_CHARACTERS_SHOWN_MAX) -> str:
     """Return a text in quotes, short and without control characters."""
     return repr(f"{text[:characters_max]}…" if len(text) > characters_max else text)

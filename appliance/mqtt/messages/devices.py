@@ -10,10 +10,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from appliance.mqtt.messages.lenient_json import Members
+
 NAME_CHARACTERS_MAX: Final = 100
 """The longest model, id or channel. A longer text is no name."""
 
 EXACT_DIGITS_MAX: Final = 15
+SHELLY_EVENTS: Final = "/events/rpc"
 
 _RTL_433: Final = re.compile(r"rtl[_-]?433", re.IGNORECASE)
 _RTL_433_KEYS: Final = ("mic", "battery_ok", "temperature_C", "temperature_F")
@@ -87,6 +90,25 @@ def _meter_of(topic: str, content: Mapping[str, object]) -> Device | None:
     if not model or not own or _is_named(topic, {"model": model, "id": own}):
         return None
     return Device(f"{model}/{own}", keys, is_certain=False)
+
+
+def shelly_events(topic: str, content: Mapping[str, object]) -> list[object]:
+    """Return the events in a message of a Shelly, or an empty list for any other message."""
+    params = content.get("params")
+    if not topic.endswith(SHELLY_EVENTS) or not isinstance(params, tuple):
+        return []
+    events = dict(params).get("events")
+    return events if isinstance(events, list) else []
+
+
+def relayed_device(event: object) -> tuple[str, Members] | None:
+    """Return the address and the values of the Bluetooth sensor whose packet a Shelly's event holds."""
+    data = dict(event).get("data") if isinstance(event, tuple) else None
+    if not isinstance(data, tuple):
+        return None
+    values = dict(data)
+    address = _text(values.get("address")) or _text(values.get("addr"))
+    return (address, tuple(each for each in data if each[0] not in ("address", "addr"))) if address else None
 
 
 def sender_of(key: str, value: object) -> str:

@@ -22,8 +22,16 @@ from appliance.ingest.influx.vocabulary import Vocabulary
 from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX
 from appliance.ingest.readings import STRING, TYPE_MASK, Series
 from appliance.mqtt.messages import lenient_json
-from appliance.mqtt.messages.devices import device_of, is_domoticz, is_identifier, sender_of
-from appliance.mqtt.messages.payload_times import is_plausible, own_time, unit_ns
+from appliance.mqtt.messages.devices import (
+    SHELLY_EVENTS,
+    device_of,
+    is_domoticz,
+    is_identifier,
+    relayed_device,
+    sender_of,
+    shelly_events,
+)
+from appliance.mqtt.messages.payload_times import TIME_KEYS, is_plausible, own_time, unit_ns
 from appliance.mqtt.messages.text_rules import (
     TOO_LONG,
     is_binary,
@@ -55,7 +63,8 @@ VALUE: Final = "value"
 """The metric of a value whose topic names none."""
 
 IDENTIFIER: Final = "an identifier"
-IDENTIFIERS_MAX: Final = 8
+IDENTIFIERS_MAX: Final = 32
+EVENTS_MAX: Final = 32
 
 _TOO_MANY_TEXTS: Final = f"not stored: the message has more than {TEXTS_MAX} texts"
 _TOO_MANY_VALUES: Final = f"it has more than {VALUES_MAX} values"
@@ -182,6 +191,8 @@ class MessageReader:
         self._has_series = exists
         self._is_discovered = is_discovered
         self._is_object = False
+        self._has_relayed = False
+        self._listed_senders: list[tuple[str, str]] = []
         self._other_content = ""
         self._is_json = False
         self._unusable_times: dict[str, str] = {}
@@ -278,6 +289,8 @@ class MessageReader:
             members = tuple(_with_domoticz_values(*member) for member in members)
         yield from self._pause()
         sensor = sensor_name(self._topic)
+        if device is None:
+            yield from self._read_relayed(sensor, shelly_events(self._topic, content), time_ns)
         leaves = yield from self._numbers(
             sensor, "", members, unwanted=self._without_series(sensor, time_keys)
         )
@@ -286,6 +299,29 @@ class MessageReader:
             self.found = ParsedMessage()
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
         yield from self._take(sensor, leaves, time_ns)
+        self._check_count()
+
+    def _read_relayed(self, sensor: str, events: list[object], time_ns: int | None) -> Steps:
+        """Give each Bluetooth sensor behind a Shelly a sensor of its own, and take its event out of the list.
+
+        Values for which the Shelly's own sensor has series stay there.
+        """
+        for index, event in enumerate(events[:EVENTS_MAX]):
+            if relayed := relayed_device(event):
+                address, values = relayed
+                shared = [_Leaf(f"params.events.0.data.{key}", key, None, False) for key, _ in values]
+                if not (yield from self._any_exists(sensor, shared)):
+                    own = sensor_name(f"{self._topic}/{address}")
+                    yield from self._take(own, (yield from self._numbers(own, "", values)), time_ns)
+                    self._check_count()
+                    self.found.identifiers.clear()
+                    self._has_relayed = True
+                    events[index] = None
+
+    def _check_count(self) -> None:
+        """Hold the devices of one message to the limits together. The lower limit is plenty for them."""
+        if self._has_relayed and len(self.found.values) > TEXTS_MAX:
+            raise MessageRefused(f"its events have more than {TEXTS_MAX} values")
 
     def _without_series(self, sensor: str, keys: list[str]) -> set[str]:
         """Return the keys for which the sensor has no series."""
@@ -312,6 +348,7 @@ class MessageReader:
         counts = {False: 0, True: 0}
         self._texts = []
         self._optional_texts = []
+        self._listed_senders = []
         for leaf in _leaves(path, content):
             if leaf is None:
                 yield
@@ -330,6 +367,9 @@ class MessageReader:
                 (optional if leaf.is_optional else required).append(leaf)
             elif len(discovered) < VALUES_MAX:
                 discovered += yield from self._discovered(sensor, [leaf])
+        if all(leaf.key in TIME_KEYS for leaf in required):
+            # Beside other numbers, a list names something else than the sender, such as its gateways.
+            self.found.identifiers += self._listed_senders
         count = counts[False] + counts[True]
         if count <= VALUES_MAX:
             return required + optional
@@ -362,11 +402,11 @@ class MessageReader:
         return found
 
     def _note_sender(self, leaf: _Leaf) -> None:
-        """Keep a leaf that names the sender. One in a list names something else, such as a gateway."""
-        if leaf.is_optional or len(self.found.identifiers) >= IDENTIFIERS_MAX:
-            return
-        if sender := sender_of(leaf.key, leaf.value):
-            self.found.identifiers.append((leaf.path, sender))
+        """Keep a leaf that names the sender. The id of a Shelly's event is only the number of an input."""
+        kept = self._listed_senders if leaf.is_optional else self.found.identifiers
+        is_input = leaf.is_optional and leaf.key == "id" and self._topic.endswith(SHELLY_EVENTS)
+        if len(kept) < IDENTIFIERS_MAX and not is_input and (sender := sender_of(leaf.key, leaf.value)):
+            kept.append((leaf.path, sender))
 
     def _note_text(self, leaf: _Leaf) -> None:
         """Keep a leaf that may be stored as text. Texts never make a message too large."""

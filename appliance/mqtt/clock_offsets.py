@@ -1,0 +1,77 @@
+"""Finds the senders that state their local time as if it were UTC, so that their live readings lie hours back.
+
+A sender that is ahead does no harm: its time is not plausible, and its readings get that of their arrival. Loop thread
+only.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from appliance.mqtt.problems import SHOWN_S, TOPICS_SHOWN_MAX, quoted
+from appliance.times.nanoseconds import SECOND_NS
+
+_HOUR_NS: Final = 3_600 * SECOND_NS
+ZONE_STEP_NS: Final = _HOUR_NS // 4
+"""The step by which the offsets of time zones differ."""
+
+SKEW_NS: Final = 120 * SECOND_NS
+"""The most by which a sender's clock is wrong besides its zone."""
+
+LAG_NS_MIN: Final = _HOUR_NS - SKEW_NS
+LAG_NS_MAX: Final = 14 * _HOUR_NS + SKEW_NS
+JITTER_NS: Final = 4 * SECOND_NS
+STEADY_NS: Final = 10 * SECOND_NS
+STEADY_COUNT: Final = 5
+"""The time and the number of messages for which a lag must stay. That of a backlog or of a stopped clock does not."""
+
+WATCHED_MAX: Final = 1_000
+
+
+@dataclass(slots=True)
+class _SteadyLag:
+    lag_ns: int
+    since_ns: int
+    count: int = 0
+    reported_s: float | None = None
+
+
+class ClockOffsets:
+    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic_s = monotonic_s
+        self._lags: dict[str, _SteadyLag] = {}
+
+    def hear(self, sensor: str, own_ns: int, arrival_ns: int) -> None:
+        """Take a message that states its time."""
+        lag_ns = arrival_ns - own_ns
+        steady = self._lags.pop(sensor, None)
+        if not LAG_NS_MIN <= lag_ns <= LAG_NS_MAX or (lag_ns + SKEW_NS) % ZONE_STEP_NS > 2 * SKEW_NS:
+            return
+        if steady is None or abs(lag_ns - steady.lag_ns) > JITTER_NS + (arrival_ns - steady.since_ns) // 100:
+            steady = _SteadyLag(lag_ns, arrival_ns)
+        # A meter that reports an hour after its end names the beginning of that hour.
+        steady.count += bool(own_ns % ZONE_STEP_NS)
+        if steady.count >= STEADY_COUNT and arrival_ns - steady.since_ns >= STEADY_NS:
+            steady.reported_s = self._monotonic_s()
+        self._lags[sensor] = steady
+        if len(self._lags) > WATCHED_MAX:
+            del self._lags[next(iter(self._lags))]
+
+    def describe(self) -> str:
+        """Return the problem for the node's status, or an empty text."""
+        parts = [
+            f"{quoted(sensor)} by {round(steady.lag_ns / ZONE_STEP_NS) / 4:g} h"
+            for sensor, steady in sorted(self._lags.items())
+            if steady.reported_s is not None and self._monotonic_s() - steady.reported_s < SHOWN_S
+        ]
+        if len(parts) > TOPICS_SHOWN_MAX:
+            parts[TOPICS_SHOWN_MAX:] = [f"and {len(parts) - TOPICS_SHOWN_MAX} more"]
+        if not parts:
+            return ""
+        return (
+            f"mqtt: live readings are stored in the past, because their sender's time is always behind: "
+            f"{', '.join(parts)}. Let the device send UTC, a time with its zone, or no time"
+        )
