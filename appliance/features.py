@@ -73,6 +73,12 @@ REMINDERS: Final = 11
 BROKER_CALLS: Final = 12
 """Frames carry the owner's calls about clients and retained messages to the serving node."""
 
+SERIES_RESERVE: Final = 12
+"""Small families of series have a reserve beyond the limit: see tsdb/series/limit.py."""
+
+BOUNDED_SUMS: Final = 12
+"""Origins, labels, the globs of tokens and time zones have a limit on their total."""
+
 LEVEL: Final = 12
 """The highest level that this version knows."""
 

@@ -36,6 +36,10 @@ ORIGINS_MAX: Final = 8
 ORIGIN_BYTES_MAX: Final = 4 * KIB
 """The largest origin: measurement, tags and field together."""
 
+ORIGINS_OWN_BYTES: Final = 256
+ORIGINS_SHARED_BYTES: Final = 12 * MIB
+"""The size of the origins that each series may have, and the total size that all series may have beyond that."""
+
 VALUE_BYTES_MAX: Final = 256 * KIB
 """The largest value of a key. Keys are for settings, not for files."""
 
@@ -48,12 +52,18 @@ KEY_VALUE_BYTES_MAX: Final = 64 * MIB
 SERIES_MAX: Final = 100_000
 """All series are kept in memory."""
 
+SERIES_PER_RESERVED: Final = 10
+"""For this number of series in SERIES_MAX, there is one more place that only small families get."""
+
 EXEMPT_SERIES_PER_SERIES: Final = 4
 SERIES_WITH_ROLL_UPS_MAX: Final = (1 + EXEMPT_SERIES_PER_SERIES) * SERIES_MAX
 """The roll-ups of all series to one width do not count towards SERIES_MAX: see tsdb/series/limit.py."""
 
 POLICIES_MAX: Final = 1_000
 """Every policy is compared with each series."""
+
+ZONES_MAX: Final = 64
+"""The number of time zones that policies have ever used. Each keeps a table of its offsets."""
 
 ROLL_UPS_MAX: Final = 4
 """The number of roll-up widths in a policy. Each width adds four series per original series."""
@@ -129,6 +139,12 @@ LABELS_MAX: Final = 32
 LABEL_BYTES_MAX: Final = 200
 UNIT_BYTES_MAX: Final = 40
 
+LABEL_OVERHEAD_BYTES: Final = 100
+LABELS_OWN_BYTES: Final = 512
+LABELS_SHARED_BYTES: Final = 32 * MIB
+"""The size of the labels that each series may have, and the total size that all series may have beyond that. A label
+counts with its name, its value and the overhead."""
+
 DISPLAY_NAME_BYTES_MAX: Final = 200
 """The longest display name of a series or a device, and the longest name of a room."""
 
@@ -199,7 +215,7 @@ WATCHERS_MAX: Final = 2_000
 SCANS_MAX: Final = 32
 """The number of open queries, besides a backup. Each keeps a read transaction open and some chunks in memory."""
 
-LISTED_SERIES_MAX: Final = SERIES_WITH_ROLL_UPS_MAX
+LISTED_SERIES_MAX: Final = SERIES_WITH_ROLL_UPS_MAX + SERIES_MAX // SERIES_PER_RESERVED
 """The number of series in all reads of latest readings and lists together. Each takes some 200 bytes, from before the
 first is sent until the client has received it."""
 
@@ -241,6 +257,9 @@ TOKENS_MAX: Final = 1_000
 
 SCOPES_MAX: Final = 32
 """The number of globs of one kind in a token. Each is compared with every new series."""
+
+SCOPES_TOTAL_BYTES_MAX: Final = MIB
+"""The total size of the globs of all tokens."""
 
 INVITES_MAX: Final = 100
 """The number of invites that are open at the same time."""

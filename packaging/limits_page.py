@@ -34,22 +34,29 @@ def size(size_bytes: int) -> str:
 ROWS: Final = (
     (
         "Series of numbers",
-        f"{limits.SERIES_MAX:,}, or {limits.SERIES_WITH_ROLL_UPS_MAX:,} including their roll-ups",
+        f"{limits.SERIES_MAX:,}, or {limits.SERIES_WITH_ROLL_UPS_MAX:,} including their roll-ups. "
+        f"[Small families](mqtt.md#passing-devices) get {limits.SERIES_MAX // limits.SERIES_PER_RESERVED:,} more",
     ),
-    ("Series of [text](readings.md#text)", f"{limits.SERIES_MAX:,} more"),
+    ("Series of [text](readings.md#text)", "as many again"),
     (
         "Text of a reading",
         f"{limits.TEXT_BYTES_MAX:,} bytes. Line protocol, MQTT and `import` skip a longer text and count it",
     ),
     (
         "[Origins](readings.md#origins) of a series",
-        f"{limits.ORIGINS_MAX}, of {size(limits.ORIGIN_BYTES_MAX)} each. A further or larger origin is skipped and "
-        "counted, but its readings are stored",
+        f"{limits.ORIGINS_MAX}, of {size(limits.ORIGIN_BYTES_MAX)} each. Beyond {limits.ORIGINS_OWN_BYTES} bytes for "
+        f"each, all series share {size(limits.ORIGINS_SHARED_BYTES)}. An origin past a limit is skipped and reported, "
+        "but its readings are stored",
     ),
     ("Readings", "as many as the disk holds. See [the size of a reading](performance.md#disk-and-memory)"),
     ("Name of a sensor, metric, key or producer", f"{limits.NAME_BYTES_MAX} bytes"),
     ("Unit of a series", f"{limits.UNIT_BYTES_MAX} bytes"),
-    ("Labels of a series", f"{limits.LABELS_MAX}, of {limits.LABEL_BYTES_MAX} bytes each"),
+    (
+        "Labels of a series",
+        f"{limits.LABELS_MAX}, of {limits.LABEL_BYTES_MAX} bytes each. Beyond {limits.LABELS_OWN_BYTES} bytes for "
+        f"each, all series share {size(limits.LABELS_SHARED_BYTES)}. A label counts {limits.LABEL_OVERHEAD_BYTES} "
+        "bytes more than it has",
+    ),
     ("Display name of a series, [device](devices.md) or room", f"{limits.DISPLAY_NAME_BYTES_MAX} bytes"),
     ("Series and devices that you rename or edit", f"{limits.OWNER_DESCRIPTIONS_MAX:,} of each"),
     (
@@ -72,13 +79,21 @@ ROWS: Final = (
         f"{limits.WIRED_SENSORS_MAX}. Without a majority, it buffers {limits.WIRED_WAITING_MAX:,} readings",
     ),
     ("Members of a cluster", f"{limits.MEMBERS_MAX}, of which {limits.VOTERS_MAX} vote"),
-    ("Policies", f"{limits.POLICIES_MAX:,}, with {limits.ROLL_UPS_MAX} roll-up intervals each"),
+    (
+        "Policies",
+        f"{limits.POLICIES_MAX:,}, with {limits.ROLL_UPS_MAX} roll-up intervals each, in "
+        f"{limits.ZONES_MAX} time zones",
+    ),
     (
         "Alarms",
         f"{limits.ALARM_RULES_MAX} alarms, {limits.ALARM_TARGETS_MAX} targets and "
         f"{limits.ALARM_INSTANCES_MAX:,} watched series",
     ),
-    ("Tokens", f"{limits.TOKENS_MAX:,}, each with {limits.SCOPES_MAX} globs per right, such as `--write`"),
+    (
+        "Tokens",
+        f"{limits.TOKENS_MAX:,}, each with {limits.SCOPES_MAX} globs per right, such as `--write`, and "
+        f"{size(limits.SCOPES_TOTAL_BYTES_MAX)} of globs in total",
+    ),
     (
         "[Logins](security.md#logins) of browsers",
         f"{limits.LOGINS_MAX}, including links that are not opened yet",

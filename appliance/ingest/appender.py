@@ -108,6 +108,7 @@ class Appender:
         retry_end_ns = 0
         while rest:
             builder = BatchBuilder(self._node.state, rest, is_atomic=self._sequence is not None)
+            series_version = self._node.state.series_version
             batch = await self._build(builder, known, self._times)
             try:
                 if batch is not None:
@@ -120,7 +121,8 @@ class Appender:
                         await self._restore_origins(builder, batch, known)
             except SeriesLimitReached as error:
                 kind = TEXT_KIND if isinstance(error, TextSeriesLimitReached) else FLOAT_KIND
-                if kind in self._limits_met:
+                # With a reserve, other writers took the places meanwhile, and the next batch leaves out more.
+                if kind in self._limits_met and self._node.state.series_version == series_version:
                     # A known series was deleted meanwhile, and the node gave it by name.
                     raise
                 self._limits_met[kind] = error.message

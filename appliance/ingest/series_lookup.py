@@ -21,6 +21,7 @@ from appliance.state import StateMachine
 from appliance.tsdb.encoding.batch import KIND_BITS, SeriesIds, name_id
 from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
+from appliance.tsdb.series.limit import NewSeries
 
 NAMED_SERIES_MAX: Final = 1_000
 """The number of fields whose names or origins one operation brings. Every node applies it in one turn."""
@@ -41,6 +42,7 @@ class SeriesLookup:
         self._state = state
         self._caller = caller
         self._limits_met = limits_met
+        self._new_series = NewSeries(state.series_limit)
         self._named_count = 0
         self._origin_bytes = 0
         self.name_bytes = 0
@@ -113,11 +115,12 @@ class SeriesLookup:
         series_id = state.series_id(key)
         origin = origin if state.takes_batches else b""
         if not series_id:
-            if refusal := self._limits_met.get(kind) or _why_invalid(series):
+            if refusal := _why_invalid(series) or self._why_no_space(key, kind):
                 self.refusals[field] = refusal
                 return 0
             series_id = name_id(self.names.setdefault(key, len(self.names)), kind)
             self.name_bytes += len(key)
+            origin = origin if state.origins.has_space_for(origin) else b""
         elif state.takes_batches and (not origin or self._has_origin(series_id, origin)):
             self.settled[field] = series_id
             return series_id
@@ -130,6 +133,17 @@ class SeriesLookup:
                 self._origin_of[field] = origin
                 self._origin_bytes += len(origin)
         return series_id
+
+    def _why_no_space(self, key: SeriesKey, kind: int) -> str:
+        """Return why a series without readings is left out, or an empty text.
+
+        With a reserve, each is judged by itself, so that a large family does not take the others with it.
+        """
+        limit = self._state.series_limit
+        if not limit.reserve:
+            return self._limits_met.get(kind, "")
+        fits = key in self.names or self._state.has_series(key) or self._new_series.take(key)
+        return "" if fits else limit.refusal(key, 1)
 
     def _has_origin(self, series_id: int, origin: bytes) -> bool:
         """Return whether a batch need not bring an origin. It brings all those of a series that lacks one."""

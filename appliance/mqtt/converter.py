@@ -37,7 +37,7 @@ from appliance.mqtt.messages.reader import MessageReader, MessageRefused, Parsed
 from appliance.mqtt.messages.reader import Value as Parsed
 from appliance.mqtt.messages.text_rules import why_no_number
 from appliance.mqtt.messages.topics import Filters
-from appliance.mqtt.problems import MixedSensors, SetAsideTopics, SilentFilters, StaleSeries
+from appliance.mqtt.problems import DroppedSeries, MixedSensors, SetAsideTopics, SilentFilters, StaleSeries
 from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, TimedNumber
 from appliance.names.spelling import kept_name
 from appliance.node.runtime import Node
@@ -48,6 +48,7 @@ from appliance.state.alarms.urls import MQTT_PREFIX
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, names_of, text_key
 from appliance.tsdb.encoding.text_ids import text_id
 from appliance.tsdb.query.spec import QuerySpec
+from appliance.tsdb.series.limit import family_key
 from appliance.tsdb.series.row import Series as StoredSeries
 
 RETRY_S: Final = 0.25
@@ -59,8 +60,8 @@ _ONLY_TEXT: Final = (
 )
 
 RESERVED_SHARE: Final = 10
-"""MQTT never creates the last tenth of the series. Else any client that may publish could use up the limit for
-all."""
+"""In the last tenth of the limit on series, MQTT creates only those of small families, and it never takes the second
+half of the reserve. Else any client that may publish could use up the series for all."""
 
 UNIT_METRICS: Final = ("TempUnit", "PressureUnit")
 """The keys with which Tasmota names its units. Its values get their units from these texts."""
@@ -76,6 +77,8 @@ class _Unstored:
     newest: dict[SeriesKey, TimedNumber] = field(default_factory=dict)
     new_series_counts: Counter[bool] = field(default_factory=Counter)
     """The number of series that they create, by whether these hold text."""
+
+    new_family_sizes: Counter[bytes] = field(default_factory=Counter)
 
     def add(self, key: SeriesKey, time_ns: int, number: float) -> None:
         self.numbers.setdefault(key, {})[time_ns] = number
@@ -108,6 +111,7 @@ class MessageConverter:
         self._why_empty = ""
         """The reason why the present message gives no reading, if it should give none."""
 
+        self.dropped = DroppedSeries()
         self.discovery = Discovery(node, left_out)
         self.set_topics(topics)
 
@@ -124,8 +128,13 @@ class MessageConverter:
 
     def problems(self) -> list[Problem]:
         """Return the problems for the node's status."""
+        limit = self._node.state.series_limit
+        if 2 * max(limit.counted(is_text=False), limit.text_count) < self._series_max:
+            # The owner has cleaned up.
+            self.dropped.clear()
         found = (
             Problem("messages_set_aside", self.set_aside.describe()),
+            Problem("series_dropped", self.dropped.describe()),
             Problem("topics_silent", self.silent.describe()),
             Problem("text_not_stored", self.stale.describe()),
             Problem("sensors_mixed", self.mixed.describe()),
@@ -290,16 +299,22 @@ class MessageConverter:
         """Return whether the series exists or may be created. Count its value if not."""
         if self._has(key):
             return True
-        state = self._node.state
+        limit = self._node.state.series_limit
         is_text = is_text_key(key)
-        count = (
-            state.text_series_count if is_text else state.series_count - state.retention.exempt_series_count
-        )
-        count += self._marked.new_series_counts[is_text] + self._unstored.new_series_counts[is_text]
-        if count < self._series_max - self._series_max // RESERVED_SHARE:
+        family = family_key(key)
+        count, family_size = limit.counted(is_text=is_text), limit.family_sizes[family]
+        for each in (self._marked, self._unstored):
+            count += each.new_series_counts[is_text]
+            family_size += each.new_family_sizes[family]
+        tenth = self._series_max // RESERVED_SHARE
+        left = self._series_max - count
+        if left > tenth or (limit.reserve and family_size < left + min(limit.reserve, tenth) // 2):
             self._unstored.new_series_counts[is_text] += 1
+            self._unstored.new_family_sizes[family] += 1
             return True
-        reason = f"{'/'.join(names_of(key))}: the last tenth of all series is not for MQTT"
+        self.dropped.add(names_of(key))
+        rule = "for small families" if limit.reserve else "not for MQTT"
+        reason = f"{'/'.join(names_of(key))}: the last tenth of all series is {rule}"
         self._left_out.add(MQTT, TEXT if is_text else REFUSED, 1, reason)
         self._why_empty = reason
         return False

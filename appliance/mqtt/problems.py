@@ -13,6 +13,7 @@ from typing import Final
 
 from appliance.ingest.readings import Series
 from appliance.mqtt.messages.topics import Filters
+from appliance.names.families import family_of
 from appliance.node.budget import Budget
 
 SHOWN_S: Final = 86_400.0
@@ -65,6 +66,36 @@ class SetAsideTopics:
             if self._monotonic_s() - record.last_s < SHOWN_S
         ]
         return f"mqtt: messages were set aside and not stored: {', '.join(parts)}" if parts else ""
+
+
+class DroppedSeries:
+    """The values for which no series was left, and the last sensor of each of their last families."""
+
+    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic_s = monotonic_s
+        self._count = 0
+        self._last: dict[bytes, tuple[str, float]] = {}
+
+    def add(self, series: Series) -> None:
+        self._count += 1
+        family = family_of(series[0].encode(), series[1].encode())
+        self._last.pop(family, None)
+        self._last[family] = series[0], self._monotonic_s()
+        if len(self._last) > TOPICS_SHOWN_MAX:
+            del self._last[next(iter(self._last))]
+
+    def clear(self) -> None:
+        self._count = 0
+        self._last.clear()
+
+    def describe(self) -> str:
+        """Return the problem for the node's status, or an empty text."""
+        now_s = self._monotonic_s()
+        last = [
+            _shown(sensor) for sensor, last_s in reversed(self._last.values()) if now_s - last_s < SHOWN_S
+        ]
+        listed = ", ".join(last)
+        return f"mqtt: no series was left for {self._count} values, the last from {listed}" if last else ""
 
 
 class SilentFilters:

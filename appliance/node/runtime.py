@@ -36,6 +36,7 @@ from appliance.node.status.figures import NodeFigures, figures
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.pace import Pace
 from appliance.node.status.report import own_problems, report
+from appliance.node.status.series_problems import SeriesProblems
 from appliance.node.status.status import NodeStatus, Problem, SecurityStatus, with_problems
 from appliance.node.turns import Turns
 from appliance.node.workers import ThreadWorkers
@@ -114,6 +115,7 @@ class Node:
             core.send_frame,
         )
         self.origin_problems = OriginProblems()
+        self.series_problems = SeriesProblems()
         self.pace = Pace(
             lambda: core.writes.reading_count, core.pipeline.latencies_ns, core.clock.monotonic_ns
         )

@@ -25,7 +25,7 @@ from appliance.errors import (
     NotFound,
     Overloaded,
 )
-from appliance.limits import INVITE_USES_MAX, INVITES_MAX, SCOPES_MAX, TOKENS_MAX
+from appliance.limits import INVITE_USES_MAX, INVITES_MAX, SCOPES_MAX, SCOPES_TOTAL_BYTES_MAX, TOKENS_MAX
 from appliance.model import MemberId
 from appliance.names.globs import check_name
 from appliance.state.logins import HASH_BYTES, LOGIN_KEY, LoginTable
@@ -66,6 +66,10 @@ class TokenRecord:
     expires_unix_nano: int = 0
     created_unix_nano: int = 0
 
+    @property
+    def scope_bytes(self) -> int:
+        return len("".join((*self.write, *self.read, *self.key_write, *self.key_read)).encode())
+
 
 @dataclass(frozen=True, slots=True)
 class InviteRecord:
@@ -90,6 +94,10 @@ class AccessTable:
         self.by_hash: dict[bytes, TokenRecord] = {}
         self.invites: dict[bytes, InviteRecord] = {}
         self.logins = LoginTable()
+        self.limits_scopes = False
+        """Whether the feature level limits the total size of the tokens' globs."""
+
+        self._scope_bytes = 0
         self._dirty: set[bytes] = set()
         self._appliers: dict[str, Callable[[command_pb2.Operation, int], None]] = {
             "create_token": self._create_token,
@@ -158,6 +166,11 @@ class AccessTable:
             )
         if len(self.tokens) >= TOKENS_MAX:
             raise Overloaded(f"there are {TOKENS_MAX} tokens, the limit: nothing was made; revoke some first")
+        size_bytes = record.scope_bytes
+        if self.limits_scopes and size_bytes and self._scope_bytes + size_bytes > SCOPES_TOTAL_BYTES_MAX:
+            raise Overloaded(
+                f"the globs of all tokens can have {SCOPES_TOTAL_BYTES_MAX} bytes: nothing was made; revoke some first"
+            )
         self._set_token(record)
 
     def _revoke_token(self, operation: command_pb2.Operation, _elapsed_ns: int) -> None:
@@ -166,6 +179,7 @@ class AccessTable:
         if record is None:
             raise NotFound(f"there is no token {name}; `raftberry token list` shows them all")
         del self.by_hash[record.hash]
+        self._scope_bytes -= record.scope_bytes
         self._dirty.add(_TOKEN + name.encode())
 
     def _create_invite(self, operation: command_pb2.Operation, elapsed_ns: int) -> None:
@@ -218,6 +232,7 @@ class AccessTable:
     def _set_token(self, record: TokenRecord) -> None:
         self.tokens[record.name] = record
         self.by_hash[record.hash] = record
+        self._scope_bytes += record.scope_bytes
         self._dirty.add(_TOKEN + record.name.encode())
 
     def _set_invite(self, invite: InviteRecord) -> None:

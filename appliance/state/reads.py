@@ -32,6 +32,7 @@ from appliance.tsdb.format.deleted_series import read_gone
 from appliance.tsdb.index.tag_index import TagIndex
 from appliance.tsdb.series.batch_writes import ids_of
 from appliance.tsdb.series.capture import Found
+from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.origins import OriginTable
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import KIND
@@ -73,6 +74,11 @@ class StateReads:
     @property
     def text_series_count(self) -> int:
         return self._tables.series.limit.text_count
+
+    @property
+    def series_limit(self) -> SeriesLimit:
+        """The limit on series, and the sizes of their families; read-only."""
+        return self._tables.series.limit
 
     @property
     def series_version(self) -> tuple[int, int]:
@@ -199,6 +205,9 @@ class StateReads:
         """Return the series of numbers with these names, or that of text, or None. Callers only read it."""
         return self._tables.series.find(sensor, metric, is_text=is_text)
 
+    def has_series(self, key: SeriesKey) -> bool:
+        return key in self._tables.series.rows
+
     def keeps_spelling(self, sensor: str, metric: str) -> bool:
         """Return whether a series must keep these names, which are not composed."""
         return keeps_spelling(self._tables, sensor, metric)
@@ -291,6 +300,13 @@ class StateReads:
         is_wanted = kinds != DELETED if include_text else (kinds != DELETED) & (kinds != TEXT_KIND)
         # The list of keys only grows or is replaced, so it needs no copy.
         return compress(stats.keys, is_wanted.tobytes())
+
+    def sample_series_keys(self, count: int) -> list[SeriesKey]:
+        """Return the keys of about `count` series, evenly spread over the order in which they were created."""
+        stats = self._tables.series.stats
+        rows = np.flatnonzero(stats.array[KIND, : stats.count] != DELETED)
+        # An odd stride avoids most patterns in which devices create their series.
+        return [stats.keys[row] for row in rows[:: len(rows) // count | 1].tolist()]
 
     def series_names(self, *, include_text: bool = False) -> Iterator[tuple[str, str]]:
         """Return the names of the current series, each once, in the order in which they were created.

@@ -54,6 +54,10 @@ class Tables:
     def feature_level(self, level: int) -> None:
         self._feature_level = level
         self.series.limit.set_feature_level(level)
+        has_bounded_sums = level >= features.BOUNDED_SUMS
+        self.series.origin_bytes.is_enforced = has_bounded_sums
+        self.series.label_bytes.is_enforced = has_bounded_sums
+        self.access.limits_scopes = has_bounded_sums
         self.series.present.is_enabled = level >= features.PRESENT_READINGS
         self.alarms.set_feature_level(level)
         self.producers.is_per_token = level >= features.PRODUCERS_PER_TOKEN

@@ -13,6 +13,7 @@ from appliance.tsdb.index.sources import CHANGING_ADVICE
 from appliance.tsdb.series.origins import Noticed, OriginTable
 
 SHOWN_NS: Final = DAY_NS
+FULL_PERCENT: Final = 90
 
 
 class OriginProblems:
@@ -42,6 +43,15 @@ class OriginProblems:
                     "origin_left_out",
                     f"series {series.name} has left out an origin: it keeps {limits.ORIGINS_MAX} of up to "
                     f"{limits.ORIGIN_BYTES_MAX} bytes; readings are stored ({origins.left_out_count} left out in all)",
+                )
+            )
+        shared = origins.shared
+        if shared.is_enforced and 100 * shared.used_bytes >= FULL_PERCENT * shared.shared_bytes:
+            found.append(
+                Problem(
+                    "origins_full",
+                    f"long tags take {shared.used_bytes // limits.KIB} of {shared.shared_bytes // limits.KIB} KiB: "
+                    f"beyond that, a series keeps {shared.own_bytes} bytes of origins; readings are stored",
                 )
             )
         return found

@@ -11,6 +11,7 @@ from appliance.model import MemberId, Role, hex_id
 from appliance.node.core import NodeCore
 from appliance.node.reads.watches import Watches
 from appliance.node.status.origin_problems import OriginProblems
+from appliance.node.status.series_problems import SeriesProblems
 from appliance.node.status.status import NodeStatus, PeerStatus, Problem
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 
@@ -24,6 +25,7 @@ class Running(Protocol):
     started_ns: int
     watches: Watches
     origin_problems: OriginProblems
+    series_problems: SeriesProblems
 
     def has_quorum(self) -> bool: ...
 
@@ -140,6 +142,7 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
             "(timedatectl)",
         )
     yield Problem("roll_up_refused", house.retention.refusals.problem())
+    yield from running.series_problems.problems(core.state)
     yield from running.origin_problems.problems(core.state.origins, core.clock.monotonic_ns())
     yield from security
     yield Problem("heartbeat_failed", core.heartbeats.problem())

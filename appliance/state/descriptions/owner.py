@@ -35,6 +35,7 @@ class _Growth:
 
     count: int = 0
     size_bytes: int = 0
+    label_bytes: int = 0
 
 
 class _Layers(Generic[Key]):
@@ -208,6 +209,8 @@ class OwnerLayer:
                 if series.labels is not None and not change.replace:
                     raise set_already("labels", subject, dict(series.labels))
                 labelled.append(series)
+                series_growth.label_bytes += self._table.label_growth(series.labels, labels)
+        self._table.check_label_growth(series_growth.label_bytes)
         device_layers = {}
         for device in change.devices:
             if not check_text("device", device, limits.NAME_BYTES_MAX):

@@ -251,7 +251,14 @@ class Retention:
                 self.policies.set(policy)
             case "set_zone":
                 zone = zone_of(operation.set_zone.zone)
-                if operation.set_zone.replaces or zone.key not in self.policies.zones.offsets:
+                known = self.policies.zones.offsets
+                is_full = feature_level >= features.BOUNDED_SUMS and len(known) >= limits.ZONES_MAX
+                if is_full and zone.key not in known:
+                    raise Overloaded(
+                        f"policies have used {limits.ZONES_MAX} time zones, the limit: nothing was changed; take "
+                        "one of these"
+                    )
+                if operation.set_zone.replaces or zone.key not in known:
                     self.policies.set_zone(zone)
             case "delete_policy":
                 self.policies.delete(operation.delete_policy.sensor, operation.delete_policy.metric)

@@ -1,32 +1,54 @@
-"""The limit on the number of series, and the allowance that roll-ups have beside it.
+"""The limit on the number of series, the allowance that roll-ups have beside it, and the reserve for small families.
 
 The allowance is four times the limit: the roll-ups of all series to one width. Roll-ups beyond it count like other
-series. Series of text have the same limit once more, for themselves. Invariant: the counts follow from the keys of the
-series alone, so they are the same on every node, also after a restart. Loop thread only.
+series. The reserve is a tenth of the limit. A family (names/families.py) gets a place in it only while it has fewer
+series than places are left, so no family takes the last ones. Series of text have limit and reserve once more, for
+themselves.
+
+Invariant: the counts follow from the keys of the series alone, so they are the same on every node, also after a
+restart. Loop thread only.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection
 from itertools import filterfalse
+from typing import Final
+from zlib import crc32
 
 from appliance import features, limits
 from appliance.errors import SeriesLimitReached, TextSeriesLimitReached
+from appliance.names.families import family_of
 from appliance.names.roll_ups import is_roll_up
-from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
+from appliance.tsdb.encoding.series_keys import SeriesKey, encoded_names_of, is_text_key, names_of
+
+SAMPLED_MAX: Final = 6_000
+"""About this number of the series in a full limit count for their families. To find the family of each would double the
+time for which a write of new series holds the loop."""
 
 
 class SeriesLimit:
+    """Counts the series. Other modules only read its attributes."""
+
     def __init__(self, series_max: int) -> None:
-        self._series_max = series_max
+        self.series_max = series_max
+        self.reserve = 0
         self._allowance = 0
         self._count = 0
         self._roll_up_count = 0
         self.text_count = 0
+        self.family_sizes: Counter[bytes] = Counter()
+        """The number of series by `family_key`, without roll-ups. It is estimated from a sample by checksum."""
+
+        self._sample_weight = series_max // SAMPLED_MAX or 1
 
     def set_feature_level(self, level: int) -> None:
         is_allowed = level >= features.ROLL_UP_ALLOWANCE
-        self._allowance = limits.EXEMPT_SERIES_PER_SERIES * self._series_max if is_allowed else 0
+        self._allowance = limits.EXEMPT_SERIES_PER_SERIES * self.series_max if is_allowed else 0
+        self.reserve = (
+            self.series_max // limits.SERIES_PER_RESERVED if level >= features.SERIES_RESERVE else 0
+        )
 
     @property
     def exempt_count(self) -> int:
@@ -34,50 +56,94 @@ class SeriesLimit:
         return min(self._roll_up_count, self._allowance)
 
     @property
+    def exempt_left(self) -> int:
+        """The number of further roll-ups that would not count towards the limit."""
+        return self._allowance - self.exempt_count
+
+    @property
     def roll_ups_left(self) -> int:
         """The number of series that roll-ups may still create."""
-        return max(self._series_max + self._allowance - self._count, 0)
+        return max(self.series_max + self._allowance - self._count, 0)
+
+    def counted(self, *, is_text: bool) -> int:
+        """Return the number of series of text, or of numbers, that count towards the limit."""
+        return self.text_count if is_text else self._count - self.exempt_count
 
     def add(self, keys: Collection[SeriesKey]) -> None:
-        numbers = _of_numbers(keys)
-        self._count += len(numbers)
-        self._roll_up_count += _count_roll_ups(numbers)
-        self.text_count += len(keys) - len(numbers)
+        self._change(keys, 1)
 
     def remove(self, keys: Collection[SeriesKey]) -> None:
-        numbers = _of_numbers(keys)
-        self._count -= len(numbers)
-        self._roll_up_count -= _count_roll_ups(numbers)
-        self.text_count -= len(keys) - len(numbers)
+        self._change(keys, -1)
+
+    def _change(self, keys: Collection[SeriesKey], sign: int) -> None:
+        at_sign = ord("@")
+        text_count = sum(map(is_text_key, keys))
+        self._count += sign * (len(keys) - text_count)
+        self._roll_up_count += sign * sum(is_roll_up_key(key) for key in keys if at_sign in key)
+        self.text_count += sign * text_count
+        weight = self._sample_weight
+        for key in filterfalse(is_roll_up_key, [key for key in keys if not crc32(key) % weight]):
+            family = family_key(key)
+            self.family_sizes[family] += sign * weight
+            if not self.family_sizes[family]:
+                del self.family_sizes[family]
 
     def check(self, keys: Collection[SeriesKey]) -> None:
         """Raise SeriesLimitReached unless these new series fit."""
-        numbers = _of_numbers(keys)
-        self._check_numbers(numbers)
-        added = len(keys) - len(numbers)
-        if added and self.text_count + added > self._series_max:
-            raise TextSeriesLimitReached(
-                f"there are {self.text_count} series of text (limit {self._series_max}) and this would add "
-                f"{added}: nothing was written; delete series first"
-            )
-
-    def _check_numbers(self, keys: Collection[SeriesKey]) -> None:
-        counted = self._count - self.exempt_count
-        if counted + len(keys) <= self._series_max:
+        if max(self._count - self.exempt_count, self.text_count) + len(keys) <= self.series_max:
             return
-        added = len(keys) - min(_count_roll_ups(keys), self._allowance - self.exempt_count)
-        if added and counted + added > self._series_max:
+        new = NewSeries(self)
+        numbers = list(filterfalse(is_text_key, keys))
+        if key := next(filterfalse(new.take, numbers), None):
+            added = len(numbers) - min(sum(map(is_roll_up_key, numbers)), self.exempt_left)
+            raise SeriesLimitReached(self.refusal(key, added))
+        if key := next(filterfalse(new.take, filter(is_text_key, keys)), None):
+            raise TextSeriesLimitReached(self.refusal(key, len(keys) - len(numbers)))
+
+    def refusal(self, key: SeriesKey, added: int) -> str:
+        """Return the message for a write whose new series do not fit. key: the first that does not."""
+        if is_text_key(key):
+            present = f"{self.text_count} series of text (limit {self.series_max})"
+        else:
             exempt = f", besides {self.exempt_count} of roll-ups" if self.exempt_count else ""
-            raise SeriesLimitReached(
-                f"there are {counted} series (limit {self._series_max}{exempt}) and this would add "
-                f"{added}: nothing was written; delete series first"
-            )
+            present = f"{self.counted(is_text=False)} series (limit {self.series_max}{exempt})"
+        size = self.family_sizes[family_key(key)] if self.reserve else 0
+        family = f"; about {size} have names like {names_of(key)[0]}" if size else ""
+        return f"there are {present} and this would add {added}: nothing was written; delete series first{family}"
 
 
-def _of_numbers(keys: Collection[SeriesKey]) -> list[SeriesKey]:
-    return list(filterfalse(is_text_key, keys))
+class NewSeries:
+    """The series that one write would create, in their order."""
+
+    def __init__(self, limit: SeriesLimit) -> None:
+        self._limit = limit
+        self._exempt_left = limit.exempt_left
+        self._counts = [limit.counted(is_text=False), limit.counted(is_text=True)]
+        self._family_sizes: Counter[bytes] = Counter()
+
+    def take(self, key: SeriesKey) -> bool:
+        """Count a series that does not exist. Return False, and do not count it, if it does not fit."""
+        limit = self._limit
+        is_text = is_text_key(key)
+        left = limit.series_max - self._counts[is_text]
+        if not is_roll_up_key(key):
+            family = family_key(key)
+            if left <= 0 and limit.family_sizes[family] + self._family_sizes[family] >= left + limit.reserve:
+                return False
+            self._family_sizes[family] += 1
+        elif self._exempt_left:
+            self._exempt_left -= 1
+            return True
+        elif left <= 0:
+            return False
+        self._counts[is_text] += 1
+        return True
 
 
-def _count_roll_ups(keys: Collection[SeriesKey]) -> int:
-    at_sign = ord("@")
-    return sum(is_roll_up(names_of(key)[1]) for key in keys if at_sign in key)
+def family_key(key: SeriesKey) -> bytes:
+    """Return the family of a series. The numbers and the texts of a name are in different families."""
+    return key[:1] + family_of(*encoded_names_of(key))
+
+
+def is_roll_up_key(key: SeriesKey) -> bool:
+    return b"@" in key and not is_text_key(key) and is_roll_up(names_of(key)[1])

@@ -37,6 +37,7 @@ class OriginTable:
 
     def __init__(self, series: SeriesTable) -> None:
         self._series = series
+        self.shared = series.origin_bytes
         self.is_used = False
         """Whether any series has had an origin since the state was loaded."""
 
@@ -56,6 +57,7 @@ class OriginTable:
         """Take over the packed origins of a checkpoint, whose series were just loaded."""
         self._series.stats.origins = origins
         self.is_used = any(origins)
+        self.shared.add(map(len, origins))
         for row, packed in enumerate(origins):
             if not is_plain(packed):
                 self._count_left_out(row, unpack(packed))
@@ -67,7 +69,11 @@ class OriginTable:
         if row is None:
             return False
         packed = stats.origins[row]
-        return packed == origin or not self._suits(row, origin) or with_origin(packed, origin)[0] == packed
+        return packed == origin or not self._suits(row, origin) or self._with(packed, origin)[0] == packed
+
+    def has_space_for(self, origin: bytes) -> bool:
+        """Return whether a new series would keep this encoded origin, as far as the total size decides."""
+        return self.shared.fits(self.shared.growth(0, len(origin)))
 
     def replaced_since(self, count: int) -> list[int] | None:
         """Return the refs of series that have lost an origin since `replaced_count` had this value.
@@ -84,11 +90,12 @@ class OriginTable:
             before = stats.origins[row]
             if before == origin or not self._suits(row, origin):
                 continue
-            packed, has_replaced = with_origin(before, origin)
+            packed, has_replaced = self._with(before, origin)
             if packed == before:
                 continue
             stats.before_change(row)
             stats.origins[row] = packed
+            self.shared.used_bytes += self.shared.growth(len(before), len(packed))
             stats.retag(row)
             self.is_used = True
             self._series.renamed.add(row)
@@ -113,6 +120,12 @@ class OriginTable:
     def series_of(self, noticed: Noticed) -> Series | None:
         """Return the series, unless it was deleted."""
         return self._series.by_key(noticed.key)
+
+    def _with(self, before: bytes, origin: bytes) -> tuple[bytes, bool]:
+        """Return the result of `with_origin`, or the origins unchanged if all together would be too large."""
+        packed, has_replaced = with_origin(before, origin)
+        fits = self.shared.fits(self.shared.growth(len(before), len(packed)))
+        return (packed, has_replaced) if fits else (before, False)
 
     def _suits(self, row: int, origin: bytes) -> bool:
         return origin.startswith(_STRING) == (self._series.stats.kind[row] == TEXT_KIND)

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance import limits
-from appliance.errors import ConditionFailed, InvalidArgument
+from appliance.errors import ConditionFailed, InvalidArgument, Overloaded
 from appliance.model import ValueType
 from appliance.names.globs import check_name, check_pattern, is_pattern
 from appliance.times.nanoseconds import TIME_MIN
@@ -30,6 +30,7 @@ from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.name_index import NameIndex
 from appliance.tsdb.series.present_readings import PresentReadings
 from appliance.tsdb.series.row import Series
+from appliance.tsdb.series.shared_bytes import SharedBytes
 from appliance.tsdb.series.stats import (
     GROUP_BITS,
     KIND,
@@ -86,6 +87,8 @@ class SeriesTable:
 
     def __init__(self, options: TsdbOptions) -> None:
         self.limit = SeriesLimit(options.series_max)
+        self.origin_bytes = SharedBytes(limits.ORIGINS_OWN_BYTES, limits.ORIGINS_SHARED_BYTES)
+        self.label_bytes = SharedBytes(limits.LABELS_OWN_BYTES, limits.LABELS_SHARED_BYTES)
         self.rows: dict[SeriesKey, int] = {}
         self.stats = SeriesStats()
         self._name_index = NameIndex(self.stats)
@@ -117,6 +120,7 @@ class SeriesTable:
         self.stats.load(columns, keys, extras)
         self.rows = {key: row for row, key in enumerate(keys)}
         self.limit.add(keys)
+        self.label_bytes.add(_size_of(extra.labels) for extra in extras if extra.labels)
         self.reading_count = int(columns[READING_COUNT].sum())
 
     def find(self, sensor: str, metric: str, *, is_text: bool = False) -> Series | None:
@@ -301,6 +305,8 @@ class SeriesTable:
         check_attributes(unit, labels)
         labels = dict(sorted(labels.items()))
         series = self.find(sensor, metric)
+        if series is None or series.labels is None:
+            self.check_label_growth(self.label_growth(None, labels))
         if series is None:
             check_name("sensor", sensor)
             check_name("metric", metric)
@@ -316,9 +322,22 @@ class SeriesTable:
             return
         self.replace_attributes(series, unit, labels)
 
+    def label_growth(self, before: Mapping[str, str] | None, after: Mapping[str, str]) -> int:
+        """Return how many more of the shared bytes a series needs with other labels."""
+        return self.label_bytes.growth(_size_of(before or {}), _size_of(after))
+
+    def check_label_growth(self, growth_bytes: int) -> None:
+        """Raise Overloaded unless the labels of all series may grow by so much."""
+        if not self.label_bytes.fits(growth_bytes):
+            raise Overloaded(
+                f"long labels can have {self.label_bytes.shared_bytes // limits.MIB} MiB in all: nothing was "
+                "changed; give fewer or shorter labels, or delete series that have many"
+            )
+
     def replace_attributes(self, series: Series, unit: str, labels: Mapping[str, str]) -> None:
         """Set unit and labels, which the caller has checked. The labels are sorted."""
         self.begin_change(series)
+        self.label_bytes.used_bytes += self.label_growth(series.labels, labels)
         self.stats.extras[series.row] = series.extra._replace(unit=unit, labels=labels)
         self.stats.retag(series.row)
         self.renamed.add(series.row)
@@ -328,14 +347,15 @@ class SeriesTable:
         check_pattern("sensor", sensor)
         check_pattern("metric", metric)
         keys = list(self._keys(sensor, metric, include_text=True))
-        self._delete(keys)
+        self.delete_keys(keys)
         return len(keys)
 
     def delete(self, series: Series) -> None:
         """Delete a series with all its readings, unit and labels."""
-        self._delete([series.key])
+        self.delete_keys([series.key])
 
-    def _delete(self, keys: list[SeriesKey]) -> None:
+    def delete_keys(self, keys: list[SeriesKey]) -> None:
+        """Delete series that exist."""
         if not keys:
             return
         rows = np.array([self.rows.pop(key) for key in keys], np.intp)
@@ -346,8 +366,10 @@ class SeriesTable:
         self.deleted.extend(zip(refs, keys, strict=True))
         self.generation = object()
         self.reading_count -= int(self.stats.array[READING_COUNT][rows].sum())
-        self.stats.delete(rows)
         gone = rows.tolist()
+        self.origin_bytes.remove(len(self.stats.origins[row]) for row in gone)
+        self.label_bytes.remove(_size_of(labels) for row in gone if (labels := self.stats.extras[row].labels))
+        self.stats.delete(rows)
         self.renamed.difference_update(gone)
         self.cut_rows.difference_update(gone)
 
@@ -435,6 +457,10 @@ def decode_columns_of(
             "readings", f"{count} readings; 1 to {limits.READINGS_PER_REQUEST_MAX} are taken"
         )
     return [(columns, decode_columns(columns)) for columns in written]
+
+
+def _size_of(labels: Mapping[str, str]) -> int:
+    return sum(len((name + value).encode()) + limits.LABEL_OVERHEAD_BYTES for name, value in labels.items())
 
 
 def check_attributes(unit: str, labels: Mapping[str, str]) -> None:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from appliance import features
+from appliance import features, limits
 from appliance.names.roll_ups import ROLL_UP_FIGURES
 from appliance.state import StateOptions
 from appliance.state.operations import delete_series, raise_feature_level, set_series, write_readings
 from appliance.state.retention import roll_up_forecast
 from appliance.state.retention.policies import Policy, RollUp, set_policy
+from appliance.tsdb.encoding.series_keys import key_of
+from appliance.tsdb.series.limit import SeriesLimit, family_key
 from tests.state.fakes import Cluster, columns
 
 
@@ -93,3 +95,40 @@ def test_a_forecast_counts_what_a_policy_needs_and_what_others_leave(monkeypatch
     assert found.refused_count == 2
     assert "(limit 200)" in found.first_refusal
     assert node.hash() == before
+
+
+def create(node: Cluster, *sensors: str) -> str:
+    (result,) = node.apply(write_readings([columns([1], [1.0], sensor) for sensor in sensors])).results
+    return str(result.error or "")
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_no_family_takes_the_last_places(is_restarted: bool) -> None:
+    node = make_node(100, features.SERIES_RESERVE)
+    assert not create(node, *(f"ble/{number}" for number in range(100)))
+    if is_restarted:
+        node.checkpoint()
+        node.restart()
+    assert create(node, "ble/100").endswith("100 have names like ble/100")
+    assert create(node, *(f"tyres/{number}" for number in range(6)))
+    assert not create(node, *(f"tyres/{number}" for number in range(5)))
+    assert create(node, "tyres/5")
+    assert not create(node, "cellar", "attic", "hall", "bath", "garage")
+    assert create(node, "garden")
+    node.apply(delete_series("tyres/*", "*"))
+    assert not create(node, "tyres/5")
+
+
+def test_an_earlier_feature_level_has_no_reserve() -> None:
+    node = make_node(100, features.SERIES_RESERVE - 1)
+    assert not create(node, *(f"ble/{number}" for number in range(100)))
+    assert create(node, "cellar").endswith("this would add 1: nothing was written; delete series first")
+
+
+def test_the_size_of_a_family_is_estimated_closely_under_the_real_limit() -> None:
+    limit = SeriesLimit(limits.SERIES_MAX)
+    keys = [key_of(f"ble/{number:012X}", "rssi") for number in range(10_000)]
+    limit.add(keys)
+    assert limit.family_sizes == {family_key(keys[0]): pytest.approx(len(keys), rel=0.1)}
+    limit.remove(keys)
+    assert not limit.family_sizes

@@ -1,0 +1,88 @@
+"""Families of series: names that differ only in their ids, as those of the phones that pass a Bluetooth gateway.
+
+Invariant: `apply` limits series by their families, so a change of `family_of` needs a feature level. Pure functions.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final
+
+MANY_NAMES: Final = 200
+"""The number of different words in one level above which they count as ids. A house has fewer named devices."""
+
+MANY_KEYS: Final = 10
+"""The number of different ids in the keys of one sensor from which its filter names only these keys."""
+
+_DIGIT: Final = re.compile(rb"\d")
+_LEVEL_WITH_DIGIT: Final = re.compile(rb"/[^/\d]*+\d[^/]*+")
+_NUMBERED: Final = re.compile(rb"\d{3}")
+_ID: Final = re.compile(r"(?=[a-f:-]{0,5}\d)[0-9a-f:-]{6}", re.IGNORECASE)
+_NUMBERED_KEY: Final = re.compile(r"\.(\d+)(?:\.|\Z)")
+
+
+def family_of(sensor: bytes, metric: bytes) -> bytes:
+    """Return a value that the series of one family share.
+
+    It is the sensor without its last level and without each level that has a digit, so `home/gw/BTtoMQTT/7A01` gives
+    `home/gw/BTtoMQTT/+`. A sensor without ids is a family of its own for its metrics with ids, such as process ids.
+    """
+    shape = _shape_of(sensor)
+    return sensor + b"\n" if not has_ids(shape) and _NUMBERED.search(metric) else shape
+
+
+def has_ids(family: bytes) -> bool:
+    """Return whether the sensors of a family differ by ids, and not by names."""
+    return b"/+" in family or family.endswith(b"+")
+
+
+@lru_cache(maxsize=64)
+def _shape_of(sensor: bytes) -> bytes:
+    first, slash, rest = sensor.partition(b"/")
+    # The first level mostly names a program, as `rtl_433` does, so its beginning stays.
+    if digit := _DIGIT.search(first):
+        first = first[: digit.start()].rstrip(b"abcdefABCDEF:-") + b"+"
+    if not slash:
+        return first
+    rest = _LEVEL_WITH_DIGIT.sub(b"/+", slash + rest)
+    return first + (rest if rest.endswith(b"/+") else rest.rpartition(b"/")[0] + b"/*")
+
+
+def filter_like(sensor: str, family: Sequence[tuple[str, str]]) -> str:
+    """Return a topic filter for a sensor and the others like it. family: the names of some series of its family."""
+    levels = ["+" if "+" in level or "#" in level else level for level in sensor.split("/")]
+    alike = [other for name, _ in family if len(other := name.split("/")) == len(levels)]
+    counts = [len({level, *(other[at] for other in alike)}) for at, level in enumerate(levels)]
+    digits = [sum(map(str.isdigit, level)) for level in levels]
+    ids = [
+        at
+        for at, level in enumerate(levels)
+        if counts[at] > MANY_NAMES or (digits[at] and counts[at] > 1) or (at and _ID.search(level))
+    ]
+    if ids:
+        id_at = max(ids, key=lambda at: (counts[at], digits[at]))
+        # The level before an id names the model. One further up names the gateway.
+        masked = [
+            "+"
+            if at == id_at or (counts[at] > 1 and at != id_at - 1) or (at > id_at and digits[at])
+            else level
+            for at, level in enumerate(levels)
+        ]
+        while masked and masked[-1] == "+":
+            masked.pop()
+        if masked:
+            return "/".join([*masked, "#"])
+    return "/".join([*levels, *_keys_before_ids([metric for name, metric in family if name == sensor]), "#"])
+
+
+def _keys_before_ids(metrics: Sequence[str]) -> list[str]:
+    """Return the keys under which a sensor has many numbered ones, as `cpu_usages` in `cpu_usages.733.mem`."""
+    ids: defaultdict[str, set[str]] = defaultdict(set)
+    for metric in metrics:
+        if (match := _NUMBERED_KEY.search(metric)) and {"+", "#", "/"}.isdisjoint(metric[: match.start()]):
+            ids[metric[: match.start()]].add(match[1])
+    path = max(ids, key=lambda each: len(ids[each]), default="")
+    return path.split(".") if len(ids[path]) >= MANY_KEYS else []

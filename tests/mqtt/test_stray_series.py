@@ -1,0 +1,64 @@
+"""A family of stray series leaves places for a new sensor, and the status says what happens."""
+
+from __future__ import annotations
+
+import pytest
+
+from appliance import features
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.named_rows import NamedRows
+from appliance.state.operations import delete_series
+from tests.memory_node import NOW_NS, MemoryNode, memory_node
+from tests.mqtt.recording import received, recorder_for
+
+LIMIT = 200
+PHONE = "home/gateway/BTtoMQTT/7A{:010X}"
+
+
+async def write(node: MemoryNode, *sensors: str) -> dict[str, int]:
+    losses = await NamedRows().store(node, [((sensor, "rssi"), NOW_NS, 1.0) for sensor in sensors])
+    return losses.counts
+
+
+def warning(node: MemoryNode) -> str:
+    return "".join(each.text for each in node.status().problems if each.code == "series_limit")
+
+
+@pytest.mark.parametrize("level", [features.SERIES_RESERVE - 1, features.SERIES_RESERVE])
+async def test_a_new_sensor_is_stored_after_mqtt_has_dropped_passing_phones(level: int) -> None:
+    async with memory_node(series_max=LIMIT, level=level) as node:
+        recorder = recorder_for(node, LeftOut(), ["#"], series_max=LIMIT)
+        topics = [*map(PHONE.format, range(LIMIT)), "zigbee2mqtt/Cellar"]
+        await recorder.record([received(0, 0, topic, b'{"a": 1}') for topic in topics])
+        has_reserve = level >= features.SERIES_RESERVE
+        assert bool(await node.readings("zigbee2mqtt/Cellar", "a")) == has_reserve
+        assert node.state.series_count == LIMIT * 9 // 10 + has_reserve
+        (dropped,) = recorder.converter.problems()
+        assert f"no series was left for {21 - has_reserve} values" in dropped.text
+        assert PHONE.format(LIMIT - 1) in dropped.text
+        assert ("zigbee2mqtt/Cellar" in dropped.text) != has_reserve
+        assert "180 are like 'home/gateway/BTtoMQTT/#'" in warning(node)
+        await node.commit(delete_series("home/*", "*"))
+        assert (warning(node), recorder.converter.problems()) == ("", [])
+
+
+async def test_a_batch_loses_only_the_series_of_the_family_that_filled_the_limit() -> None:
+    async with memory_node(series_max=LIMIT) as node:
+        assert await write(node, *map(PHONE.format, range(LIMIT + 5)), "cellar") == {"refused": 5}
+        recorder = recorder_for(node, LeftOut(), ["#"], series_max=LIMIT)
+        await recorder.record([received(0, 0, "zigbee2mqtt/Attic", b'{"rssi": 1}')])
+        assert await node.readings("cellar", "rssi")
+        assert await node.readings("zigbee2mqtt/Attic", "rssi")
+
+
+async def test_the_status_warns_earlier_if_one_family_has_most_series() -> None:
+    async with memory_node(series_max=LIMIT) as node:
+        await write(node, *map(PHONE.format, range(LIMIT // 2 - 1)))
+        assert not warning(node)
+        await write(node, "cellar")
+        assert "there are 100, the limit is 200; about 99 are like 'home/gateway/BTtoMQTT/#'" in warning(node)
+        await node.commit(delete_series("*", "*"))
+        await write(node, *("x" * length for length in range(1, 160)))
+        assert not warning(node)
+        await write(node, "cellar")
+        assert "there are 160, the limit is 200; at the limit" in warning(node)

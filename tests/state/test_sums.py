@@ -1,0 +1,133 @@
+"""State with a limit for each item has one for the sum too. A store that is above it opens whole."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from appliance import features, limits
+from appliance.errors import Overloaded
+from appliance.names.origins import FieldType, Origin, encode_origin
+from appliance.node.status.origin_problems import OriginProblems
+from appliance.state import access
+from appliance.state.operations import delete_series, raise_feature_level, set_series
+from appliance.state.retention.zones import set_zone
+from appliance.times.calendar_windows import ZoneOffsets
+from appliance.tsdb.encoding.batch import Batch, name_id
+from appliance.tsdb.encoding.kinds import FLOAT_KIND
+from appliance.tsdb.encoding.series_keys import key_of
+from raftberry.internal.v1 import command_pb2
+from tests.state.fakes import Cluster
+
+SHARED_BYTES = 1_000
+
+
+@pytest.fixture(autouse=True)
+def _small_sums(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ORIGINS_SHARED_BYTES", SHARED_BYTES)
+    monkeypatch.setattr(limits, "LABELS_SHARED_BYTES", SHARED_BYTES)
+    monkeypatch.setattr(limits, "ZONES_MAX", 2)
+    monkeypatch.setattr(access, "SCOPES_TOTAL_BYTES_MAX", 10)
+
+
+def cluster(level: int = features.BOUNDED_SUMS) -> Cluster:
+    node = Cluster()
+    node.apply(raise_feature_level(level))
+    return node
+
+
+def restart_at_the_newest_level(node: Cluster) -> None:
+    node.apply(raise_feature_level(features.LEVEL))
+    node.checkpoint()
+    node.restart()
+
+
+def fits(node: Cluster, operation: command_pb2.Operation) -> bool:
+    (result,) = node.apply(operation).results
+    assert result.error is None or isinstance(result.error, Overloaded)
+    return result.error is None
+
+
+def keeps_origin(node: Cluster, sensor: str, shared_bytes: int) -> bool:
+    """Write a reading whose origin needs so many of the shared bytes."""
+    size = limits.ORIGINS_OWN_BYTES + shared_bytes
+    origin = encode_origin(Origin("m", (("note", ""),), "f", FieldType.FLOAT)).ljust(size, b"x")
+    series = name_id(0, FLOAT_KIND)
+    one = np.ones(1, np.int64)
+    batch = Batch(one * series, one, one, [key_of(sensor, "m")], [], [(series, origin)])
+    assert fits(node, node.state.write_operation(batch))
+    stored = node.state.find_series(sensor, "m")
+    assert node.state.origins.has(stored.series_ref, origin), "the next line would bring it again"
+    return stored.packed_origins == origin
+
+
+def test_long_origins_share_a_pool_and_short_ones_are_always_kept() -> None:
+    node = cluster()
+    assert keeps_origin(node, "a", SHARED_BYTES - 200)
+    assert OriginProblems().problems(node.state.origins, 0) == []
+    assert not keeps_origin(node, "b", 201)
+    assert keeps_origin(node, "c", 200)
+    restart_at_the_newest_level(node)
+    assert not keeps_origin(node, "d", 1)
+    assert keeps_origin(node, "e", 0)
+    assert [each.code for each in OriginProblems().problems(node.state.origins, 0)] == ["origins_full"]
+    node.apply(delete_series("a", "*"))
+    assert keeps_origin(node, "b", 201)
+
+
+def test_origins_above_the_bound_stay_after_an_upgrade() -> None:
+    node = cluster(features.BOUNDED_SUMS - 1)
+    assert keeps_origin(node, "a", 3 * SHARED_BYTES)
+    restart_at_the_newest_level(node)
+    assert keeps_origin(node, "a", 3 * SHARED_BYTES)
+    assert not keeps_origin(node, "b", 1)
+
+
+def label(sensor: str, shared_bytes: int) -> command_pb2.Operation:
+    """Return an operation that sets labels which need so many of the shared bytes."""
+    count, rest = divmod(limits.LABELS_OWN_BYTES + shared_bytes, limits.LABEL_OVERHEAD_BYTES + 1)
+    labels = dict.fromkeys("abcdefghijklmnopqrstuvwxyz"[:count], "") | {"a": "x" * rest}
+    return set_series(sensor, "m", unit="", labels=labels)
+
+
+@pytest.mark.parametrize("level", [features.BOUNDED_SUMS - 1, features.BOUNDED_SUMS])
+def test_long_labels_share_a_pool(level: int) -> None:
+    node = cluster(level)
+    is_unbounded = level < features.BOUNDED_SUMS
+    assert fits(node, label("a", SHARED_BYTES))
+    assert fits(node, label("b", 1)) == is_unbounded
+    restart_at_the_newest_level(node)
+    assert (node.state.find_series("b", "m") is not None) == is_unbounded
+    assert fits(node, label("a", SHARED_BYTES))
+    assert fits(node, label("c", 0))
+    assert not fits(node, label("d", 1))
+    owned = command_pb2.Operation()
+    owned.set_owner_fields.series.add(sensor="c", metric="m")
+    owned.set_owner_fields.labels.labels.update(label("c", 1).set_series.labels)
+    owned.set_owner_fields.replace = True
+    assert not fits(node, owned)
+    node.apply(delete_series("a", "*"))
+    assert fits(node, owned)
+
+
+def token(name: str, glob: str) -> command_pb2.Operation:
+    create = command_pb2.CreateToken(name=name, hash=name.encode() * 32, write=[glob] if glob else [])
+    return command_pb2.Operation(create_token=create)
+
+
+@pytest.mark.parametrize("level", [features.BOUNDED_SUMS - 1, features.BOUNDED_SUMS])
+def test_the_globs_of_tokens_and_the_time_zones_have_a_total(level: int) -> None:
+    node = cluster(level)
+    zones = [set_zone(ZoneOffsets(name, ((0, 0),))) for name in ("A", "B", "C", "D")]
+    is_unbounded = level < features.BOUNDED_SUMS
+    assert [fits(node, zone) for zone in zones[:3]] == [True, True, is_unbounded]
+    assert [fits(node, token("a", "x" * 10)), fits(node, token("b", "x"))] == [True, is_unbounded]
+    restart_at_the_newest_level(node)
+    assert (len(node.state.access.tokens), len(node.state.retention.policies.zones.offsets)) == (
+        1 + is_unbounded,
+        2 + is_unbounded,
+    )
+    assert [fits(node, zones[0]), fits(node, zones[3])] == [True, False]
+    assert [fits(node, token("c", "x")), fits(node, token("d", ""))] == [False, True]
+    node.apply(command_pb2.Operation(revoke_token=command_pb2.RevokeToken(name="a")))
+    assert fits(node, token("c", "x"))
