@@ -92,7 +92,7 @@ class DroppedSeries:
         """Return the problem for the node's status, or an empty text."""
         now_s = self._monotonic_s()
         last = [
-            _shown(sensor) for sensor, last_s in reversed(self._last.values()) if now_s - last_s < SHOWN_S
+            quoted(sensor) for sensor, last_s in reversed(self._last.values()) if now_s - last_s < SHOWN_S
         ]
         listed = ", ".join(last)
         return f"mqtt: no series was left for {self._count} values, the last from {listed}" if last else ""
