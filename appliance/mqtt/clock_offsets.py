@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from appliance.mqtt.problems import SHOWN_S, TOPICS_SHOWN_MAX, quoted
+from appliance.mqtt.problems import SHOWN_S, first_few
 from appliance.times.nanoseconds import SECOND_NS
 
 _HOUR_NS: Final = 3_600 * SECOND_NS
@@ -63,15 +63,13 @@ class ClockOffsets:
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
         parts = [
-            f"{quoted(sensor)} by {round(steady.lag_ns / ZONE_STEP_NS) / 4:g} h"
+            (sensor, f"by {round(steady.lag_ns / ZONE_STEP_NS) / 4:g} h")
             for sensor, steady in sorted(self._lags.items())
             if steady.reported_s is not None and self._monotonic_s() - steady.reported_s < SHOWN_S
         ]
-        if len(parts) > TOPICS_SHOWN_MAX:
-            parts[TOPICS_SHOWN_MAX:] = [f"and {len(parts) - TOPICS_SHOWN_MAX} more"]
         if not parts:
             return ""
         return (
-            f"mqtt: live readings are stored in the past, because their sender's time is always behind: "
-            f"{', '.join(parts)}. Let the device send UTC, a time with its zone, or no time"
+            "mqtt: live readings are stored in the past, because their sender's time is always behind: "
+            f"{first_few(parts)}. Let the device send UTC, a time with its zone, or no time"
         )

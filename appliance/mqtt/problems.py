@@ -52,7 +52,7 @@ class SetAsideTopics:
         self._records: dict[str, _Record] = {}
 
     def add(self, topic: str, reason: str) -> None:
-        shown = quoted(topic)
+        shown = _shown(topic)
         earlier = self._records.pop(shown, None)
         self._records[shown] = _Record(earlier.count + 1 if earlier else 1, reason, self._monotonic_s())
         if len(self._records) > TOPICS_SHOWN_MAX:
@@ -92,7 +92,7 @@ class DroppedSeries:
         """Return the problem for the node's status, or an empty text."""
         now_s = self._monotonic_s()
         last = [
-            quoted(sensor) for sensor, last_s in reversed(self._last.values()) if now_s - last_s < SHOWN_S
+            _shown(sensor) for sensor, last_s in reversed(self._last.values()) if now_s - last_s < SHOWN_S
         ]
         listed = ", ".join(last)
         return f"mqtt: no series was left for {self._count} values, the last from {listed}" if last else ""
@@ -131,7 +131,7 @@ class SilentFilters:
         since_s = self._reading_since_s
         if not self._silent or since_s is None or self._monotonic_s() - since_s < SILENT_AFTER_S:
             return ""
-        filters = ", ".join(map(quoted, self._silent))
+        filters = ", ".join(map(_shown, self._silent))
         return f"mqtt: no message has come yet from the topics {filters}"
 
 
@@ -159,7 +159,7 @@ class StaleSeries:
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
         parts = [
-            f"{quoted('/'.join(series))} got {quoted(word, WORD_CHARACTERS_SHOWN_MAX)}"
+            f"{_shown('/'.join(series))} got {_shown(word, WORD_CHARACTERS_SHOWN_MAX)}"
             for series, (word, last_s) in reversed(self._words.items())
             if self._monotonic_s() - last_s < SHOWN_S
         ]
@@ -207,7 +207,7 @@ class MixedSensors:
 
     def _note(self, found: dict[str, tuple[str, float]], sensor: str, path: str) -> None:
         found.pop(sensor, None)
-        found[sensor] = quoted(path), self._monotonic_s()
+        found[sensor] = _shown(path), self._monotonic_s()
         if len(found) > TOPICS_SHOWN_MAX:
             del found[next(iter(found))]
 
@@ -226,12 +226,18 @@ class MixedSensors:
 
     def _listed(self, found: dict[str, tuple[str, float]]) -> str:
         return ", ".join(
-            f"{quoted(sensor)} (by {path})"
+            f"{_shown(sensor)} (by {path})"
             for sensor, (path, last_s) in reversed(found.items())
             if self._monotonic_s() - last_s < SHOWN_S
         )
 
 
-def quoted(text: str, characters_max: int = TOPIC_CHARACTERS_SHOWN_MAX) -> str:
+def first_few(named: Sequence[tuple[str, str]]) -> str:
+    """Return the first of these names, each in quotes and before its remark, and the number of the others."""
+    parts = [f"{_shown(name)} {remark}" for name, remark in named[:TOPICS_SHOWN_MAX]]
+    return ", ".join([*parts, f"and {len(named) - len(parts)} more"] if len(named) > len(parts) else parts)
+
+
+def _shown(text: str, characters_max: int = TOPIC_CHARACTERS_SHOWN_MAX) -> str:
     """Return a text in quotes, short and without control characters."""
     return repr(f"{text[:characters_max]}…" if len(text) > characters_max else text)
