@@ -79,6 +79,9 @@ SERIES_RESERVE: Final = 12
 BOUNDED_SUMS: Final = 12
 """Origins, labels, the globs of tokens and time zones have a limit on their total."""
 
+PAGE_KEYS: Final = 12
+"""A login may need a secret of the page beside its cookie: see state/logins.py."""
+
 LEVEL: Final = 12
 """The highest level that this version knows."""
 

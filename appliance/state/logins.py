@@ -42,6 +42,8 @@ class Login:
     created_unix_nano: int
     last_used_unix_nano: int
     link_deadline_nano: int
+    page_key_hash: bytes = b""
+    """The hash of the secret that the page sends beside the cookie. Once set, it never changes."""
 
     @property
     def is_link(self) -> bool:
@@ -76,6 +78,8 @@ class LoginTable:
                 return self._redeem(change.redeem, wall_ns, elapsed_ns)
             case "use":
                 return self._use(self._find(change.use), wall_ns)
+            case "set_page_key":
+                return self._set_page_key(change.set_page_key)
             case "end":
                 self._drop(self._find(change.end))
                 return [change.end]
@@ -131,6 +135,7 @@ class LoginTable:
                 browser=redeem.browser,
                 last_used_unix_nano=wall_ns,
                 link_deadline_nano=0,
+                page_key_hash=redeem.page_key_hash,
             )
         )
         return changed
@@ -139,6 +144,13 @@ class LoginTable:
         if login.is_link or not login.is_use_due(wall_ns):
             return []
         self._put(replace(login, last_used_unix_nano=wall_ns))
+        return [login.id]
+
+    def _set_page_key(self, wanted: login_pb2.ChangeLogins.SetPageKey) -> list[str]:
+        login = self._find(wanted.id)
+        if login.is_link or login.page_key_hash:
+            return []
+        self._put(replace(login, page_key_hash=wanted.page_key_hash))
         return [login.id]
 
     def _find(self, login_id: str) -> Login:

@@ -282,6 +282,17 @@ WEB: Final = [
         )
     ),
     get("a long path", lambda size: "/" + "a/" * (size // 2), 100_000, "400 414 431"),
+    *(
+        Case(
+            f"a cookie of {part}",
+            lambda target, size, part=part: target.http(
+                "GET", "/api/v1/session", headers={"Cookie": f'a="{part * (size // len(part))}"'}
+            ),
+            15_000,
+            "200",
+        )
+        for part in ("\\", ";", ";raftberry_login=x")
+    ),
     post("/api/v1/session", lambda size: b"[" * size, 4_000),
 ]
 

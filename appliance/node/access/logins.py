@@ -11,6 +11,7 @@ import secrets
 from contextlib import suppress
 from typing import Final, Protocol
 
+from appliance import features
 from appliance.errors import NotApplied, PermissionDenied, Unauthenticated
 from appliance.model import Position
 from appliance.node.access.access import Everyone
@@ -31,7 +32,7 @@ ID_BYTES: Final = 4
 WRITE_WITHIN_NS: Final = 10 * SECOND_NS
 
 USE_RETRY_NS: Final = 3_600 * SECOND_NS
-"""The delay before this node tries again to note the use of a login, as after a time without a majority."""
+"""The delay before this node tries again to note a login's use or page key, as after a time without a majority."""
 
 
 class LoginState(Protocol):
@@ -85,8 +86,8 @@ class Logins:
     def __init__(self, node: LoginNode, clock: Clock) -> None:
         self._node = node
         self._clock = clock
-        self._noted_ns: dict[str, int] = {}
-        """The time at which this node last proposed the use of a login, by its id."""
+        self._noted_ns: dict[tuple[str, str | None], int] = {}
+        """The time at which this node last proposed a change in the background, by the login's id and the kind."""
 
     async def create_link(self, name: str, *, is_read_only: bool) -> tuple[Login, str]:
         """Return a new link and its secret."""
@@ -98,7 +99,7 @@ class Logins:
         await self._write(login_pb2.ChangeLogins(create_link=link))
         return self._find_link(link.hash), secret
 
-    async def redeem(self, secret: str, *, browser: str, replaces: Login | None) -> str:
+    async def redeem(self, secret: str, *, browser: str, replaces: Login | None, page_key: str = "") -> str:
         """Use a link up, and return the secret for the cookie. Raises Unauthenticated, and the errors of a write."""
         digest = hash_token(secret)
         try:
@@ -113,17 +114,24 @@ class Logins:
             cookie_hash=hash_token(cookie),
             browser=browser,
             replaces=replaces.id if replaces else "",
+            page_key_hash=self._page_key_hash(page_key),
         )
         await self._write(login_pb2.ChangeLogins(redeem=redeem))
         return cookie
 
-    def use(self, cookie: str) -> Login | None:
-        """Return the login of a cookie, or None if it has none that is valid. Note the use, once a day."""
+    def use(self, cookie: str, page_key: str = "") -> Login | None:
+        """Return the login of a cookie, or None if it has none that is valid. Note the use, once a day.
+
+        A login that has no page key yet keeps the first that comes with its cookie.
+        """
         login = self._node.state.access.logins.by_hash.get(hash_token(cookie))
         if login is None or login.is_link or self._is_over(login):
             return None
-        if login.is_use_due(self._clock.wall_ns()) and self._node.has_quorum():
-            self._note_use(login)
+        if login.is_use_due(self._clock.wall_ns()):
+            self._note(login, login_pb2.ChangeLogins(use=login.id))
+        if not login.page_key_hash and (digest := self._page_key_hash(page_key)):
+            wanted = login_pb2.ChangeLogins.SetPageKey(id=login.id, page_key_hash=digest)
+            self._note(login, login_pb2.ChangeLogins(set_page_key=wanted))
         return login
 
     async def valid(self) -> list[Login]:
@@ -136,17 +144,25 @@ class Logins:
         """End a login or a link. Raises NotFound, and the errors of a write."""
         return await self._write(login_pb2.ChangeLogins(end=login_id))
 
-    def _note_use(self, login: Login) -> None:
+    def _page_key_hash(self, page_key: str) -> bytes:
+        """Return the hash to store. Empty if there is no key, or a node of the cluster would not ask for it."""
+        is_kept = page_key and self._node.state.feature_level >= features.PAGE_KEYS
+        return hash_token(page_key) if is_kept else b""
+
+    def _note(self, login: Login, change: login_pb2.ChangeLogins) -> None:
+        if not self._node.has_quorum():
+            return
         now_ns = self._clock.monotonic_ns()
         self._noted_ns = {
             one: at_ns for one, at_ns in self._noted_ns.items() if now_ns - at_ns < USE_RETRY_NS
         }
-        if login.id in self._noted_ns:
+        noted = login.id, change.WhichOneof("change")
+        if noted in self._noted_ns:
             return
-        self._noted_ns[login.id] = now_ns
+        self._noted_ns[noted] = now_ns
         # The request does not wait for the write, and does not fail with it.
         with suppress(NotApplied):
-            written = self._write(login_pb2.ChangeLogins(use=login.id))
+            written = self._write(change)
             written.add_done_callback(lambda done: done.cancelled() or done.exception())
 
     def _find_link(self, digest: bytes) -> Login:

@@ -17,6 +17,7 @@ from starlette.responses import Response
 
 from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown, PermissionDenied, Unauthenticated
 from appliance.limits import LOGIN_IDLE_S
+from appliance.web.logins.cookies import cookie_of
 from appliance.web.logins.sessions import (
     BODY_BYTES_MAX,
     COOKIE,
@@ -24,7 +25,9 @@ from appliance.web.logins.sessions import (
     BodyTooLarge,
     Sessions,
     login_cookie,
+    page_key_of,
     read_body,
+    require_own_page,
 )
 from appliance.web.server.gate import error_response
 from appliance.web.server.origins import require_own_origin
@@ -77,11 +80,11 @@ async def get_session(request: Request) -> JsonResponse[SessionAnswer]:
         answer = SessionAnswer(sessions.is_required, name, "token" if name else None, login_id=None)
         return JsonResponse(answer, headers=NO_STORE)
     answer = SessionAnswer(
-        sessions.is_required, login.name, "read-only" if login.read_only else "owner", login.id
+        sessions.is_required, login.name, "owner" if sessions.is_owner(request) else "read-only", login.id
     )
     response = JsonResponse(answer, headers=NO_STORE)
     cookie = login_cookie(request)
-    _set_cookie(request, response, cookie, request.cookies[cookie], LOGIN_IDLE_S)
+    _set_cookie(request, response, cookie, cookie_of(request, cookie), LOGIN_IDLE_S)
     return response
 
 
@@ -96,12 +99,14 @@ async def post_session(request: Request) -> Response:
     try:
         if kind == "link":
             browser = describe_browser(request.headers.get("user-agent", ""))
-            cookie = await sessions.logins.redeem(secret, browser=browser, replaces=sessions.login(request))
+            cookie = await sessions.logins.redeem(
+                secret, browser=browser, replaces=sessions.login(request), page_key=page_key_of(request)
+            )
             _set_cookie(request, response, login_cookie(request), cookie, LOGIN_IDLE_S)
-            sessions.close(request.cookies.get(COOKIE, ""))
+            sessions.close(cookie_of(request, COOKIE))
             _remove_cookie(request, response, COOKIE)
         else:
-            _set_cookie(request, response, COOKIE, sessions.open(secret), SESSION_S)
+            _set_cookie(request, response, COOKIE, sessions.open(secret, page_key_of(request)), SESSION_S)
             _remove_cookie(request, response, login_cookie(request))
     except (Unauthenticated, PermissionDenied) as error:
         await asyncio.sleep(WRONG_TOKEN_PAUSE_S)
@@ -110,16 +115,18 @@ async def post_session(request: Request) -> Response:
 
 
 async def delete_session(request: Request) -> Response:
-    """Answer DELETE /api/v1/session. Without a majority the browser still loses its cookie."""
+    """Answer DELETE /api/v1/session. Without a majority or its page key, the browser still loses its cookie."""
     sessions: Sessions = request.app.state.sessions
     response = _answer(sessions)
     if login := sessions.login(request):
         require_own_origin(request)
         try:
+            require_own_page(request)
             await sessions.logins.end(login.id)
         except (NotApplied, OutcomeUnknown) as error:
             response = error_response(error)
-    sessions.close(request.cookies.get(COOKIE, ""))
+    if sessions.has_page_key(request, page_key_of(request)):
+        sessions.close(cookie_of(request, COOKIE))
     _remove_cookie(request, response, COOKIE)
     _remove_cookie(request, response, login_cookie(request))
     return response
@@ -144,7 +151,7 @@ def _set_cookie(request: Request, response: Response, name: str, value: str, sec
 
 
 def _remove_cookie(request: Request, response: Response, name: str) -> None:
-    if name in request.cookies:
+    if cookie_of(request, name):
         _set_cookie(request, response, name, "", 0)
 
 

@@ -3,8 +3,12 @@
 A browser has a *login*, which the cluster keeps (node/access/logins.py), or a *session* for a token, which only this
 node knows, until it restarts.
 
-Invariant: only a login makes an owner, and a request with a token is never an owner's. A token of the dashboard is in
-no URL, no log and no page. Login and token are checked at every request, so that ending them takes effect at once.
+Browsers send a cookie to every port of a host, so other programs on the machine get it too. The page therefore keeps a
+second secret, the *page key*, where only its own origin can read it, and sends it in a header.
+
+Invariant: a cookie without its page key may only read. Only a login makes an owner, and a request with a token is
+never an owner's. A token of the dashboard is in no URL, no log and no page. Login and token are checked at every
+request, so that ending them takes effect at once.
 """
 
 from __future__ import annotations
@@ -12,6 +16,7 @@ from __future__ import annotations
 import secrets
 import time
 from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -20,11 +25,14 @@ from starlette.requests import Request
 from appliance.errors import InvalidArgument, PermissionDenied, Unauthenticated
 from appliance.node.access.access import EVERYONE, Access, Caller
 from appliance.node.access.logins import VIEWER, Logins
+from appliance.node.access.tokens import hash_token
 from appliance.state.logins import Login
+from appliance.web.logins.cookies import cookie_of
 from appliance.web.server.origins import require_own_origin
 
 COOKIE: Final = "raftberry_session"
 LOGIN_COOKIE: Final = "raftberry_login"
+PAGE_KEY_HEADER: Final = "x-raftberry-page-key"
 SESSIONS_MAX: Final = 256
 """The most sessions. Beyond it, the one that was unused for the longest time is removed."""
 
@@ -33,12 +41,17 @@ BODY_BYTES_MAX: Final = 4 * 1024
 
 TOKEN_NEEDED: Final = "a token is needed: log in, or send `Authorization: Bearer TOKEN`"
 OWNER_NEEDED: Final = "this needs an owner's login; `sudo raftberry login` on a node makes one"
+PAGE_KEY_NEEDED: Final = (
+    "this request lacks the key of the page that logged in, so it may only read; `sudo raftberry login` on a node "
+    "makes a new login"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Session:
     token: str
     ends_s: float
+    page_key_hash: bytes
 
 
 class Sessions:
@@ -53,13 +66,15 @@ class Sessions:
     def is_required(self) -> bool:
         return self._access.is_required
 
-    def open(self, token: str) -> str:
+    def open(self, token: str, page_key: str) -> str:
         """Return a new cookie for a token that may read. Raise Unauthenticated, PermissionDenied or RateLimited."""
         self._access.reader(token)
         while len(self._sessions) >= SESSIONS_MAX:
             self._sessions.popitem(last=False)
         cookie = secrets.token_urlsafe(32)
-        self._sessions[cookie] = Session(token, time.monotonic() + SESSION_S)
+        self._sessions[cookie] = Session(
+            token, time.monotonic() + SESSION_S, hash_token(page_key) if page_key else b""
+        )
         return cookie
 
     def close(self, cookie: str) -> None:
@@ -67,8 +82,25 @@ class Sessions:
 
     def login(self, request: Request) -> Login | None:
         """Return the login of the browser, or None if it has none that is valid."""
-        cookie = request.cookies.get(login_cookie(request))
-        return self.logins.use(cookie) if cookie and not _bearer(request) else None
+        cookie = cookie_of(request, login_cookie(request))
+        return self.logins.use(cookie, page_key_of(request)) if cookie and not _bearer(request) else None
+
+    def is_owner(self, request: Request) -> bool:
+        """Return whether the request has an owner's login, and that login's page key."""
+        login = self.login(request)
+        return login is not None and not login.read_only and self.has_page_key(request, page_key_of(request))
+
+    def has_page_key(self, request: Request, page_key: str) -> bool:
+        """Return whether this is the page key of the request's cookie. True if the request needs none."""
+        holder = self.login(request) or self._sessions.get(cookie_of(request, COOKIE))
+        if holder is None or not holder.page_key_hash or _bearer(request):
+            return True
+        return secrets.compare_digest(holder.page_key_hash, hash_token(page_key))
+
+    def follow_login(self, request: Request) -> Callable[[], bool]:
+        """Return a function that tells whether the login with which a long answer began has ended."""
+        had_login = self.login(request) is not None
+        return lambda: had_login and self.login(request) is None
 
     def reader(self, request: Request) -> str | None:
         """Return the name of the reader, by the header Authorization or the cookie. Raise RateLimited.
@@ -81,7 +113,7 @@ class Sessions:
         try:
             return self._access.reader(token)
         except (Unauthenticated, PermissionDenied):
-            self.close(request.cookies.get(COOKIE, ""))
+            self.close(cookie_of(request, COOKIE))
             return None
 
     def caller(self, request: Request) -> Caller:
@@ -89,8 +121,8 @@ class Sessions:
 
         Raise Unauthenticated or RateLimited.
         """
-        if login := self.login(request):
-            return VIEWER if login.read_only else EVERYONE
+        if self.login(request):
+            return EVERYONE if self.is_owner(request) else VIEWER
         token = self._token(request)
         if self.is_required and not token:
             raise Unauthenticated(TOKEN_NEEDED)
@@ -104,7 +136,7 @@ class Sessions:
         """Return the token of a request. Empty if it has none."""
         if token := _bearer(request):
             return token.strip()
-        cookie = request.cookies.get(COOKIE, "")
+        cookie = cookie_of(request, COOKIE)
         session = self._sessions.get(cookie)
         if session is None:
             return ""
@@ -124,6 +156,8 @@ class Sessions:
 
     def is_operator(self, request: Request) -> bool:
         """Return whether the request may mute alarms. This does not count as a request."""
+        if not self.has_page_key(request, page_key_of(request)):
+            return False
         if login := self.login(request):
             return not login.read_only
         return not self.is_required or self._access.is_operator(self._token(request))
@@ -132,9 +166,24 @@ class Sessions:
         return self.login(request) is not None or not self.is_required
 
 
-def require_owner(request: Request) -> Login:
-    """Return the login of an owner whose own page sent the request. Raise Unauthenticated or PermissionDenied."""
+def page_key_of(request: Request) -> str:
+    return request.headers.get(PAGE_KEY_HEADER, "")
+
+
+def require_own_page(request: Request, page_key: str = "") -> None:
+    """Check that the page that logged in sent the request, which then may change something. Raise PermissionDenied.
+
+    `page_key` is for a download, which cannot send the header.
+    """
     require_own_origin(request)
+    sessions: Sessions = request.app.state.sessions
+    if not sessions.has_page_key(request, page_key or page_key_of(request)):
+        raise PermissionDenied(PAGE_KEY_NEEDED)
+
+
+def require_owner(request: Request, page_key: str = "") -> Login:
+    """Return the login of an owner whose own page sent the request. Raise Unauthenticated or PermissionDenied."""
+    require_own_page(request, page_key)
     sessions: Sessions = request.app.state.sessions
     login = sessions.login(request)
     if login is None:

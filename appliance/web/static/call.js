@@ -1,6 +1,6 @@
 // The requests of the pages: `get` for the JSON of a view, and `call` for a gRPC method of the node.
 
-import { refreshSession } from "./session.js";
+import { fetchAsPage, refreshSession } from "./session.js";
 
 /** @import { Methods, Routes } from "#api" */
 
@@ -45,7 +45,7 @@ export async function get(path, parameters = {}) {
   underWay.add(request);
   try {
     const address = pairs.length ? `${path}?${new URLSearchParams(pairs)}` : path;
-    return await read(await fetch(address, { headers: { accept: "application/json" }, signal: request.signal }));
+    return await read(await fetchAsPage(address, { headers: { accept: "application/json" }, signal: request.signal }));
   } catch (failure) {
     if (request.signal.reason !== ASK_AGAIN) throw failure;
     return get(path, parameters);
@@ -74,7 +74,7 @@ export async function post(path, body) {
   try {
     const headers = { "content-type": "application/json" };
     const signal = AbortSignal.timeout(CALL_MS_MAX);
-    return await read(await fetch(path, { method: "POST", headers, body: JSON.stringify(body), signal }));
+    return await read(await fetchAsPage(path, { method: "POST", headers, body: JSON.stringify(body), signal }));
   } catch (failure) {
     if (failure instanceof CallError) throw failure;
     throw new CallError("The node did not answer. A change may or may not have been made.", { reason: "NO_ANSWER" });

@@ -1,7 +1,7 @@
 // The way in and out: the link of `raftberry login`, the page for a browser that is not logged in, and logging out.
 
 import { post } from "./call.js";
-import { isOwner, LOGIN_COMMAND, refreshSession, session } from "./session.js";
+import { fetchAsPage, isOwner, LOGIN_COMMAND, refreshSession, session } from "./session.js";
 import { Copyable, ErrorLine, toast } from "./ui/parts.js";
 import { html, useState } from "./ui/preact.js";
 
@@ -31,7 +31,7 @@ export async function followLoginLink() {
 }
 
 export async function logOut() {
-  const answer = await fetch("/api/v1/session", { method: "DELETE" }).catch(() => null);
+  const answer = await fetchAsPage("/api/v1/session", { method: "DELETE" }).catch(() => null);
   await refreshSession();
   if (answer?.ok) return;
   toast(

@@ -5,6 +5,25 @@
 export const LOGIN_COMMAND = "sudo raftberry login";
 
 const RENEW_EVERY_MS = 6 * 3600 * 1000;
+const PAGE_KEY_PLACE = "page-key";
+
+/**
+ * Return the secret that the node asks for beside the cookie. Other ports of this host get the cookie too, but cannot
+ * read this origin's storage. Empty if the browser stores nothing.
+ */
+export function pageKey() {
+  try {
+    const key = localStorage.getItem(PAGE_KEY_PLACE) ?? crypto.getRandomValues(new Uint32Array(8)).join("-");
+    localStorage.setItem(PAGE_KEY_PLACE, key);
+    return key;
+  } catch {
+    return "";
+  }
+}
+
+/** Send a request to the node, with the page key. @param {string} address @param {RequestInit} options */
+export const fetchAsPage = (address, options = {}) =>
+  fetch(address, { ...options, headers: { ...options.headers, "x-raftberry-page-key": pageKey() } });
 
 /** @type {Routes["/api/v1/session"]} */
 export let session = { required: false, name: null, role: null, login_id: null };
@@ -16,7 +35,7 @@ export const isLocked = () => session.required && !session.name;
 
 /** Ask the node. The session stays as it was if the node does not answer. */
 export async function refreshSession() {
-  const found = await fetch("/api/v1/session")
+  const found = await fetchAsPage("/api/v1/session")
     .then((answer) => (answer.ok ? answer.json() : session))
     .catch(() => session);
   if (JSON.stringify(found) === JSON.stringify(session)) return;

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Callable
 from contextlib import aclosing
 from typing import Final
 
@@ -29,25 +30,30 @@ BARRIER_NS: Final = 10 * SECOND_NS
 
 
 async def get_backup(request: Request) -> Response:
-    """Answer GET /api/v1/backup."""
-    require_owner(request)
+    """Answer GET /api/v1/backup?page_key=KEY."""
+    page_key = request.query_params.get("page_key", "")
+    require_owner(request, page_key)
     if request.method == "HEAD":
         return Response(status_code=405, headers={"allow": "GET"})
     backup = await request.app.state.node.backup(
         reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=time.monotonic_ns() + BARRIER_NS
     )
-    return _BackupDownload(backup, time.strftime("raftberry-%Y-%m-%d.backup"))
+    return _BackupDownload(
+        backup, time.strftime("raftberry-%Y-%m-%d.backup"), lambda: require_owner(request, page_key)
+    )
 
 
 class _BackupDownload(StreamingResponse):
-    def __init__(self, backup: RunningScan[bytes], file_name: str) -> None:
+    def __init__(self, backup: RunningScan[bytes], file_name: str, check_owner: Callable[[], object]) -> None:
         headers = {"content-disposition": f'attachment; filename="{file_name}"', "cache-control": "no-store"}
         pieces = (piece async for batch in backup for piece in batch)
         super().__init__(pieces, headers=headers, media_type="application/octet-stream")
         self._backup = backup
+        self._check_owner = check_owner
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def send_in_time(message: Message) -> None:
+            self._check_owner()
             async with asyncio.timeout(STREAM_STALL_S_MAX):
                 await send(message)
 

@@ -16,7 +16,7 @@ from appliance.api.page_calls import PageCalls
 from appliance.errors import NotApplied, NotFound
 from appliance.limits import PAGE_REQUEST_BYTES_MAX
 from appliance.node.access.access import EVERYONE, Caller
-from appliance.web.logins.sessions import Sessions, read_body, require_owner
+from appliance.web.logins.sessions import Sessions, read_body, require_own_page, require_owner
 from appliance.web.server.origins import require_own_origin
 
 MUTE: Final = "AlarmService/MuteAlarm"
@@ -47,7 +47,7 @@ def _caller(request: Request, calls: PageCalls, method: str) -> Caller:
     """Return the rights with which the method runs. Raise NotApplied if the request may not call it."""
     sessions: Sessions = request.app.state.sessions
     if method == MUTE:
-        require_own_origin(request)
+        require_own_page(request)
         caller = sessions.caller(request)
         caller.check_operator("muting an alarm")
         return caller

@@ -23,7 +23,7 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
-from appliance.errors import InvalidArgument, RaftberryError
+from appliance.errors import InvalidArgument, RaftberryError, Unauthenticated
 from appliance.limits import NAME_BYTES_MAX
 from appliance.model import TEXT_TYPE
 from appliance.node.access.access import Caller
@@ -83,6 +83,7 @@ async def get_readings(request: Request) -> Response:
     sessions: Sessions = request.app.state.sessions
     node: AnyNode = request.app.state.node
     caller = sessions.caller(request)
+    has_login_ended = sessions.follow_login(request)
     if request.scope["http_version"] == "1.0":
         text = (
             "this needs HTTP/1.1: in HTTP/1.0 half an answer looks whole (nginx: `proxy_http_version 1.1;`)"
@@ -105,7 +106,17 @@ async def get_readings(request: Request) -> Response:
         await result.aclose()
         raise
     body = (_csv if output == "csv" else _json)(first, batches, with_types=spec.include_text)
-    return _ReadingsDownload(result, body, headers)
+    return _ReadingsDownload(result, _while_allowed(body, caller, has_login_ended), headers)
+
+
+async def _while_allowed(
+    body: AsyncIterator[str], caller: Caller, has_login_ended: Callable[[], bool]
+) -> AsyncIterator[str]:
+    async for part in body:
+        caller.check_valid()
+        if has_login_ended():
+            raise Unauthenticated("the login has ended")
+        yield part
 
 
 class _ReadingsDownload(StreamingResponse):

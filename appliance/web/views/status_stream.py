@@ -48,14 +48,19 @@ async def get_cluster(request: Request) -> ClusterAnswer:
 
 
 async def get_live(request: Request) -> _EventStream[LiveHello | Observation]:
-    """Answer GET /api/v1/live. The stream ends when its token does. Then the page shows the login.
+    """Answer GET /api/v1/live. The stream ends when its token or login does. Then the page asks who it is.
 
     With ?paced=1, events wait for the next status. That is a tenth of the work, for pages that show no events.
     """
     observing: Observing = request.app.state.observing
     sessions: Sessions = request.app.state.sessions
     observer = observing.observe(is_paced=whole(request, "paced", default=0, high=1) == 1)
-    return _EventStream(_lines(observer, request.app.state.node.name, lambda: sessions.still_allows(request)))
+    has_login_ended = sessions.follow_login(request)
+
+    def is_allowed() -> bool:
+        return not has_login_ended() and sessions.still_allows(request)
+
+    return _EventStream(_lines(observer, request.app.state.node.name, is_allowed))
 
 
 class _EventStream(Response, Generic[Data]):

@@ -52,6 +52,13 @@ def visit_all(tour: Tour) -> None:
         assert page.evaluate("document.cookie") == ""
         page.reload()
         expect_role(page, "owner")
+        # The context's own requests have the cookie, as another port of the host would.
+        with_cookie = page.request.post(
+            f"{tour.dev.web(1)}/api/v1/call/AccessService/ListTokens",
+            data={},
+            headers={"origin": tour.dev.web(1)},
+        )
+        assert with_cookie.status == 403
 
         with tour.page(link, "phone", troubles_allowed=True) as second:
             expect(second.get_by_role("alert")).to_contain_text("was used already")
