@@ -1,4 +1,4 @@
-"""Reads Mosquitto's password file: a line NAME:HASH for each user."""
+"""Reads the password file of Mosquitto, or of its add-on for Home Assistant: a line NAME:HASH for each user."""
 
 from __future__ import annotations
 
@@ -10,6 +10,11 @@ from appliance.node.access.passwords import parse_hash
 
 FILE_BYTES_MAX: Final = MIB
 
+_ADD_ON_PREFIX: Final = "PBKDF2$sha512$"
+"""The add-on's hash has the same function and fields as Mosquitto's `$7$`."""
+
+_BY_HAND: Final = "remove the line, and give this user its password with `raftberry mqtt user add`"
+
 
 def read_password_file(file: BinaryIO) -> dict[str, str]:
     """Return the hashes by user. Raise InvalidArgument for the first line that cannot be taken, without quoting it."""
@@ -17,11 +22,12 @@ def read_password_file(file: BinaryIO) -> dict[str, str]:
     if len(content) > FILE_BYTES_MAX:
         raise InvalidArgument("file", f"it has more than {FILE_BYTES_MAX} bytes; no user was imported")
     hashes: dict[str, str] = {}
+    has_hashes = any(line.count(b"$") >= 3 for line in content.splitlines())
     for number, line in enumerate(content.splitlines(), start=1):
         try:
             text = line.decode("utf-8-sig").strip()
             if text and not text.startswith("#"):
-                name, password_hash = _user_of(text)
+                name, password_hash = _user_of(text, has_hashes=has_hashes)
                 if name in hashes:
                     raise ValueError(f"the user {name!r} is there twice")
                 hashes[name] = password_hash
@@ -33,13 +39,17 @@ def read_password_file(file: BinaryIO) -> dict[str, str]:
     return hashes
 
 
-def _user_of(line: str) -> tuple[str, str]:
+def _user_of(line: str, *, has_hashes: bool) -> tuple[str, str]:
     name, _, password_hash = (part.strip() for part in line.partition(":"))
     if not name or not password_hash:
         raise ValueError("it is not NAME:HASH")
-    if not password_hash.startswith("$"):
-        raise ValueError(
-            "the password is not hashed: `mosquitto_passwd -U FILE` hashes a file of plain passwords"
-        )
+    if password_hash.startswith(_ADD_ON_PREFIX):
+        password_hash = "$7$" + password_hash.removeprefix(_ADD_ON_PREFIX)
+    elif password_hash.startswith("PBKDF2$"):
+        raise ValueError(f"only PBKDF2 with sha512 is taken: {_BY_HAND}")
+    elif not password_hash.startswith("$") and password_hash.count("$") < 3:
+        # `-U` would hash the hashes of the other lines a second time.
+        remedy = _BY_HAND if has_hashes else "`mosquitto_passwd -U FILE` hashes a file of plain passwords"
+        raise ValueError(f"the password is not hashed: {remedy}")
     parse_hash(password_hash)
     return name, password_hash

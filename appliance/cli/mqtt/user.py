@@ -147,6 +147,8 @@ def delete(name: str, endpoints: tuple[str, ...], timeout: Duration, output: str
 def import_users(file: BinaryIO, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
     """Add the users of Mosquitto's password file, with their passwords. A user that exists keeps its filters.
 
+    The file /etc/mosquitto/pw of Home Assistant's add-on is taken too.
+
     \b
     Example: sudo raftberry mqtt user import /etc/mosquitto/passwd
     """
@@ -158,6 +160,8 @@ def import_users(file: BinaryIO, endpoints: tuple[str, ...], timeout: Duration, 
     emit(map(_row, users), COLUMNS, output)
     if replaced := [name for name in hashes if name in known]:
         note(f"these users existed, and have the file's password now: {', '.join(replaced)}")
+    if {"homeassistant", "addons"} <= hashes.keys():
+        note("logins of Home Assistant's own users are not in this file; `raftberry mqtt user add` adds one")
     if len(replaced) < len(users):
         note("new users may use all topics; `raftberry mqtt user set NAME --publish FILTER` limits one")
 
