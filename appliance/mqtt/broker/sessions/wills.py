@@ -24,7 +24,10 @@ from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttMessage, MqttWill
 
 RETURN_S: Final = 60
-"""The time that a client has to return after a move, unless its keepalive is longer."""
+"""The least time that a client has to return after a move."""
+
+RETRY_S: Final = 30
+"""The time for a client to connect again once it has noticed a move. Home Assistant tries every 10 s."""
 
 WITHDRAWAL_NS: Final = SECOND_NS // 2
 """The time for which a withdrawn will stays stored, so that a client that returns at once writes nothing."""
@@ -194,7 +197,9 @@ class Wills:
         return entry.phase is _WillPhase.DELAYED and entry.key not in self._session_keys
 
     def _await_return(self, entry: _Entry, phase: _WillPhase, left_ns: int) -> None:
-        return_ns = self._clock.monotonic_ns() + max(RETURN_S, entry.keepalive_s) * SECOND_NS
+        # A listener sends its ping after one keepalive, and paho waits another for the answer.
+        return_s = max(RETURN_S, 2 * entry.keepalive_s + RETRY_S)
+        return_ns = self._clock.monotonic_ns() + return_s * SECOND_NS
         self._wait(entry, phase, max(return_ns, left_ns + entry.will.delay_s * SECOND_NS))
 
     def _wait(self, entry: _Entry, phase: _WillPhase, due_ns: int) -> None:

@@ -215,9 +215,9 @@ def test_a_return_cancels_a_delayed_will_unless_it_ends_the_session(
 
 @pytest.mark.parametrize("is_orderly", [False, True])
 @pytest.mark.parametrize(
-    ("keepalive_s", "delay_s", "due_s"), [(0, 0, 60), (10, 0, 60), (90, 0, 90), (10, 80, 80)]
+    ("keepalive_s", "delay_s", "due_s"), [(0, 0, 60), (10, 0, 60), (60, 0, 150), (10, 80, 80)]
 )
-def test_after_a_move_a_will_waits_for_a_minute_and_for_the_keepalive(
+def test_after_a_move_a_will_waits_for_a_minute_and_for_two_keepalives_and_a_retry(
     is_orderly: bool, keepalive_s: int, delay_s: int, due_s: int
 ) -> None:
     rig = Rig()
