@@ -184,4 +184,9 @@ def _message(sender: Sender) -> cluster_pb2.Sender:
 def _shown(text: str, characters_max: int = NAME_CHARACTERS_MAX) -> str:
     """Return a text short, as valid Unicode, and without a token that was typed into the wrong field."""
     short = f"{text[:characters_max]}…" if len(text) > characters_max else text
-    return _SECRET.sub(r"\1…", short).encode(errors="replace").decode()
+    return without_tokens(short).encode(errors="replace").decode()
+
+
+def without_tokens(text: str) -> str:
+    """Return a text in which each token and invite is cut to its prefix."""
+    return _SECRET.sub(r"\1…", text)

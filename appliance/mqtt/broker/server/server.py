@@ -125,7 +125,11 @@ class BrokerServer:
         """Return the problems for the node's status."""
         found = [Problem("broker_port_closed", port.problem) for port in self._ports if port.problem]
         if self._period is not None:
-            found += (*self._troubles.problems(), *self._period.converter.problems())
+            found += (
+                *self._troubles.problems(),
+                *self._period.broker.problems(),
+                *self._period.converter.problems(),
+            )
         return found
 
     def describe(self) -> dict[str, Any]:

@@ -38,9 +38,21 @@ CLIENTS_OWN: Final = frozenset(
         Refusal.NOT_AUTHORIZED,
         Refusal.CLIENT_PACKET_SIZE,
         Refusal.EXPIRED,
+        Refusal.SHARED_CLIENT_ID,
     )
 )
 """The refusals that are no limits of the broker."""
+
+LEFT_BY_CLIENTS: Final = frozenset(
+    (
+        Refusal.SESSION_EVICTED,
+        Refusal.WILL_SENT_EARLY,
+        Refusal.QUEUE,
+        Refusal.QUEUE_MEMORY,
+        Refusal.SUBSCRIPTIONS,
+    )
+)
+"""The refusals that forgotten sessions can cause."""
 
 
 class Troubles:
@@ -107,6 +119,8 @@ class Troubles:
         example = ascii(self._counts.examples.get(refusal, ""))
         if count > self._seen[refusal] and refusal not in CLIENTS_OWN:
             text = f"broker: a limit was reached {count} times: {refusal.text}; last by {example}"
+            if refusal in LEFT_BY_CLIENTS:
+                text += "; `raftberry mqtt client list` shows the sessions, and `delete` ends forgotten ones"
             self._shown[refusal] = Problem("broker_limit", text), now_s + SHOWN_S
         self._seen[refusal] = count
         logged_count, logged_s = self._logged.get(refusal, (0, now_s - LOG_EVERY_S))

@@ -20,6 +20,7 @@ from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import Task, advance
 from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, QueuePlace, Subscription
 from appliance.mqtt.message import Publication, restored_message
+from appliance.node.status.status import Problem
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.state.broker.table import BrokerTable
 from appliance.times.clock import Clock
@@ -141,6 +142,9 @@ class Broker:
             for connection in self._connections.all:
                 connection.send_away(ReasonCode.SERVER_MOVED, "this node serves no longer; connect again")
             self._finish_when_closed()
+
+    def problems(self) -> list[Problem]:
+        return [*self._parts.shared_ids.problems(), *self._parts.retained.problems()]
 
     def figures(self) -> BrokerFigures:
         if self._phase is _BrokerPhase.RESTORING:

@@ -24,6 +24,7 @@ from appliance.mqtt.broker.sessions.receiver import LimitReached
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.broker.sessions.scheduler import advance
 from appliance.mqtt.broker.sessions.session import QueuePlace, session_key
+from appliance.mqtt.broker.sessions.shared_ids import marks_of
 from appliance.mqtt.broker.topics import TOO_DEEP
 from appliance.node.status.arrivals import Sender, mqtt_sender
 from appliance.times.nanoseconds import SECOND_NS
@@ -119,7 +120,10 @@ class MqttConnection:
             self.phase = LinkPhase.LOGGED_IN
             self._resume()
             return
-        self._parts.counts.refuse(Refusal.LOGIN, self.client_id, self._connect.user or "")
+        user = self._connect.user or ""
+        # A name that is no user's may be a password in the wrong field.
+        named = f"user {user}" if user and self._parts.rights_of(user) else "no known user"
+        self._parts.counts.refuse(Refusal.LOGIN, self.client_id, f"{named}, at {self._address}")
         reason = _LOGIN_REASONS.get(verdict)
         self._close(
             DisconnectKind.LOST,
@@ -172,6 +176,8 @@ class MqttConnection:
         """Close the connection if its time is up."""
         if self._conversation is not None and self._conversation.receiver.wants_repeat:
             self.send_away(ReasonCode.SERVER_BUSY, Refusal.NOT_STORED.text)
+        if self._conversation is not None and self._conversation.sender.tick():
+            self.wake()
         if self.phase is LinkPhase.CONNECTED:
             allowed_ns = self._connect.keepalive_s * SECOND_NS * 3 // 2
             if not self._input.is_reading and not self._output.is_clogged:
@@ -244,6 +250,8 @@ class MqttConnection:
             self._close(DisconnectKind.LOST, admission.refuse(parts, connect, refusal, sender))
             return False
         if previous is not None:
+            old, new = marks_of(previous._address, previous._connect), marks_of(self._address, connect)
+            parts.shared_ids.note_takeover(session_key(rights.user, connect.client_id), sender, old, new)
             previous.end(
                 ReasonCode.SESSION_TAKEN_OVER,
                 "another connection has this client id",

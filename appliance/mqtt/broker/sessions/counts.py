@@ -8,7 +8,7 @@ from enum import StrEnum, auto
 from typing import Final
 
 from appliance import limits
-from appliance.node.status.arrivals import Arrivals, Reason, Sender
+from appliance.node.status.arrivals import Arrivals, Reason, Sender, without_tokens
 
 EXAMPLE_CHARACTERS_MAX: Final = 100
 CLIENT_ID_BYTES_MAX: Final = 1_024
@@ -40,6 +40,7 @@ class Refusal(StrEnum):
     NOT_STORED = auto()
     SESSION_EVICTED = auto()
     WILL_SENT_EARLY = auto()
+    SHARED_CLIENT_ID = auto()
 
     @property
     def text(self) -> str:
@@ -78,12 +79,14 @@ _TEXTS: Final = {
     Refusal.NOT_STORED: "a message could not be stored, and was not acknowledged",
     Refusal.SESSION_EVICTED: "the session that was away longest was ended, with its queue, to make space",
     Refusal.WILL_SENT_EARLY: "the will of an absent client was published before its time, to make space",
+    Refusal.SHARED_CLIENT_ID: "connections with one client id throw each other out",
 }
 
 _REASONS: Final = {
     Refusal.PROTOCOL: Reason.UNREADABLE,
     Refusal.NOT_AUTHORIZED: Reason.RIGHTS,
     Refusal.NOT_STORED: Reason.UNAVAILABLE,
+    Refusal.SHARED_CLIENT_ID: Reason.UNAVAILABLE,
 }
 """The reasons for the record of arrivals. All others are limits."""
 
@@ -113,7 +116,7 @@ class BrokerCounts:
     def examples(self) -> dict[Refusal, str]:
         """The client, and the topic or another detail, of the last refusal of each kind."""
         return {
-            refusal: ": ".join(filter(None, (client_id and f"client {client_id}", detail)))
+            refusal: without_tokens(": ".join(filter(None, (client_id and f"client {client_id}", detail))))
             for refusal, (client_id, detail) in self._last.items()
         }
 

@@ -15,6 +15,7 @@ from appliance.mqtt.broker.sessions.retained import Retained
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.mqtt.broker.sessions.scheduler import Scheduler
 from appliance.mqtt.broker.sessions.session import NumberCounter
+from appliance.mqtt.broker.sessions.shared_ids import SharedIds
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
 from appliance.mqtt.broker.sessions.wills import Wills
 from appliance.state.broker.bounds import BrokerBounds
@@ -40,6 +41,7 @@ class BrokerParts:
         self.clock = clock
         self.counts = counts
         self.rights_of = rights_of
+        self.shared_ids = SharedIds(clock, counts)
         self.scheduler = Scheduler(clock, wake)
         self.commits = CommitQueue(committer, convert, self.scheduler, clock)
         self.queues = Queues(bounds, numbers, self.commits, self.scheduler, clock, counts)

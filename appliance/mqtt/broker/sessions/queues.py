@@ -107,17 +107,13 @@ class Queues:
 
     def append(self, session: ClientSession, place: QueuePlace) -> None:
         """Put a place at the end of a queue. One that `store` gave no number needs a client, and space."""
-        if place.number:
-            if session.is_ended:
-                self.free(session, place)
+        if not place.number:
+            if session.place_count >= self._bounds.queued_max:
+                if place.qos or session.client is not None:
+                    self._counts.refuse(Refusal.QUEUE, session.client_id, place.message.topic)
                 return
-        elif session.place_count >= self._bounds.queued_max:
-            if place.qos or session.client is not None:
-                self._counts.refuse(Refusal.QUEUE, session.client_id, place.message.topic)
-            return
-        elif session.client is None or not session.client.can_receive:
-            return
-        else:
+            if session.client is None or not session.client.can_receive:
+                return
             self.count_volatile(session, place)
         session.queue.append(place)
         if session.client is not None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from msgspec import Struct, structs
 
@@ -12,9 +13,12 @@ from appliance.mqtt.broker.sessions.scheduler import Task
 from appliance.mqtt.broker.sessions.session import QueuePlace, Subscription
 from appliance.mqtt.broker.topics import RetainedTree, has_wildcard
 from appliance.mqtt.message import Publication
+from appliance.node.status.status import Problem
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
 from raftberry.internal.v1.broker_pb2 import BrokerChange
+
+WARNING_PERCENT: Final = 80
 
 
 class _Slot(Struct, gc=False):
@@ -53,6 +57,18 @@ class Retained:
         if slot is None or slot.message is None:
             return False
         return slot.version <= version and slot.message.payload == message.payload
+
+    def problems(self) -> list[Problem]:
+        """Return a warning near the limits. Only the owner knows which messages may go."""
+        bounds = self._bounds
+        percent = max(
+            100 * len(self) // bounds.retained_max, 100 * self.size_bytes // bounds.retained_bytes_max
+        )
+        text = (
+            f"broker: retained messages take {percent} % of their limit, at which new ones are refused; "
+            "`raftberry mqtt retained list` shows where most are, and `raftberry mqtt retained delete` removes them"
+        )
+        return [Problem("broker_retained_nearly_full", text)] if percent >= WARNING_PERCENT else []
 
     def replace(self, message: Publication) -> BrokerChange:
         """Retain a message that fits. An empty one only deletes."""

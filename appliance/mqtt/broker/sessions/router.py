@@ -53,7 +53,8 @@ class Router:
     ) -> None:
         """Deliver a message and store it, in one entry with `changes`. `on_durable` learns whether it had subscribers.
 
-        A client's message with QoS 2 is delivered only then. Before, a move would make the client send it again.
+        A client's message with QoS 2 is queued at once, but sent only then. Before, a move would make the
+        client send it again.
         """
         if message.retain:
             changes = [*changes, self._retain(message, publisher)]
@@ -65,11 +66,13 @@ class Router:
         callback = None
         if on_durable is not None and message.qos == 2 and publisher is not None:
             self._deferred_count += len(targets)
+            for _, place in targets:
+                place.is_deferred = True
             callback = partial(self._deliver_deferred, targets, on_durable)
-        else:
-            self._deliver(targets)
-            if on_durable is not None:
-                callback = partial(on_durable, bool(targets))
+        elif on_durable is not None:
+            callback = partial(on_durable, bool(targets))
+        for session, place in targets:
+            self._queues.append(session, place)
         if changes or has_readings or callback:
             self._commits.add(*changes, message=message if has_readings else None, on_durable=callback)
 
@@ -80,13 +83,12 @@ class Router:
         # The older value would pass for the newest.
         return self._retained.delete(message.topic)
 
-    def _deliver(self, targets: list[tuple[ClientSession, QueuePlace]]) -> None:
-        for session, place in targets:
-            self._queues.append(session, place)
-
     def _deliver_deferred(
         self, targets: list[tuple[ClientSession, QueuePlace]], on_durable: Callable[[bool], None]
     ) -> None:
         self._deferred_count -= len(targets)
         on_durable(bool(targets))
-        self._deliver(targets)
+        for session, place in targets:
+            place.is_deferred = False
+            if session.client is not None:
+                session.client.proceed(place)

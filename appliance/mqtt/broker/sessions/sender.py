@@ -1,12 +1,13 @@
 """Sends the queue of a session over one connection, and takes the client's acknowledgements.
 
 Invariant: for a persistent session, the packet id of QoS 2 is durable before its PUBLISH is sent, and the client's
-PUBREC before PUBREL. Neither that nor a full window holds up a message with QoS 0.
+PUBREC before PUBREL. The messages of a topic are sent in the order of the queue. A full window holds up no other
+topic's message with QoS 0.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from functools import partial
 from typing import Final
 
@@ -16,6 +17,7 @@ from appliance.mqtt.broker.codec.reasons import ReasonCode, protocol_error
 from appliance.mqtt.broker.sessions.buffers import CHUNK_BYTES, OutputBuffer
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.parts import BrokerParts
+from appliance.mqtt.broker.sessions.send_order import SendOrder
 from appliance.mqtt.broker.sessions.session import ClientSession, DeliveryPhase, QueuePlace, Replay
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttProgress
 
@@ -28,8 +30,8 @@ PLACES_PER_STEP: Final = 50
 
 class PublishSender:
     __slots__ = (
-        "_behind_window", "_large", "_output", "_packet_bytes_max", "_parts", "_proceeding", "_session", "_version",
-        "_window", "_window_max",
+        "_behind_window", "_large", "_order", "_output", "_packet_bytes_max", "_parts", "_proceeding", "_session",
+        "_topics_behind", "_version", "_window", "_window_max",
     )  # fmt: skip
 
     def __init__(
@@ -47,8 +49,10 @@ class PublishSender:
         self._behind_window = deque(session.in_flight.values())
         """The places that wait for space in the window. Those of the last connection come first."""
 
+        self._topics_behind = Counter([place.message.topic for place in self._behind_window])
+        self._order = SendOrder()
         self._proceeding: deque[QueuePlace] = deque()
-        """The places in the window whose next packet is due."""
+        """The places in the window whose PUBREL is due."""
 
         self._large: QueuePlace | None = None
         """The place whose payload is being written, in several chunks."""
@@ -66,21 +70,31 @@ class PublishSender:
                 return True
             if self._proceeding:
                 self._send(self._proceeding.popleft())
-            elif self._behind_window and len(self._window) < self._window_max:
+            elif self._order.count and (place := self._order.take()):
+                self._send(place)
+            elif self._behind_window and (
+                len(self._window) < self._window_max or not self._behind_window[0].qos
+            ):
                 self._enter_window(self._behind_window.popleft())
             elif not queue:
                 return False
             elif not isinstance(first := queue[0], Replay):
                 self._begin(queue.popleft())
-            elif self._behind_window:
+            elif self._behind_window or self._order.count >= WINDOW_MAX:
                 return False
             elif not self._replay(first):
                 return True
         return True
 
     def proceed(self, place: QueuePlace) -> None:
-        if place.packet_id in self._window:
+        if place.phase is not DeliveryPhase.RELEASED:
+            self._order.note_change(place)
+        elif place.packet_id in self._window:
             self._proceeding.append(place)
+
+    def tick(self) -> bool:
+        """Note that time has passed. Return whether messages may go that have waited for a commit of other topics."""
+        return self._order.tick()
 
     def acknowledge(self, packet: AckPacket) -> None:
         """Take a PUBACK, PUBREC or PUBCOMP. Raises PacketError."""
@@ -104,7 +118,9 @@ class PublishSender:
     def close(self) -> None:
         """Give the places that were not sent back to the session."""
         self._let_go()
-        unsent = [place for place in self._behind_window if place.phase is DeliveryPhase.QUEUED]
+        unsent = [
+            place for place in (*self._order, *self._behind_window) if place.phase is DeliveryPhase.QUEUED
+        ]
         self._session.queue.extendleft(reversed(unsent))
 
     def _replay(self, replay: Replay) -> bool:
@@ -122,13 +138,19 @@ class PublishSender:
         return place is not None
 
     def _begin(self, place: QueuePlace) -> None:
-        if place.qos:
+        if place.qos or place.message.topic in self._topics_behind:
             self._behind_window.append(place)
-        elif not self._is_dropped(place):
-            self._send_publish(place)
-            self._parts.queues.free(self._session, place)
+            self._topics_behind[place.message.topic] += 1
+        else:
+            self._send_in_order(place)
 
     def _enter_window(self, place: QueuePlace) -> None:
+        topic = place.message.topic
+        if (count := self._topics_behind.pop(topic)) > 1:
+            self._topics_behind[topic] = count - 1
+        if not place.qos:
+            self._send_in_order(place)
+            return
         if place.phase is DeliveryPhase.QUEUED:
             if self._is_dropped(place):
                 return
@@ -138,6 +160,11 @@ class PublishSender:
             self._store_phase(place, DeliveryPhase.STORING_ID, place.phase)
         if place.phase is not DeliveryPhase.DONE:
             self._window.add(place.packet_id)
+            self._send_in_order(place)
+
+    def _send_in_order(self, place: QueuePlace) -> None:
+        is_received = place.phase in (DeliveryPhase.STORING_RELEASE, DeliveryPhase.RELEASED)
+        if is_received or not self._order.holds(place):
             self._send(place)
 
     def _is_dropped(self, place: QueuePlace) -> bool:
@@ -177,7 +204,11 @@ class PublishSender:
         self._parts.commits.add(BrokerChange(advance=progress), on_durable=on_durable)
 
     def _send(self, place: QueuePlace) -> None:
-        if place.phase is DeliveryPhase.RELEASED:
+        if not place.qos:
+            if not self._is_dropped(place):
+                self._send_publish(place)
+                self._parts.queues.free(self._session, place)
+        elif place.phase is DeliveryPhase.RELEASED:
             self._output.add_answer(encode.pubrel(self._version, place.packet_id))
         elif place.phase in (DeliveryPhase.NUMBERED, DeliveryPhase.SENT):
             if self._send_publish(place):
@@ -209,6 +240,7 @@ class PublishSender:
 
     def _finish(self, place: QueuePlace) -> None:
         self._window.discard(place.packet_id)
+        self._order.note_change(place)
         self._parts.queues.finish(self._session, place)
 
     def _let_go(self) -> None:

@@ -43,6 +43,8 @@ class QueuePlace(Struct, gc=False, eq=False):
 
     packet_id: int = 0
     phase: DeliveryPhase = DeliveryPhase.QUEUED
+    is_deferred: bool = False
+    """Whether its message came with QoS 2, and is not durable yet."""
 
 
 class Replay(QueuePlace, gc=True, kw_only=True):
@@ -69,7 +71,7 @@ class Client(Protocol):
         """Send what is queued."""
 
     def proceed(self, place: QueuePlace) -> None:
-        """Send the next packet of a place, whose phase has become durable."""
+        """Send the next packet of a place, whose phase or message has become durable."""
 
     def end(self, reason: ReasonCode, text: str) -> None: ...
 

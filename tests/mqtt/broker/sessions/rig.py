@@ -89,6 +89,7 @@ class Client:
 
     rig: Rig
     version: int = 5
+    address: str = ""
     is_closed: bool = False
     is_reading: bool = True
     """Whether the broker reads from this client."""
@@ -100,7 +101,7 @@ class Client:
     unread: bytearray = field(default_factory=bytearray)
 
     def __post_init__(self) -> None:
-        self.connection = self.rig.broker.open(self)
+        self.connection = self.rig.broker.open(self, self.address)
 
     def write(self, data: bytes) -> None:
         assert not self.is_closed

@@ -157,13 +157,13 @@ def test_an_unknown_or_too_high_alias_ends_the_connection(topic: str, alias: int
     assert (client.take_one(DISCONNECT).reasons, client.is_closed) == (reason, True)
 
 
-def test_the_receive_maximum_holds_back_qos_1_but_not_qos_0() -> None:
+def test_the_receive_maximum_holds_back_qos_1_but_not_qos_0_of_another_topic() -> None:
     rig = Rig()
-    client = rig.subscriber("a", options=1, properties=b"\x21\x00\x02")
+    client = rig.subscriber("#", options=1, properties=b"\x21\x00\x02")
     publisher = rig.connect()
     for payload in (b"1", b"2", b"3", b"4"):
         publisher.publish("a", payload, qos=1)
-    publisher.publish("a", b"light")
+    publisher.publish("b", b"light")
     assert client.payloads() == [b"1", b"2", b"light"]
     client.send(acknowledgement(PUBACK, 1))
     assert client.payloads() == [b"3"]
@@ -191,6 +191,8 @@ def test_a_message_above_the_clients_packet_size_is_left_out_and_counted(qos: in
     for size in (fitting + 1, fitting):
         rig.connect().publish("a", bytes(size), qos=qos)
     assert [len(each.payload) for each in client.drain()] == [fitting]
+    rig.wait(1)
+    assert not client.drain()
     assert (rig.counts.refusals, rig.broker.figures().queued_messages) == ({Refusal.CLIENT_PACKET_SIZE: 1}, 0)
 
 

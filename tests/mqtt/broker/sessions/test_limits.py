@@ -336,3 +336,12 @@ def test_clients_that_leave_at_once_do_not_queue_their_wills_for_each_other(is_d
         rig.work()
         assert rig.broker.figures().queued_messages <= len(clients)
     assert len(watcher.payloads()) == len(clients)
+
+
+@pytest.mark.parametrize("bounds", [{"retained_max": 5}, {"retained_bytes_max": 10}])
+def test_retained_messages_near_their_limit_are_a_problem(bounds: dict[str, int]) -> None:
+    rig = Rig(**bounds)
+    for topic in "abcd":
+        assert not rig.broker.problems()
+        rig.connect().publish(topic, retain=True)
+    assert "take 80 % of their limit" in rig.broker.problems()[0].text

@@ -84,10 +84,11 @@ def test_a_former_serving_node_acknowledges_nothing() -> None:
 def test_without_a_majority_clients_connect_subscribe_and_get_qos_0_and_1() -> None:
     rig = Rig()
     rig.has_majority = False
-    client, publisher = rig.subscriber("a", options=2, client_id="c", expiry_s=60), rig.connect()
+    client, publisher = rig.subscriber("#", options=2, client_id="c", expiry_s=60), rig.connect()
     for qos in (2, 1, 0):
-        publisher.publish("a", b"%d" % qos, qos=qos, packet_id=1 + qos)
+        publisher.publish(f"a/{qos}", b"%d" % qos, qos=qos, packet_id=1 + qos)
     publisher.send(wire.PINGREQ)
+    rig.wait(0.5)
     assert ([each.payload for each in client.drain()], publisher.kinds()) == ([b"1", b"0"], [PINGRESP])
     rig.has_majority = True
     rig.wait(1)

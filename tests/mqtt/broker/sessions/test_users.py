@@ -6,6 +6,7 @@ import pytest
 
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.node.access.tokens import TOKEN_PREFIX
 from tests.mqtt.broker.sessions.rig import DISCONNECT, NEVER, PUBACK, Rig, Will
 
 
@@ -155,3 +156,9 @@ def test_a_changed_user_keeps_only_what_its_new_filters_allow(rig: Rig, is_servi
     assert rig.connect("c", user="wall", expiry_s=NEVER).payloads() == [b"wall/1"]
     rig.wait(1)
     assert len(rig.stored.sessions.subscriptions) == rig.broker.figures().subscriptions == 1
+
+
+def test_a_refused_login_names_no_password_or_token_from_a_wrong_field() -> None:
+    rig = Rig()
+    rig.connect(f"{TOKEN_PREFIX}hush", user="hush")
+    assert rig.counts.examples == {Refusal.LOGIN: f"client {TOKEN_PREFIX}…: no known user, at "}

@@ -1,0 +1,92 @@
+"""Notices that several devices have one client id, and throw each other out.
+
+One device also takes over its own connection, when it returns before the broker has missed it. So a takeover counts
+only if it brings back a device that another one threw out, or if takeovers come faster than devices restart.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, NamedTuple
+
+from appliance.mqtt.broker.codec.packets import Connect
+from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
+from appliance.node.status.arrivals import Sender
+from appliance.node.status.status import Problem
+from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
+
+REMEMBERED_NS: Final = 600 * SECOND_NS
+RETURNS_MIN: Final = 3
+TAKEOVERS_MIN: Final = 20
+TAKEOVERS_NS: Final = 120 * SECOND_NS
+"""The time within which TAKEOVERS_MIN count even if the connections look alike."""
+
+IDS_MAX: Final = 200
+PROBLEMS_MAX: Final = 5
+ADDRESSES_NAMED_MAX: Final = 4
+
+
+class DeviceMarks(NamedTuple):
+    """The marks by which two devices with one client id may differ."""
+
+    address: str
+    will_topic_hash: int
+
+
+def marks_of(address: str, connect: Connect) -> DeviceMarks:
+    return DeviceMarks(address.removeprefix("::ffff:"), hash(connect.will.topic) if connect.will else 0)
+
+
+class _Takeover(NamedTuple):
+    time_ns: int
+    thrown_out: DeviceMarks
+    is_return: bool
+
+
+class SharedIds:
+    def __init__(self, clock: Clock, counts: BrokerCounts) -> None:
+        self._clock = clock
+        self._counts = counts
+        self._takeovers: dict[str, deque[_Takeover]] = {}
+        """The last takeovers of each session, by its key. The one with the latest comes last."""
+
+        self._problems: dict[str, tuple[Problem, int]] = {}
+        """The problem of each of these sessions that has one, and the time at which it ends."""
+
+    def note_takeover(self, key: str, sender: Sender, old: DeviceMarks, new: DeviceMarks) -> None:
+        """Note that a new connection has replaced one that was open."""
+        now_ns = self._clock.monotonic_ns()
+        recent = deque(
+            (each for each in self._takeovers.pop(key, ()) if now_ns - each.time_ns < REMEMBERED_NS),
+            TAKEOVERS_MIN,
+        )
+        recent.append(_Takeover(now_ns, old, new != old and any(each.thrown_out == new for each in recent)))
+        self._takeovers[key] = recent
+        if len(self._takeovers) > IDS_MAX:
+            oldest = next(iter(self._takeovers))
+            del self._takeovers[oldest]
+            self._problems.pop(oldest, None)
+        are_distinct = sum(each.is_return for each in recent) >= RETURNS_MIN
+        if are_distinct or (len(recent) == TAKEOVERS_MIN and now_ns - recent[0].time_ns <= TAKEOVERS_NS):
+            addresses = dict.fromkeys([new.address, *(each.thrown_out.address for each in reversed(recent))])
+            where = " and ".join(sorted(list(addresses)[:ADDRESSES_NAMED_MAX]))
+            self._counts.refuse(Refusal.SHARED_CLIENT_ID, sender.client, f"at {where}", sender)
+            text = (
+                f"broker: several devices at {where} have the client id {sender.client!a}, and throw each other "
+                "out; give each its own id"
+            )
+            if not are_distinct:
+                text += (
+                    ". If it is one device, it connects again and again without closing its last connection"
+                )
+            self._problems[key] = Problem("broker_shared_client_id", text), now_ns + REMEMBERED_NS
+
+    def problems(self) -> list[Problem]:
+        """Return a problem for each of the first few ids, and one for all others."""
+        now_ns = self._clock.monotonic_ns()
+        found = [problem for problem, end_ns in self._problems.values() if now_ns < end_ns]
+        if (more := len(found) - PROBLEMS_MAX) > 0:
+            text = f"broker: more client ids are shared ({more}); `raftberry arrivals --refused` names them"
+            found[PROBLEMS_MAX:] = [Problem("broker_shared_client_id", text)]
+        return found

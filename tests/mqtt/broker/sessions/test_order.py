@@ -1,0 +1,78 @@
+"""Messages leave a queue in the order of their publication, whatever their QoS."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+
+from tests.mqtt.broker.sessions.rig import NEVER, Client, Rig
+
+
+def received(rig: Rig, client: Client) -> list[bytes]:
+    payloads = []
+    for _ in range(4):
+        rig.wait(0.25)
+        payloads += [each.payload for each in client.drain()]
+    return payloads
+
+
+@pytest.mark.parametrize("expiry_s", [0, NEVER])
+@pytest.mark.parametrize("granted", [0, 1, 2])
+@pytest.mark.parametrize(("topics", "receive_max"), [("abc", 100), ("aaa", 1)])
+def test_a_connected_client_gets_every_mix_in_order(
+    topics: str, receive_max: int, granted: int, expiry_s: int
+) -> None:
+    rig = Rig()
+    window = b"\x21" + receive_max.to_bytes(2)
+    client = rig.subscriber("#", options=granted, client_id="c", expiry_s=expiry_s, properties=window)
+    for mix in product((0, 1, 2), repeat=3):
+        publisher = rig.connect()
+        publisher.send(
+            *(
+                publisher.publish_packet(topics[place], b"m%d" % place, qos=qos, packet_id=1 + place)
+                for place, qos in enumerate(mix)
+            )
+        )
+        assert received(rig, client) == [b"m0", b"m1", b"m2"], mix
+    assert rig.broker.figures().queued_messages == 0
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+@pytest.mark.parametrize("was_sent", [False, True])
+def test_a_client_that_returns_gets_its_queue_in_order(was_sent: bool, is_moved: bool) -> None:
+    rig = Rig()
+    client = rig.subscriber("#", options=2, client_id="c", expiry_s=NEVER)
+    if not was_sent:
+        client.disconnect()
+    for topic, payload, qos in (("lamp", b"ON", 2), ("lamp", b"OFF", 1), ("bell", b"ring", 1)):
+        rig.connect().publish(topic, payload, qos=qos)
+    rig.wait(1)
+    if is_moved:
+        rig.move()
+    assert received(rig, rig.connect("c", expiry_s=NEVER)) == [b"ON", b"OFF", b"ring"]
+
+
+def test_without_a_majority_a_message_with_qos_2_holds_up_only_its_topic() -> None:
+    rig = Rig()
+    client = rig.subscriber("#", options=2)
+    rig.has_majority = False
+    for topic, payload, qos in (("lamp", b"ON", 2), ("lamp", b"OFF", 0), ("bell", b"ring", 1)):
+        rig.connect().publish(topic, payload, qos=qos)
+    assert received(rig, client) == [b"ring"]
+    rig.connect().publish("bell", b"again")
+    assert client.payloads() == [b"again"]
+    rig.has_majority = True
+    assert received(rig, client) == [b"ON", b"OFF"]
+
+
+def test_a_client_that_leaves_while_messages_wait_for_their_turn_leaves_none_behind() -> None:
+    rig = Rig()
+    client = rig.subscriber("a", options=2)
+    rig.has_majority = False
+    for qos in (2, 0, 1):
+        rig.connect().publish("a", qos=qos)
+    client.vanish()
+    rig.has_majority = True
+    rig.wait(1)
+    assert (rig.broker.figures().queued_messages, rig.broker.figures().queued_bytes) == (0, 0)
