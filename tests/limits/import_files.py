@@ -38,6 +38,19 @@ CASES: Final = [
         50_000,
         "read refused",
     ),
+    file(
+        "titles with dates",
+        lambda count: "Start date,2026-01-01\nTime zone,UTC\n" * count + header(1) + rows(3, "1"),
+        1_000,
+    ),
+    file(
+        "a column of devices",
+        lambda count: (
+            "time,device_no,t\n" + "".join(f"{START_S + row},{row % 900},1\n" for row in range(count))
+        ),
+        50_000,
+        "refused",
+    ),
     file("empty lines", lambda count: header(1) + rows(3, "1") + "\n" * count + rows(4, "1"), 1_000_000),
     file("a long time", lambda count: header(1) + "1" * count + ",1\n", 100_000, "refused"),
     file(

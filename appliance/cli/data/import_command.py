@@ -21,6 +21,7 @@ from appliance.cli.time_options import TimeType
 from appliance.client.connection import Connection
 from appliance.errors import RaftberryError
 from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.conflict_check import check_conflicts
 from appliance.tools.importer.summary import describe_outcome, describe_series
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.writing import ImportWriter
@@ -51,6 +52,11 @@ from appliance.util.units import Duration
     help="Do not ask before writing several series, or readings that retention will delete.",
 )
 @click.option("--again", is_flag=True, help="Write all readings, also those that are stored already.")
+@click.option(
+    "--keep-last",
+    is_flag=True,
+    help="Of rows with one series and time, keep the last value, and list the others.",
+)
 @reading_options
 @connection_options
 def import_files(
@@ -63,6 +69,7 @@ def import_files(
     dry_run: bool,
     yes: bool,
     again: bool,
+    keep_last: bool,
     endpoints: tuple[str, ...],
     timeout: Duration,
     **decisions: Any,
@@ -91,6 +98,9 @@ def import_files(
                 click.echo(line, err=not dry_run)
         for line in describe_series(collected):
             click.echo(line, err=not dry_run)
+        tables = [plan for summary in summaries for plan in summary.tables]
+        for line in check_conflicts(collected, tables, keeps_last=keep_last):
+            click.echo(line, err=not dry_run)
         if dry_run:
             return
         names = ", ".join(map(source_name, files))
@@ -109,7 +119,7 @@ def import_files(
                 confirm(f"Write {collected.reading_count} readings into {len(series)} series?")
             with click.progressbar(length=collected.reading_count, label=names, file=sys.stderr) as progress:
                 writer.write(progress.update)
-        for line in describe_outcome(collected, writer.counts.present_before, dropped_count):
+        for line in describe_outcome(collected, writer.counts, dropped_count):
             click.echo(line, err=True)
         where = series[0].name if len(series) == 1 else f"{len(series)} series"
         rows = sum(summary.row_count for summary in summaries)

@@ -16,7 +16,7 @@ from typing import Final
 import click
 
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.home_assistant import is_sqlite, read_history
+from appliance.tools.importer.home_assistant import check_is_history, is_sqlite, read_history
 from appliance.tools.importer.influxdb import Database, parse_address, read_database
 from appliance.tools.importer.lines import holds_lines, read_lines
 from appliance.tools.importer.opening import check_is_text, is_workbook
@@ -143,7 +143,7 @@ def _read_file(file: Path, collected: Collected, options: ImportOptions, policy:
                 now_unix_nano=time.time_ns(),
                 on_progress=show,
             )
-        return SourceSummary(report.row_count, tuple(describe_file(source_name(file), report)))
+        return SourceSummary(report.row_count, tuple(describe_file(source_name(file), report)), report.plans)
 
 
 def _read_typed_export(
@@ -175,11 +175,13 @@ def _read_workbook(
             on_progress=lambda share: progress.update(round(share * 1000) - progress.pos),
         )
     rows = sum(table.row_count for table in report.tables.values())
-    return SourceSummary(rows, tuple(describe_workbook(name, report)))
+    plans = tuple(plan for table in report.tables.values() for plan in table.plans)
+    return SourceSummary(rows, tuple(describe_workbook(name, report)), plans)
 
 
 def _read_history(path: Path, name: str, collected: Collected, options: ImportOptions) -> SourceSummary:
     """Read Home Assistant's database. It describes its own content, so it needs no options."""
+    check_is_history(path)
     if options != ImportOptions():
         raise FileRefused("a database names its series and times itself: leave out the options for tables")
     with click.progressbar(length=1000, label=f"reading {name}", file=sys.stderr) as progress:

@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.names.from_tags import sensor_name
+from appliance.tools.importer.conflicts import Conflicts, numbers_differ
 from appliance.tools.importer.numbers import INTEGER_MAX, CellState, Values
 from appliance.tools.importer.readings import Readings
 from appliance.tools.importer.refusal import FileRefused, Unreadable
@@ -67,13 +68,16 @@ class Collected:
         self.start_unix_nano = start_unix_nano
         self.series: list[CollectedSeries] = []
         self.gap_count = 0
-        self.runs = SortedRuns()
+        self.runs = SortedRuns(self._differ)
         self.texts = TextSpool()
         self.long_text_count = 0
         """The number of texts that were left out for their length."""
 
         self.repeated_count = 0
-        """The number of readings that a later one with the same time replaced. `finish` sets it."""
+        """The number of readings that a later one repeats, with their time and their value. `finish` sets it."""
+
+        self.conflicts = Conflicts()
+        """The readings that a later one with their time and another value replaced. `finish` sets them."""
 
         self._has_dropped_texts = False
         self._numbers: dict[tuple[str, str, bool], int] = {}
@@ -207,7 +211,22 @@ class Collected:
                 series.count += int(end - start)
                 series.is_whole = series.is_whole and bool(is_whole[start:end].all())
                 series.needs_integers = series.needs_integers or bool(is_large[start:end].any())
-        self.repeated_count = self.runs.count - self.reading_count
+        self.conflicts = self.runs.conflicts
+        self.repeated_count = self.runs.count - self.reading_count - self.conflicts.total
+
+    def _differ(self, first: Readings, second: Readings) -> NDArray[np.bool_]:
+        """Return which pairs of readings have different values. Equal texts may have different handles."""
+        differ = numbers_differ(first, second)
+        for index in np.flatnonzero(differ & first.is_exact).tolist():
+            differ[index] = self.value_of(first, index) != self.value_of(second, index)
+        return differ
+
+    def value_of(self, readings: Readings, index: int) -> str | int | float:
+        """Return the value of one of the readings."""
+        bits = readings.bits[index]
+        if self.series[readings.series[index]].is_text:
+            return self.texts.text(int(bits))
+        return int(bits) if readings.is_exact[index] else float(bits.view(np.float64))
 
     def present(self) -> list[CollectedSeries]:
         """Return the series that have readings."""

@@ -11,7 +11,7 @@ import math
 import sqlite3
 from array import array
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -31,7 +31,7 @@ from appliance.tools.importer.home_assistant_fields import (
     unit_of,
 )
 from appliance.tools.importer.opening import SQLITE_MARK
-from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.refusal import FileRefused, listed, quoted
 
 _TABLES: Final = frozenset(("states", "states_meta", "state_attributes", "statistics", "statistics_meta"))
 _ROWS_AT_ONCE: Final = 10_000
@@ -121,6 +121,39 @@ def read_history(path: Path, collected: Collected, on_progress: Callable[[float]
         ) from error
 
 
+def check_is_history(path: Path) -> None:
+    """Raise FileRefused if a database is that of another program. `read_history` reports a damaged one."""
+    with suppress(sqlite3.Error), _open(path) as database:
+        _check_tables(database)
+
+
+def _check_tables(database: sqlite3.Connection) -> None:
+    """Raise FileRefused unless the database is Home Assistant's. The refusal has a command that reads another."""
+    tables = {name for (name,) in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+    if tables >= _TABLES:
+        return
+    if "states" in tables:
+        raise FileRefused(
+            "this is no database of Home Assistant 2023.4 or later; a newer Home Assistant converts an older one"
+        )
+    if "archive" in tables and any(name.startswith("archive_day_") for name in tables):
+        kind = "WeeWX's"
+        query = "SELECT * FROM archive"
+        options = "--sensor weather --leave-out usUnits --leave-out interval"
+    elif {"DeviceStatus", "Temperature_Calendar"} <= tables:
+        kind = "Domoticz's, with the last days in tables such as Temperature and Meter, and all in TABLE_Calendar"
+        query = "SELECT Name, t.* FROM Temperature_Calendar t JOIN DeviceStatus ON ID = DeviceRowID"
+        options = "--sensor-column DeviceRowID --timezone Europe/Rome"
+    else:
+        kind = f"not Home Assistant's. Its tables are {listed(map(quoted, sorted(tables))) or 'none'}"
+        query = "SELECT * FROM TABLE"
+        options = "--sensor NAME"
+    raise FileRefused(
+        f"this database is {kind}. Import one table at a time, as in: "
+        f"sqlite3 -header -csv FILE '{query}' | raftberry import - {options}"
+    )
+
+
 @contextmanager
 def _open(path: Path) -> Iterator[sqlite3.Connection]:
     """Open a database for reading, in the state of this moment."""
@@ -145,13 +178,7 @@ class _HistoryReader:
         self.report = HistoryReport()
         self._database = database
         self._collected = collected
-        tables = {name for (name,) in database.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
-        if not tables >= _TABLES:
-            raise FileRefused(
-                "this is no database of Home Assistant 2023.4 or later; a newer Home Assistant converts an older one"
-                if "states" in tables
-                else "this database is not Home Assistant's"
-            )
+        _check_tables(database)
         self._entities: dict[int, str] = dict(
             database.execute("SELECT metadata_id, entity_id FROM states_meta WHERE entity_id IS NOT NULL")
         )

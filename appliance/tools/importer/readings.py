@@ -49,10 +49,10 @@ def join(parts: Sequence[Readings]) -> Readings:
     )
 
 
-def sort_once(readings: Readings) -> tuple[Readings, Readings]:
+def sort_once(readings: Readings) -> tuple[Readings, Readings, Readings]:
     """Sort readings by series and time, and keep the last one of each time.
 
-    Return the kept readings and, separately, those that a later one replaced.
+    Return the kept readings, those that a later one replaced, and that later one for each of them.
     """
     series = readings.series
     times = readings.times
@@ -66,8 +66,8 @@ def sort_once(readings: Readings) -> tuple[Readings, Readings]:
     is_replaced = np.zeros(readings.size, np.bool_)
     is_replaced[:-1] = (series[1:] == series[:-1]) & (times[1:] == times[:-1])
     if not is_replaced.any():
-        return readings, NO_READINGS
-    return readings.at(~is_replaced), readings.at(is_replaced)
+        return readings, NO_READINGS, NO_READINGS
+    return readings.at(~is_replaced), readings.at(is_replaced), readings.at(np.roll(is_replaced, 1))
 
 
 def _is_sorted(series: NDArray[np.uint32], times: NDArray[np.int64]) -> bool:

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.tools.importer.conflicts import Conflicts, Differ, numbers_differ
 from appliance.tools.importer.readings import NO_READINGS, Readings, join, sort_once
 
 _READING_BYTES: Final = sum(column.dtype.itemsize for column in NO_READINGS)
@@ -38,19 +39,21 @@ class _Mark(NamedTuple):
     part_count: int = 0
     runs: int = 0
     reading_count: int = 0
-    first_repeated: tuple[int, int] | None = None
+    conflicts: Conflicts = Conflicts()
 
 
 class SortedRuns:
     """Takes readings in any order, and returns them sorted, as often as needed."""
 
-    def __init__(self) -> None:
+    def __init__(self, differ: Differ = numbers_differ) -> None:
         self.count = 0
         """The number of readings that were added."""
 
-        self.first_repeated: tuple[int, int] | None = None
-        """The series and time of the earliest reading that another one with the same time replaced."""
+        self.conflicts = Conflicts()
+        """The readings that another value replaced. They are all known after the first merge, and each further
+        merge may count some again."""
 
+        self._differ = differ
         self._parts: list[Readings] = []
         self._part_count = 0
         self._runs: list[_SortedRun] = []
@@ -59,9 +62,7 @@ class SortedRuns:
 
     def mark(self) -> None:
         """Save the present state for `undo`."""
-        self._mark = _Mark(
-            len(self._parts), self._part_count, len(self._runs), self.count, self.first_repeated
-        )
+        self._mark = _Mark(len(self._parts), self._part_count, len(self._runs), self.count, self.conflicts)
 
     def undo(self) -> None:
         """Discard the readings that were added since the last `mark`."""
@@ -70,7 +71,7 @@ class SortedRuns:
         del self._runs[mark.runs :]
         self._part_count = mark.part_count
         self.count = mark.reading_count
-        self.first_repeated = mark.first_repeated
+        self.conflicts = mark.conflicts
         if self._file >= 0:
             os.ftruncate(self._file, self._runs[-1].end if self._runs else 0)
 
@@ -106,13 +107,11 @@ class SortedRuns:
             yield self._sorted([cursor.take(bound) for cursor in cursors])
 
     def _sorted(self, parts: list[Readings]) -> Readings:
-        """Return the sorted readings of all parts. Record the earliest one that was replaced."""
-        readings, replaced = sort_once(join(parts))
-        if replaced.size:
-            index = int(replaced.times.argmin())
-            found = int(replaced.series[index]), int(replaced.times[index])
-            if self.first_repeated is None or found[1] < self.first_repeated[1]:
-                self.first_repeated = found
+        """Return the sorted readings of all parts. Record those that another value replaced."""
+        readings, earlier, later = sort_once(join(parts))
+        if earlier.size:
+            differ = self._differ(earlier, later)
+            self.conflicts = self.conflicts.plus(earlier.at(differ), later.at(differ))
         return readings
 
     def _spool(self) -> None:
@@ -120,7 +119,9 @@ class SortedRuns:
         marked = self._parts[: self._mark.parts]
         if marked:
             self._write(marked)
-            self._mark = self._mark._replace(parts=0, part_count=0, runs=len(self._runs))
+            self._mark = self._mark._replace(
+                parts=0, part_count=0, runs=len(self._runs), conflicts=self.conflicts
+            )
         self._write(self._parts[len(marked) :])
         self._parts = []
         self._part_count = 0

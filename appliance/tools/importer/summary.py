@@ -8,7 +8,8 @@ from itertools import zip_longest
 
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.times.text import format_time
-from appliance.tools.importer.collected import Collected, CollectedSeries
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.conflict_check import describe_conflict
 from appliance.tools.importer.home_assistant import HistoryReport
 from appliance.tools.importer.influxdb import DatabaseReport
 from appliance.tools.importer.lines import LinesReport
@@ -22,6 +23,7 @@ from appliance.tools.importer.table.reader import TableReport
 from appliance.tools.importer.table.survey import TablePlan
 from appliance.tools.importer.typed_export import TypedReport
 from appliance.tools.importer.workbook import WorkbookReport
+from appliance.tools.importer.writing import Written
 
 _SEPARATORS = {"\t": "tabs", ";": "';'", ",": "','"}
 _UNITS = {BY_SIZE: "s, ms, us or ns by their size", SECONDS_OR_NANO: "s or ns by their size"}
@@ -33,6 +35,8 @@ class SourceSummary:
 
     row_count: int
     lines: tuple[str, ...]
+    tables: tuple[TablePlan, ...] = ()
+    """The plans of its tables. Other sources have none."""
 
 
 def describe_history(name: str, report: HistoryReport) -> Iterator[str]:
@@ -131,6 +135,9 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
     elif columns.left_out:
         pairs = zip_longest(names(columns.left_out), columns.reasons)
         yield f"  not read: {listed(f'{name} ({reason})' if reason else name for name, reason in pairs)}"
+    with_unit = [one.place for one in columns.values if one.unit_place is not None]
+    if len(with_unit) > 1:
+        yield f"  a column gives the unit of {listed(names(with_unit))}; leave it out with --leave-out if that is wrong"
     if columns.gap_number is not None:
         yield f"  {columns.gap_number:g} is a missing reading"
 
@@ -144,11 +151,16 @@ def describe_series(collected: Collected) -> Iterator[str]:
     yield from _describe_losses(collected)
 
 
-def describe_outcome(collected: Collected, present_count: int, dropped_count: int) -> Iterator[str]:
+def describe_outcome(collected: Collected, counts: Written, dropped_count: int) -> Iterator[str]:
     """Yield lines that say what is stored after an import, and what is not."""
-    before = f", {present_count} of them were before" if present_count else ""
+    before = f", {counts.present_before} of them were before" if counts.present_before else ""
     yield f"{collected.reading_count} readings are there now{before}"
     yield from _describe_losses(collected)
+    if collected.conflicts.total:
+        example = describe_conflict(collected, 0)
+        yield f"  {collected.conflicts.total} readings gave way to a later value, such as: {example}"
+    if counts.replaced:
+        yield f"  warning: {counts.replaced} readings replaced another stored value, such as {counts.first_replaced}"
     if dropped_count:
         yield f"  {dropped_count} readings will be dropped by their retention policy"
 
@@ -158,18 +170,5 @@ def _describe_losses(collected: Collected) -> Iterator[str]:
         yield f"  {collected.gap_count} gaps: cells without a reading"
     if collected.long_text_count:
         yield f"  {collected.long_text_count} texts left out: they have more than {TEXT_BYTES_MAX} bytes"
-    if repeated := describe_repeated(collected):
-        yield f"  {repeated}"
-
-
-def describe_repeated(collected: Collected) -> str:
-    """Return a warning if a series has the same time twice, else an empty text."""
-    count = collected.repeated_count
-    if not count or collected.runs.first_repeated is None:
-        return ""
-    number, time_unix_nano = collected.runs.first_repeated
-    series: CollectedSeries = collected.series[number]
-    return (
-        f"warning: {count} readings have the time of another one of their series, the later row counts; the first is "
-        f"{series.name} at {format_time(time_unix_nano)}"
-    )
+    if collected.repeated_count:
+        yield f"  {collected.repeated_count} readings are there twice with the same value, and count once"

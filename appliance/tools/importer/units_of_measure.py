@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import unicodedata
+from collections import defaultdict
+from collections.abc import Sequence
 from typing import Final
 
 _UNITS_TEXT: Final = """
@@ -23,6 +25,14 @@ _IN_SQUARE_BRACKETS: Final = re.compile(r"(.+?)\s*\[\s*([^\[\]]{1,24}?)\s*\]")
 _SIGNS_OF_UNITS: Final = re.compile(r"[/^*°%²³·µ]|[a-zA-Z]-[123]\b")
 _FOLDED_UNITS: Final = frozenset(unit.casefold() for unit in _UNITS if len(unit) > 1)
 _POWERS: Final = re.compile(r"(?:\^|\*\*)([23])")
+
+_LETTER_AT_END: Final = re.compile(r"(.+?)(?:\s*[(\[\uff08]([A-Z])[)\]\uff09]|,\s*([A-Z]))")
+_NO_CURRENT: Final = re.compile(
+    r"(?:voltage|spannung|power|leistung|energy|energie|factor|frequency|temperature"
+    r"|(?<![a-z])(?:k?(?:wh?|va?|varh?)|pf|hz|db)\)?)$",
+    re.IGNORECASE,
+)
+"""The end of a name whose column holds neither amperes nor bytes."""
 
 NAME_CHARACTERS_MAX: Final = 400
 """A longer column name is not searched for a unit."""
@@ -49,6 +59,30 @@ def split_unit(name: str) -> tuple[str, str]:
         unit = _POWERS.sub(lambda power: "²" if power[1] == "2" else "³", match[2])
         return match[1], unit.replace("\u03bc", "µ")
     return name, ""
+
+
+def split_units(names: Sequence[str]) -> list[tuple[str, str]]:
+    """Split each name of a header as `split_unit` does. A letter that names a phase or a channel stays in its name."""
+    matches = [
+        _LETTER_AT_END.fullmatch(name.strip()) if len(name) <= NAME_CHARACTERS_MAX else None for name in names
+    ]
+    letters: defaultdict[str, set[str]] = defaultdict(set)
+    for match in filter(None, matches):
+        letters[match[1]].add(match[2] or match[3])
+
+    def is_phase(match: re.Match[str]) -> bool:
+        found = letters[match[1]]
+        letter = match[2] or match[3]
+        if letter in "AB" and (found >= {"A", "B"} or _NO_CURRENT.search(match[1])):
+            return True
+        if letter == "B" and ("C" in found or match[1].casefold().endswith("current")):
+            return True
+        return letter in "VW" and found >= {"U", "V"}
+
+    return [
+        (name.strip(), "") if match and is_phase(match) else split_unit(name)
+        for name, match in zip(names, matches, strict=True)
+    ]
 
 
 def without_square_brackets(name: str) -> str:

@@ -25,10 +25,11 @@ from appliance.errors import PermissionDenied
 from appliance.model import ValueType
 from appliance.names.spelling import composed, is_same_unit
 from appliance.rpc.methods import GET_PRODUCER, LIST_SERIES, QUERY, SET_SERIES
+from appliance.times.text import format_time
 from appliance.tools.importer.capacity import check_capacity
 from appliance.tools.importer.collected import Collected, CollectedSeries
 from appliance.tools.importer.readings import Readings
-from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.importer.text_spool import text_sizes
 from raftberry.v1 import reading_pb2
 
@@ -46,10 +47,14 @@ Known = Mapping[tuple[str, str, bool], reading_pb2.Series]
 
 @dataclass(slots=True)
 class Written:
-    """The number of readings by outcome. Each is counted once."""
+    """The number of readings by outcome."""
 
     present_before: int = 0
     written: int = 0
+    replaced: int = 0
+    """The number of those written that had another value in the cluster."""
+
+    first_replaced: str = ""
 
 
 class ImportWriter:
@@ -191,7 +196,7 @@ class ImportWriter:
     def _find(
         self, series: CollectedSeries, readings: Readings, *, value_type: ValueType
     ) -> NDArray[np.bool_]:
-        """Return which of the readings are stored with the same value."""
+        """Return which of the readings are stored with the same value. Count those that are stored with another."""
         wanted = _integers(readings) if value_type is ValueType.INTEGER else readings.numbers().view(np.int64)
         is_there = np.zeros(readings.size, np.bool_)
         last = int(readings.times[-1])
@@ -216,7 +221,15 @@ class ImportWriter:
                     is_equal = wanted[indexes] == np.array(stored.int_value, np.int64)
                 else:
                     is_equal = wanted[indexes] == np.array(stored.value, np.float64).view(np.int64)
-                is_there[indexes[(readings.times[indexes] == times) & is_equal]] = True
+                has_time = readings.times[indexes] == times
+                is_there[indexes[has_time & is_equal]] = True
+                if (replaced := np.flatnonzero(has_time & ~is_equal)).size:
+                    value = (stored.text_value or stored.int_value or stored.value)[replaced[0]]
+                    example = (
+                        f"{quoted(str(value))} of {series.name} at {format_time(int(times[replaced[0]]))}"
+                    )
+                    self.counts.replaced += replaced.size
+                    self.counts.first_replaced = self.counts.first_replaced or example
         return is_there
 
     def _texts(self, readings: Readings) -> Iterator[str]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+import sqlite3
 import time
 from contextlib import closing
 from io import StringIO
@@ -134,10 +136,10 @@ def test_an_import_ends_with_what_is_stored_and_what_is_not(raftberry: Raftberry
     path.write_text("time,t\n2026-01-01,1\n")
     raftberry("import", str(path))
     path.write_text("time,t\n2026-01-01,1\n2026-01-02,\n2026-01-03,2\n2026-01-03,3\n")
-    stored, gaps, repeated = raftberry("import", str(path)).err.splitlines()[-3:]
+    stored, gaps, repeated = raftberry("import", str(path), "--keep-last").err.splitlines()[-3:]
     assert stored == "2 readings are there now, 1 of them were before"
     assert gaps.startswith("  1 gaps")
-    assert repeated.endswith("the first is cellar t at 2026-01-03T00:00:00Z")
+    assert repeated.endswith("cellar t has 2 and 3 at 2026-01-03T00:00:00Z")
 
 
 def test_readings_that_retention_will_drop_are_asked_about_before_writing(
@@ -238,3 +240,34 @@ def test_a_database_of_home_assistant_is_imported_once(raftberry: Raftberry, tmp
     refused = raftberry("import", str(recorder.path), "--sensor", "kitchen")
     assert refused.status == 1
     assert "leave out the options for tables" in refused.err
+
+
+@pytest.mark.parametrize(
+    ("schema", "series"),
+    [
+        (
+            "CREATE TABLE archive_day_rain (x); CREATE TABLE archive (dateTime, usUnits, interval, outTemp);"
+            "INSERT INTO archive VALUES (1767607200, 1, 5, 70.5)",
+            {("weather", "outTemp")},
+        ),
+        (
+            "CREATE TABLE DeviceStatus (ID, Name); INSERT INTO DeviceStatus VALUES (2, 'Hall'), (3, 'Hall');"
+            "CREATE TABLE Temperature_Calendar (DeviceRowID, Temp_Avg, Date);"
+            "INSERT INTO Temperature_Calendar VALUES (2, 21.5, '2026-01-05'), (3, 8.5, '2026-01-05')",
+            {("Hall/2", "Temp_Avg"), ("Hall/3", "Temp_Avg")},
+        ),
+    ],
+    ids=["WeeWX", "Domoticz"],
+)
+def test_the_refusal_of_another_database_has_a_command_that_imports_it(
+    raftberry: Raftberry, node: ServedNode, tmp_path: Path, schema: str, series: set[tuple[str, str]]
+) -> None:
+    with closing(sqlite3.connect(tmp_path / "a.db")) as database:
+        database.executescript(schema)
+        refusal = raftberry("import", str(tmp_path / "a.db"), "--sensor", "a").err
+        query, _, _, _, _, *options = shlex.split(refusal.partition("sqlite3 -header -csv FILE")[2])
+        rows = database.execute(query)
+        lines = [[column[0] for column in rows.description], *rows]
+    (tmp_path / "a.csv").write_text("".join(",".join(map(str, line)) + "\n" for line in lines))
+    assert raftberry("import", str(tmp_path / "a.csv"), *options).status == 0
+    assert set(node.series) == series

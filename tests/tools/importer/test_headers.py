@@ -114,3 +114,64 @@ def test_empty_lines_may_follow_the_header(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setattr(reader, "HEAD_EMPTY_LINES_MAX", 1000)
     with pytest.raises(FileRefused, match="more than 1000 empty lines"):
         read(tmp_path, content)
+
+
+TITLES = (
+    "Title,Metering data,\nMeter,12345678,\nStart Date,03/30/2024,\nInterval,15\nEnd Date,03/31/2024,\n,,\n"
+)
+
+
+@pytest.mark.parametrize("header", ["time,value\n", "Moment,value\n", ""])
+@pytest.mark.parametrize(
+    "titles", [TITLES, "From,2026-01-01,To,2026-01-31\n", "Export date,2026-01-31 10:00\n"]
+)
+def test_titles_with_dates_are_no_table(tmp_path: Path, titles: str, header: str) -> None:
+    assert read(tmp_path, f"{titles}{header}{ROW}") == {("logger", "value"): ONE}
+
+
+@pytest.mark.parametrize("titles", [TITLES, "Export date,2026-01-31 10:00\nVersion,4\n"])
+def test_unreadable_times_are_blamed_and_not_the_titles(tmp_path: Path, titles: str) -> None:
+    with pytest.raises(FileRefused, match="26 10h00"):
+        read(tmp_path, f"{titles}Time period,t\n5.1.26 10h00,21.5\n")
+
+
+def test_a_clock_of_twelve_hours_may_have_a_point(tmp_path: Path) -> None:
+    assert read(tmp_path, "time,t\n01/25/2026 01.30 PM,1\n") == {
+        ("logger", "t"): [("2026-01-25 13:30:00", 1)]
+    }
+
+
+@pytest.mark.parametrize(
+    "row", ["13/02/21   0:10    8.2    99", "13.02.21 0:10 8,2", "1767607200 8.2", "| 2021-02-13 | 8.2 |"]
+)
+def test_columns_that_are_aligned_are_refused_with_that_cause(tmp_path: Path, row: str) -> None:
+    with pytest.raises(FileRefused, match=r"line 4: .* spaces and bars do not separate columns"):
+        read(tmp_path, f"     Temp\n Date  Time  Out\n-------\n{row}\n")
+
+
+@pytest.mark.parametrize(
+    ("row", "options"),
+    [
+        ("202601051000,21.5", {"time_unit": "digits"}),
+        ("46027.416666667,21.5", {"time_unit": "excel-days"}),
+        ("21.5,1767607200", {"time_column": "column 2"}),
+    ],
+)
+def test_the_options_for_times_apply_without_a_header(
+    tmp_path: Path, row: str, options: dict[str, str]
+) -> None:
+    with pytest.raises(FileRefused, match="--time-unit"):
+        read(tmp_path, f"{row}\n")
+    assert read(tmp_path, f"{row}\n", **options) == {("logger", "value"): ONE}
+
+
+@pytest.mark.parametrize("header", [",,t\nDate,Time,[°C]", "Date,Time,t\nyyyy-mm-dd,hh:mm,°C"])
+def test_a_row_of_units_may_have_a_date_and_a_time_of_day(tmp_path: Path, header: str) -> None:
+    assert read(tmp_path, f"{header}\n2026-01-05,10:00,21.5\n") == {("logger", "t"): ONE}
+
+
+def test_a_time_of_day_apart_from_its_date_is_no_sensor(tmp_path: Path) -> None:
+    content = "date,t,clock\n2026-01-05,1,10:00\n2026-01-05,2,11:00\n"
+    with pytest.raises(FileRefused, match=r"--time 'DATE\+clock'"):
+        read(tmp_path, content)
+    assert len(read(tmp_path, content, time_column="DATE+clock")["logger", "t"]) == 2

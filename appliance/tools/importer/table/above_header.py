@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from appliance.names.from_tags import switch_value
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.numbers import Kind, value_shape
 from appliance.tools.importer.refusal import another_table, quoted
@@ -58,6 +59,22 @@ def note_left_out(above: Sequence[Row], below: Sequence[Row], separator: str) ->
     line, cells = found[0]
     more = f"; so are {len(found) - 1} more" if len(found) > 1 else ""
     return f"line {line} is left out because it does not fit the table: {quoted(separator.join(cells))}{more}"
+
+
+def is_title(cells: Sequence[str]) -> bool:
+    """Return whether a row is a label and a value, or several labels that are each followed by a time."""
+    filled = [cell for cell in cells if cell]
+    labels = filled[::2]
+    if len(filled) % 2 or not all(label.lstrip("# ")[:1].isalpha() for label in labels):
+        return False
+    if _makeup(labels).text_count < len(labels) or switch_value(labels[0]) is not None:
+        return False
+    return len(labels) == 1 or len(_makeup(filled[1::2]).times) == len(labels)
+
+
+def has_time(cells: Sequence[str]) -> bool:
+    """Return whether a row has a time, written or since 1970."""
+    return bool(_makeup(cells).times)
 
 
 def is_fragment(cells: Sequence[str]) -> bool:

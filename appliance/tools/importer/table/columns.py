@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Final
 
@@ -17,7 +18,7 @@ from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.time_plan import TimePlan, may_be_epoch
 from appliance.tools.importer.table.written_times import time_shape
-from appliance.tools.importer.units_of_measure import split_unit, without_square_brackets
+from appliance.tools.importer.units_of_measure import split_units, without_square_brackets
 from appliance.util.spreadsheet_text import from_spreadsheet
 
 _SENSOR_NAMES_TEXT: Final = """
@@ -34,6 +35,9 @@ METRIC_NAMES: Final = frozenset(_METRIC_NAMES_TEXT.split())
 """Names of columns that hold the metric of each row."""
 
 UNIT_NAMES: Final = frozenset(("unit", "units", "unit_of_measurement"))
+
+PLAIN_VALUE: Final = "value"
+"""The name of a value column that adds nothing to the name of the metric, if another column holds metrics."""
 
 ROW_NUMBERS: Final = frozenset(
     ("", "#", "id", "entry_id", "table", "index", "no", "no.", "nr", "nr.", "row", "record")
@@ -97,6 +101,8 @@ class ValueColumn:
 
     is_boolean: bool = False
     holds: Holds = Holds.NUMBERS
+    unit_place: int | None = None
+    """The column that holds the unit of each reading, if there is one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +119,9 @@ class ColumnPlan:
     decimal: str
     gap_number: float | None = None
     """The number that stands for a missing reading."""
+
+    has_sensor_per_unit: bool = False
+    """Whether --sensor-column names a column of units."""
 
     reasons: tuple[str, ...] = field(default=(), compare=False)
     """Why each column in `left_out` is not read. Empty if an option says so."""
@@ -141,6 +150,7 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
             values = _history_columns(layout, table, others, options)
         else:
             values = _value_columns(layout, _value_indexes(layout, table, others, options))
+        values = _with_unit_places(values, sorted(index for index in keys if folded[index] in UNIT_NAMES))
     if not values and layout.form is not TableForm.INFLUX:
         _refuse_without_values(names, table, times, keys)
     if options.metric and len(values) > 1:
@@ -166,6 +176,7 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
         left_out,
         _decimal_of_values(layout, table, values, options),
         DWD_GAP if DWD_TIMES.intersection(folded) else None,
+        any(folded[index] in UNIT_NAMES for index in sensors),
         reasons,
     )
 
@@ -345,7 +356,7 @@ def _value_columns(layout: Layout, indexes: Sequence[int]) -> tuple[ValueColumn,
     if not layout.header_line and len(indexes) == 1:
         return (ValueColumn(indexes[0], "value", ""),)
     whole = {index: from_spreadsheet(layout.names[index]) for index in indexes}
-    split = {index: split_unit(name) for index, name in whole.items()}
+    split = dict(zip(whole, split_units(list(whole.values())), strict=True))
     short = Counter(name for name, _ in split.values())
     columns: list[ValueColumn] = []
     numbers: Counter[str] = Counter()
@@ -360,6 +371,26 @@ def _value_columns(layout: Layout, indexes: Sequence[int]) -> tuple[ValueColumn,
         taken.add(unique)
         columns.append(ValueColumn(index, unique, unit))
     return tuple(columns)
+
+
+def _with_unit_places(values: Sequence[ValueColumn], places: Sequence[int]) -> tuple[ValueColumn, ...]:
+    """Tell each column of readings which of the columns of units at these places is its own.
+
+    A unit follows its readings, unless it stands before them all. A column `value` takes it alone. The unit in a
+    header stays.
+    """
+    if not places:
+        return tuple(values)
+    named = [one.place for one in values if one.name.casefold() == PLAIN_VALUE]
+
+    def unit_place(column: ValueColumn) -> int | None:
+        if len(named) == len(places) == 1:
+            return places[0] if column.place in named else None
+        if places[0] < values[0].place:
+            return places[bisect(places, column.place) - 1]
+        return places[after] if (after := bisect(places, column.place)) < len(places) else None
+
+    return tuple(one if one.unit else replace(one, unit_place=unit_place(one)) for one in values)
 
 
 def _decimal_of_values(

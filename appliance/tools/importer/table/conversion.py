@@ -14,6 +14,7 @@ from appliance.tools.importer.refusal import column_label
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import Holds
+from appliance.tools.importer.table.device_columns import DeviceGuard
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.mixed_cells import Guesses, mark_texts
 from appliance.tools.importer.table.mixing import MixingGuard
@@ -54,6 +55,7 @@ class Converter:
             is_plain=plan.layout.form is TableForm.PLAIN,
         )
         self._mixing = MixingGuard(plan, options)
+        self._devices = DeviceGuard(plan, options)
         self._guesses = Guesses(collected)
         self._short_rows = ShortRows(plan)
         names = " + ".join(plan.layout.names[index] for index in plan.times.columns)
@@ -70,6 +72,7 @@ class Converter:
         self.row_count += int(is_good.sum())
         good = np.flatnonzero(is_good)
         self._mixing.check(block, good, sources, times)
+        self._devices.add(block, good, sources, times)
         self._sources.note_times(sources[good], times[good])
         for number, column in enumerate(self.plan.columns.values):
             cells = block.columns[column.place]
@@ -123,4 +126,10 @@ class Converter:
 
     def finish(self) -> tuple[str, ...]:
         """Check what only all rows together show. Return notes for the user, which may be empty."""
-        return self._sources.check_spans(), self._short_rows.note(), *self._guesses.notes()
+        self._devices.finish()
+        return (
+            self._sources.check_spans(),
+            self._short_rows.note(),
+            self._times.note(),
+            *self._guesses.notes(),
+        )

@@ -11,6 +11,13 @@ from typing import Final
 from appliance.tools.importer.units_of_measure import known_unit
 
 _UNIT_OF_TIMES: Final = re.compile(r"(?:UTC|GMT)(?: ?[-+][\d:]{1,5})?|(?i:local time)")
+_BRACKETED: Final = re.compile(r"\[[^\[\]]*\]|\([^()]*\)")
+
+_ALSO_NAMES: Final = frozenset(("t", "h", "d", "m", "s", "in", "min", "pH", "UV", "uv"))
+"""Units that are also usual names of columns."""
+
+_KINDS_OF_CHANNELS: Final = frozenset(("Counter", "Analog", "Status"))
+"""The words that SMA's inverters write between the names and the units."""
 
 
 def holds_units(row: Sequence[str], header: Sequence[str]) -> bool:
@@ -24,6 +31,36 @@ def holds_units(row: Sequence[str], header: Sequence[str]) -> bool:
     if not any(map(_UNIT_OF_TIMES.fullmatch, cells)) or any(cell[:1].isdigit() for cell in cells):
         return False
     return all(header) and 2 * sum(bool(known_unit(cell)) for cell in cells) >= max(len(cells) - 1, 1)
+
+
+def is_only_units(row: Sequence[str], names_time: Callable[[str], bool]) -> bool:
+    """Return whether a row has the name or the format of the times in its first cell, and else only units."""
+    if not any(map(str.isalpha, row[0])) or any(map(str.isdigit, row[0])):
+        return False
+    cells = [cell for cell in row[1:] if cell and not names_time(cell)]
+    units = [cell for cell in cells if known_unit(cell) or _BRACKETED.fullmatch(cell)]
+    return not set(units) <= _ALSO_NAMES and (units == cells or "yyyy" in row[0].casefold())
+
+
+def names_above_units(
+    above: Sequence[Sequence[str]], units: Sequence[str], names_time: Callable[[str], bool]
+) -> tuple[str, ...] | None:
+    """Return names with their units. `above` are the rows that may name the columns, the nearest first.
+
+    The nearest row gives the names. Further ones are put before them if they tell more columns apart.
+    """
+    rows = [row for row in above if 2 * sum(cell in _KINDS_OF_CHANNELS for cell in row) < sum(map(bool, row))]
+    if not rows or not all(any(map(str.isalpha, cell)) for cell in rows[0][1:] if cell):
+        return None
+    suffixes = [
+        f" [{cell.strip('[]()')}]" if cell and not names_time(cell) else f" {cell}" for cell in units[1:]
+    ]
+    names = [f"{name}{suffix}".strip() for name, suffix in zip_longest(rows[0][1:], suffixes, fillvalue="")]
+    for row in rows[1:]:
+        longer = [f"{first} {name}".strip() for first, name in zip_longest(row[1:], names, fillvalue="")]
+        if len(set(longer) - {""}) > len(set(names) - {""}):
+            names = longer
+    return rows[0][0] or units[0], *names
 
 
 def joined_names(

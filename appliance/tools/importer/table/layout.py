@@ -10,18 +10,31 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
+from itertools import islice, takewhile
 from typing import Final
 
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.numbers import Kind, value_shape
-from appliance.tools.importer.refusal import FileRefused, NoTable, quoted
-from appliance.tools.importer.table.above_header import first_reading, is_fragment, note_left_out
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table.above_header import (
+    first_reading,
+    has_time,
+    is_fragment,
+    is_title,
+    note_left_out,
+)
 from appliance.tools.importer.table.blocks import Row, read_rows
-from appliance.tools.importer.table.header_rows import holds_units, joined_names
-from appliance.tools.importer.table.number_times import NUMBER_SHAPE, is_epoch
+from appliance.tools.importer.table.header_rows import (
+    holds_units,
+    is_only_units,
+    joined_names,
+    names_above_units,
+)
+from appliance.tools.importer.table.no_table import no_table
+from appliance.tools.importer.table.number_times import NUMBER_SHAPE, is_epoch, read_number_times
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.stated_zone import StatedZone, find_stated_zone
-from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape, words_hint
+from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
 
 COLUMNS_MAX: Final = 100_100
 """The most series that a cluster can hold, and some columns for times and names."""
@@ -31,6 +44,9 @@ SEPARATOR_LINE: Final = re.compile(r"sep=(.)\n?", re.IGNORECASE)
 
 ROWS_BELOW_HEADER_MAX: Final = 3
 """The most rows, such as one of units, between the header and the first reading."""
+
+TITLES_MAX: Final = 50
+"""The most rows below a header that are searched for one that is no title."""
 
 _TIME_WORDS_TEXT: Final = """
     time timestamp date datetime when created updated changed recorded measured epoch unixtime ts utc datum
@@ -49,6 +65,7 @@ SHORT_TIME_NAMES: Final = frozenset(("", "t", "dt", "unix", "s", "sec", "seconds
 """Names that mark a first column as times only if its numbers can be times since 1970."""
 
 _WORDS: Final = re.compile(r"[^\W\d_]+")
+_NUMBERED_COLUMN: Final = re.compile(r"column ([1-9]\d{0,5})", re.ASCII | re.IGNORECASE)
 _CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
@@ -121,14 +138,18 @@ def split_beginning(beginning: str, separator: str = "") -> tuple[str, list[Row]
     return separator, list(read_rows(beginning, separator))
 
 
-def find_layout(rows: Sequence[Row], separator: str, time_column: str = "") -> Layout:
-    """Return the layout of the table that begins with these rows. `time_column` is the value of --time."""
+def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> Layout:
+    """Return the layout of the table that begins with these rows."""
     if _is_wide_export(rows):
         (_, sensors), (line, metrics) = [row for row in rows if any(row[1])][:2]
         return Layout(separator, tuple(metrics), line, line, 0, tuple(sensors))
     filled = [(line, cells) for line, row in rows if any(cells := [cell.strip() for cell in row])]
-    header = _find_header(filled, time_column)
-    layout = _without_header(filled, separator) if header is None else _with_header(filled, header, separator)
+    header = _find_header(filled, options.time_column)
+    layout = _with_units_below(filled, separator) or (
+        _without_header(filled, separator, options)
+        if header is None
+        else _with_header(filled, header, separator)
+    )
     skipped = [row for row in filled if row[0] <= layout.skipped_lines and row[0] != layout.header_line]
     above = [row for row in skipped if not layout.header_line or row[0] < layout.header_line]
     return replace(
@@ -191,6 +212,31 @@ def _with_header(rows: Sequence[Row], header: int, separator: str) -> Layout:
     return Layout(separator, names, line, line, header)
 
 
+def _with_units_below(rows: Sequence[Row], separator: str) -> Layout | None:
+    """Return the layout if the row above the first reading has only units, and the rows above that the names."""
+    first = next((index for index, (_, cells) in enumerate(rows) if has_time(cells[:1])), 0)
+    if first < 2 or not is_only_units(rows[first - 1][1], names_time):
+        return None
+    (_, nearest), (line, units) = rows[first - 2 : first]
+    above = list(takewhile(lambda cells: not cells[0], (cells for _, cells in rows[first - 2 :: -1])))
+    if not above and _words_of(nearest[0]) and _words_of(nearest[0]) <= TIME_WORDS:
+        above = [nearest]
+    is_joined = len(above) == 1 and joined_names(nearest, units, names_time)
+    if is_joined or holds_units(units, nearest) or not (names := names_above_units(above, units, names_time)):
+        return None
+    time_index = 0 if is_epoch(rows[first][1][0]) else None
+    layout = Layout(
+        separator,
+        _trimmed(names),
+        line,
+        line,
+        first - 2,
+        time_index=time_index,
+        repeated_names=_trimmed(units),
+    )
+    return replace(layout, note=f"line {line} holds units, and the names stand above it")
+
+
 def _trimmed(names: Sequence[str]) -> tuple[str, ...]:
     """Return the names up to the last one that is not empty."""
     return tuple(names[: max((index for index, name in enumerate(names) if name), default=0) + 1])
@@ -201,9 +247,12 @@ def _find_header(rows: Sequence[Row], time_column: str) -> int | None:
     shapes = [shapes_of(row) for _, row in rows]
     chosen = {part.strip().casefold() for part in (time_column, *time_column.split("+"))} - {""}
     found = None
+    has_readings = False
     for index, (line, row) in enumerate(rows):
-        if found is not None and line > rows[found][0] + ROWS_BELOW_HEADER_MAX:
+        if found is not None and has_readings and line > rows[found][0] + ROWS_BELOW_HEADER_MAX:
             break
+        if found is not None and not is_title(row) and any(cell[:1].isdigit() for cell in row):
+            has_readings = True
         if found is not None and index == found + 1 and holds_units(row, rows[found][1]):
             continue
         if found is not None and row == rows[found][1]:
@@ -211,11 +260,19 @@ def _find_header(rows: Sequence[Row], time_column: str) -> int | None:
             continue
         below = shapes[index + 1 : index + ROWS_BELOW_HEADER_MAX + 2]
         is_reading = any(time_shape(shape) for shape in shapes[index])
-        if not is_reading and any(
-            _is_time_header(name, column, below, chosen) for column, name in enumerate(row)
-        ):
+        if is_reading or not _names_times_below(row, below, chosen):
+            continue
+        # The date in a title such as `Start Date,03/30/2024` does not make a header of the row above it.
+        further = range(index + 1, min(index + TITLES_MAX, len(rows)))
+        untitled = islice((shapes[one] for one in further if not is_title(rows[one][1])), len(below))
+        if not (readings := list(untitled)) or _names_times_below(row, readings, chosen):
             found = index
+            has_readings = False
     return found
+
+
+def _names_times_below(row: Sequence[str], below: Sequence[Sequence[str]], chosen: set[str]) -> bool:
+    return any(_is_time_header(name, column, below, chosen) for column, name in enumerate(row))
 
 
 def _is_time_header(name: str, column: int, below: Sequence[Sequence[str]], chosen: set[str]) -> bool:
@@ -233,22 +290,30 @@ def _can_be_time(shape: str, is_named: bool) -> bool:
     return is_named and NUMBER_SHAPE.fullmatch(shape) is not None
 
 
-def _without_header(filled: Sequence[Row], separator: str) -> Layout:
+def _without_header(filled: Sequence[Row], separator: str, options: ImportOptions) -> Layout:
     """Return the layout of a file that has no header, or one that names no time."""
     for index, (_, cells) in enumerate(filled):
         times = [time_shape(shape) for shape in shapes_of(cells)]
         # A date in words is a title unless the row also has a number.
-        if any(one and (not one.month or _has_number(cells)) for one in times):
+        if any(one and (not one.month or _has_number(cells)) for one in times) and not is_title(cells):
             first = index
             while times[0] and first and is_epoch(filled[first - 1][1][0]):
                 first -= 1
             return _from_first_reading(filled, first, separator, None)
+    place = int(chosen[1]) - 1 if (chosen := _NUMBERED_COLUMN.match(options.time_column.strip())) else 0
     for index, (_, cells) in enumerate(filled):
-        if len(cells) > 1 and is_epoch(cells[0]):
-            return _from_first_reading(filled, index, separator, 0)
+        if len(cells) > max(place, 1) and _is_number_time(cells[place], options.time_unit):
+            return _from_first_reading(filled, index, separator, place)
         if index > ROWS_BELOW_HEADER_MAX and NUMBER_SHAPE.fullmatch(shapes_of(cells)[0]):
             break
-    raise _no_table(filled, separator)
+    raise no_table(filled, separator, names_time)
+
+
+def _is_number_time(cell: str, unit: str) -> bool:
+    """Return whether a cell is a time since 1970, or one in the unit that --time-unit names."""
+    if unit and NUMBER_SHAPE.fullmatch(shapes_of([cell])[0]) and read_number_times([cell], unit).is_good[0]:
+        return True
+    return is_epoch(cell)
 
 
 def _has_number(cells: list[str]) -> bool:
@@ -276,19 +341,10 @@ def _names_columns(header: Sequence[str], reading: Sequence[str]) -> bool:
         if value_shape(shape).kind is Kind.NUMBER
     ]
     is_named = all(index < len(header) and header[index] for index in numbers if index)
-    return len(header) > 1 and any(header[1:]) and is_named and not is_fragment(header)
-
-
-def _no_table(above: Sequence[Row], separator: str) -> NoTable:
-    """Return the refusal of rows without a time."""
-    if not above:
-        return NoTable("it holds no rows")
-    has_header = any(map(names_time, above[0][1]))
-    if has_header and len(above) == 1:
-        return NoTable("it has a header and no readings")
-    line, row = above[1] if has_header else above[0]
-    return NoTable(
-        f"line {line}: {quoted(separator.join(row))} has no time that can be read. Times are like "
-        "2026-01-31 12:00:00 or 31.01.2026 12:00, or seconds since 1970 in the first column or below the name timestamp"
-        f"{words_hint(separator.join(row))}"
+    return (
+        len(header) > 1
+        and any(header[1:])
+        and is_named
+        and not is_fragment(header)
+        and not (is_title(header) and has_time(header))
     )

@@ -11,12 +11,14 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import ROW_NUMBERS
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.survey import TablePlan
+from appliance.tools.importer.table.written_times import is_clock
 
 SAMPLE_ROWS: Final = 1_000
 PLAIN_REPEATS_SHARE: Final = 0.4
@@ -84,6 +86,11 @@ def _check_alike(
     """Raise FileRefused if the cell at one of the places `repeated` differs from the next."""
     for row in repeated.tolist():
         first, second = (cell.strip() for cell in cells[row : row + 2])
+        if first != second and all(map(is_clock, shapes_of([first, second]))):
+            raise FileRefused(
+                f"lines {lines[row]} and {lines[row + 1]} differ in the time of day in column {quoted(name)}: name it "
+                f"with the column of the dates, as in --time {quoted(f'DATE+{name}')}, or --leave-out {quoted(name)}"
+            )
         if first and second and first != second:
             raise FileRefused(
                 f"lines {lines[row]} and {lines[row + 1]} have the same time, and {quoted(first)} and "

@@ -10,6 +10,7 @@ from appliance.names.from_tags import metric_name, sensor_name, series_name
 from appliance.tools.importer.table.columns import (
     AGGREGATION,
     METRIC_NAMES,
+    PLAIN_VALUE,
     UNIT_NAMES,
     ColumnPlan,
     Naming,
@@ -17,9 +18,6 @@ from appliance.tools.importer.table.columns import (
 )
 from appliance.tools.importer.units_of_measure import known_unit
 from appliance.util.spreadsheet_text import from_spreadsheet
-
-PLAIN_VALUE: Final = "value"
-"""The name of a value column that adds nothing to the name of the metric, if another column holds metrics."""
 
 _BETWEEN_TAGS: Final = re.compile(r"(?<!\\),")
 _AFTER_KEY: Final = re.compile(r"(?<!\\)=")
@@ -40,7 +38,12 @@ def name_series(
     if plan.naming in (Naming.INFLUX_1, Naming.INFLUX_2):
         return *_name_as_line(plan, keys, column.name), ""
     cells = {name: from_spreadsheet(cell.strip()) for name, cell in zip(plan.key_names, keys, strict=True)}
-    return _name_by_columns(cells, column, file_sensor)
+    unit = column.unit
+    if column.unit_place is not None:
+        cell = from_spreadsheet(keys[plan.keys.index(column.unit_place)].strip())
+        # A number is a flat or a device, and no unit of measure.
+        unit = "" if plan.has_sensor_per_unit and cell.isdecimal() else known_unit(cell) or cell
+    return *_name_by_columns(plan, cells, column, file_sensor), unit
 
 
 def _name_as_line(plan: ColumnPlan, keys: tuple[str, ...], field: str) -> tuple[str, str]:
@@ -63,19 +66,20 @@ def _take(cells: list[tuple[str, str]], wanted: str) -> str:
     return "" if index is None else cells.pop(index)[1]
 
 
-def _name_by_columns(cells: Mapping[str, str], column: ValueColumn, file_sensor: str) -> tuple[str, str, str]:
-    known = METRIC_NAMES | UNIT_NAMES | {AGGREGATION}
+def _name_by_columns(
+    plan: ColumnPlan, cells: Mapping[str, str], column: ValueColumn, file_sensor: str
+) -> tuple[str, str]:
+    known = METRIC_NAMES | {AGGREGATION} | (frozenset() if plan.has_sensor_per_unit else UNIT_NAMES)
     sensors = [cell for name, cell in cells.items() if name not in known]
     metrics = [cell for name, cell in cells.items() if name in METRIC_NAMES]
     if not all(sensors) or not all(metrics):
-        return "", "", ""
+        return "", ""
     if metrics and column.name.casefold() != PLAIN_VALUE:
         metrics.append(column.name)
     if aggregation := cells.get(AGGREGATION):
         metrics.append(aggregation)
-    units = [known_unit(cell) or cell for name, cell in cells.items() if name in UNIT_NAMES and cell]
     sensor = "/".join(sensors) or file_sensor
-    return sensor_name(sensor), metric_name(".".join(metrics) or column.name), (units or [column.unit])[0]
+    return sensor_name(sensor), metric_name(".".join(metrics) or column.name)
 
 
 def _tags(text: str) -> dict[str, str]:

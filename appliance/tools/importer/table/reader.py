@@ -118,7 +118,7 @@ def _first_layout(text: OpenText, options: ImportOptions, grid: Grid | None) -> 
     layout = plain_layout(beginning, options)
     if layout is None:
         separator, rows = split_beginning(beginning, grid.separator if grid else "")
-        layout = influx_layout(rows, separator) or find_layout(rows, separator, options.time_column)
+        layout = influx_layout(rows, separator) or find_layout(rows, separator, options)
     if grid and not layout.sensors:
         return replace(layout, names=layout.names + ("",) * (grid.width - len(layout.names)))
     return layout

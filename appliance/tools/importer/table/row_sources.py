@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from appliance.tools.importer.cells import Distinct, distinct_cells
 from appliance.tools.importer.collected import Collected
-from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.refusal import FileRefused, Unreadable, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import UNIT_NAMES, ColumnPlan, Holds, Naming
@@ -137,7 +137,6 @@ class RowSources:
             number = self._collected.number_of(
                 self._options.sensor or sensor,
                 self._options.metric or metric,
-                unit,
                 is_text=column.holds is Holds.TEXT,
             )
             if number in found:
@@ -150,7 +149,8 @@ class RowSources:
                 origin = {"": f"{sensor} {metric}"}
             other = self._origins.setdefault(number, origin)
             if other is not origin and other != origin:
-                self._refuse_mixed(other, origin, line)
+                self._check_same(other, origin, line)
+            self._collected.set_unit(number, unit)
             found[number] = None
         return list(found)
 
@@ -160,10 +160,22 @@ class RowSources:
         units = [known_unit(cell) for name, cell in cells.items() if name in UNIT_NAMES]
         return self._collected.number_of(self._options.sensor, self._options.metric, next(iter(units), ""))
 
+    def _check_same(self, first: dict[str, str], second: dict[str, str], line: int) -> None:
+        """Refuse two sources of one series, unless they differ only in that one states no unit."""
+        unstated = {name for name in UNIT_NAMES if not first.get(name) or not second.get(name)}
+        first, second = ({name: one[name] for name in one if name not in unstated} for one in (first, second))
+        if first != second:
+            self._refuse_mixed(first, second, line)
+
     def _refuse_mixed(self, first: dict[str, str], second: dict[str, str], line: int) -> None:
         """Refuse the file because two sources would share a series."""
         column = next(name for name, cell in first.items() if cell != second.get(name))
         both = f"{quoted(first[column])} from {quoted(second.get(column, ''))}"
+        if column in UNIT_NAMES and not self._plan.has_sensor_per_unit:
+            raise Unreadable(
+                f"line {line}: column {quoted(column)} tells {both}: --sensor-column {quoted(column)} makes a series "
+                f"of each, --leave-out {quoted(column)} one of both"
+            )
         option = "--sensor" if self._options.sensor else "--metric"
         if not column:
             raise FileRefused(

@@ -56,6 +56,12 @@ class RowTimes:
             times[rows] = self._clock.to_utc(times[rows], sources[rows])
         return times, is_good[cells.rows]
 
+    def note(self) -> str:
+        """Return a note if the order of rows in a repeated hour was assumed. Else return an empty text."""
+        if not self._clock.has_paired:
+            return ""
+        return "the hour that the clock repeats in autumn has each time twice: the two rows are taken in their order"
+
     def _read_group(self, shape: str, cells: list[str]) -> tuple[Times | None, bool]:
         """Return the times of cells of one shape, and whether they are local times."""
         unit = self._plan.unit

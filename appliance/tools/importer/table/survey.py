@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from appliance.tools.importer.refusal import another_table
+from appliance.tools.importer.cells import shapes_of
+from appliance.tools.importer.numbers import Kind, value_shape
+from appliance.tools.importer.refusal import Unreadable, another_table, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import ColumnPlan, plan_columns, plan_wide_columns
@@ -40,6 +42,8 @@ class Survey:
         self._now_unix_nano = now_unix_nano
         self._stats = self._no_stats(frozenset())
         self._time_columns: tuple[int, ...] = ()
+        self._untimed_count = 0
+        self._first_untimed_line = 0
         self._dates = DateEvidence(now_unix_nano)
 
     def only_readings(self, block: Block, *, is_unfinished: bool) -> Block:
@@ -93,6 +97,12 @@ class Survey:
             columns = plan_wide_columns(names, self._layout.sensors, self._stats, self._options)
         else:
             columns = plan_columns(self._layout, self._stats, times, self._options)
+        if self._untimed_count:
+            untimed = (
+                f"warning: {self._untimed_count} rows have numbers and no time, the first in line "
+                f"{self._first_untimed_line}, and are left out"
+            )
+            note = f"{note}; {untimed}" if note else untimed
         return TablePlan(self._layout, times, columns, note)
 
     def _leave_out(self, block: Block, index: int) -> None:
@@ -103,7 +113,21 @@ class Survey:
             row = tuple(one.strip() for one in block.row(index))
             if row[1 : len(names)] != names[1:]:
                 raise another_table(block.lines[index])
+        if not cell:
+            self._note_untimed(block, index)
         self.rows_left_out += 1
+
+    def _note_untimed(self, block: Block, index: int) -> None:
+        """Count a row that has numbers and no time. Raise Unreadable if it lacks only its date."""
+        clock = block.cell(index, self._time_columns[-1]).strip()
+        if clock[:1].isdigit() and not self._options.skips_bad_cells:
+            raise Unreadable(
+                f"line {block.lines[index]}: the row has the time of day {quoted(clock)} and no date: fill in the "
+                "dates, or leave such rows out with --skip-bad"
+            )
+        if any(value_shape(shape.strip()).kind is Kind.NUMBER for shape in shapes_of(block.row(index))):
+            self._untimed_count += 1
+            self._first_untimed_line = self._first_untimed_line or block.lines[index]
 
     def _no_stats(self, time_indexes: frozenset[int]) -> TableStats:
         """Return empty facts. They will hold the range of numbers at these places, and below names of times."""

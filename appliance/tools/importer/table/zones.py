@@ -1,12 +1,14 @@
 """Converts local times to UTC, also in the hours when clocks change.
 
 Invariant: an hour that the clock repeats in autumn is resolved by the order of the rows, separately for each source.
+The rows may run through the hour twice, or be sorted by local time and have each of its times twice.
 A time that the clock skips in spring is refused, because the file cannot be in that zone.
 """
 
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final
@@ -15,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.times.calendar_windows import find_zone
-from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS, SECOND_NS
 
 GRID_NS: Final = 15 * 60 * SECOND_NS
 """Clocks change only at multiples of a quarter of an hour."""
@@ -73,12 +75,21 @@ class _Wall:
     descends: bool = False
     """Whether the rows go from the newest to the oldest."""
 
+    has_twins: bool = False
+    """Whether the last time outside the repeated hour had several rows. Two such rows then prove nothing."""
+
+    is_paired: bool = False
+    """Whether this row is in the other pass only because it has the time of the row before it."""
+
 
 @dataclass
 class WallClock:
     """Converts local times to nanoseconds since the epoch, one block after another."""
 
     zone: Zone
+    has_paired: bool = False
+    """Whether rows were sorted by local time, so that the order of two with one time was assumed."""
+
     _offsets: dict[int, tuple[int, int]] = field(default_factory=dict)
     _last: dict[int, _Wall] = field(default_factory=dict)
 
@@ -98,9 +109,9 @@ class WallClock:
             if self.zone.fixed_ns is None and len(wall):
                 self._keep_last(wall, sources)
             return wall - first
-        is_second = np.fromiter(
-            map(self._follow, sources.tolist(), wall.tolist(), is_repeated.tolist()), np.bool_, len(wall)
-        )
+        turning = _turning(sources[is_repeated].tolist(), wall[is_repeated].tolist())
+        rows = zip(sources.tolist(), wall.tolist(), is_repeated.tolist(), strict=True)
+        is_second = np.fromiter((self._follow(*row, turning) for row in rows), np.bool_, len(wall))
         return wall - np.where(is_second, second, first)
 
     def _offsets_of(self, wall: NDArray[np.int64]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
@@ -130,24 +141,43 @@ class WallClock:
         for source, index in zip(found.tolist(), indexes.tolist(), strict=True):
             self._last[source] = _Wall(int(wall[len(wall) - 1 - index]))
 
-    def _follow(self, source: int, wall_ns: int, is_repeated: bool) -> bool:
+    def _follow(self, source: int, wall_ns: int, is_repeated: bool, turning: set[tuple[int, int]]) -> bool:
         """Return whether this row is from the second time that the clock shows this local time."""
         last = self._last.get(source)
         step_ns = wall_ns - last.wall_ns if last else 0
         descends = last is not None and last.descends
+        has_twins = last is not None and (last.has_twins if is_repeated else step_ns == 0)
+        is_paired = False
         if not is_repeated:
             is_second = False
         elif last is None or not last.is_repeated or abs(step_ns) >= HOUR_NS:
             # If the previous row is later, the rows go from the newest to the oldest.
             descends = step_ns < 0
             is_second = descends
+        elif step_ns == 0 and abs(last.step_ns) >= HOUR_NS and (source, wall_ns // DAY_NS) not in turning:
+            # With hourly readings, a repeated time means that the clock went back.
+            is_second = not descends
+            is_paired = True
         elif step_ns == 0:
-            # With hourly readings, a repeated time means that the clock went back. With more frequent ones it may
-            # not.
-            is_second = not descends if abs(last.step_ns) >= HOUR_NS else last.is_second
+            is_sorted = not has_twins and (source, wall_ns // DAY_NS) not in turning
+            is_paired = last.is_paired or (is_sorted and last.is_second == descends)
+            is_second = not descends if is_paired else last.is_second
+            self.has_paired |= is_paired
+        elif (step_ns < 0) == descends:
+            is_second = descends if last.is_paired else last.is_second
         else:
             # The clock changed where the times go against their usual direction.
-            is_second = last.is_second if (step_ns < 0) == descends else not descends
+            is_second = not descends
         kept_step_ns = step_ns or (last.step_ns if last else 0)
-        self._last[source] = _Wall(wall_ns, kept_step_ns, is_repeated, is_second, descends)
+        self._last[source] = _Wall(
+            wall_ns, kept_step_ns, is_repeated, is_second, descends, has_twins, is_paired
+        )
         return is_second
+
+
+def _turning(sources: list[int], wall: list[int]) -> set[tuple[int, int]]:
+    """Return the source and the day of repeated hours whose rows go both forwards and backwards in time."""
+    times: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
+    for source, wall_ns in zip(sources, wall, strict=True):
+        times[source, wall_ns // DAY_NS].append(wall_ns)
+    return {key for key, found in times.items() if found not in (sorted(found), sorted(found, reverse=True))}

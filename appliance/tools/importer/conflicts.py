@@ -1,0 +1,42 @@
+"""Readings that have the series and the time of a later one, and another value. A series keeps only one of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.tools.importer.readings import NO_READINGS, Readings, join
+
+EXAMPLES_MAX: Final = 10
+
+Differ = Callable[[Readings, Readings], NDArray[np.bool_]]
+"""A function that tells for each pair of readings whether their values differ."""
+
+
+class Conflicts(NamedTuple):
+    """The number of readings that gave way to another value, and the earliest of them."""
+
+    total: int = 0
+    earlier: Readings = NO_READINGS
+    later: Readings = NO_READINGS
+    """The reading that replaced each one of `earlier`."""
+
+    def plus(self, earlier: Readings, later: Readings) -> Conflicts:
+        """Return these conflicts and further ones."""
+        every = join([self.earlier, earlier])
+        first = np.lexsort((every.series, every.times))[:EXAMPLES_MAX]
+        return Conflicts(self.total + earlier.size, every.at(first), join([self.later, later]).at(first))
+
+
+def numbers_differ(first: Readings, second: Readings) -> NDArray[np.bool_]:
+    """Return which pairs of readings have different numbers. 1 equals 1.0, and NaN equals NaN."""
+    is_unequal = first.numbers() != second.numbers()
+    differ: NDArray[np.bool_] = np.where(
+        first.is_exact == second.is_exact,
+        (first.bits != second.bits) & (first.is_exact | is_unequal),
+        is_unequal,
+    )
+    return differ

@@ -1,0 +1,74 @@
+"""The unit of each column: in its header, in a row below the names, or in a column of units."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.reader import read_table
+from tests.tools.importer.table.test_files import NOW, TEN
+
+
+def units(folder: Path, header: str, cells: str) -> dict[str, str]:
+    path = folder / "a.csv"
+    path.write_text(f"{header}\n{TEN},{cells}\n")
+    with closing(Collected()) as collected:
+        read_table(
+            path, collected, ImportOptions(), file_sensor="a", now_unix_nano=NOW, on_progress=lambda _: None
+        )
+        return {series.metric: series.unit for series in collected.series}
+
+
+@pytest.mark.parametrize(
+    ("header", "cells", "expected"),
+    [
+        ("Out (°C),Usage,Unit,Cost (€)", "1,2,kWh,3", {"Out": "°C", "Usage": "kWh", "Cost": "€"}),
+        ("Usage,Units,Cost", "1,kWh,2", {"Usage": "kWh", "Cost": ""}),
+        ("t,unit,h,unit", "1,°C,2,%", {"t": "°C", "h": "%"}),
+        ("unit,t,unit,h", "°C,1,%,2", {"t": "°C", "h": "%"}),
+        ("low,high,unit", "1,2,°C", {"low": "°C", "high": "°C"}),
+        ("rssi,unit,value,battery", "1,°C,2,3", {"rssi": "", "value": "°C", "battery": ""}),
+    ],
+)
+def test_a_column_of_units_belongs_to_the_readings_beside_it(
+    tmp_path: Path, header: str, cells: str, expected: dict[str, str]
+) -> None:
+    assert units(tmp_path, f"time,{header}", cells) == expected
+
+
+@pytest.mark.parametrize(
+    ("header", "expected"),
+    [
+        ("I (A),I (B),I (C)", {"I (A)": "", "I (B)": "", "I (C)": ""}),
+        ("I [U],I [V],I [W]", {"I (U)": "", "I (V)": "", "I (W)": ""}),
+        ("Energy Wh (B),Voltage (A),Noise dB(A)", {"Energy Wh (B)": "", "Voltage (A)": "", "Noise dB(A)": ""}),
+        ("PV (V),PV (A),PV (W)", {"PV (V)": "V", "PV (A)": "A", "PV (W)": "W"}),
+        ("Current (A),Sent (B),Voltage (A) [V]", {"Current": "A", "Sent": "B", "Voltage (A)": "V"}),
+    ],
+)  # fmt: skip
+def test_a_phase_in_brackets_is_no_unit(tmp_path: Path, header: str, expected: dict[str, str]) -> None:
+    assert units(tmp_path, f"time,{header}", "1,2,3") == expected
+
+
+@pytest.mark.parametrize(
+    ("header", "expected"),
+    [
+        ("Tool 3\n,Roof,Roof\n,In,Out\n,Analog,Analog\nDD.MM.YYYY hh:mm,[Wh],[W]", {"In": "Wh", "Out": "W"}),
+        (",71,71\n,Total,Day\n,Counter,Analog\nTime,kWh,kWh", {"Total": "kWh", "Day": "kWh"}),
+        (
+            ",71,72\n,Total,Total\n,Counter,Counter\ndd/MM/yyyy,kWh,kWh",
+            {"71 Total": "kWh", "72 Total": "kWh"},
+        ),
+        (",Total,Riso\ndd.MM.yyyy,kWh,kOhm", {"Total": "kWh", "Riso (kOhm)": ""}),
+        (",Hall,Attic\ntime,t,h", {"t": "", "h": ""}),
+        (",Air,Humidity\ntime,°C,%", {"Air": "°C", "Humidity": "%"}),
+        ("Date,Air,Count\ndate,(°C),", {"Air": "°C", "Count": ""}),
+        (",Hall,Attic\ntime,°C,°C", {"Hall °C": "", "Attic °C": ""}),
+    ],
+)
+def test_names_stand_above_a_row_of_units(tmp_path: Path, header: str, expected: dict[str, str]) -> None:
+    assert units(tmp_path, header, "1,2") == expected

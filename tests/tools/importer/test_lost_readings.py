@@ -1,0 +1,114 @@
+"""Rows that share a series and a time: devices with numbers, the repeated hour of autumn, and several units."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from appliance.tools.importer.refusal import FileRefused
+from appliance.tools.importer.table import blocks
+from appliance.tools.importer.table.zones import parse_zone
+from tests.tools.importer.table.test_files import TEN, read, read_with_report
+
+ROME = parse_zone("Europe/Rome")
+
+
+def table(name: str, cells: str, minutes: str) -> str:
+    rows = zip(cells.split(), minutes.split(), strict=True)
+    return f"{name},time,t\n" + "".join(
+        f"{cell},2026-01-05 10:{minute:0>2},{n}.5\n" for n, (cell, minute) in enumerate(rows)
+    )
+
+
+@pytest.mark.parametrize("name", ["DeviceRowID", "Sensor No.", "idx", "id", "channel"])
+@pytest.mark.parametrize(
+    ("cells", "minutes"),
+    [("2 3 2 3", "0 0 5 5"), ("2 3 2 3", "0 1 5 6"), ("2 2 3 3", "0 5 1 6"), ("a b a b", "6 5 1 0")],
+)
+def test_devices_that_ran_at_the_same_time_need_an_option(
+    tmp_path: Path, name: str, cells: str, minutes: str
+) -> None:
+    content = table(name, cells, minutes)
+    with pytest.raises(FileRefused, match=f"--sensor-column '{name}'"):
+        read(tmp_path, content)
+    found = read(tmp_path, content, sensor_columns=(name,))
+    assert {key: len(rows) for key, rows in found.items()} == {(cell, "t"): 2 for cell in cells.split()}
+
+
+@pytest.mark.parametrize(
+    ("name", "cells"),
+    [
+        pytest.param("DeviceRowID", "2 2 3 3", id="a replaced device"),
+        pytest.param("Channel", "0.5 0.6 0.5 0.6", id="decimals"),
+        pytest.param("weather_id", "800 801 800 801", id="a measurement"),
+        pytest.param("id", " ".join(map(str, [*range(20), *range(20)])), id="row numbers that start again"),
+    ],
+)
+def test_other_numbers_do_not_split_a_table(tmp_path: Path, name: str, cells: str) -> None:
+    minutes = range(len(cells.split()))
+    assert len(read(tmp_path, table(name, cells, " ".join(map(str, minutes))))["logger", "t"]) == len(minutes)
+
+
+def test_devices_are_noticed_across_blocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(blocks, "block_characters", lambda _: 1)
+    with pytest.raises(FileRefused, match="has '2' and '3' during the same time"):
+        read(tmp_path, table("idx", "2 2 3 3", "0 5 1 6"))
+
+
+def autumn(rows: str) -> str:
+    return "time,t\n" + "".join(f"2025-10-26 {row}\n" for row in rows.split())
+
+
+@pytest.mark.parametrize("block_characters", [1, 1 << 20])
+@pytest.mark.parametrize("step", [1, -1])
+@pytest.mark.parametrize(
+    "rows",
+    ["01:30,1 02:00,2 02:00,4 02:30,3 02:30,5 03:00,6", "01:30,1 02:00,2 02:30,3 02:00,4 02:30,5 03:00,6"],
+)
+def test_both_passes_of_the_repeated_hour_are_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rows: str, step: int, block_characters: int
+) -> None:
+    monkeypatch.setattr(blocks, "block_characters", lambda _: block_characters)
+    found, report = read_with_report(tmp_path, autumn(" ".join(rows.split()[::step])), zone=ROME)
+    assert [value for _, value in found["logger", "t"]] == [1, 2, 3, 4, 5, 6]
+    assert bool(report.notes) == (rows.split() == sorted(rows.split()))
+
+
+@pytest.mark.parametrize(
+    ("rows", "times"),
+    [
+        ("01:30,1 02:00,2 02:00,2 02:30,3 02:00,4 02:30,5", "23:30 00:00 00:30 01:00 01:30"),
+        ("01:30,1 01:30,1 02:00,2 02:00,2 02:30,3 02:30,3", "23:30 00:00 00:30"),
+    ],
+)
+def test_a_copy_of_a_row_is_no_second_pass(tmp_path: Path, rows: str, times: str) -> None:
+    assert [
+        time[11:16] for time, _ in read(tmp_path, autumn(rows), zone=ROME)["logger", "t"]
+    ] == times.split()
+
+
+def test_rows_in_two_units_become_a_series_each(tmp_path: Path) -> None:
+    content = f"time,Volume,Unit\n{TEN},0.25,m³\n{TEN},2.81,kWh\n"
+    with pytest.raises(FileRefused, match="tells 'm³' from 'kWh': --sensor-column 'unit'"):
+        read(tmp_path, content)
+    found = read(tmp_path, content, sensor_columns=("unit",))
+    assert found == {("m³", "Volume"): [(TEN, 0.25)], ("kWh", "Volume"): [(TEN, 2.81)]}
+
+
+def test_a_row_may_lack_its_unit(tmp_path: Path) -> None:
+    assert len(read(tmp_path, f"time,t,unit\n2026-01-04,1,\n{TEN},2,°C\n")["logger", "t"]) == 2
+
+
+def test_a_time_of_day_without_its_date_is_refused(tmp_path: Path) -> None:
+    content = "Date,Time,t\n2026-01-05,10:00,1\n,10:10,2\n"
+    with pytest.raises(FileRefused, match="line 3: the row has the time of day '10:10' and no date"):
+        read(tmp_path, content)
+    assert read(tmp_path, content, skips_bad_cells=True) == {("logger", "t"): [(TEN, 1)]}
+
+
+def test_numbers_without_a_time_are_named(tmp_path: Path) -> None:
+    _, report = read_with_report(tmp_path, f"time,t\n,°C\n{TEN},1\n,2\n,3\n")
+    assert report.notes == (
+        "warning: 2 rows have numbers and no time, the first in line 4, and are left out",
+    )
