@@ -175,3 +175,7 @@ def test_a_time_of_day_apart_from_its_date_is_no_sensor(tmp_path: Path) -> None:
     with pytest.raises(FileRefused, match=r"--time 'DATE\+clock'"):
         read(tmp_path, content)
     assert len(read(tmp_path, content, time_column="DATE+clock")["logger", "t"]) == 2
+
+
+def test_numbered_columns_are_no_reading_in_the_unit_of_the_option(tmp_path: Path) -> None:
+    assert read(tmp_path, "0,1\n1767607200,21.5\n", time_unit="s", time_column="0") == {("logger", "1"): ONE}

@@ -31,7 +31,7 @@ from appliance.tools.importer.table.header_rows import (
     names_above_units,
 )
 from appliance.tools.importer.table.no_table import no_table
-from appliance.tools.importer.table.number_times import NUMBER_SHAPE, is_epoch, read_number_times
+from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, is_epoch, read_number_times
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.stated_zone import StatedZone, find_stated_zone
 from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
@@ -301,19 +301,22 @@ def _without_header(filled: Sequence[Row], separator: str, options: ImportOption
                 first -= 1
             return _from_first_reading(filled, first, separator, None)
     place = int(chosen[1]) - 1 if (chosen := _NUMBERED_COLUMN.match(options.time_column.strip())) else 0
-    for index, (_, cells) in enumerate(filled):
-        if len(cells) > max(place, 1) and _is_number_time(cells[place], options.time_unit):
-            return _from_first_reading(filled, index, separator, place)
-        if index > ROWS_BELOW_HEADER_MAX and NUMBER_SHAPE.fullmatch(shapes_of(cells)[0]):
-            break
+    # Times since 1970 come first: the header `0,1,2` of pandas is a time in most units too.
+    for unit in (BY_SIZE, options.time_unit):
+        for index, (_, cells) in enumerate(filled):
+            if len(cells) > max(place, 1) and _is_number_time(cells[place], unit):
+                return _from_first_reading(filled, index, separator, place)
+            if index > ROWS_BELOW_HEADER_MAX and NUMBER_SHAPE.fullmatch(shapes_of(cells)[0]):
+                break
     raise no_table(filled, separator, names_time)
 
 
 def _is_number_time(cell: str, unit: str) -> bool:
-    """Return whether a cell is a time since 1970, or one in the unit that --time-unit names."""
-    if unit and NUMBER_SHAPE.fullmatch(shapes_of([cell])[0]) and read_number_times([cell], unit).is_good[0]:
-        return True
-    return is_epoch(cell)
+    """Return whether a cell is a time in a unit. Without one, it is not."""
+    if unit == BY_SIZE:
+        return is_epoch(cell)
+    is_number = unit and NUMBER_SHAPE.fullmatch(shapes_of([cell])[0])
+    return bool(is_number and read_number_times([cell], unit).is_good[0])
 
 
 def _has_number(cells: list[str]) -> bool:
