@@ -82,6 +82,9 @@ BOUNDED_SUMS: Final = 12
 PAGE_KEYS: Final = 12
 """A login may need a secret of the page beside its cookie: see state/logins.py."""
 
+SERIES_FEEDS: Final = 12
+"""The cluster keeps the topics that feed series, and the limited users that retained messages: see mqtt/feeds.py."""
+
 LEVEL: Final = 12
 """The highest level that this version knows."""
 
@@ -105,6 +108,7 @@ REQUIRED: Final[Mapping[str, int]] = {
     "change_broker": BROKER,
     "set_discovery": DESCRIPTIONS,
     "set_owner_fields": DESCRIPTIONS,
+    "set_feeds": SERIES_FEEDS,
 }
 """The level that each kind of operation (a field of Operation.kind) needs. Kinds that are not listed need FIRST."""
 

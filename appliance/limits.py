@@ -163,6 +163,14 @@ DISCOVERED_BYTES_MAX: Final = 4 * MIB
 DISCOVERY_TOPIC_BYTES_MAX: Final = KIB
 """The longest topic of a discovery message that is stored."""
 
+FEEDS_BYTES_MAX: Final = 4 * MIB
+"""The total size of the records of the MQTT topics that feed series. Every node keeps them in memory."""
+
+FEED_OVERHEAD_BYTES: Final = 100
+"""The size with which such a record counts besides its names and its filter."""
+
+FEED_FILTER_BYTES_MAX: Final = KIB
+
 DESCRIBED_PER_OPERATION_MAX: Final = 250
 """The number of series that one operation of the log describes, and so the most of one discovery message."""
 

@@ -64,6 +64,10 @@ ROWS: Final = (
         f"{limits.DISCOVERED_SERIES_MAX:,}, with {size(limits.DISCOVERED_BYTES_MAX)} of descriptions",
     ),
     (
+        "Topics that feed series, kept for [limited MQTT users](broker.md#the-series-of-a-limited-user)",
+        f"{size(limits.FEEDS_BYTES_MAX)}. A series counts {limits.FEED_OVERHEAD_BYTES} bytes more than its names",
+    ),
+    (
         "One message by gRPC",
         f"{size(limits.MESSAGE_BYTES_MAX)}, {limits.READINGS_PER_REQUEST_MAX:,} readings, "
         f"{limits.SERIES_PER_REQUEST_MAX:,} series, {limits.TEXTS_PER_REQUEST_MAX:,} different texts. "

@@ -31,13 +31,26 @@ from appliance.ingest.readings import Row, Series
 from appliance.mqtt.clock_offsets import ClockOffsets
 from appliance.mqtt.discovery.configs import is_discovery
 from appliance.mqtt.discovery.keeper import Discovery
+from appliance.mqtt.feeds import Feeds
 from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.forms import PayloadForms
-from appliance.mqtt.messages.reader import MessageReader, MessageRefused, ParsedMessage, series_at
+from appliance.mqtt.messages.reader import (
+    MessageReader,
+    MessageRefused,
+    ParsedMessage,
+    series_at,
+)
 from appliance.mqtt.messages.reader import Value as Parsed
 from appliance.mqtt.messages.text_rules import why_no_number
 from appliance.mqtt.messages.topics import Filters
-from appliance.mqtt.problems import DroppedSeries, MixedSensors, SetAsideTopics, SilentFilters, StaleSeries
+from appliance.mqtt.problems import (
+    DroppedSeries,
+    MixedSensors,
+    ProtectedSeries,
+    SetAsideTopics,
+    SilentFilters,
+    StaleSeries,
+)
 from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, TimedNumber
 from appliance.names.spelling import kept_name
 from appliance.node.runtime import Node
@@ -112,7 +125,10 @@ class MessageConverter:
         """The reason why the present message gives no reading, if it should give none."""
 
         self.dropped = DroppedSeries()
-        self.discovery = Discovery(node, left_out)
+        self._feeds = Feeds(node, self._has_any, self._refuse)
+        self._level = node.state.feature_level
+        self.protected = ProtectedSeries()
+        self.discovery = Discovery(node, left_out, self._refuse)
         self.set_topics(topics)
 
     def set_topics(self, topics: Sequence[str] | None) -> None:
@@ -140,6 +156,7 @@ class MessageConverter:
             Problem("sensors_mixed", self.mixed.describe()),
             Problem("probes_moved", self.mixed.describe_moved()),
             Problem("sender_time_behind", self.offsets.describe()),
+            Problem("series_protected", self.protected.describe()),
         )
         return [problem for problem in found if problem.text]
 
@@ -153,10 +170,18 @@ class MessageConverter:
         """Forget the readings from before the previous mark. Call it only when these are stored."""
         self._marked = self._unstored
         self._unstored = _Unstored()
+        self._follow_level()
 
     def note_all_stored(self) -> None:
         self._marked = _Unstored()
         self._unstored = _Unstored()
+        self._follow_level()
+
+    def _follow_level(self) -> None:
+        """Parse each topic again at a new feature level, so that its series get their feeds."""
+        if self._level != self._node.state.feature_level:
+            self._level = self._node.state.feature_level
+            self._forms.clear()
 
     def convert(self, message: Publication) -> Steps[list[Row]]:
         """Return the readings of the next message. It waits for a read of the store or a clock, never a majority."""
@@ -169,7 +194,7 @@ class MessageConverter:
                     self._left_out.add(MQTT, UNREADABLE, 1, f"{message.topic}: {error.message}")
                     return []
             yield self._start(asyncio.sleep(RETRY_S))
-        self.discovery.hear(message.topic, message.payload)
+        self.discovery.hear(message.topic, message.payload, message.limited_user)
         if not self._is_read(message):
             return []
         self._why_empty = ""
@@ -179,6 +204,11 @@ class MessageConverter:
         if values and (own_ns := values[0].time_ns) is not None:
             self.offsets.hear(values[0].series[0], own_ns, arrival_ns)
         rows = yield from self._rows_of(values, message, arrival_ns)
+        if self._feeds.planned:
+            self._feeds.store_planned(rows)
+            if rows and message.limited_user:
+                # Only the parser notices that a topic feeds one of these series too.
+                self._forms.clear()
         if rows and message.sender and (entry := self._node.arrivals.note_write(message.sender)):
             entry.add_series(series for series, _, _ in rows)
         elif not rows and (self._why_empty or not values):
@@ -229,7 +259,14 @@ class MessageConverter:
             self._why_empty = "it is a command, metadata or an identifier"
         if reader.found.values and reader.found.identifiers:
             self.mixed.hear(reader.found.values[0].series[0], reader.found.identifiers)
-        return reader.found.values
+        values = yield from self._feeds.allowed(reader.found, message)
+        if reader.found.values and not values:
+            self._why_empty = "its series are outside the user's filters"
+        return values
+
+    def _refuse(self, user: str, name: str, reason: str) -> None:
+        self.protected.add(user, name, reason)
+        self._left_out.add(MQTT, REFUSED, 1, f"user {user}: {name} {reason}")
 
     def _rows_of(self, values: list[Parsed], message: Publication, arrival_ns: int) -> Steps[list[Row]]:
         rows: list[Row] = []
@@ -265,8 +302,10 @@ class MessageConverter:
         """Return whether text is stored. Without the `heat` after an `off`, the latest value would stay 0."""
         if self._is_named(topic) or (series[1] in UNIT_METRICS and topic.endswith("/SENSOR")):
             return True
-        has_series = any(self._has(_key(series, is_text=each)) for each in (True, False))
-        return has_series or self.discovery.describes(series)
+        return self._has_any(series) or self.discovery.describes(series)
+
+    def _has_any(self, series: Series) -> bool:
+        return any(self._has(_key(series, is_text=each)) for each in (False, True))
 
     def _is_discovered(self, topic: str, spelled: Series) -> bool:
         """Return whether discovery names a series. Of an object, it must name the value and not just the topic."""

@@ -44,6 +44,9 @@ class Publication(Struct, gc=False, eq=False):
     packet_id: int = 0
     """The id by which a source repeats it and is acknowledged. 0 with QoS 0, and at the cluster's broker."""
 
+    limited_user: str = ""
+    """Its publisher's user, if filters limit what that may publish."""
+
     size_bytes: int = 0
     stored_count: int = 0
     volatile_count: int = 0
@@ -71,7 +74,9 @@ class Publication(Struct, gc=False, eq=False):
 
 def restored_message(stored: MqttMessage, clock: Clock) -> Publication:
     expires_ns = monotonic_time(stored.expires_unix_nano, clock) if stored.expires_unix_nano else None
-    return Publication(stored.topic, stored.payload, stored.qos, False, stored.properties, expires_ns)
+    message = Publication(stored.topic, stored.payload, stored.qos, False, stored.properties, expires_ns)
+    message.limited_user = stored.limited_user
+    return message
 
 
 def expiry_time(expiry_s: int | None, clock: Clock) -> int | None:

@@ -169,6 +169,35 @@ class StaleSeries:
         return f"mqtt: the latest value is out of date, because text is not stored: {listed}" if parts else ""
 
 
+class ProtectedSeries:
+    """The last series and discovery topics that a limited user tried to change."""
+
+    def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic_s = monotonic_s
+        self._refused: dict[tuple[str, str], tuple[str, float]] = {}
+
+    def add(self, user: str, name: str, reason: str) -> None:
+        key = user, name[: TOPIC_CHARACTERS_SHOWN_MAX + 1]
+        self._refused.pop(key, None)
+        self._refused[key] = reason, self._monotonic_s()
+        if len(self._refused) > STALE_MAX:
+            del self._refused[next(iter(self._refused))]
+
+    def describe(self) -> str:
+        """Return the problem for the node's status, or an empty text."""
+        parts = [
+            (name, f"{reason} (user {_shown(user)})")
+            for (user, name), (reason, last_s) in reversed(self._refused.items())
+            if self._monotonic_s() - last_s < SHOWN_S
+        ]
+        if not parts:
+            return ""
+        return (
+            f"mqtt: messages of limited users were left out: {first_few(parts)}. To allow one, give its user a filter "
+            "that matches the series' name, with “raftberry mqtt user set”"
+        )
+
+
 class MixedSensors:
     """The last sensors in which an identifier came back after another one, or took the place of another one.
 

@@ -23,7 +23,7 @@ LOG_SLACK_PART: Final = 32
 """The fractions of a nearly full quota for the log's size and for its growth. Readings matter more than history."""
 
 _OFF_LIMITS_WHEN_FULL: Final = frozenset(
-    {"write", "write_batch", "write_listed", "write_one", "put", "set_series", "set_discovery"}
+    {"write", "write_batch", "write_listed", "write_one", "put", "set_series", "set_discovery", "set_feeds"}
 )
 
 

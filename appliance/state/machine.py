@@ -469,6 +469,8 @@ class StateMachine(StateReads):
         self._tables.feature_level = max(level_before, level)
         if level_before < features.PRESENT_READINGS <= level:
             self._tables.series.present.adopt_stored()
+        if level_before < features.SERIES_FEEDS <= level and self._tables.series.count:
+            self._tables.descriptions.feeds.begin(self._tables.series.next_ref)
         return self._took_effect()
 
     def _delete_readings(self, operation: command_pb2.Operation) -> OperationResult:

@@ -73,6 +73,8 @@ class FakeNode:
 
     def written(self, operation: command_pb2.Operation) -> list[tuple[SeriesKey, int, float | str]]:
         """Return series, time and value of each reading of a write, in its order."""
+        if operation.HasField("set_feeds"):
+            return []
         if operation.HasField("write_batch"):
             batch = decode_batch(operation.write_batch).batch
         elif operation.HasField("write"):

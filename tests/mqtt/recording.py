@@ -58,7 +58,9 @@ def recorder_for(
 
 
 @asynccontextmanager
-async def serving(node: MemoryNode, left_out: LeftOut, topics: tuple[str, ...]) -> AsyncIterator[Period]:
+async def serving(
+    node: MemoryNode, left_out: LeftOut, topics: tuple[str, ...], rights_of=Rights
+) -> AsyncIterator[Period]:
     """Run the broker, without its ports."""
     await node.commit(set_broker(BrokerSwitches(is_on=True, topics=topics)))
     await until(lambda: node.serving.duty.epoch)
@@ -66,7 +68,7 @@ async def serving(node: MemoryNode, left_out: LeftOut, topics: tuple[str, ...]) 
         node,
         left_out,
         epoch=node.serving.duty.epoch,
-        rights_of=Rights,
+        rights_of=rights_of,
         counts=BrokerCounts(),
         commit_counts=CommitCounts(),
     )

@@ -23,7 +23,9 @@ from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX, METADATA, MQTT, Le
 from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import DiscoveryConfig, UnreadableConfig, has_wildcard, is_discovery
 from appliance.mqtt.discovery.layers import describe_entity
+from appliance.mqtt.discovery.publishers import ConfigPublishers
 from appliance.mqtt.discovery.topics import DiscoveredTopics, EarlySeries
+from appliance.mqtt.messages.scope import Refuse
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.spelling import kept_name
 from appliance.node.budget import Budget
@@ -76,11 +78,12 @@ class _Payloads:
 
 
 class Discovery:
-    def __init__(self, node: Node, left_out: LeftOut) -> None:
+    def __init__(self, node: Node, left_out: LeftOut, refuse: Refuse) -> None:
         self._node = node
         self._left_out = left_out
         self.topics = DiscoveredTopics()
         self.early = EarlySeries()
+        self._publishers = ConfigPublishers(node, refuse)
         self._waiting = _Payloads()
         self._with_wildcards = _Payloads()
         self._matched: dict[str, set[str]] = {}
@@ -91,10 +94,12 @@ class Discovery:
         self._removed_count = 0
         self._changed = asyncio.Event()
 
-    def hear(self, topic: str, payload: bytes) -> None:
+    def hear(self, topic: str, payload: bytes, limited_user: str = "") -> None:
         """Take any message of the broker, also a retained one."""
         if is_discovery(topic):
-            self._hear_config(topic, payload)
+            waiting_topics = self.topics.named_by(topic) if topic in self._waiting.by_topic else ()
+            if self._publishers.admit(topic, limited_user, waiting_topics):
+                self._hear_config(topic, payload)
             return
         for wildcard in self.topics.wildcards_for(topic):
             if wildcard not in self._matched and len(self._matched) >= WILDCARDS_MAX:
@@ -135,6 +140,8 @@ class Discovery:
             for topic in list(self._waiting.by_topic):
                 payload = self._waiting.pop(topic)
                 described = None if payload is None else await self._storable(topic, payload, budget)
+                if not payload and topic not in self._waiting.by_topic:
+                    self._publishers.forget(topic)
                 if described is not None:
                     self.early.add(described)
                     batch.append((topic, described))
@@ -149,7 +156,7 @@ class Discovery:
 
     def _hear_config(self, topic: str, payload: bytes) -> None:
         try:
-            named = list(DiscoveryConfig(payload).state_topics())
+            named = self._publishers.state_topics(topic, DiscoveryConfig(payload).state_topics())
         except UnreadableConfig as error:
             # As in Home Assistant, the last message that could be read still counts.
             self._count(topic, str(error))
@@ -192,6 +199,7 @@ class Discovery:
     async def describe(self, topic: str, payload: bytes, budget: Budget) -> Described:
         """Return what a message says of series. Raises UnreadableConfig, InvalidArgument."""
         config = DiscoveryConfig(payload)
+        scope = self._publishers.scope_at(topic)
         state = self._node.state
         topics_for = partial(self._topics_for, state.descriptions.discovery.of_topic(topic))
         described: dict[Series, Layer] = {}
@@ -206,7 +214,8 @@ class Discovery:
             if len(described) > limits.DESCRIBED_PER_OPERATION_MAX:
                 break
             await budget.pause()
-        return storable(topic, ((*series, layer) for series, layer in described.items()))
+        whole = storable(topic, ((*series, layer) for series, layer in described.items()))
+        return whole if scope is None else await self._publishers.allowed(topic, whole, scope, budget)
 
     def _topics_for(self, stored: Iterable[Series], state_topic: str, is_object: bool) -> list[str]:
         """Return the topics of a state topic. After a restart, only the stored series tell those of a wildcard."""

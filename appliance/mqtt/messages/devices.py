@@ -92,6 +92,11 @@ def _meter_of(topic: str, content: Mapping[str, object]) -> Device | None:
     return Device(f"{model}/{own}", keys, is_certain=False)
 
 
+def is_gateway(topic: str) -> bool:
+    """Return whether a topic is that of a well-known gateway. All names below it are those of its devices."""
+    return bool(_RTL_433.search(topic)) or topic.startswith("domoticz/")
+
+
 def shelly_events(topic: str, content: Mapping[str, object]) -> list[object]:
     """Return the events in a message of a Shelly, or an empty list for any other message."""
     params = content.get("params")

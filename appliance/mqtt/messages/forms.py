@@ -2,8 +2,8 @@
 
 A *form* is a payload without its numbers. When a form comes for the second time, the parser reads it once with marks
 in place of the numbers, which shows the series of each. Invariant: the values are those that the parser would find. A
-form is used only if each number is a reading or the message's time, nothing is left out, and all its series exist.
-Loop thread only.
+form is used only if each number is a reading or the message's time, nothing is left out, and all its series exist
+and are named after the topic. Loop thread only.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 from appliance.ingest.readings import Series
 from appliance.limits import KIB, MIB
 from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
-from appliance.mqtt.messages.reader import Exists, MessageReader, MessageRefused, Value
+from appliance.mqtt.messages.reader import Exists, MessageReader, MessageRefused, Naming, Value
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.from_tags import sensor_name
 from appliance.times.nanoseconds import SECOND_NS
@@ -51,6 +51,9 @@ class PayloadForms:
         self._filters = filters
         self._exists = exists
         self._forms: BoundedCache[str, _PayloadForm] = BoundedCache(SIZE_BYTES_MAX)
+
+    def clear(self) -> None:
+        self._forms.clear()
 
     def read(self, topic: str, payload: bytes, now_ns: int) -> list[Value] | None:
         """Return the values of a message, or None if the parser must read it."""
@@ -94,6 +97,8 @@ class PayloadForms:
         except MessageRefused:
             return [], None
         found = reader.found
+        if found.naming is not Naming.TOPIC:
+            return [], None
         indexes = {mark: index for index, mark in enumerate(marks)}
         time, marked_ns = None, None
         # An escape could hide a second key of a time.

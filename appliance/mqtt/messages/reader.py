@@ -12,6 +12,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -26,6 +27,7 @@ from appliance.mqtt.messages.devices import (
     SHELLY_EVENTS,
     device_of,
     is_domoticz,
+    is_gateway,
     is_identifier,
     relayed_device,
     sender_of,
@@ -99,6 +101,17 @@ class MessageRefused(ValueError):
     """A message that is set aside as a whole. The text says why."""
 
 
+class Naming(Enum):
+    """The source of the names of a message's series."""
+
+    TOPIC = auto()
+    DEVICE = auto()
+    """The payload names a device, which becomes further levels of a topic that others may use too."""
+
+    LINE = auto()
+    """The payload is line protocol, which can name any series."""
+
+
 class Value(NamedTuple):
     """A reading. `time_ns` is None if the message names no usable time."""
 
@@ -127,6 +140,7 @@ class ParsedMessage:
     identifiers: list[tuple[str, str]] = field(default_factory=list)
     """Paths and values that name the sender, and are no part of the sensor's name."""
 
+    naming: Naming = Naming.TOPIC
     why_cut: str = ""
     """The reason why only the numbers that discovery names are kept, or an empty text."""
 
@@ -296,7 +310,7 @@ class MessageReader:
         )
         if device is not None and (device.is_certain or not (yield from self._any_exists(sensor, leaves))):
             sensor = sensor_name(f"{self._topic}/{device.name}")
-            self.found = ParsedMessage()
+            self.found = ParsedMessage(naming=Naming.TOPIC if is_gateway(self._topic) else Naming.DEVICE)
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
         yield from self._take(sensor, leaves, time_ns)
         self._check_count()
@@ -532,6 +546,7 @@ class MessageReader:
         if not len(readings) and not reader.text_count:
             yield from self._read_plain(text)
             return
+        self.found.naming = Naming.LINE
         is_text = readings.fields & TYPE_MASK == STRING
         if len(readings) - is_text.sum() > VALUES_MAX:
             raise MessageRefused(_TOO_MANY_VALUES)

@@ -60,6 +60,15 @@ class Filters:
         levels = topic.split("/")
         return [each for each, wanted in self._levels.items() if _matches(wanted, levels)]
 
+    def cover(self, topic_filter: str) -> bool:
+        """Return whether one filter matches every topic that another filter matches, which may be a topic."""
+        levels = topic_filter.split("/")
+        return any(
+            _matches(wanted, levels)
+            and (levels[-1] != "#" or (wanted[-1] == "#" and len(wanted) <= len(levels)))
+            for wanted in self._levels.values()
+        )
+
     def names_level(self, topic: str, index: int) -> bool:
         """Return whether a filter that matches the topic spells out its level with this index."""
         level = topic.split("/")[index]

@@ -40,6 +40,9 @@ class _ByTopic(Generic[Key, Value]):
         values = self._values.get(key)
         return values[-1][1] if values else None
 
+    def topics(self, key: Key) -> list[str]:
+        return [topic for topic, _ in self._values.get(key, ())]
+
     def add(self, topic: str, key: Key, value: Value) -> None:
         insort(self._values.setdefault(key, []), (topic, value), key=_TOPIC)
 
@@ -80,6 +83,10 @@ class DiscoveryLayer:
         """Return the one id for all devices that messages give the same identifiers. A well-known one is preferred."""
         hardware = self._devices.get((device, "hardware")) or device
         return self._devices.get((hardware, "well-known")) or device
+
+    def topics_of_device(self, device: str) -> list[str]:
+        """Return the topics that use an id, be it as their device or as its identifiers."""
+        return self._devices.topics((device, "id")) + self._devices.topics((device, "well-known"))
 
     def room(self, device: str) -> str | None:
         return self._devices.get((device, "room"))
@@ -159,6 +166,7 @@ def _device_fields(described: Described) -> Iterator[tuple[tuple[str, str], str]
     for (sensor, _), layer in described.items():
         if layer.device:
             yield (sensor, "device"), layer.device
+            yield (layer.device, "id"), layer.device
         if layer.device and layer.hardware:
             yield (layer.device, "hardware"), layer.hardware
             yield (layer.hardware, "well-known"), layer.device

@@ -10,6 +10,8 @@ from appliance.tsdb.encoding.series_keys import Names, key_of
 TABLE: Final = "descriptions"
 
 DEVICE: Final = b"d"
+FEED: Final = b"f"
+FEEDS_BEGINNING: Final = b"b"
 SERIES: Final = b"s"
 TOPIC: Final = b"t"
 
@@ -20,6 +22,10 @@ def device_key(device: str) -> bytes:
 
 def series_key(names: Names) -> bytes:
     return SERIES + key_of(*names)
+
+
+def feed_key(names: Names) -> bytes:
+    return FEED + key_of(*names)
 
 
 def topic_key(topic: str) -> bytes:

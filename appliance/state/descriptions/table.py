@@ -11,22 +11,34 @@ from google.protobuf.message import DecodeError
 from appliance.errors import CorruptData, InvalidArgument
 from appliance.state.broker.record_set import RecordSet
 from appliance.state.descriptions.discovery import DiscoveryLayer
+from appliance.state.descriptions.feeds import FeedTable
 from appliance.state.descriptions.owner import OwnerLayer
 from appliance.state.descriptions.records import (
     DEVICE,
+    FEED,
+    FEEDS_BEGINNING,
     SERIES,
     TABLE,
     TOPIC,
     device_key,
+    feed_key,
     series_key,
     topic_key,
 )
 from appliance.state.record_format import check_format
 from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1 import command_pb2
-from raftberry.internal.v1.descriptions_pb2 import DescribedDevice, DescribedSeries, DiscoveryTopic
+from raftberry.internal.v1.descriptions_pb2 import (
+    DescribedDevice,
+    DescribedSeries,
+    DiscoveryTopic,
+    FeedsBeginning,
+    SeriesFeed,
+)
 
-DESCRIPTION_KINDS: Final = ("set_discovery", "set_owner_fields")
+DESCRIPTION_KINDS: Final = ("set_discovery", "set_owner_fields", "set_feeds")
+
+_KINDS: Final = (DEVICE, FEED, FEEDS_BEGINNING, SERIES, TOPIC)
 
 _VERSIONS: Final = count(1)
 """The versions of all tables of this process, so that a table from a snapshot has a higher one."""
@@ -39,11 +51,14 @@ class DescriptionTable:
         self.records = RecordSet()
         self.discovery = DiscoveryLayer(self.records)
         self.owner = OwnerLayer(self.records, series)
+        self.feeds = FeedTable(self.records)
         self.version = next(_VERSIONS)
         """A number that rises with each operation on these layers or on a unit. It is not replicated."""
 
     def apply(self, operation: command_pb2.Operation) -> int:
-        """Apply an operation. Return the number of topics that did not fit. Raises NotApplied."""
+        """Apply an operation. Return the number of topics or feeds that did not fit. Raises NotApplied."""
+        if operation.HasField("set_feeds"):
+            return self.feeds.apply(operation.set_feeds)
         skipped_count = 0
         if operation.HasField("set_discovery"):
             skipped_count = self.discovery.apply(operation.set_discovery)
@@ -64,7 +79,7 @@ class DescriptionTable:
         """Load the records of a checkpoint. Raises CorruptData, WrittenByNewer."""
         for key, record in records:
             where = f"store {TABLE} {key!r}"
-            check_format(TABLE, key, record, is_key_known=key[:1] in (DEVICE, SERIES, TOPIC))
+            check_format(TABLE, key, record, is_key_known=key[:1] in _KINDS)
             try:
                 own_key = self._load(key[:1], record)
             except (DecodeError, InvalidArgument) as error:
@@ -82,6 +97,13 @@ class DescriptionTable:
             topic = DiscoveryTopic.FromString(record[1:])
             self.discovery.load(topic, record)
             return topic_key(topic.topic)
+        if kind == FEED:
+            feed = SeriesFeed.FromString(record[1:])
+            self.feeds.put(feed)
+            return feed_key((feed.sensor, feed.metric))
+        if kind == FEEDS_BEGINNING:
+            self.feeds.first_ref = FeedsBeginning.FromString(record[1:]).first_ref
+            return FEEDS_BEGINNING
         if kind == DEVICE:
             device = DescribedDevice.FromString(record[1:])
             self.owner.load_device(device, record)

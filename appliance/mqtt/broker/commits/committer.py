@@ -147,6 +147,10 @@ class Committer:
         return self._backlog.size_bytes >= self._waiting_bytes_max
 
     @property
+    def feature_level(self) -> int:
+        return self._state().feature_level
+
+    @property
     def is_idle(self) -> bool:
         return self._group is None and not self._backlog.items
 

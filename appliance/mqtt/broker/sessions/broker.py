@@ -51,14 +51,14 @@ class Broker:
         wake: Callable[[], None],
         counts: BrokerCounts,
         rights_of: RightsOf = Rights,
-        on_restored: Callable[[str, bytes], None] = lambda *_: None,
+        on_restored: Callable[[str, bytes, str], None] = lambda *_: None,
         bounds: BrokerBounds | None = None,
         connections_max: int = limits.BROKER_CONNECTIONS_MAX,
     ) -> None:
         """Begin at the present content of `stored`.
 
-        wake: asks for a call of `work`, in a later turn of the loop. on_restored: gets the topic and payload of each
-        retained message in `stored`, before any new message is converted.
+        wake: asks for a call of `work`, in a later turn of the loop. on_restored: gets the topic, payload and limited
+        user of each retained message in `stored`, before any new message is converted.
         """
         self.counts = counts
         self._stored_figures = _figures_of(stored)
@@ -245,7 +245,7 @@ class Broker:
 
 
 def restore(
-    parts: BrokerParts, contents: Iterable[BrokerChange], on_restored: Callable[[str, bytes], None]
+    parts: BrokerParts, contents: Iterable[BrokerChange], on_restored: Callable[[str, bytes, str], None]
 ) -> Task:
     sessions: dict[int, ClientSession] = {}
     for change in contents:
@@ -264,7 +264,7 @@ def restore(
             case "set_retained":
                 message = restored_message(change.set_retained, parts.clock)
                 parts.retained.put(message)
-                on_restored(message.topic, message.payload)
+                on_restored(message.topic, message.payload, message.limited_user)
         yield
     # Users may have changed while no node served.
     for user in sorted({session.rights.user for session in sessions.values()}):

@@ -67,6 +67,8 @@ class PublishReceiver:
             topic, packet.payload, qos, packet.retain, packet.properties, expiry_time(packet.expiry_s, parts.clock),
             packet.dup and qos == 1, session.sender,
         )  # fmt: skip
+        if session.rights.publish is not None:
+            message.limited_user = session.rights.user
         parts.counts.received += 1
         is_new = not (packet.retain and self.replay.repeats(message))
         if qos == 2 and packet.packet_id in session.held_ids:

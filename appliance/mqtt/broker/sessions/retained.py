@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec import Struct, structs
 
+from appliance import features
 from appliance.mqtt.broker.codec.packets import QOS_BITS
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.scheduler import Task
@@ -77,6 +78,9 @@ class Retained:
         self.put(message)
         change = BrokerChange()
         message.write_to(change.set_retained, self._clock)
+        if message.limited_user and self._commits.feature_level >= features.SERIES_FEEDS:
+            # The next serving node reads a retained discovery message again.
+            change.set_retained.limited_user = message.limited_user
         return change
 
     def put(self, message: Publication) -> None:

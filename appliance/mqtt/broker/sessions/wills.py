@@ -220,6 +220,8 @@ class Wills:
         self._forget(entry)
         expires_ns = expiry_time(will.expiry_s, self._clock)
         message = Publication(will.topic, will.payload, will.qos, will.retain, will.properties, expires_ns)
+        if rights is None or rights.publish is not None:
+            message.limited_user = entry.user
         self._router.route(message, changes=[BrokerChange(delete_will=entry.key)])
         if will.qos:
             self._commits.hasten()

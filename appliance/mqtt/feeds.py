@@ -1,0 +1,149 @@
+"""Keeps a limited MQTT user from the series that others feed, and records which topics feed a series.
+
+Invariant: a payload that chooses the name of its series writes only to one whose name or feed the user's filters
+cover, or to a new one. Series from before the table of feeds are the exception: see `_may_adopt`. No message waits for
+the cluster. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import takewhile
+from typing import Final
+
+from appliance import features, limits
+from appliance.ingest.readings import Row, Series
+from appliance.mqtt.feed_store import FeedStore
+from appliance.mqtt.message import Publication, Steps
+from appliance.mqtt.messages.reader import VALUES_PER_STEP, Naming, ParsedMessage, Value, series_at
+from appliance.mqtt.messages.scope import PublishScope, Refuse, scope_of
+from appliance.names.spelling import kept_name
+from appliance.node.runtime import Node
+from appliance.state.broker.records import retained_key
+from appliance.state.descriptions.layer import EMPTY
+
+FOREIGN: Final = "is fed from outside the user's filters"
+FULL: Final = "would be new, and the record of the topics that feed series is full"
+
+
+class Feeds:
+    def __init__(self, node: Node, exists: Callable[[Series], bool], refuse: Refuse) -> None:
+        """`exists` tells whether a name has a series of numbers or of text, stored or about to be."""
+        self._node = node
+        self._exists = exists
+        self._refuse = refuse
+        self._store = FeedStore(node, exists)
+        self.planned: dict[Series, str] = {}
+        """The feeds that the series of the present message get, if their values are stored."""
+
+    def allowed(self, found: ParsedMessage, message: Publication) -> Steps[list[Value]]:
+        """Return the values that the publisher may write, and plan the feeds of their series."""
+        state, topic, naming = self._node.state, message.topic, found.naming
+        if naming is Naming.TOPIC and self._store.is_empty and not state.descriptions.feeds.first_ref:
+            return found.values
+        scope = scope_of(state, message.limited_user)
+        allowed = []
+        for count, value in enumerate(found.values, start=1):
+            series = kept_name(state.keeps_spelling, *value.series)
+            if scope and (reason := self._refusal(series, topic, naming, scope)):
+                self._refuse(scope.user, "/".join(series), reason)
+            else:
+                allowed.append(value)
+                if feed := self._next_feed(series, topic, naming, scope):
+                    self.planned[series] = feed
+            if count % VALUES_PER_STEP == 0:
+                yield None
+        return allowed
+
+    def store_planned(self, rows: list[Row]) -> None:
+        """Begin to store the planned feeds of the series that got these readings."""
+        planned, self.planned = self.planned, {}
+        self._store.store((series, planned[series]) for series, _, _ in rows if series in planned)
+
+    def _refusal(self, series: Series, topic: str, naming: Naming, scope: PublishScope) -> str:
+        """Return why a user's message may not write to a series, or an empty text."""
+        if naming is Naming.TOPIC or scope.covers_name(series) or series == series_at(topic, ()):
+            return ""
+        # A roll-up stands in for its series in charts.
+        source = series[0], series[1].partition("@")[0]
+        if source != series and self._exists(source) and self._refusal(source, topic, naming, scope):
+            return FOREIGN
+        if not self._exists(series):
+            return "" if self._store.fits(series, topic, limits.FEEDS_BYTES_MAX) else FULL
+        feed = self._store.feed_of(series)
+        is_allowed = scope.covers(feed) if feed else self._may_adopt(series, naming, scope.user)
+        return "" if is_allowed else FOREIGN
+
+    def _next_feed(self, series: Series, topic: str, naming: Naming, scope: PublishScope | None) -> str:
+        """Return the feed that a series has once a message is stored, or an empty text if it does not change."""
+        state = self._node.state
+        feed = self._store.feed_of(series)
+        if feed == topic or state.feature_level < features.SERIES_FEEDS:
+            return ""
+        if feed and self._exists(series):
+            # A user's own topics need no common filter, which might be wider than each of the user's.
+            wider = feed if scope and scope.covers(feed) else common_filter(feed, topic)
+            return "" if wider == feed else wider
+        if feed:
+            is_needed = True
+        elif naming is Naming.TOPIC:
+            # A line could adopt an old series whose name does not look like a topic.
+            is_needed = not _is_like_topic(series) and self._is_old(series)
+        else:
+            is_needed = not self._exists(series) or self._may_adopt(
+                series, naming, scope.user if scope else ""
+            )
+        # Limited users cannot write without feeds, so the others leave them half of the table.
+        bytes_max = limits.FEEDS_BYTES_MAX // (1 if scope or feed else 2)
+        is_recorded = is_needed and (bool(feed) or self._store.fits(series, topic, bytes_max))
+        return common_filter(topic, topic) if is_recorded else ""
+
+    def _is_old(self, series: Series) -> bool:
+        """Return whether a series is older than the table of feeds, and no line by HTTP has written to it."""
+        state = self._node.state
+        first_ref = state.descriptions.feeds.first_ref
+        if not first_ref:
+            return False
+        found = [each for is_text in (False, True) if (each := state.find_series(*series, is_text=is_text))]
+        return bool(found) and all(each.series_ref < first_ref and not each.packed_origins for each in found)
+
+    def _may_adopt(self, series: Series, naming: Naming, user: str) -> bool:
+        """Return whether a series without a feed may be the sender's own from before the upgrade.
+
+        Nothing says who fed it, so the first sender gets it, unless there is a sign that it is named after a topic.
+        """
+        state = self._node.state
+        topics = series[0], "/".join(series)
+        if not self._is_old(series) or any(
+            retained_key(each) in state.broker.retained.sizes for each in topics
+        ):
+            return False
+        if naming is Naming.DEVICE:
+            return True
+        if _is_like_topic(series) or state.descriptions.discovery.of_series(series) is not EMPTY:
+            return False
+        own_level = f"{series[0].partition('/')[0]}/"
+        others = [
+            each
+            for other in state.settings.users.values()
+            for each in other.publish
+            if other.name != user and f"{each}/".startswith(own_level)
+        ]
+        return not user or not PublishScope("", others).covers_name(series)
+
+
+def common_filter(one: str, other: str) -> str:
+    """Return a narrow filter that covers two topics or filters, within the length of a feed."""
+    first, second = one.split("/"), other.split("/")
+    pairs = takewhile(lambda pair: "#" not in pair, zip(first, second, strict=False))
+    levels = [level if level == twin else "+" for level, twin in pairs]
+    is_open = len(levels) < max(len(first), len(second))
+    joined = "/".join([*levels, "#"] if is_open else levels).encode()
+    if len(joined) > limits.FEED_FILTER_BYTES_MAX:
+        joined = joined[: joined.rfind(b"/", 0, limits.FEED_FILTER_BYTES_MAX - 1) + 1] + b"#"
+    return joined.decode()
+
+
+def _is_like_topic(series: Series) -> bool:
+    """Return whether the sensor has levels, and no tags of a line."""
+    return "/" in series[0] and "=" not in series[0]
