@@ -85,6 +85,12 @@ PAGE_KEYS: Final = 12
 SERIES_FEEDS: Final = 12
 """The cluster keeps the topics that feed series, and the limited users that retained messages: see mqtt/feeds.py."""
 
+NUMBER_WORDS: Final = 12
+"""Descriptions may have words for other numbers than 0 and 1."""
+
+DISCOVERY_PREFIX: Final = 12
+"""The settings may name another prefix of discovery topics."""
+
 LEVEL: Final = 12
 """The highest level that this version knows."""
 

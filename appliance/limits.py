@@ -148,6 +148,9 @@ counts with its name, its value and the overhead."""
 DISPLAY_NAME_BYTES_MAX: Final = 200
 """The longest display name of a series or a device, and the longest name of a room."""
 
+NUMBER_WORDS_MAX: Final = 32
+"""The number of words that one series has for other numbers than 0 and 1."""
+
 OWNER_DESCRIPTIONS_MAX: Final = 10_000
 """The number of series to which the owner gives fields, and the number of such devices."""
 

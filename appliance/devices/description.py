@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from appliance.state.descriptions.layer import Kind, Layer
+from appliance.state.descriptions.layer import Kind, Layer, NumberWords, words_by_number
 
 __all__ = ["RANK_DEFAULT", "Description", "Kind", "Layer"]
 
@@ -37,6 +37,9 @@ class Description(Struct, frozen=True, kw_only=True, gc=False):
     words: tuple[str, str] | None = None
     """The words for 0 and for 1, such as `open` and `closed`. One is empty if its number does not come."""
 
+    number_words: NumberWords = ()
+    """The words for other numbers, such as `open` for 22."""
+
     rank: int = RANK_DEFAULT
     """The place among the values of the device. The lowest comes first."""
 
@@ -55,6 +58,11 @@ class Description(Struct, frozen=True, kw_only=True, gc=False):
         if name.startswith(device_name):
             return self.name
         return self.device_name if device_name.endswith(name) else f"{self.device_name} {self.name}"
+
+    @property
+    def all_words(self) -> dict[float, str]:
+        """The words of all numbers that have one."""
+        return words_by_number(self.words, self.number_words)
 
     @property
     def search_text(self) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from typing import Final, Protocol
 
@@ -73,8 +74,8 @@ class Descriptions:
     def _facts(self, sensor: str, metric: str) -> SeriesFacts:
         find = self._state.find_series
 
-        def text_of(other: str) -> str | None:
-            text = find(sensor, other, is_text=True)
+        def text_at(*names: str) -> str | None:
+            text = find(*names, is_text=True)
             return text.last_text if text else None
 
         def has_metric(other: str) -> bool:
@@ -92,7 +93,8 @@ class Descriptions:
             is_text=text is not None,
             value=numbers.last_value if numbers and numbers.value_type else None,
             is_device=self._state.descriptions.discovery.device_name(sensor) is not None,
-            text_of=text_of,
+            text_of=partial(text_at, sensor),
+            text_at=text_at,
             has_metric=has_metric,
             has_series=lambda *names: find(*names) is not None,
         )

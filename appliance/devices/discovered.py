@@ -67,6 +67,11 @@ def _within_limits(layer: Layer) -> Layer:
         fields[field] = _cut(fields[field], TEXT_BYTES_MAX[field])
     if layer.words is not None:
         fields["words"] = tuple(_cut(word, limits.DISPLAY_NAME_BYTES_MAX) for word in layer.words)
+    if layer.number_words:
+        kept = layer.number_words[: limits.NUMBER_WORDS_MAX]
+        fields["number_words"] = tuple(
+            (number, _cut(word, limits.DISPLAY_NAME_BYTES_MAX)) for number, word in kept
+        )
     if layer.rank is not None:
         fields["rank"] = min(max(layer.rank, 0), RANK_MAX)
     return structs.replace(layer, **fields)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from appliance.names.origins import Origin
 
 
-def _no_text(_metric: str) -> str | None:
+def _no_text(*_names: str) -> str | None:
     return None
 
 
@@ -38,6 +38,9 @@ class SeriesFacts:
 
     text_of: Callable[[str], str | None] = _no_text
     """A function that returns the last text of another metric of this sensor, or None."""
+
+    text_at: Callable[[str, str], str | None] = _no_text
+    """A function that returns the last text of a sensor and a metric, or None."""
 
     has_metric: Callable[[str], bool] = _no_series
     """A function that returns whether this sensor has numbers or text of a metric."""

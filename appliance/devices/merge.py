@@ -36,6 +36,7 @@ def merged(table: DescriptionTable, facts: SeriesFacts, *, without_owner: bool =
     layer = series_layer(table, facts, without_owner=without_owner)
     device = layer.device or facts.sensor
     owned = EMPTY if without_owner else table.owner.of_device(device)
+    may_have_words = layer.kind in (None, Kind.STATE)
     return Description(
         sensor=facts.sensor,
         metric=facts.metric,
@@ -46,7 +47,8 @@ def merged(table: DescriptionTable, facts: SeriesFacts, *, without_owner: bool =
         unit=layer.unit or "",
         kind=Kind.STATE if facts.is_text else layer.kind or Kind.MEASUREMENT,
         device_class=layer.device_class or "",
-        words=layer.words if any(layer.words or ()) and layer.kind in (None, Kind.STATE) else None,
+        words=layer.words if any(layer.words or ()) and may_have_words else None,
+        number_words=(may_have_words and layer.number_words) or (),
         rank=RANK_DEFAULT if layer.rank is None else layer.rank,
         diagnostic=bool(layer.diagnostic),
         hidden=bool(layer.hidden or owned.hidden),
@@ -61,9 +63,9 @@ def of_roll_up(source: Description, metric: str, stored_unit: str) -> Descriptio
     name = f"{source.name} ({width.partition('-')[0]} {figure})"
     rolled = structs.replace(source, metric=metric, name=name, unit=source.unit or stored_unit, pinned=False)
     if figure == "count":
-        return structs.replace(rolled, unit=stored_unit, kind=Kind.MEASUREMENT, device_class="", words=None)
-    if figure == "mean" and source.kind is Kind.STATE:
-        return structs.replace(rolled, kind=Kind.MEASUREMENT, words=None)
+        rolled = structs.replace(rolled, unit=stored_unit, device_class="")
+    if figure == "count" or (figure == "mean" and source.kind is Kind.STATE):
+        return structs.replace(rolled, kind=Kind.MEASUREMENT, words=None, number_words=())
     return rolled
 
 
@@ -73,4 +75,6 @@ def _over(lower: Layer, upper: Layer, sensor: str) -> Layer:
         return lower
     if upper.device and upper.device != (lower.device or sensor):
         lower = structs.replace(lower, device_name=None, room=None)
+    if upper.words:
+        lower = structs.replace(lower, number_words=None)
     return structs.replace(lower, **fields_of(upper))

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, Final
 
 from appliance import limits
+from appliance.devices.known.programs import is_known_text
 from appliance.errors import NotApplied
 from appliance.ingest.appender import TEXT_NEEDS_UPGRADE
 from appliance.ingest.left_out import (
@@ -29,7 +30,6 @@ from appliance.ingest.left_out import (
 )
 from appliance.ingest.readings import Row, Series
 from appliance.mqtt.clock_offsets import ClockOffsets
-from appliance.mqtt.discovery.configs import is_discovery
 from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.feeds import Feeds
 from appliance.mqtt.message import Publication, Steps
@@ -75,9 +75,6 @@ _ONLY_TEXT: Final = (
 RESERVED_SHARE: Final = 10
 """In the last tenth of the limit on series, MQTT creates only those of small families, and it never takes the second
 half of the reserve. Else any client that may publish could use up the series for all."""
-
-UNIT_METRICS: Final = ("TempUnit", "PressureUnit")
-"""The keys with which Tasmota names its units. Its values get their units from these texts."""
 
 _ALARM_MARKS: Final = (b'{"id": "', b'"ringing": ', b'"alarms": [')
 
@@ -216,7 +213,7 @@ class MessageConverter:
         return rows
 
     def _note_empty(self, message: Publication, why: str) -> None:
-        if message.sender and not is_discovery(message.topic):
+        if message.sender and not self.discovery.is_config(message.topic):
             detail = f"{message.topic[:EXAMPLE_CHARACTERS_MAX]}: {why}"
             self._node.arrivals.note_refusal(message.sender, Reason.NO_READING, detail)
 
@@ -300,7 +297,7 @@ class MessageConverter:
 
     def _takes_text(self, topic: str, series: Series) -> bool:
         """Return whether text is stored. Without the `heat` after an `off`, the latest value would stay 0."""
-        if self._is_named(topic) or (series[1] in UNIT_METRICS and topic.endswith("/SENSOR")):
+        if self._is_named(topic) or is_known_text(*series):
             return True
         return self._has_any(series) or self.discovery.describes(series)
 

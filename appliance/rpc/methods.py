@@ -127,6 +127,12 @@ DELETE_RETAINED = Method(mqtt.DeleteRetainedRequest, mqtt.DeleteRetainedResponse
 SET_MQTT_SOURCE = Method(mqtt.SetMqttSourceRequest, mqtt.SetMqttSourceResponse, page=Page.OWNER)
 GET_MQTT_SOURCE = Method(mqtt.GetMqttSourceRequest, mqtt.GetMqttSourceResponse, page=Page.OWNER)
 DELETE_MQTT_SOURCE = Method(mqtt.DeleteMqttSourceRequest, mqtt.DeleteMqttSourceResponse, page=Page.OWNER)
+SET_DISCOVERY_PREFIX = Method(
+    mqtt.SetDiscoveryPrefixRequest, mqtt.SetDiscoveryPrefixResponse, page=Page.OWNER
+)
+GET_DISCOVERY_PREFIX = Method(
+    mqtt.GetDiscoveryPrefixRequest, mqtt.GetDiscoveryPrefixResponse, page=Page.OWNER
+)
 
 # Those that take any token show names and figures of nodes, and no measured data.
 GET_STATUS = Method(cluster.GetStatusRequest, cluster.GetStatusResponse, Token.ANY, page=Page.READER)

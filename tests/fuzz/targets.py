@@ -760,6 +760,13 @@ TARGETS: Final[dict[str, Target]] = {
         100,
         words=[b'"', b"[]", b"{}", b"null", b"~", b"/", b"\\u0000", b"9" * 600],
     ),
+    "mqtt_tasmota": Target(
+        discovery_messages.describe_tasmota_message,
+        discovery_messages.TASMOTA_MESSAGES,
+        (UnreadableConfig,),
+        100,
+        words=[b'"', b"[]", b"null", b"%topic%", b"/", b"\\u0000", b"9" * 600],
+    ),
     "mqtt_template": Target(
         discovery_messages.describe_template,
         discovery_messages.TEMPLATES,

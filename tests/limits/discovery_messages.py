@@ -57,6 +57,21 @@ def entities(count: int) -> Messages:
         )
 
 
+def lookups(count: int) -> Messages:
+    return device(count, val_tpl=f"{{{{ {dict.fromkeys(range(90), 'a')}[value] }}}}")
+
+
+def tasmotas(count: int) -> Messages:
+    fields = {
+        "ft": "%prefix%/%topic%/",
+        "tp": ["cmnd", "stat", "tele"],
+        "rl": [1] * 1_000,
+        "swn": ["a"] * 1_000,
+    }
+    for number in range(count):
+        yield f"tasmota/discovery/{number}/config", {"mac": str(number), "t": str(unique()), **fields}
+
+
 def wildcards(count: int) -> Messages:
     for number in range(count):
         yield f"homeassistant/sensor/any{number}/config", {"stat_t": "+/+/set", "name": str(unique())}
@@ -67,6 +82,8 @@ CASES: Final = [
     discovery("a device that is too wide", device, 1_000),
     discovery("templates of many values", templates(" if value"), DESCRIBED_PER_OPERATION_MAX - 10),
     discovery("templates of open tags", templates("{%"), 200),
+    discovery("templates with long tables", lookups, 200),
+    discovery("Tasmotas with too many relays", tasmotas, 20),
     discovery("many entities", entities, 1_000),
     discovery("many entities with one wildcard", wildcards, 300),
 ]

@@ -71,24 +71,37 @@ class RulePreview:
             await self._add_hint()
             return
         first = states[0]
-        stored = f"{'/'.join(first)} stores {quoted(word)} as {meanings[first]}"
+        stored = f"{'/'.join(first)} stores {quoted(word)} as {meanings[first]:g}"
         async for names in in_turns(self._texts):
             if meanings.get(names) is None or self._has_states_as_text(names):
                 self._note = f"only series of text are watched; {stored}, and needs an alarm of its own"
                 return
         for names, number in meanings.items():
             if number != meanings[first]:
-                other = "has no such state" if number is None else f"as {number}"
+                other = "has no such state" if number is None else f"as {number:g}"
                 raise InvalidArgument(
                     "alarm.is_text" if self.rule.condition is Condition.IS else "alarm.is_not_text",
                     f"{stored}, but {'/'.join(names)} {other}: nothing was changed; use a narrower pattern",
                 )
-        rings_at_one = (meanings[first] == 1) == (self.rule.condition is Condition.IS)
-        condition, limit = (Condition.ABOVE, 0.0) if rings_at_one else (Condition.BELOW, 1.0)
+        wording = self._wordings.of_series(*first)
+        condition, limit = self._limit_for(meanings[first] or 0.0, wording.state_numbers, stored)
         self.rule = replace(self.rule, condition=condition, limit=limit, until=limit, text="")
         self._note = f"{stored}, so the alarm rings {condition.name.lower()} {limit:g}"
-        if "" in (self._wordings.of_series(*first).words or ()):
+        if "" in (wording.words or ()) and not wording.number_words:
             self._warning = "its other states come as text, which this alarm ignores"
+
+    def _limit_for(self, number: float, numbers: list[float], stored: str) -> tuple[Condition, float]:
+        """Return the condition and the limit that tell one state from the others. Raises InvalidArgument."""
+        is_equal = self.rule.condition is Condition.IS
+        if len(numbers) > 1 and number == numbers[-1]:
+            return (Condition.ABOVE, float(numbers[-2])) if is_equal else (Condition.BELOW, float(number))
+        if len(numbers) > 1 and number == numbers[0]:
+            return (Condition.BELOW, float(numbers[1])) if is_equal else (Condition.ABOVE, float(number))
+        raise InvalidArgument(
+            "alarm.is_text" if is_equal else "alarm.is_not_text",
+            f"{stored}, and no single limit tells that from its other states: nothing was changed; use a limit above "
+            "or below it",
+        )
 
     async def add_warning(self) -> None:
         """Add to the remark why the rule may never ring, unless it warns already."""
@@ -100,14 +113,19 @@ class RulePreview:
             spots.examine(names)
         self._warning = spots.warning and f"the alarm {spots.warning}"
 
-    def _meaning(self, names: Names) -> int | None:
+    def _meaning(self, names: Names) -> float | None:
         """Return the number that the rule's text stands for in a series, or None if it is no state of that series."""
-        words = self._wordings.of_series(*names).words or ()
-        for number, word in enumerate(words):
-            if word and word.casefold() == self.rule.text.casefold():
+        wording = self._wordings.of_series(*names)
+        words = wording.words or ()
+        for number, word in wording.all_words.items():
+            if word.casefold() == self.rule.text.casefold():
                 return number
         switch = switch_value(self.rule.text)
-        if switch is None or not (words or self._value(names, is_text=False) in (0, 1)):
+        if (
+            switch is None
+            or wording.number_words
+            or not (words or self._value(names, is_text=False) in (0, 1))
+        ):
             return None
         if words and not words[int(switch)]:
             raise InvalidArgument(
@@ -169,8 +187,8 @@ class RulePreview:
         now = "" if value is None else f" and is {wording.of_value(value)} now"
         said = f"{'/'.join(names)} has no known state {quoted(self.rule.text)}{now}"
         waits = "The alarm waits for exactly that text"
-        if wording.words and all(wording.words):
-            return f"{said}. {waits}; for its numbers, name {' or '.join(map(quoted, wording.words))}"
+        if wording.number_words or (wording.words and all(wording.words)):
+            return f"{said}. {waits}; for its numbers, name {' or '.join(map(quoted, wording.all_words.values()))}"
         if wording.words:
             return f"{said}. Its other states come as text. {waits}, so check how the sensor spells it"
         numbers = "--above 0 or --below 1" if value in (0, 1) else "--above or --below"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import math
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
@@ -28,7 +29,17 @@ from appliance.names.spelling import composed
 from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode
 from appliance.state import OperationResult
-from appliance.state.descriptions.layer import EMPTY, TEXT_BYTES_MAX, Kind, Layer, check_text
+from appliance.state.descriptions.layer import (
+    EMPTY,
+    TEXT_BYTES_MAX,
+    Kind,
+    Layer,
+    check_text,
+    layer_of,
+    message_of,
+    with_words,
+    words_by_number,
+)
 from appliance.tsdb.encoding.series_keys import Names
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SetOwnerFields
@@ -137,6 +148,10 @@ class DeviceService(Service):
             labels=SetOwnerFields.Labels(labels=request.labels) if request.labels else None,
             replace=request.replace,
         )
+        if request.number_words:
+            change.series_edit.layer.ClearField("words")
+            change.series_edit.layer.MergeFrom(message_of(with_words(EMPTY, _all_words_of(request))))
+            layer_of(change.series_edit.layer)
         if is_empty(change.series_edit) and is_empty(change.device_edit) and not request.labels:
             raise InvalidArgument("name", "the request sets and resets no field")
         end_ns = deadline_ns(context)
@@ -261,6 +276,9 @@ class DeviceService(Service):
             kind=KINDS[one.kind],
             device_class=one.device_class,
             words=one.words or (),
+            number_words=[
+                device_pb2.NumberWord(number=number, word=word) for number, word in one.number_words
+            ],
             rank=one.rank,
             diagnostic=one.diagnostic,
             hidden=one.hidden,
@@ -324,13 +342,30 @@ def owner_fields(layer: Layer, fields: Mapping[str, str]) -> list[str]:
     return [name for name, field in fields.items() if getattr(layer, field) is not None]
 
 
-def _words_of(given: Sequence[str]) -> list[str]:
+def _words_of(given: Sequence[str]) -> tuple[str, str]:
     if len(given) != 2:
         raise InvalidArgument("words", "give one word for 0 and one for 1")
     zero, one = (composed(check_text("words", word).strip(), DISPLAY_NAME_BYTES_MAX) for word in given)
     if zero and zero.casefold() == one.casefold():
         raise InvalidArgument("words", "the words for 0 and for 1 are the same")
-    return [zero, one]
+    return zero, one
+
+
+def _all_words_of(request: device_pb2.SetDescriptionRequest) -> dict[float, str]:
+    """Return the words of both fields of a request, by their numbers. Raises InvalidArgument."""
+    if "words" in request.reset:
+        raise InvalidArgument("number_words", "the words are both set and reset")
+    if len(request.number_words) > limits.NUMBER_WORDS_MAX + 2:
+        raise InvalidArgument("number_words", f"at most {limits.NUMBER_WORDS_MAX} besides those for 0 and 1")
+    words = words_by_number(_words_of(request.words) if request.words else None, None)
+    for each in request.number_words:
+        if not math.isfinite(each.number):
+            raise InvalidArgument("number_words", f"{each.number} is no finite number")
+        if each.number in words:
+            raise InvalidArgument("number_words", f"{each.number:g} has two words")
+        word = check_text("number_words", each.word).strip()
+        words[each.number] = composed(word, DISPLAY_NAME_BYTES_MAX)
+    return words
 
 
 def _kind_of(number: int) -> Kind:

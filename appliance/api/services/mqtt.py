@@ -17,14 +17,15 @@ from google.protobuf.message import Message
 from appliance import features, limits
 from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns
 from appliance.api.services.cluster import AskPeers
-from appliance.errors import ConditionFailed, InvalidArgument, NotFound
+from appliance.devices.discovered import discovery_operations
+from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, NotFound, OutcomeUnknown
 from appliance.node.access.passwords import PASSWORD_BYTES_MAX, hash_password, parse_hash
 from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode
 from appliance.rpc import methods
 from appliance.state.settings import operations
 from appliance.state.settings.table import SettingsTable
-from appliance.state.settings.values import BrokerSwitches, MqttUser, StoredSource
+from appliance.state.settings.values import BrokerSwitches, MqttUser, StoredSource, check_discovery_prefix
 from appliance.util.mqtt_address import check_topics, parse_broker, without_login
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import mqtt_pb2, reading_pb2
@@ -174,6 +175,30 @@ class MqttService(Service):
                 "the cluster has no source as a setting; if [mqtt] in the configuration names one, remove it there"
             )
         return mqtt_pb2.DeleteMqttSourceResponse(**await self._write(operations.delete_source(), context))
+
+    async def SetDiscoveryPrefix(
+        self, request: mqtt_pb2.SetDiscoveryPrefixRequest, context: Context
+    ) -> mqtt_pb2.SetDiscoveryPrefixResponse:
+        prefix = request.prefix.strip().removesuffix("/")
+        prefix = check_discovery_prefix("" if prefix == "homeassistant" else prefix)
+        position = await self._write(operations.set_discovery_prefix(prefix), context)
+        table = self._node.state.descriptions
+        read = ("homeassistant/", "tasmota/discovery/", f"{prefix}/")
+        unread = [topic for topic in table.discovery.topics() if not topic.startswith(read)]
+        for operation in discovery_operations(table, ((topic, {}) for topic in unread)):
+            try:
+                await self._node.commit(operation, deadline_ns=deadline_ns(context))
+            except NotApplied as error:
+                raise OutcomeUnknown(
+                    f"the prefix is set, but descriptions from the earlier one remain; repeat the call: {error}"
+                ) from error
+        return mqtt_pb2.SetDiscoveryPrefixResponse(**position)
+
+    async def GetDiscoveryPrefix(
+        self, request: mqtt_pb2.GetDiscoveryPrefixRequest, context: Context
+    ) -> mqtt_pb2.GetDiscoveryPrefixResponse:
+        prefix = (await self._settings(context)).discovery_prefix
+        return mqtt_pb2.GetDiscoveryPrefixResponse(prefix=prefix, **self._position())
 
     async def _settings(self, context: Context) -> SettingsTable:
         await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))

@@ -73,6 +73,13 @@ def describe_series(
     metavar="FOR_0 FOR_1",
     help="The words that are shown for 0 and for 1, such as closed open. They make the series a state.",
 )
+@click.option(
+    "--word",
+    "number_words",
+    multiple=True,
+    metavar="NUMBER=WORD",
+    help="The word for any number, such as 22=open; repeatable. Together they replace all words of the series.",
+)
 @click.option("--hidden/--no-hidden", default=None, help="Hide them from the dashboard's Home page.")
 @click.option("--pinned/--no-pinned", default=None, help="Show them at the top of Home.")
 @click.option(
@@ -98,6 +105,7 @@ def set_series(
     unit: str | None,
     kind: str | None,
     words: tuple[str, str] | None,
+    number_words: tuple[str, ...],
     hidden: bool | None,
     pinned: bool | None,
     diagnostic: bool | None,
@@ -119,6 +127,7 @@ def set_series(
       raftberry series set 'zigbee2mqtt/*' linkquality --hidden
       raftberry series set gas total --name Gas --unit m³ --kind meter --replace
       raftberry series set garage door --words closed open
+      raftberry series set shed door --word 22=open --word 23=closed
     """
     request = device_pb2.SetDescriptionRequest(
         sensor=sensor,
@@ -128,6 +137,7 @@ def set_series(
         unit=unit if unit or replace else None,
         kind=kind and f"KIND_{kind.upper()}",
         words=words,
+        number_words=map(_split_word, number_words),
         hidden=hidden,
         pinned=pinned,
         diagnostic=diagnostic,
@@ -188,8 +198,19 @@ def _row(one: device_pb2.Description) -> Row:
         "flags": [flag for flag in FLAGS if getattr(one, flag)],
         "class": one.device_class,
         "words": list(one.words),
+        "number_words": {repr(each.number).removesuffix(".0"): each.word for each in one.number_words},
         "owner_fields": list(one.owner_fields),
     }
+
+
+def _split_word(text: str) -> device_pb2.NumberWord:
+    number, separator, word = text.partition("=")
+    try:
+        return device_pb2.NumberWord(number=float(number if separator else ""), word=word)
+    except ValueError:
+        raise click.BadParameter(
+            f"{text!r} is not NUMBER=WORD, such as 22=open.", param_hint="--word"
+        ) from None
 
 
 def _split_label(label: str) -> tuple[str, str]:

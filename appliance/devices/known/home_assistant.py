@@ -18,10 +18,8 @@ from appliance.devices.facts import SeriesFacts
 from appliance.devices.known.entities import entity_row
 from appliance.devices.known.keys import layer_of, listed_row, row_by_words
 from appliance.devices.known.table import RANK_DIAGNOSTIC, Row, table
-from appliance.devices.known.words import readable
+from appliance.devices.known.words import one_line, readable
 from appliance.names.from_tags import sensor_name
-
-NAME_CHARACTERS_MAX: Final = 100
 
 _DOMAINS: Final = (
     "sensor|binary_sensor|switch|light|climate|cover|fan|lock|valve|siren|humidifier|water_heater|weather|sun|person|"
@@ -55,7 +53,7 @@ class _Line:
         text = self._series.text_of(self._metric_of(f"{name}_str"))
         if text is None and self._origin:
             text = dict(self._origin.tags).get(name)
-        return " ".join((text or "").split())[:NAME_CHARACTERS_MAX]
+        return one_line(text or "")
 
     def is_of_entity(self) -> bool:
         """Return whether more than the sensor's name points to Home Assistant. `weather.roof` may be anything."""

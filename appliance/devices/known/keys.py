@@ -67,10 +67,11 @@ def layer_of(row: Row, series: SeriesFacts, *, device: str, device_name: str, na
         device=device,
         device_name=device_name,
         name=name,
-        unit=_unit_in(series.text_of(row.unit_from)) if row.unit_from else row.unit,
+        unit=_unit_of(row, series),
         kind=row.kind,
         device_class=row.device_class,
         words=row.words and _true_words(row.words, series),
+        number_words=row.number_words,
         rank=row.rank,
         diagnostic=row.diagnostic,
     )
@@ -111,6 +112,13 @@ def _without_unit(spelled: str) -> tuple[str, str]:
                 else ("_".join(words[:-count]), unit)
             )
     return spelled, ""
+
+
+def _unit_of(row: Row, series: SeriesFacts) -> str | None:
+    if not row.unit_from:
+        return row.unit
+    unit = _unit_in(series.text_of(row.unit_from))
+    return unit and (row.unit or "{}").format(unit)
 
 
 def _unit_in(text: str | None) -> str | None:

@@ -10,7 +10,7 @@ from appliance.devices.description import Layer
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.known.keys import layer_of, listed_row, row_by_words
 from appliance.devices.known.table import RANK_DIAGNOSTIC, NameForm, Program, table
-from appliance.devices.known.words import labelled, readable, tidy
+from appliance.devices.known.words import labelled, one_line, readable, tidy
 
 
 def describe_program(series: SeriesFacts) -> Layer | None:
@@ -26,6 +26,11 @@ def describe_program(series: SeriesFacts) -> Layer | None:
     return None
 
 
+def is_known_text(sensor: str, metric: str) -> bool:
+    """Return whether a series holds a text that descriptions or cards need, such as a unit or a device's name."""
+    return table().texts.fullmatch(f"{sensor}\n{metric}") is not None
+
+
 def _describe(series: SeriesFacts, program: Program, form: NameForm, groups: dict[str, str]) -> Layer:
     parts = defaultdict(
         str, {name: text.upper() if name.isupper() else text for name, text in groups.items()}
@@ -39,10 +44,11 @@ def _describe(series: SeriesFacts, program: Program, form: NameForm, groups: dic
         row = replace(row, diagnostic=True, rank=RANK_DIAGNOSTIC)
     device = form.device.format_map(parts)
     device_name = form.name.format_map(parts) or device
+    chosen = form.name_from and series.text_at(*(each.format_map(parts) for each in form.name_from))
     return layer_of(
         row,
         series,
         device=device,
-        device_name=tidy(device_name) if program.tidy else device_name,
+        device_name=one_line(chosen or "") or (tidy(device_name) if program.tidy else device_name),
         name=labelled(name, [form.label.format_map(parts)]),
     )

@@ -28,6 +28,7 @@ class Row(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     unit_from: str = ""
     kind: Kind | None = None
     words: tuple[str, str] | None = None
+    number_words: tuple[tuple[float, str], ...] | None = None
     rank: int | None = None
     diagnostic: bool | None = None
     needs: tuple[str, ...] = field(default=(), name="with")
@@ -43,6 +44,9 @@ class NameForm(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     name: str = "{name}"
     key: str = "{key}"
     label: str = "{label}"
+    name_from: tuple[str, str] | None = None
+    """The sensor and the metric of a series whose text is the name of the device, if it has one."""
+
     title: str = ""
     """The words for the display name, if the key has more than these."""
 
@@ -64,6 +68,7 @@ class _Program(Struct, forbid_unknown_fields=True):
     series: list[NameForm]
     keys: _Rows
     tidy: bool = False
+    texts: str = ""
 
 
 class _HomeAssistant(Struct, forbid_unknown_fields=True):
@@ -131,6 +136,7 @@ class Table:
             )
             for each in content.programs
         ]
+        self.texts = re.compile("|".join(each.texts for each in content.programs if each.texts))
         self.domains = content.home_assistant.domains
         self.attributes = self._keys(content.home_assistant.attributes)
         self.ending = re.compile(rf"(.+?)_(?:{content.home_assistant.endings})", re.VERBOSE)
@@ -155,6 +161,7 @@ class Table:
             unit_from=row.unit_from,
             kind=row.kind or (Kind.STATE if row.state else base.kind),
             words=row.words or base.words,
+            number_words=row.number_words,
             rank=row.rank or (RANK_DIAGNOSTIC if is_lowered else base.rank),
             diagnostic=base.diagnostic if row.diagnostic is None else row.diagnostic,
             needs=row.needs,

@@ -6,12 +6,15 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+NAME_CHARACTERS_MAX: Final = 100
+
 _BETWEEN_WORDS: Final = re.compile(r"[\W_]+|(?<=[a-z])(?=[A-Z])")
 _SEPARATORS: Final = re.compile(r"[_/ ]+|(?<!\d)\.|\.(?!\d)|(?<=[a-z]{2})(?=[A-Z][a-z])")
 _CHANNEL: Final = re.compile(r"[a-zA-Z]?\d+|[a-z]")
 _SPELLINGS: Final = {
     "co2": "CO₂",
     "pm25": "PM2.5",
+    "soc": "SoC",
     "wifi": "Wi-Fi",
     **{
         word: word.upper()
@@ -36,6 +39,11 @@ def readable(key: str) -> str:
 def tidy(name: str) -> str:
     """Return the id of a device as its name: `washing_machine` is `Washing machine`."""
     return _capitalised(name.replace("_", " ").strip()) or name
+
+
+def one_line(text: str) -> str:
+    """Return a text that a device has sent as a name."""
+    return " ".join(text.split())[:NAME_CHARACTERS_MAX]
 
 
 def labelled(name: str, labels: Iterable[str]) -> str:

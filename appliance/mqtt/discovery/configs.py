@@ -16,14 +16,15 @@ import msgspec
 from appliance.limits import KIB
 
 PREFIX: Final = "homeassistant/"
-FILTERS: Final = (f"{PREFIX}+/+/config", f"{PREFIX}+/+/+/config")
+TASMOTA_PREFIX: Final = "tasmota/discovery/"
 PAYLOAD_BYTES_MAX: Final = 256 * KIB
 ENTITIES_MAX: Final = 1_000
 KEYS_PER_MESSAGE_MAX: Final = 5_000
 TOPIC_CHARACTERS_MAX: Final = 512
 TEXT_CHARACTERS_MAX: Final = 2_000
 
-_CONFIG: Final = re.compile(rf"{PREFIX}[^/]+/(?:[^/]+/)?[^/]+/config")
+_CONFIG: Final = re.compile("[^/]+/(?:[^/]+/)?[^/]+/config")
+_TASMOTA_CONFIG: Final = re.compile(f"{TASMOTA_PREFIX}[^/]+/config")
 _NO_STATE: Final = re.compile(r"command|cmd|\Aset_|\Aimage_|\Aurl_")
 """Parts of the keys, long and short, of topics that hold commands or pictures."""
 
@@ -47,6 +48,7 @@ _SHORT_KEYS: Final = {
     "identifiers": "ids",
     "mode_state_template": "mode_stat_tpl",
     "mode_state_topic": "mode_stat_t",
+    "options": "ops",
     "payload_home": "pl_home",
     "payload_not_home": "pl_not_home",
     "payload_off": "pl_off",
@@ -61,13 +63,19 @@ _SHORT_KEYS: Final = {
     "preset_mode_value_template": "pr_mode_val_tpl",
     "state_class": "stat_cla",
     "state_closed": "stat_clsd",
+    "state_closing": "stat_closing",
+    "state_jammed": "stat_jam",
     "state_locked": "stat_locked",
+    "state_locking": "stat_locking",
     "state_off": "stat_off",
     "state_on": "stat_on",
     "state_open": "stat_open",
+    "state_opening": "stat_opening",
+    "state_stopped": "stat_stopped",
     "state_template": "stat_tpl",
     "state_topic": "stat_t",
     "state_unlocked": "stat_unlocked",
+    "state_unlocking": "stat_unlocking",
     "state_value_template": "stat_val_tpl",
     "suggested_area": "sa",
     "target_humidity_state_template": "hum_state_tpl",
@@ -138,37 +146,55 @@ class DiscoveryConfig:
             raise UnreadableConfig("it is not valid JSON, or was cut") from None
         if not isinstance(content, dict):
             raise UnreadableConfig("it is no JSON object")
-        self._root = ConfigObject(content)
-        components = self._root.get("components")
+        self.root = ConfigObject(content)
+        components = self.root.get("components")
         components = components if isinstance(components, dict) else {}
         if len(components) > ENTITIES_MAX:
             raise UnreadableConfig(f"it has more than {ENTITIES_MAX} components")
         self._components = [
-            ConfigObject(each, self._root) for each in components.values() if isinstance(each, dict)
+            ConfigObject(each, self.root) for each in components.values() if isinstance(each, dict)
         ]
-        device = self._root.get("device")
+        device = self.root.get("device")
         self.device = ConfigObject(device if isinstance(device, dict) else {})
 
     def entities(self, topic: str) -> list[tuple[str, ConfigObject]]:
-        """Return each entity after its platform, such as `sensor`. `topic` is that of the message."""
+        """Return each entity after its platform, such as `sensor`. `topic` is that of the message, under PREFIX."""
         platform = topic.split("/")[1]
         if platform != "device":
-            return [(platform, self._root)]
+            return [(platform, self.root)]
         # A component with nothing but its platform was removed.
         return [(each.text("platform"), each) for each in self._components if len(each.own) > 1]
 
     def state_topics(self) -> Iterator[str]:
         """Yield the topics that hold states. They may have wildcards."""
         members = (
-            (each, key, value) for each in (self._root, *self._components) for key, value in each.own.items()
+            (each, key, value) for each in (self.root, *self._components) for key, value in each.own.items()
         )
         for entity, key, value in islice(members, KEYS_PER_MESSAGE_MAX):
             if isinstance(value, str) and _names_state(entity, key) and (topic := entity.expanded(value)):
                 yield topic
 
 
-def is_discovery(topic: str) -> bool:
-    return topic.startswith(PREFIX) and _CONFIG.fullmatch(topic) is not None
+def discovery_filters(own_prefix: str) -> list[str]:
+    """Return the filters of all discovery topics. `own_prefix` is the cluster's setting, which may be empty."""
+    prefixes = (PREFIX, f"{own_prefix}/") if own_prefix else (PREFIX,)
+    filters = [f"{prefix}{levels}/config" for prefix in prefixes for levels in ("+/+", "+/+/+")]
+    return [*filters, f"{TASMOTA_PREFIX}+/config"]
+
+
+def is_discovery(topic: str, own_prefix: str = "") -> bool:
+    return topic.endswith("/config") and (is_tasmota(topic) or bool(with_usual_prefix(topic, own_prefix)))
+
+
+def is_tasmota(topic: str) -> bool:
+    return _TASMOTA_CONFIG.fullmatch(topic) is not None
+
+
+def with_usual_prefix(topic: str, own_prefix: str) -> str:
+    """Return a discovery topic of Home Assistant's form as it is under PREFIX. Empty for any other topic."""
+    prefix = f"{own_prefix}/" if own_prefix and topic.startswith(f"{own_prefix}/") else PREFIX
+    is_config = topic.startswith(prefix) and _CONFIG.fullmatch(topic, len(prefix))
+    return PREFIX + topic.removeprefix(prefix) if is_config else ""
 
 
 def has_wildcard(topic: str) -> bool:

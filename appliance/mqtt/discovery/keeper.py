@@ -14,6 +14,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from appliance import features, limits
 from appliance.devices.description import Layer
 from appliance.devices.discovered import discovery_operations, storable
@@ -21,9 +23,17 @@ from appliance.devices.renames import following_operations
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, OutcomeUnknown, Overloaded
 from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX, METADATA, MQTT, LeftOut
 from appliance.ingest.readings import Series
-from appliance.mqtt.discovery.configs import DiscoveryConfig, UnreadableConfig, has_wildcard, is_discovery
+from appliance.mqtt.discovery.configs import (
+    DiscoveryConfig,
+    UnreadableConfig,
+    has_wildcard,
+    is_discovery,
+    is_tasmota,
+    with_usual_prefix,
+)
 from appliance.mqtt.discovery.layers import describe_entity
 from appliance.mqtt.discovery.publishers import ConfigPublishers
+from appliance.mqtt.discovery.tasmota import describe_tasmota
 from appliance.mqtt.discovery.topics import DiscoveredTopics, EarlySeries
 from appliance.mqtt.messages.scope import Refuse
 from appliance.mqtt.messages.topics import Filters
@@ -86,6 +96,9 @@ class Discovery:
         self._publishers = ConfigPublishers(node, refuse)
         self._waiting = _Payloads()
         self._with_wildcards = _Payloads()
+        self._for_next_level = _Payloads()
+        """The messages that were stored without their words for other numbers than 0 and 1."""
+
         self._matched: dict[str, set[str]] = {}
         """The topics that have had a message, by the state topic with wildcards that matches them."""
 
@@ -94,9 +107,12 @@ class Discovery:
         self._removed_count = 0
         self._changed = asyncio.Event()
 
+    def is_config(self, topic: str) -> bool:
+        return is_discovery(topic, self._node.state.settings.discovery_prefix)
+
     def hear(self, topic: str, payload: bytes, limited_user: str = "") -> None:
         """Take any message of the broker, also a retained one."""
-        if is_discovery(topic):
+        if self.is_config(topic):
             waiting_topics = self.topics.named_by(topic) if topic in self._waiting.by_topic else ()
             if self._publishers.admit(topic, limited_user, waiting_topics):
                 self._hear_config(topic, payload)
@@ -125,7 +141,8 @@ class Discovery:
     async def run(self) -> None:
         """Store the descriptions, until cancelled. They wait while a node has a version without them."""
         while True:
-            await self._changed.wait()
+            if not self._for_next_level.by_topic:
+                await self._changed.wait()
             await asyncio.sleep(GATHER_S)
             if self._node.state.feature_level >= features.DESCRIPTIONS:
                 self._changed.clear()
@@ -135,6 +152,8 @@ class Discovery:
         """Store what the messages so far say."""
         with Budget() as budget:
             await self._repeat_newly_matched(budget)
+            if self._node.state.feature_level >= features.NUMBER_WORDS:
+                await self._repeat_for_level(budget)
             batch: list[tuple[str, Described]] = []
             count = 0
             for topic in list(self._waiting.by_topic):
@@ -169,6 +188,7 @@ class Discovery:
             if each in self._matched and not self.topics.has(each):
                 del self._matched[each]
         self._with_wildcards.pop(topic)
+        self._for_next_level.pop(topic)
         if is_kept and any(map(has_wildcard, named)):
             is_kept = self._with_wildcards.put(topic, payload)
         if not self._waiting.put(topic, payload) or not is_kept:
@@ -185,10 +205,25 @@ class Discovery:
                 self._count(topic, "it is past a limit")
             await budget.pause()
 
+    async def _repeat_for_level(self, budget: Budget) -> None:
+        for topic in list(self._for_next_level.by_topic):
+            if payload := self._for_next_level.pop(topic):
+                self._hear_config(topic, payload)
+            await budget.pause()
+
+    def _for_this_level(self, topic: str, payload: bytes, described: Described) -> Described:
+        """Return what all nodes understand of a message, and keep the message if it says more."""
+        is_known = self._node.state.feature_level >= features.NUMBER_WORDS
+        if is_known or not any(layer.number_words for layer in described.values()):
+            return described
+        if topic not in self._waiting.by_topic:
+            self._for_next_level.put(topic, payload)
+        return {series: replace(layer, number_words=None) for series, layer in described.items()}
+
     async def _storable(self, topic: str, payload: bytes, budget: Budget) -> Described | None:
         """Return what a message says of series, or None if that cannot be stored."""
         try:
-            return await self.describe(topic, payload, budget)
+            return self._for_this_level(topic, payload, await self.describe(topic, payload, budget))
         except InvalidArgument as error:
             self._count(topic, error.message)
         except Exception:
@@ -203,9 +238,14 @@ class Discovery:
         state = self._node.state
         topics_for = partial(self._topics_for, state.descriptions.discovery.of_topic(topic))
         described: dict[Series, Layer] = {}
-        for platform, entity in config.entities(topic):
+        if is_tasmota(topic):
+            for spelled, layer in describe_tasmota(config.root):
+                described[kept_name(state.keeps_spelling, *spelled)] = layer
+                await budget.pause()
+        usual_topic = with_usual_prefix(topic, state.settings.discovery_prefix)
+        for platform, entity in config.entities(usual_topic) if usual_topic else ():
             for spelled, layer, is_plain in describe_entity(
-                topic.split("/")[2], platform, entity, config.device, topics_for
+                usual_topic.split("/")[2], platform, entity, config.device, topics_for
             ):
                 series = kept_name(state.keeps_spelling, *spelled)
                 if is_plain or series not in described:

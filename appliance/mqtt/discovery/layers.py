@@ -1,7 +1,8 @@
 """Describes the series in which the states of a discovered entity are stored. Pure functions.
 
 Invariant: a field is set only if it holds for the stored value. Home Assistant shows the result of a template, but the
-series has the value of the message. So a template that computes gives no unit, no class and no words.
+series has the value of the message. So a template that computes gives no unit, no class and no words. One
+that looks up a text for each number gives these texts as words.
 """
 
 from __future__ import annotations
@@ -19,16 +20,15 @@ from appliance.devices.known.table import RANK_DIAGNOSTIC, Row, table
 from appliance.devices.known.words import readable
 from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import PREFIX, TEXT_CHARACTERS_MAX, ConfigObject
+from appliance.mqtt.discovery.state_words import Words, words_of_lookup, words_of_options, words_of_switch
 from appliance.mqtt.discovery.templates import ShownValue, shown_by
 from appliance.mqtt.messages.reader import number_of, series_at
 from appliance.names.from_tags import sensor_name
+from appliance.state.descriptions.layer import with_words
 
 NAME_CHARACTERS_MAX: Final = 200
 
 _TEMPERATURE_UNITS: Final = {"C": "°C", "F": "°F"}
-_LITERAL_WORDS: Final = {"open": "open", "close": "closed", "closed": "closed"}
-"""Payloads that say what they mean, even where a message calls CLOSE the `payload_on` of a window."""
-
 _TEMPERATURE: Final = Row(device_class="temperature")
 _HUMIDITY: Final = Row(device_class="humidity", unit="%")
 
@@ -69,14 +69,6 @@ _PARTS: Final = {
         _state_part("target_humidity_state", replace(_HUMIDITY, name="Target humidity", rank=21)),
     ),
 }
-_ON_AND_OFF: Final = {
-    "cover": ((("state_open",), "open"), (("state_closed",), "closed")),
-    "valve": ((("state_open",), "open"), (("state_closed",), "closed")),
-    "lock": ((("state_locked",), "LOCKED"), (("state_unlocked",), "UNLOCKED")),
-    "device_tracker": ((("payload_home",), "home"), (("payload_not_home",), "not_home")),
-}
-_SWITCHED: Final = (("state_on", "payload_on"), "ON"), (("state_off", "payload_off"), "OFF")
-"""The keys and the default of the payload for 1, and those of the payload for 0."""
 
 TopicsFor = Callable[[str, bool], Iterable[str]]
 """A function that returns the topics for which a state topic stands: itself, unless it has wildcards.
@@ -90,6 +82,10 @@ class _Value(NamedTuple):
     shown: ShownValue
     row: Row
     name: str
+    words: Words | None = None
+    """The words for its numbers, if they are not those of the row."""
+
+    is_number: bool = False
 
 
 def describe_entity(
@@ -129,7 +125,12 @@ def _values(platform: str, entity: ConfigObject, name: str) -> Iterator[_Value]:
                 row = replace(row, unit=_TEMPERATURE_UNITS.get(entity.text("temperature_unit")))
             elif platform == "cover" and entity.get("position_open") not in (None, 100):
                 row = replace(row, unit=None)
-            yield _Value(topic, shown, row, _joined(name, row.name or ""))
+            value = _Value(topic, shown, row, _joined(name, row.name or ""))
+            yield (
+                _worded(value, words_of_lookup(shown.lookup))
+                if shown.lookup and row.kind is Kind.STATE
+                else value
+            )
 
 
 def _has_states_as_position(entity: ConfigObject) -> bool:
@@ -139,33 +140,24 @@ def _has_states_as_position(entity: ConfigObject) -> bool:
 
 
 def _state(platform: str, entity: ConfigObject, value: _Value) -> _Value:
-    """Return the value with the fields of the entity's classes, and with its words in the order of 0 and 1."""
+    """Return the value with the fields of the entity's classes, and with the words for its numbers."""
     unit = entity.text("unit_of_measurement")
     row = entity_row(platform, entity.text("device_class"), entity.text("state_class"), unit)
-    if row.words is None:
-        return value._replace(row=row)
-    on, off = (
-        next((found for found in map(entity.get, keys) if found is not None), default)
-        for keys, default in _ON_AND_OFF.get(platform, _SWITCHED)
-    )
-    shown = value.shown
-    if shown.choice and {shown.choice.then, shown.choice.other} == {str(on), str(off)}:
-        matching = 1.0 if shown.choice.equal is None else number_of(shown.choice.equal)
-        other = 1 - matching if matching in (0, 1) else None
-        on, off = (matching, other) if shown.choice.then == str(on) else (other, matching)
-        shown = shown._replace(is_plain=other is not None)
-    return value._replace(shown=shown, row=replace(row, words=_words(row.words, off, on)))
+    value = value._replace(row=row)
+    if row.words is not None:
+        return _worded(value, words_of_switch(platform, entity, row.words, value.shown.lookup))
+    if unit or platform == "number" or row.kind not in (None, Kind.STATE):
+        return value._replace(is_number=True)
+    words = words_of_lookup(value.shown.lookup) if value.shown.lookup else words_of_options(entity)
+    return value if words is None else _worded(value, words)
 
 
-def _words(meanings: tuple[str, str], off: object, on: object) -> tuple[str, str]:
-    """Return the words for 0 and 1, from the meanings of two payloads. A number that neither is stored as gets none."""
-    words = {
-        number_of(payload): _LITERAL_WORDS.get(payload.strip().lower(), meaning)
-        if isinstance(payload, str)
-        else meaning
-        for payload, meaning in zip((off, on), meanings, strict=True)
-    }
-    return words.get(0, ""), words.get(1, "")
+def _worded(value: _Value, words: Words) -> _Value:
+    """Return the value as a state with these words. A lookup that gives words shows what is stored."""
+    if not value.shown.is_plain and not (value.shown.lookup and words):
+        return value
+    shown = value.shown._replace(is_plain=True)
+    return value._replace(shown=shown, row=replace(value.row, kind=Kind.STATE), words=words)
 
 
 def _layer(series: Series, value: _Value, node: str, entity: ConfigObject, device: ConfigObject) -> Layer:
@@ -188,10 +180,12 @@ def _layer(series: Series, value: _Value, node: str, entity: ConfigObject, devic
         return replace(layer, name=value.name or row.name, kind=kind, diagnostic=is_minor)
     if entity.text("state_class") == "total" and known is not None and known.kind is Kind.METER:
         row = replace(row, kind=Kind.METER)
+    if value.is_number and row.kind is None and known is not None and known.kind is Kind.STATE:
+        row = replace(row, kind=Kind.MEASUREMENT)
     is_minor |= "signal_strength" in (row.device_class, known and known.device_class)
     rank = RANK_DIAGNOSTIC if is_minor and not row.diagnostic else row.rank
     is_known = known is not None and known.rank is not None and bool(known.diagnostic) == is_minor
-    return replace(
+    layer = replace(
         layer,
         name=value.name or (None if is_known else row.name),
         unit=row.unit,
@@ -201,6 +195,7 @@ def _layer(series: Series, value: _Value, node: str, entity: ConfigObject, devic
         rank=None if is_known else rank,
         diagnostic=is_minor,
     )
+    return layer if value.words is None else with_words(layer, value.words)
 
 
 def _hardware_id(device: ConfigObject) -> str | None:

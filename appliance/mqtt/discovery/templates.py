@@ -9,13 +9,14 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
+from appliance.mqtt.discovery.lookups import STRING, Lookup, lookup_in, unquoted
+
 TEMPLATE_CHARACTERS_MAX: Final = 1_000
 
-_STRING: Final = r"""'[^']*+'|"[^"]*+\""""
 _STEP: Final = re.compile(
-    rf"""\.get\(\s*+({_STRING})\s*+(?:,[^()]*+)?\)|\.(\w++)(?!\()|\[\s*+({_STRING}|\d++)\s*+\]"""
+    rf"""\.get\(\s*+({STRING})\s*+(?:,[^()]*+)?\)|\.(\w++)(?!\()|\[\s*+({STRING}|\d++)\s*+\]"""
 )
-_STRING_OR_VALUE: Final = re.compile(rf"{_STRING}|(?<![\w.])(value_json|value)\b")
+_STRING_OR_VALUE: Final = re.compile(rf"{STRING}|(?<![\w.])(value_json|value)\b")
 _TAG: Final = re.compile(r"\{\{[-+]?(.*?)[-+]?\}\}|\{%.*?%\}|(\{[{%].*)", re.DOTALL)
 """An output, a statement, or the rest after a tag that is not closed."""
 
@@ -30,34 +31,15 @@ _PLAIN: Final = re.compile(
     r"(?:float|int|round|[(\s])*\0(?:,[^(),=\0]*+\)|[)\s])*(?:if\b[^\0]*+(?:\0[^\0]*+)*)?"
 )
 _ARITHMETIC: Final = re.compile(r"\0[)\s]*+[-+*/%~]|[-+*/~][(\s]*+\0")
-_LITERAL: Final = rf"{_STRING}|[\w.-]++"
-_CONDITION: Final = rf"\0\s*+(?:==\s*+(?P<equal>{_LITERAL})\s*+)?"
-_CHOICES: Final = (
-    re.compile(
-        rf"\{{\{{\s*+(?P<then>{_LITERAL})\s*+if\s*+{_CONDITION}else\s*+(?P<other>{_LITERAL})\s*+\}}\}}"
-    ),
-    re.compile(
-        rf"\{{%-?\s*+if\s*+{_CONDITION}-?%\}}\s*+(?P<then>\w++)\s*+\{{%-?\s*+else\s*+-?%\}}\s*+(?P<other>\w++)\s*+"
-        r"\{%-?\s*+endif\s*+-?%\}"
-    ),
-)
 
 Path = tuple[str | int, ...]
 """The keys and indexes that lead to a value. Empty for the whole payload."""
 
 
-class Choice(NamedTuple):
-    """A template that shows `then` if the value is `equal`, or is true where that is None. Else it shows `other`."""
-
-    equal: str | None
-    then: str
-    other: str
-
-
 class ShownValue(NamedTuple):
     path: Path
     is_plain: bool
-    choice: Choice | None = None
+    lookup: Lookup | None = None
 
 
 def shown_by(template: str) -> ShownValue | None:
@@ -72,7 +54,8 @@ def shown_by(template: str) -> ShownValue | None:
     if path is None or any(each != path[: len(each)] for each in paths):
         return None
     marked = _KEEPING_FILTER.sub("", marked)
-    return ShownValue(path, _is_plain(marked), _choice_of(marked))
+    is_plain = _is_plain(marked)
+    return ShownValue(path, is_plain, None if is_plain else lookup_in(marked))
 
 
 def _marked(template: str) -> tuple[str, list[Path]]:
@@ -87,7 +70,7 @@ def _marked(template: str) -> tuple[str, list[Path]]:
         path: list[str | int] = []
         while found[1] == "value_json" and (step := _STEP.match(template, searched)):
             key = step[1] or step[2] or step[3]
-            path.append(int(key) if key.isascii() and key.isdigit() else _unquoted(key))
+            path.append(int(key) if key.isascii() and key.isdigit() else unquoted(key))
             searched = step.end()
         pieces += template[copied : found.start()], _VALUE
         paths.append(tuple(path))
@@ -103,15 +86,3 @@ def _is_plain(marked: str) -> bool:
     if any(tag[2] for tag in tags) or (not has_statement and (len(tags) > 1 or _TAG.sub("", marked).strip())):
         return False
     return bool(outputs) and all(map(_PLAIN.fullmatch, outputs)) and not _ARITHMETIC.search(" ".join(outputs))
-
-
-def _choice_of(marked: str) -> Choice | None:
-    for pattern in _CHOICES:
-        if match := pattern.fullmatch(marked):
-            equal = match["equal"]
-            return Choice(equal and _unquoted(equal), _unquoted(match["then"]), _unquoted(match["other"]))
-    return None
-
-
-def _unquoted(text: str) -> str:
-    return text[1:-1] if text[0] in "'\"" else text

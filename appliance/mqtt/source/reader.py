@@ -15,7 +15,7 @@ from typing import Final
 from appliance.ingest.left_out import LeftOut
 from appliance.model import ClusterId, Role, hex_id
 from appliance.mqtt.converter import MessageConverter
-from appliance.mqtt.discovery.configs import FILTERS
+from appliance.mqtt.discovery.configs import discovery_filters
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.source.connection import SourceConnection
 from appliance.mqtt.source.subscriber import SourceRecorder, Subscriber
@@ -63,15 +63,16 @@ def client_id_of(core: NodeCore) -> str:
 class SourceConnector:
     """Opens the connections to the user's broker. They read discovery messages too, where the broker allows it."""
 
-    def __init__(self, source: SourceSettings, client_id: str) -> None:
+    def __init__(self, source: SourceSettings, client_id: str, discovery_prefix: str = "") -> None:
         self._source = source
         self._client_id = client_id
+        self._discovery_filters = discovery_filters(discovery_prefix)
         self._last: SourceConnection | None = None
 
     def connect(self) -> SourceConnection:
         source = self._source
         was_thrown_out = self._last is not None and self._last.awaits_optional_topics
-        missing = [each for each in FILTERS if not Filters(source.topics).matching(each)]
+        missing = [each for each in self._discovery_filters if not Filters(source.topics).matching(each)]
         self._last = SourceConnection(
             source.broker, self._client_id, source.topics, optional_topics=() if was_thrown_out else missing
         )
@@ -91,6 +92,7 @@ class SourceReader:
         self._changed = asyncio.Event()
         self._is_finished = False
         self._source: SourceSettings | None = None
+        self._discovery_prefix = ""
         self._tasks: list[asyncio.Task[None]] = []
         self.subscriber: Subscriber | None = None
 
@@ -117,7 +119,11 @@ class SourceReader:
         while True:
             await self._changed.wait()
             self._changed.clear()
-            if source_of(self._configured, self._node.state.settings) != self._source:
+            settings = self._node.state.settings
+            if (
+                source_of(self._configured, settings) != self._source
+                or settings.discovery_prefix != self._discovery_prefix
+            ):
                 if self.subscriber is not None:
                     await self.subscriber.finish()
                 await self._end()
@@ -125,6 +131,7 @@ class SourceReader:
 
     def _begin(self) -> None:
         source = self._source = source_of(self._configured, self._node.state.settings)
+        self._discovery_prefix = self._node.state.settings.discovery_prefix
         if source is None or self._is_finished:
             return
         node = self._node
@@ -133,7 +140,7 @@ class SourceReader:
             node,
             SourceRecorder(node, self._left_out, converter),
             host=source.broker.address,
-            connect=SourceConnector(source, client_id_of(self._core)).connect,
+            connect=SourceConnector(source, client_id_of(self._core), self._discovery_prefix).connect,
             is_leading=lambda: self._core.role is Role.LEADER and node.has_quorum(),
             confirm=lambda: node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None),
         )

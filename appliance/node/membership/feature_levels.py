@@ -63,8 +63,14 @@ class Levels:
             needed = features.TEXT
         elif kind == "change_logins":
             kind = "a login"
+        elif kind == "change_settings" and operation.change_settings.HasField("set_discovery_prefix"):
+            kind = "a prefix of discovery topics"
+            needed = features.DISCOVERY_PREFIX
         elif kind == "change_settings":
             kind = "a setting of the cluster"
+        elif kind == "set_owner_fields" and operation.set_owner_fields.series_edit.layer.number_words:
+            kind = "a word for another number than 0 and 1"
+            needed = features.NUMBER_WORDS
         elif kind == "set_owner_fields":
             kind = "a description of a series or a device"
         level = self._node.state.feature_level

@@ -6,6 +6,7 @@ import math
 import struct
 from typing import Final, NamedTuple
 
+from appliance.state.descriptions.layer import NumberWords, words_by_number
 from appliance.util.quoting import quoted
 from raftberry.internal.v1 import command_pb2
 
@@ -17,19 +18,27 @@ Rule = command_pb2.AlarmRule
 
 
 class Wording(NamedTuple):
-    """The words for a series: its display name, its unit, and the words for 0 and 1 if it is a state."""
+    """The words for a series: its display name, its unit, and the words for its numbers if it is a state."""
 
     subject: str
     unit: str = ""
     words: tuple[str, str] | None = None
+    number_words: NumberWords = ()
+
+    @property
+    def all_words(self) -> dict[float, str]:
+        return words_by_number(self.words, self.number_words)
+
+    @property
+    def state_numbers(self) -> list[float]:
+        """The numbers that the series is known to have, in rising order."""
+        return list(self.all_words) if self.number_words else [0.0, 1.0]
 
     def of_value(self, value: float | str) -> str:
         """Return a value as a word of state, a number with its unit, or a quoted text."""
         if isinstance(value, str):
             return quoted(value)
-        if self.words and value in (0, 1) and self.words[int(value)]:
-            return self.words[int(value)]
-        return self.of_number(value)
+        return self.all_words.get(value) or self.of_number(value)
 
     def of_number(self, number: float) -> str:
         if self.unit == "B" and 1e3 <= number < 1e16:
@@ -40,10 +49,13 @@ class Wording(NamedTuple):
 
     def bad_word(self, rule: Rule) -> str:
         """Return the word of the state in which a rule rings. Empty unless it rings in one and ends in the other."""
-        if self.words and rule.condition == Rule.ABOVE and 0 <= rule.until <= rule.limit < 1:
-            return self.words[1]
-        if self.words and rule.condition == Rule.BELOW and 0 < rule.limit <= rule.until <= 1:
-            return self.words[0]
+        numbers = self.state_numbers
+        if len(numbers) < 2:
+            return ""
+        if rule.condition == Rule.ABOVE and numbers[-2] <= rule.until <= rule.limit < numbers[-1]:
+            return self.all_words.get(numbers[-1], "")
+        if rule.condition == Rule.BELOW and numbers[0] < rule.limit <= rule.until <= numbers[1]:
+            return self.all_words.get(numbers[0], "")
         return ""
 
     def of_condition(self, rule: Rule) -> str:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import re
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import Any, Final
 
@@ -26,6 +28,9 @@ TEXT_BYTES_MAX: Final = {
     "device_class": limits.DISPLAY_NAME_BYTES_MAX,
 }
 """The fields that hold a text, each with its limit."""
+
+NumberWords = tuple[tuple[float, str], ...]
+"""Pairs of a number and its word, in rising order."""
 
 
 class Kind(StrEnum):
@@ -53,6 +58,9 @@ class Layer(Struct, frozen=True, kw_only=True, gc=False):
     kind: Kind | None = None
     device_class: str | None = None
     words: tuple[str, str] | None = None
+    number_words: NumberWords | None = None
+    """Set only beside `words`. A layer with `words` replaces both fields of the layers below."""
+
     rank: int | None = None
     diagnostic: bool | None = None
     hidden: bool | None = None
@@ -70,7 +78,23 @@ def fields_of(layer: Layer) -> dict[str, Any]:
 
 
 def message_of(layer: Layer) -> DescriptionLayer:
-    return DescriptionLayer(**fields_of(layer))
+    fields = fields_of(layer)
+    if layer.number_words:
+        fields["number_words"] = [{"number": number, "word": word} for number, word in layer.number_words]
+    return DescriptionLayer(**fields)
+
+
+def with_words(layer: Layer, words: Mapping[float, str]) -> Layer:
+    """Return a layer that has exactly these words, by their numbers."""
+    others = sorted((float(number), word) for number, word in words.items() if word and number not in (0, 1))
+    return structs.replace(
+        layer, words=(words.get(0, ""), words.get(1, "")), number_words=tuple(others) or None
+    )
+
+
+def words_by_number(words: tuple[str, str] | None, number_words: NumberWords | None) -> dict[float, str]:
+    """Return all words that are not empty, in rising order of their numbers."""
+    return {number: word for number, word in sorted((*enumerate(words or ()), *(number_words or ()))) if word}
 
 
 def layer_of(message: DescriptionLayer) -> Layer:
@@ -88,9 +112,23 @@ def layer_of(message: DescriptionLayer) -> Layer:
         if len(message.words) != 2:
             raise InvalidArgument("words", "give one word for 0 and one for 1")
         fields["words"] = tuple(check_text("words", word) for word in message.words)
+    if "number_words" in fields:
+        fields["number_words"] = _number_words_of(message)
     if message.rank > RANK_MAX:
         raise InvalidArgument("rank", f"{message.rank}; at most {RANK_MAX}")
     return Layer(**fields)
+
+
+def _number_words_of(message: DescriptionLayer) -> NumberWords:
+    if len(message.number_words) > limits.NUMBER_WORDS_MAX:
+        raise InvalidArgument("number_words", f"at most {limits.NUMBER_WORDS_MAX} besides those for 0 and 1")
+    numbers = [each.number for each in message.number_words]
+    is_valid = all(math.isfinite(number) and number not in (0, 1) for number in numbers)
+    if not is_valid or numbers != sorted(set(numbers)) or not message.words:
+        raise InvalidArgument(
+            "number_words", "give finite numbers in rising order, beside the words for 0 and 1"
+        )
+    return tuple((each.number, check_text("number_words", each.word)) for each in message.number_words)
 
 
 def check_text(field: str, text: str, bytes_max: int = limits.DISPLAY_NAME_BYTES_MAX) -> str:

@@ -118,10 +118,11 @@ class _Edit:
         }:
             raise InvalidArgument("reset", "it names a field that descriptions do not have")
         self.fields = fields_of(layer_of(message.layer))
-        self._changes = dict.fromkeys(message.reset) | self.fields
-        self._guarded = (
-            {} if replace else {key: self.fields[key] for key in self.fields if key not in message.reset}
-        )
+        reset = {*message.reset, *(["number_words"] if "words" in message.reset else [])}
+        if "words" in self.fields:
+            self.fields.setdefault("number_words", None)
+        self._changes = dict.fromkeys(reset) | self.fields
+        self._guarded = {} if replace else {key: self.fields[key] for key in self.fields if key not in reset}
 
     def applied_to(self, layer: Layer, subject: str, stored_unit: str = "") -> Layer:
         """Return the changed layer. Raises ConditionFailed if that needs `replace`."""

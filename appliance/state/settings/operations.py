@@ -39,6 +39,10 @@ def delete_source() -> Operation:
     return Operation(change_settings=ChangeSettings(set_source=MqttSource()))
 
 
+def set_discovery_prefix(prefix: str) -> Operation:
+    return Operation(change_settings=ChangeSettings(set_discovery_prefix=prefix))
+
+
 def name_serving(serving: ServingNode) -> Operation:
     """Return an operation that names the serving node. It is refused unless its epoch is the next one."""
     return Operation(change_settings=ChangeSettings(name_serving=serving.message()))

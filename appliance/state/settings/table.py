@@ -4,6 +4,7 @@
     a          the shared address as text
     b          BrokerSwitches
     n          ServingNode
+    p          the prefix of discovery topics as text
     s          MqttSource
     u NAME     MqttUser
 
@@ -28,12 +29,20 @@ from appliance.errors import (
 )
 from appliance.limits import MQTT_USERS_BYTES_MAX, MQTT_USERS_MAX
 from appliance.state.record_format import FORMAT, check_format
-from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, StoredSource, check_address
+from appliance.state.settings.values import (
+    BrokerSwitches,
+    MqttUser,
+    ServingNode,
+    StoredSource,
+    check_address,
+    check_discovery_prefix,
+)
 from raftberry.internal.v1 import settings_pb2
 
 _ADDRESS: Final = b"a"
 _BROKER: Final = b"b"
 _SERVING: Final = b"n"
+_DISCOVERY_PREFIX: Final = b"p"
 _SOURCE: Final = b"s"
 _USER: Final = b"u"
 
@@ -46,6 +55,7 @@ class SettingsTable:
         self.broker = BrokerSwitches()
         self.users: dict[str, MqttUser] = {}
         self.source: StoredSource | None = None
+        self.discovery_prefix = ""
         self.serving = ServingNode()
         self.version = 0
         """A number that rises with each change of this table. It is not replicated."""
@@ -75,6 +85,9 @@ class SettingsTable:
             case "set_source":
                 self.source = StoredSource.of(change.set_source) if change.set_source.url else None
                 self._store(_SOURCE, self.source.message().SerializeToString() if self.source else b"")
+            case "set_discovery_prefix":
+                self.discovery_prefix = check_discovery_prefix(change.set_discovery_prefix)
+                self._store(_DISCOVERY_PREFIX, self.discovery_prefix.encode())
             case "name_serving":
                 self._name_serving(ServingNode.of(change.name_serving))
             case _:
@@ -161,7 +174,10 @@ class SettingsTable:
         """Load the records of a checkpoint. Raises CorruptData, WrittenByNewer."""
         for key, record in records:
             check_format(
-                "settings", key, record, is_key_known=key[:1] in (_ADDRESS, _BROKER, _SERVING, _SOURCE, _USER)
+                "settings",
+                key,
+                record,
+                is_key_known=key[:1] in (_ADDRESS, _BROKER, _DISCOVERY_PREFIX, _SERVING, _SOURCE, _USER),
             )
             try:
                 self._load(key, record[1:])
@@ -177,6 +193,8 @@ class SettingsTable:
             check_address(self.address)
         elif key == _BROKER:
             self.broker = BrokerSwitches.of(settings_pb2.BrokerSwitches.FromString(content))
+        elif key == _DISCOVERY_PREFIX:
+            self.discovery_prefix = check_discovery_prefix(content.decode())
         elif key == _SERVING:
             self.serving = ServingNode.of(settings_pb2.ServingNode.FromString(content))
         elif key == _SOURCE:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address
-from typing import Self
+from typing import Final, Self
 
 from appliance.errors import InvalidArgument
-from appliance.limits import MQTT_CA_BYTES_MAX, MQTT_FILTERS_MAX, MQTT_TEXT_BYTES_MAX
+from appliance.limits import MQTT_CA_BYTES_MAX, MQTT_FILTERS_MAX, MQTT_TEXT_BYTES_MAX, NAME_BYTES_MAX
 from appliance.model import MemberId
 from raftberry.internal.v1 import settings_pb2
+
+_NOT_IN_PREFIX: Final = re.compile(r"[+#\x00-\x1f\x7f-\x9f]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +108,20 @@ def check_address(text: str) -> None:
         ) from None
     if first_octet in (0, 127) or first_octet >= 224:
         raise InvalidArgument("address", f"no machine in a network can have {text}; nothing was changed")
+
+
+def check_discovery_prefix(prefix: str) -> str:
+    """Return a prefix that can begin discovery topics, or an empty one. Raises InvalidArgument."""
+    levels = _text("prefix", prefix, NAME_BYTES_MAX).split("/")
+    if prefix and (not all(levels) or prefix.startswith("$") or _NOT_IN_PREFIX.search(prefix)):
+        raise InvalidArgument(
+            "prefix", "give topic levels without wildcards, such as ha; nothing was changed"
+        )
+    if levels[0] == "homeassistant" or levels[:2] in (["tasmota"], ["tasmota", "discovery"]):
+        raise InvalidArgument(
+            "prefix", "homeassistant and tasmota/discovery are always read; nothing was changed"
+        )
+    return prefix
 
 
 def _text(name: str, text: str, bytes_max: int = MQTT_TEXT_BYTES_MAX) -> str:

@@ -4,7 +4,7 @@
  * @import { DescribedSeries, HomeRow } from "#api"
  * @typedef {number | null | undefined} Figure
  * @typedef {Figure | string} Value a string stands for NaN, an infinity, or a whole number of more than 53 bits
- * @typedef {Partial<Pick<DescribedSeries, "unit" | "class" | "words" | "kind">>} Description
+ * @typedef {Partial<Pick<DescribedSeries, "unit" | "class" | "words" | "number_words" | "kind">>} Description
  */
 
 export const MISSING = "–";
@@ -219,9 +219,10 @@ function size(byteCount, digits) {
  * @param {Value} number @param {Description} description
  * @param {number} [digits] so many significant ones, in place of the usual rounding
  */
-export function parts(number, { unit: given, class: type = "", words } = {}, digits) {
+export function parts(number, { unit: given, class: type = "", words, number_words } = {}, digits) {
   const unit = withMicroSign(given ?? "");
-  if ((number === 0 || number === 1) && words?.[number]) return [sentenceCase(words[number]), ""];
+  const word = number === 0 || number === 1 ? words?.[number] : number_words?.find(([each]) => each === number)?.[1];
+  if (word) return [sentenceCase(word), ""];
   const amount = typeof number === "string" && /^-?\d+$/.test(number) && unit in BYTES_IN ? Number(number) : number;
   if (!isNumber(amount)) return [value(amount), amount === "nan" || typeof amount !== "string" ? "" : unit];
   if (Math.abs(amount) > LARGEST_SCALED) return [value(amount), unit];

@@ -48,6 +48,7 @@ class AlarmWording(Struct):
 
     unit: str
     words: tuple[str, str] | None
+    number_words: tuple[tuple[float, str], ...]
     limit: str
     """The limit as messages say it: a number with its unit, the word of a state, or a quoted text."""
 

@@ -10,7 +10,9 @@ from __future__ import annotations
 import asyncio
 import re
 import time
+import zlib
 from array import array
+from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
@@ -37,6 +39,9 @@ DESCRIBED_AT_ONCE: Final = 25
 KEPT_FOR_EACH_S: Final = 20.0
 ROOMS_MAX: Final = 100
 
+VARIED_MAX: Final = 500
+"""The most values of a card among which one of each kind is looked for."""
+
 _SEPARATORS: Final = re.compile("[\t\n]")
 
 
@@ -49,10 +54,13 @@ class Shelf(IntEnum):
     ROLL_UP = 3
 
 
-# A grade holds, from the highest bits: shelf (2 bits), rank (7), kind (2), connection (1), battery (1), pinned (1).
-_SHELF_SHIFT: Final = 12
-_RANK_SHIFT: Final = 5
-_KIND_SHIFT: Final = 3
+# A grade holds, from the highest bits: shelf (2 bits), rank (7), kind (2), a hash of the class or unit (16),
+# status (1), connection (1), battery (1), pinned (1).
+_SHELF_SHIFT: Final = 29
+_RANK_SHIFT: Final = 22
+_KIND_SHIFT: Final = 20
+_QUANTITY_SHIFT: Final = 4
+_STATUS: Final = 8
 _CONNECTION: Final = 4
 _BATTERY: Final = 2
 _PINNED: Final = 1
@@ -72,6 +80,15 @@ class Cards:
     def card(self, number: int) -> Indexes:
         return self.places[self.begins[number] : self.begins[number + 1]]
 
+    async def with_any(self, is_wanted: NDArray[np.bool_]) -> Cards:
+        """Return the whole cards that have a wanted series. `is_wanted` is in the order of the names."""
+        is_kept = np.zeros(len(is_wanted), np.bool_)
+        if len(self):
+            has_any = np.logical_or.reduceat(is_wanted[self.places], self.begins[:-1])
+            is_kept[self.places] = np.repeat(has_any, np.diff(self.begins))
+        await asyncio.sleep(0)
+        return await self.where(is_kept)
+
     async def where(self, is_wanted: NDArray[np.bool_]) -> Cards:
         """Return the cards with the wanted series only. `is_wanted` is in the order of the names."""
         is_found = is_wanted[self.places]
@@ -89,12 +106,13 @@ class SeriesCatalog:
     """A label and a grade for each of the names, in their order, and the cards that follow from these.
 
     `labels` are texts of AT_ONCE lines. A line holds room, device name, device and display name, separated by tabs.
-    `shown` and `hidden` have no roll-ups. `rooms` names the first ROOMS_MAX rooms.
+    `shown` and `hidden` have no roll-ups, and `shown` has no card of a status alone.
+    `rooms` names the first ROOMS_MAX rooms.
     """
 
     names: SortedNames
     labels: Sequence[str]
-    grades: NDArray[np.uint16]
+    grades: NDArray[np.uint32]
     shown: Cards
     hidden: Cards
     pinned: Indexes
@@ -102,6 +120,18 @@ class SeriesCatalog:
 
     def on_shelf(self, places: Indexes, shelf: Shelf) -> Indexes:
         return places.compress(self.grades[places] >> _SHELF_SHIFT == shelf)
+
+    def varied(self, places: Indexes) -> Indexes:
+        """Return the first value of each kind, then the second of each, and so on.
+
+        Values are of one kind if they agree in rank, kind, and class or unit, as the phases of a meter do.
+        """
+        counts: Counter[int] = Counter()
+        turns = []
+        for quantity in (self.grades[places[:VARIED_MAX]] >> _QUANTITY_SHIFT).tolist():
+            turns.append(counts[quantity])
+            counts[quantity] += 1
+        return places[np.argsort(turns, kind="stable")]
 
     def batteries(self, places: Indexes) -> Indexes:
         return places.compress(self.grades[places] & _BATTERY != 0)
@@ -214,11 +244,27 @@ def shelf_of(description: Description) -> Shelf:
     return Shelf.FOLDED if description.diagnostic or is_attribute else Shelf.MAIN
 
 
-def _grade(description: Description) -> int:
+def _is_status(description: Description, state: StateMachine) -> bool:
+    """Return whether a series only says that its sender is online. One with other states as text says more."""
+    if description.device_class == "connectivity":
+        return description.diagnostic
+    is_plain = description.kind is Kind.MEASUREMENT and not (description.unit or description.device_class)
+    is_named_so = description.metric.lower() == "status" and description.name == "Status"
+    return (
+        is_plain
+        and is_named_so
+        and not state.find_series(description.sensor, description.metric, is_text=True)
+    )
+
+
+def _grade(description: Description, state: StateMachine) -> int:
+    quantity = zlib.crc32((description.device_class or description.unit).encode()) & 0xFFFF
     return (
         shelf_of(description) << _SHELF_SHIFT
         | description.rank << _RANK_SHIFT
         | _KINDS[description.kind] << _KIND_SHIFT
+        | quantity << _QUANTITY_SHIFT
+        | _STATUS * _is_status(description, state)
         | _CONNECTION * (description.device_class == "connectivity")
         | _BATTERY * (description.device_class == "battery")
         | _PINNED * description.pinned
@@ -264,7 +310,7 @@ def _entries(
         if source != (name[0], metric):
             source = name[0], metric
             description = descriptions.describe(*source)
-            label, grade = _label(description), _grade(description)
+            label, grade = _label(description), _grade(description, state)
         yield label, grade if metric == name[1] else Shelf.ROLL_UP << _SHELF_SHIFT
 
 
@@ -273,7 +319,7 @@ async def _catalog(
 ) -> SeriesCatalog:
     labels: list[str] = []
     lines: list[str] = []
-    graded = array("H")
+    graded = array("I")
     async for part in slices(_entries(names, state, earlier), DESCRIBED_AT_ONCE):
         for label, grade in filter(None, part):
             lines.append(label)
@@ -281,13 +327,12 @@ async def _catalog(
             if len(lines) == AT_ONCE or len(graded) == names.count:
                 labels.append("\n".join(lines))
                 lines.clear()
-    grades = np.array(graded, np.uint16)
+    grades = np.array(graded, np.uint32)
     cards, rooms = await _cards(labels, graded)
     is_hidden = grades >> _SHELF_SHIFT == Shelf.HIDDEN
     pinned = cards.places[grades[cards.places] & _PINNED != 0]
-    return SeriesCatalog(
-        names, labels, grades, await cards.where(~is_hidden), await cards.where(is_hidden), pinned, rooms
-    )
+    shown = await (await cards.where(~is_hidden)).with_any(grades & _STATUS == 0)
+    return SeriesCatalog(names, labels, grades, shown, await cards.where(is_hidden), pinned, rooms)
 
 
 async def _cards(labels: Sequence[str], grades: array[int]) -> tuple[Cards, list[str]]:

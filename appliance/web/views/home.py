@@ -271,16 +271,16 @@ class _Page:
         """Return when a device was reported offline. None if it was not, or has sent readings since."""
         names = self.catalog.names.at(self.catalog.connections(places)[:ROWS_MAX])
         rows = [row for row in map(self._row, names) if row and row.time_ms is not UNSET]
-        if not rows or not all(map(_is_offline, rows)):
+        if not rows or not all(map(self._is_offline, rows)):
             return None
         since_ms = max(row.time_ms or 0.0 for row in rows)
         return since_ms if (heard_ms or 0) <= since_ms + TOGETHER_MS else None
 
     def _main_rows(self, places: Indexes) -> list[HomeRow]:
-        """Return the main values and a low battery. A card without main values gets the first of the others."""
+        """Return the main values, one of each kind first, and a low battery. Without main values, the first others."""
         catalog = self.catalog
         rows: list[HomeRow] = []
-        for name in catalog.names.at(catalog.on_shelf(places[:EXAMINED_MAX], Shelf.MAIN)):
+        for name in catalog.names.at(catalog.varied(catalog.on_shelf(places, Shelf.MAIN))[:EXAMINED_MAX]):
             if (row := self._row(name)) and not row.is_constant:
                 rows.append(row)
                 if len(rows) == ROWS_MAX:
@@ -313,18 +313,28 @@ class _Page:
             row.first_ms = series.first_time / MILLISECOND_NS
         row.diagnostic = shelf_of(description) is Shelf.FOLDED
         row.is_constant = self.curves.is_constant(description, row.value)
-        row.is_low = _is_low_battery(description, row.value)
+        row.is_low = self._is_low_battery(description, row.value)
         return row
 
+    def _is_offline(self, row: HomeRow) -> bool:
+        if row.text is not UNSET:
+            return row.text.casefold() in {"offline", "off", "false", "disconnected", "lost"}
+        return row.value == self._number_of((row.sensor, row.metric), "offline", usual=0)
 
-def _is_offline(row: HomeRow) -> bool:
-    if row.text is not UNSET:
-        return row.text.casefold() in {"offline", "off", "false", "disconnected", "lost"}
-    return row.value == 0
+    def _is_low_battery(self, description: Description, value: object) -> bool:
+        if description.device_class != "battery" or not isinstance(value, int | float):
+            return False
+        if not description.all_words:
+            return description.unit == "%" and value <= LOW_BATTERY_PERCENT
+        # Some sensors of rtl_433 send a level between their 0 and 1.
+        low = self._number_of((description.sensor, description.metric), "low", usual=1)
+        return abs(value - low) <= LOW_BATTERY_PERCENT / 100
 
-
-def _is_low_battery(description: Description, value: object) -> bool:
-    if description.device_class != "battery" or not isinstance(value, int | float):
-        return False
-    # With words, 1 means low.
-    return value == 1 if description.words else description.unit == "%" and value <= LOW_BATTERY_PERCENT
+    def _number_of(self, name: Name, word: str, *, usual: float) -> float:
+        """Return the number of a state. The owner may have swapped its word with another, or translated it."""
+        for without_owner in (False, True):
+            words = Descriptions(self.state).describe(*name, without_owner=without_owner).all_words
+            for number, each in words.items():
+                if each.casefold() == word:
+                    return number
+        return usual

@@ -33,6 +33,9 @@ class DescribedSeries(Struct, kw_only=True):
     words: tuple[str, str] | None
     """The words for 0 and for 1."""
 
+    number_words: tuple[tuple[float, str], ...]
+    """Other numbers, each with its word."""
+
     diagnostic: bool
     hidden: bool
     device_hidden: bool
@@ -80,6 +83,7 @@ def described(description: Description) -> dict[str, Any]:
         "kind": description.kind,
         "device_class": description.device_class,
         "words": description.words,
+        "number_words": description.number_words,
         "diagnostic": description.diagnostic,
         "hidden": description.hidden,
         "device_hidden": description.device_hidden,

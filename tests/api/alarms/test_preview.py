@@ -20,12 +20,14 @@ from appliance.state.alarms.operations import (
     set_alarm,
     set_alarm_target,
 )
-from appliance.state.alarms.rules import Condition, Rule, rule_of
+from appliance.state.alarms.rules import Condition, Rule, rule_message, rule_of
 from appliance.state.alarms.texts import Wording, sentence
+from appliance.state.descriptions.layer import Layer, with_words
 from raftberry.v1 import alarm_pb2
 from tests.api.harness import Api
 from tests.memory_node import NOW_NS, MemoryNode
 from tests.state.alarms.home import MINUTE, PHONE
+from tests.state.descriptions.changes import own
 
 DOOR = "zigbee2mqtt/Front door"
 OPEN = Rule("door", DOOR, "contact", Condition.BELOW, 1.0, 1.0, repeat_ns=10 * MINUTE)
@@ -102,6 +104,20 @@ async def test_a_word_of_state_means_the_number_that_the_series_stores_for_it(
     answer = await api.call(SET_ALARM, alarm=alarm)
     assert rule_of(api.node.operations[-1].set_alarm.rule).condition is condition
     assert answer.remark
+
+
+async def test_an_alarm_takes_and_says_the_word_of_any_number(api: Api) -> None:
+    await write(api.node, ("shed", "lock", 23.0))
+    await api.node.commit(
+        own([("shed", "lock")], with_words(Layer(), {22: "open", 23: "shut", 254: "jammed"}))
+    )
+    answer = await preview(api, "shed", "lock", is_text="open")
+    assert (answer.alarm.below, answer.watched[0].display_value, answer.watched[0].bad) == (23, "shut", False)
+    assert (await preview(api, "shed", "lock", is_text="jammed")).alarm.above == 23
+    rule = rule_message(Rule("a", "shed", "lock", Condition.BELOW, 23.0, 23.0))
+    assert Wordings(api.node.state).of_series("shed", "lock").of_condition(rule) == "is open"
+    with pytest.raises(aio.AioRpcError, match="no single limit"):
+        await preview(api, "shed", "lock", is_text="shut")
 
 
 async def test_text_decides_only_where_it_holds_the_states(api: Api) -> None:

@@ -189,3 +189,27 @@ async def test_the_owner_corrects_the_words_of_a_state(house: Api) -> None:
         assert refusal.value.code() == grpc.StatusCode.INVALID_ARGUMENT
     await describe(house, "greenhouse", "temperature", reset=["words"])
     assert not (await described(house, sensor="greenhouse"))[0].words
+
+
+async def test_the_owner_gives_any_number_a_word(house: Api) -> None:
+    async def set_words(
+        *pairs: tuple[float, str], **fields: Any
+    ) -> tuple[list[str], list[tuple[float, str]]]:
+        number_words = [{"number": number, "word": word} for number, word in pairs]
+        await describe(house, "greenhouse", "temperature", number_words=number_words, **fields)
+        (one,) = await described(house, sensor="greenhouse")
+        return one.words, [(each.number, each.word) for each in one.number_words]
+
+    assert await set_words((23, "shut "), (0, "idle"), (-1, "odd")) == (
+        ["idle", ""],
+        [(-1, "odd"), (23, "shut")],
+    )
+    with pytest.raises(aio.AioRpcError, match="set already"):
+        await set_words(words=["idle", ""])
+    most = [(2.0 + at, "a") for at in range(limits.NUMBER_WORDS_MAX)]
+    assert await set_words(*most, words=["off", "on"], replace=True) == (["off", "on"], most)
+    for pairs in ([*most, (99, "a")], [(2, "a"), (2, "b")], [(float("nan"), "a")], [(2, "\n")]):
+        with pytest.raises(aio.AioRpcError) as refusal:
+            await set_words(*pairs, replace=True)
+        assert refusal.value.code() == grpc.StatusCode.INVALID_ARGUMENT
+    assert await set_words(reset=["words"]) == ([], [])

@@ -56,6 +56,32 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
         ["Hall/Door: Contact open/closed", "Hall/Door: Battery voltage mV *", "Hall/Door: Battery % *",
          "Hall/Door: Connection offline/online *"],
     ),
+    "the site of evcc": (
+        [("evcc/status", "online"), ("evcc/site/currency", "CHF"), ("evcc/site/tariffGrid", 0.3),
+         ("evcc/site/gridCurrents/2", 4), ("evcc/site/pvEnergy", 9)],
+        ["evcc: Connection offline/online *", "evcc: Currency *", "evcc: Tariff grid CHF/kWh", "evcc: Current 2 A",
+         "evcc: PV energy kWh meter"],
+    ),
+    "a charging point of evcc": (
+        [("evcc/loadpoints/2/title", "Carport"), ("evcc/loadpoints/2/chargedEnergy", 9),
+         ("evcc/loadpoints/2/chargeVoltages/1", 230)],
+        ["Carport: Title *", "Carport: Charged energy Wh meter", "Carport: Voltage 1 V"],
+    ),
+    "a meter of Victron": (
+        [(f"N/c0619ab12345/grid/30/{path}", {"value": value})
+         for path, value in (("Ac/L2/Power", 5), ("Ac/Energy/Reverse", 5), ("CustomName", "Mains"))],
+        ["Mains: AC L2 power W", "Mains: Energy reverse kWh meter", "Mains: Custom name *"],
+    ),
+    "the system of Victron": (
+        [(f"N/c0619ab12345/{path}", {"value": 5}) for path in ("system/0/Dc/Battery/Soc", "settings/0/Max/Power")],
+        ["Victron system: Battery SoC %", "Victron system: Settings 0 max power *"],
+    ),
+    "DSMR-reader": (
+        [("dsmr/reading/electricity_returned_2", 9), ("dsmr/reading/phase_currently_delivered_l3", 1),
+         ("dsmr/consumption/gas/delivered", 9), ("dsmr/current-month/gas_cost", 9)],
+        ["DSMR-reader: High tariff returned kWh meter", "DSMR-reader: Current power usage L3 kW",
+         "DSMR-reader: Gas usage m³ meter", "DSMR-reader: Gas cost (month) € *"],
+    ),
     "a Zigbee plug under another base topic": (
         [("z2m/Plug", {"state_l2": "ON", "voltage": 231, "energy": 3.5, "linkquality": 80})],
         ["Plug: Switch L2 off/on", "Plug: Voltage V", "Plug: Energy kWh meter", "Plug: Link quality *"],
@@ -134,7 +160,7 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
          ("shellies/boiler/emeter/1/total", "5"), ("shellies/boiler/temperature", "50"),
          ("shellies/boiler/sensor/temperature", "20")],
         ["Boiler: Switch off/on", "Boiler: Energy Wmin meter", "Boiler: Energy 1 Wh meter",
-         "Boiler: Device temperature °C *", "Boiler: Temperature"],
+         "Boiler: Device temperature °C *", "Boiler: Temperature °C"],
     ),
     "later Shellys": (
         [("pump/status/switch:0", {"output": True, "apower": 5, "aenergy": {"total": 7, "minute_ts": 1}}),

@@ -25,6 +25,7 @@ EVERYTHING = (
     operations.set_broker(SWITCHES),
     operations.put_users([USER]),
     operations.set_source(SOURCE),
+    operations.set_discovery_prefix("ha"),
     operations.name_serving(SERVING),
 )
 
@@ -32,6 +33,7 @@ GOLDEN = [
     (b"a", b"\x01192.0.2.50"),
     (b"b", b"\x01\x08\x01\x10\x01\x1a\x03t/#"),
     (b"n", b"\x01\x09\x07\0\0\0\0\0\0\0\x10\x02\x18\x01"),
+    (b"p", b"\x01ha"),
     (b"s", b"\x01\x0a\x08mqtt://h\x12\x01#\x1a\x02ca"),
     (b"uwall", b"\x01\x0a\x04wall\x12\x04hash\x1a\x01p\x22\x01s"),
 ]
@@ -71,6 +73,7 @@ def test_settings_and_their_deletion_survive_a_restart() -> None:
         operations.set_broker(BrokerSwitches()),
         operations.delete_user("wall"),
         operations.delete_source(),
+        operations.set_discovery_prefix(""),
     )
     for changes in (EVERYTHING, deletions):
         assert {result.verdict for result in node.apply(*changes).results} == {Verdict.APPLIED}

@@ -100,6 +100,11 @@ def credentials(tour: Tour) -> None:
     with tour.owner_page("#/settings", "phone") as page:
         page.get_by_role("button", name="Switch on").tap()
         expect(part(page, "MQTT")).to_contain_text("On")
+        press(page, "Set the discovery prefix")
+        page.get_by_label("Another prefix").fill("home/ha")
+        tour.shoot(page, "settings-discovery-phone")
+        press(page, "Save")
+        expect(part(page, "MQTT")).to_contain_text("tasmota/discovery, home/ha")
         for section, add, make, label in (
             ("Tokens", "Add a token", "Make the token", "Token"),
             ("MQTT users", "Add an MQTT user", "Make the user", "Password"),

@@ -78,6 +78,47 @@ async def test_a_card_says_that_its_device_is_offline(
     assert [card["offline_ms"] for card in (await get(http, "home"))["groups"]] == [offline_ms]
 
 
+@pytest.mark.parametrize(
+    ("words", "value", "is_low"),
+    [
+        (None, 0, True),
+        (None, 0.1, True),
+        (None, 1, False),
+        (("leer", "voll"), 0, True),
+        (("ok", "Low"), 0, False),
+    ],
+)
+async def test_a_battery_is_low_at_the_number_that_means_so(node, http, words, value, is_low) -> None:
+    battery = "rtl_433/pi/events/Nexus-TH/41/1", "battery_ok"
+    await store(node, battery, {1: value})
+    await node.commit(own([battery], Layer(words=words)))
+    assert (await get(http, "home"))["groups"][0]["series"][0]["is_low"] is is_low
+
+
+async def test_a_card_shows_one_value_of_each_kind_first(node, http) -> None:
+    metrics = [f"phase{number:02}_power" for number in range(2 * home.EXAMINED_MAX)]
+    await store_each(
+        node, (("meter", each) for each in (*metrics, "temperature", "total_gas", "total_energy"))
+    )
+    assert await cards(http) == [
+        ("meter", [metrics[0], "temperature", "total_gas", "total_energy", metrics[1]])
+    ]
+
+
+async def test_a_status_alone_makes_no_card(node, http) -> None:
+    alone = [
+        ("boiler", "status"),
+        ("tele/plug", "LWT"),
+        ("zigbee2mqtt/bridge", "state"),
+        ("washer", "status"),
+    ]
+    await store_each(node, [*alone, ("pump", "status"), ("pump", "power")])
+    await store(node, ("washer", "status"), {5: "spinning"})
+    assert await cards(http) == [("pump", ["power", "status"]), ("washer", ["status"])]
+    await node.commit(own([alone[0]], Layer(name="Burner")))
+    assert (await cards(http))[0] == ("boiler", ["status"])
+
+
 async def test_a_device_of_diagnostics_alone_shows_these(node, http) -> None:
     await store_each(node, [(HALL, "linkquality")])
     assert await cards(http) == [("Hall", ["linkquality"])]

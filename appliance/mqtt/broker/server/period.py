@@ -55,6 +55,7 @@ class Period:
         self._commit_timer: asyncio.Handle | None = None
         self._marked_ticket = 0
         self._has_failed = False
+        self._discovery_prefix = node.state.settings.discovery_prefix
         self._left_out = left_out
         self._tasks: set[asyncio.Task[Any]] = set()
         self.converter = MessageConverter(node, left_out, None, start=self._start)
@@ -89,6 +90,10 @@ class Period:
         """Take the epoch of the node's duty, and the topics of the cluster's setting."""
         self.committer.epoch = epoch
         state = self._node.state
+        if state.settings.discovery_prefix != self._discovery_prefix:
+            self._discovery_prefix = state.settings.discovery_prefix
+            if self._discovery_prefix:
+                self.broker.repeat_retained(f"{self._discovery_prefix}/#")
         topics = state.settings.broker.topics or None
         if topics != self.converter.topics:
             self.converter.set_topics(topics)

@@ -61,6 +61,7 @@ class Broker:
         user of each retained message in `stored`, before any new message is converted.
         """
         self.counts = counts
+        self._on_restored = on_restored
         self._stored_figures = _figures_of(stored)
         self._parts = BrokerParts(
             clock,
@@ -126,6 +127,18 @@ class Broker:
         """List or delete clients or retained messages. A broker that stops meanwhile gives no answer."""
         work = inventory.answer_owner(self._parts, request, answer)
         self._start_when_restored(self._while_serving(work))
+
+    def repeat_retained(self, topic_filter: str) -> None:
+        """Pass the retained messages that match a filter to `on_restored` again."""
+
+        def repeat() -> Task:
+            for messages in self._parts.retained.matching(topic_filter):
+                for message in messages:
+                    self._on_restored(message.topic, message.payload, message.limited_user)
+                    yield
+                yield
+
+        self._start_when_restored(self._while_serving(repeat()))
 
     def drop_user(self, user: str) -> None:
         """Close the connections of a user that was changed or deleted, and apply its present rights to its sessions."""

@@ -33,7 +33,17 @@ const hasText = ({ condition }) => condition === "is_text" || condition === "is_
  * @param {ListedSeries} [series]
  */
 const switchWords = (series) =>
-  series?.words?.every(Boolean) && /^(unavailable|unknown)$/.test(series.text ?? "unknown") ? series.words : null;
+  series?.words?.every(Boolean) &&
+  !series.number_words.length &&
+  /^(unavailable|unknown)$/.test(series.text ?? "unknown")
+    ? series.words
+    : null;
+
+/** Return the states that the owner may type. The node turns a word into a limit. @param {ListedSeries} [series] */
+function statesOf(series) {
+  if (!series?.number_words.length) return series?.text === undefined ? [] : [series.text];
+  return [...(series.words ?? []), ...series.number_words.map(([, word]) => word)].filter(Boolean);
+}
 
 /** Return the first values of the fields. @param {Partial<Proto.Alarm>} alarm */
 export function conditionValues(alarm) {
@@ -52,7 +62,7 @@ export function conditionValues(alarm) {
 export function likeliest(series) {
   const words = switchWords(series);
   if (words) return { condition: RESTING_WORDS.test(words[1]) ? "zero" : "one" };
-  if (series.text !== undefined && series.kind === "state") return { condition: "is_text" };
+  if (statesOf(series).length && series.kind === "state") return { condition: "is_text" };
   return { condition: series.class === "battery" ? "below" : "above" };
 }
 
@@ -107,7 +117,7 @@ export function ConditionFields({ values, series, alarm }) {
   const limit = html`<${NumberField} name="limit" label="Limit" required
     hint=${limitHint(values.limit, series?.unit)} />`;
   const text = html`<${Field} name="text" label="Text" required=${!isBlank} hint="Exactly as the sensor sends it"
-    suggestions=${series?.text === undefined ? [] : [series.text]} />`;
+    suggestions=${statesOf(series)} />`;
   const silence = html`<${TimeField} name="silence" label="Silent for" least_s=${10}
     usual_s=${[300, 900, 3600, 6 * 3600, 86400]} />`;
   const wait = html`<${TimeField} name="wait" label="Only if it lasts" least_s=${10} none="Ring at once"

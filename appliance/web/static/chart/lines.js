@@ -31,15 +31,15 @@ export function linePanel(drawn) {
     answer.limits.map(({ above, below }) => ({ limit: Number(above ?? below), colour })),
   );
   const { unit } = drawn[0].answer;
-  const words = drawn.length === 1 ? drawn[0].answer.words : null;
+  const { words = null, number_words = [] } = drawn.length === 1 ? drawn[0].answer : {};
   /** @param {number} value @param {number} digits */
   function write(value, digits) {
-    if (words && value !== 0 && value !== 1) return "";
-    return format.described(value, { unit, words }, digits);
+    if (words && !number_words.length && value !== 0 && value !== 1) return "";
+    return format.described(value, { unit, words, number_words }, digits);
   }
   return {
     drawn,
-    shape: ["lines", unit, words, limits, series],
+    shape: ["lines", unit, words, number_words, limits, series],
     series,
     options: { bands, limits, format: write },
     data,

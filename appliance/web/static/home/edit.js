@@ -8,7 +8,7 @@ import { isPinned, mayPin, togglePin, unpinHere } from "../pins.js";
 import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
 import { Dialog, FormDialog, openDialog, useClose } from "../ui/dialogs.js";
-import { Checkbox, Field, FieldError, Row, Select, useForm } from "../ui/forms.js";
+import { Checkbox, Field, FieldError, linesOf, Row, Select, useForm } from "../ui/forms.js";
 import { Button, breakable, OwnerNotice, toast } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 
@@ -88,10 +88,29 @@ export async function editSeries(name) {
 }
 
 /** The field `words` has the word for 1, and shows a refusal of both. @param {DescribedSeries} series */
-function valuesOf({ name, device_name: device, room, unit, kind, words: both, diagnostic, hidden }) {
+function valuesOf({
+  name,
+  device_name: device,
+  room,
+  unit,
+  kind,
+  words: both,
+  number_words: others,
+  diagnostic,
+  hidden,
+}) {
   const [zero, words] = both ?? ["", ""];
-  return { name, device, room, unit, kind, zero, words, diagnostic, hidden };
+  const number_words = others.map((pair) => pair.join(" = ")).join("\n");
+  return { name, device, room, unit, kind, zero, words, number_words, diagnostic, hidden };
 }
+
+/** Return the numbers and words of lines such as “22 = open”. @param {string} text */
+const numberWordsOf = (text) =>
+  linesOf(text).map((line) => {
+    const [, number, word] = line.match(/^(-?\d+(?:\.\d+)?(?:e[+-]\d+)?)\s*=\s*(.+)$/) ?? [];
+    if (!word) throw new FieldError("number_words", `Write a number, = and its word, in place of “${line}”.`);
+    return { number: Number(number), word };
+  });
 
 /** @param {{ answer: DescriptionAnswer }} props */
 function SeriesForm({ answer }) {
@@ -112,8 +131,9 @@ function SeriesForm({ answer }) {
     form.set({ which: "" });
     throw new FieldError("which", `Several devices are called “${name}”. Choose one.`);
   }
-  /** @param {{ zero: string, words: string }} values */
-  const hasWordsOf = ({ zero, words }) => meant.zero === zero && meant.words === words;
+  /** @param {{ zero: string, words: string, number_words: string }} values */
+  const hasWordsOf = ({ zero, words, number_words }) =>
+    meant.zero === zero && meant.words === words && meant.number_words === number_words;
   async function save() {
     const { kind, ...changed } = changes(["name", "device", "room", "unit", "kind", "pinned", "diagnostic", "hidden"]);
     /** @type {import("#api").Methods["DeviceService/SetDescription"]["request"] & typeof changed} */
@@ -124,7 +144,8 @@ function SeriesForm({ answer }) {
       if (now.kind === "state") request.reset.push("words");
     } else if (!hasWordsOf(now)) {
       if (hasWordsOf(automatic)) request.reset.push("words");
-      else request.words = [meant.zero, meant.words];
+      else
+        Object.assign(request, { words: [meant.zero, meant.words], number_words: numberWordsOf(meant.number_words) });
     }
     if (changesNothing(request)) return;
     const { sensor, metric } = series;
@@ -156,6 +177,7 @@ function SeriesForm({ answer }) {
         <${Field} label="Word for 0" ...${field("zero")} />
         <${Field} label="Word for 1" ...${field("words")} />
       <//>
+      <${Field} label="Words for other numbers" name="number_words" multiline hint="One in a line, such as 22 = open" />
     </div>
     <div>
       <${Checkbox} label="Pin to the top of Home" name="pinned" />

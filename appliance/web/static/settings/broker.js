@@ -32,15 +32,35 @@ function brokerRow({ settings, node, status }) {
   <//>`;
 }
 
+/** @param {string} prefix */
+function discoveryRow(prefix) {
+  const onSubmit = (/** @type {{ prefix: string }} */ values) => call("MqttService/SetDiscoveryPrefix", values);
+  const ask = () =>
+    openDialog(html`<${FormDialog} title="Discovery" values=${{ prefix }} onSubmit=${onSubmit}>
+      <${Field} name="prefix" label="Another prefix"
+        hint="The discovery prefix of your devices, if it is not homeassistant. Names and units from an earlier one are removed." />
+    <//>`);
+  const prefixes = ["homeassistant", "tasmota/discovery", prefix].filter(Boolean).join(", ");
+  return html`<${Item} name="Discovery" about="Names and units are read under ${prefixes}">
+    <${ChangeButton} aria-label="Set the discovery prefix" onPress=${ask}>Set prefix<//>
+  <//>`;
+}
+
 export const BrokerSection = section(
   "MQTT",
-  () => Promise.all([call("MqttService/GetBroker"), call("MqttService/GetMqttSource")]),
-  ([broker, { url }]) =>
+  () =>
+    Promise.all([
+      call("MqttService/GetBroker"),
+      call("MqttService/GetMqttSource"),
+      call("MqttService/GetDiscoveryPrefix"),
+    ]),
+  ([broker, { url }, { prefix }]) =>
     html`<ul class="items">
         ${brokerRow(broker)}
         <${Item} name="Your own broker" about=${url ? `The cluster reads ${url}` : "None is set here."}>
           <a class="link-button" href="#/connect?with=mosquitto">${url ? "Change" : "Set up"}</a>
         <//>
+        ${discoveryRow(prefix)}
       </ul>
       ${broker.status?.problems.map((problem) => html`<${Warning}><p>${sentence(problem)}</p><//>`)}`,
 );

@@ -1,0 +1,32 @@
+"""mqtt discovery: shows and sets the prefixes of the topics at which devices describe themselves."""
+
+from __future__ import annotations
+
+import click
+
+from appliance.cli.common import connect, connection_options, output_option
+from appliance.cli.output import emit_one
+from appliance.rpc.methods import GET_DISCOVERY_PREFIX, SET_DISCOVERY_PREFIX
+from appliance.util.units import Duration
+from raftberry.v1 import mqtt_pb2
+
+
+@click.command()
+@click.option(
+    "--prefix",
+    help="Also read discovery messages under this prefix. It replaces an earlier one, whose descriptions are "
+    "removed. '' is none.",
+)
+@connection_options
+@output_option
+def discovery(prefix: str | None, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+    """Show or set where devices announce their names and units. homeassistant and tasmota/discovery always count.
+
+    \b
+    Example: sudo raftberry mqtt discovery --prefix ha
+    """
+    with connect(endpoints, timeout) as connection:
+        if prefix is not None:
+            connection.call(SET_DISCOVERY_PREFIX, mqtt_pb2.SetDiscoveryPrefixRequest(prefix=prefix))
+        stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
+    emit_one({"prefix": stored.prefix, "always_read": ["homeassistant", "tasmota/discovery"]}, output)
