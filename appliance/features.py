@@ -76,6 +76,9 @@ BROKER_CALLS: Final = 12
 SERIES_RESERVE: Final = 12
 """Small families of series have a reserve beyond the limit: see tsdb/series/limit.py."""
 
+IGNORE_RULES: Final = 12
+"""The cluster keeps the MQTT topics that it does not store, and can delete a list of series."""
+
 BOUNDED_SUMS: Final = 12
 """Origins, labels, the globs of tokens and time zones have a limit on their total."""
 
@@ -99,6 +102,7 @@ REQUIRED: Final[Mapping[str, int]] = {
     "write_one": SERIES_REFS,
     "write_batch": BATCHES,
     "delete_readings": SEGMENTS,
+    "delete_listed_series": IGNORE_RULES,
     "set_zone": CALENDAR_ROLL_UPS,
     "change_logins": LOGINS,
     "change_settings": SHARED_ADDRESS,

@@ -59,6 +59,9 @@ EXEMPT_SERIES_PER_SERIES: Final = 4
 SERIES_WITH_ROLL_UPS_MAX: Final = (1 + EXEMPT_SERIES_PER_SERIES) * SERIES_MAX
 """The roll-ups of all series to one width do not count towards SERIES_MAX: see tsdb/series/limit.py."""
 
+DELETED_PER_OPERATION_MAX: Final = 500
+"""The number of series that one operation deletes by their names."""
+
 POLICIES_MAX: Final = 1_000
 """Every policy is compared with each series."""
 
@@ -132,6 +135,9 @@ MQTT_FILTERS_MAX: Final = 100
 
 MQTT_TEXT_BYTES_MAX: Final = 400
 """The size of a user's name, a password hash or a topic filter in the settings. A name must fit a key of the store."""
+
+MQTT_IGNORED_BYTES_MAX: Final = 32 * KIB
+"""The total size of the filters that are ignored, with their exceptions."""
 
 MQTT_CA_BYTES_MAX: Final = 32 * KIB
 

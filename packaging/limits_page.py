@@ -60,6 +60,11 @@ ROWS: Final = (
     ("Display name of a series, [device](devices.md) or room", f"{limits.DISPLAY_NAME_BYTES_MAX} bytes"),
     ("Series and devices that you rename or edit", f"{limits.OWNER_DESCRIPTIONS_MAX:,} of each"),
     (
+        "[Ignored topics](mqtt.md#ignore-topics)",
+        f"{limits.MQTT_FILTERS_MAX} filters with {limits.MQTT_FILTERS_MAX} exceptions each, and "
+        f"{size(limits.MQTT_IGNORED_BYTES_MAX)} in total",
+    ),
+    (
         "Series that MQTT discovery describes",
         f"{limits.DISCOVERED_SERIES_MAX:,}, with {size(limits.DISCOVERED_BYTES_MAX)} of descriptions",
     ),

@@ -22,7 +22,17 @@ from appliance.api.access import GatedHandlers
 from appliance.api.alarms import service as alarms
 from appliance.api.calls import Service, log
 from appliance.api.open_streams import OpenStreams
-from appliance.api.services import cluster, devices, key_value, mqtt, policy, reading, sample, tokens
+from appliance.api.services import (
+    cluster,
+    devices,
+    key_value,
+    mqtt,
+    mqtt_ignore,
+    policy,
+    reading,
+    sample,
+    tokens,
+)
 from appliance.api.write.arrivals import note_end
 from appliance.errors import ConfigurationError
 from appliance.node.access.access import Access
@@ -106,6 +116,7 @@ class ClientServer:
             devices.DeviceService(node),
             policy.PolicyService(node),
             mqtt.MqttService(node, describe_broker, ask_peers, ask_broker),
+            mqtt_ignore.MqttIgnoreService(node),
             tokens.AccessService(node, fingerprint, inviter),
             sample.SampleValueService(node),
             sample.RaftService(node),

@@ -7,6 +7,7 @@ valid: texts are cut to their limits. Loop thread only.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from msgspec import structs
 
@@ -14,11 +15,17 @@ from appliance import limits
 from appliance.errors import InvalidArgument
 from appliance.names.globs import check_name
 from appliance.names.spelling import composed
+from appliance.state import StateMachine
 from appliance.state.descriptions.discovery import Described, topic_message
 from appliance.state.descriptions.layer import CONTROL, RANK_MAX, TEXT_BYTES_MAX, Layer, fields_of
 from appliance.state.descriptions.table import DescriptionTable
+from appliance.tsdb.encoding.series_keys import key_of, text_key
+from appliance.tsdb.series.limit import family_key
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SetDiscovery
+
+RESERVED_SHARE: Final = 4
+"""In the last quarter of the space for descriptions, large families of series get no further ones."""
 
 
 def storable(topic: str, series: Iterable[tuple[str, str, Layer]]) -> Described:
@@ -35,6 +42,29 @@ def storable(topic: str, series: Iterable[tuple[str, str, Layer]]) -> Described:
                 "topic", f"it describes more than {limits.DESCRIBED_PER_OPERATION_MAX} series"
             )
     return described
+
+
+def without_ignored(state: StateMachine, described: Described) -> Described:
+    """Return descriptions without those of ignored series. A series that still exists keeps its own."""
+    rules = state.settings.ignore_rules.values()
+    return {
+        names: layer
+        for names, layer in described.items()
+        if not any(rule.matches_series(*names) for rule in rules)
+        or state.has_series(key_of(*names))
+        or state.has_series(text_key(key_of(*names)))
+    }
+
+
+def check_space(state: StateMachine, topic: str, described: Described) -> None:
+    """Raise InvalidArgument if a new topic describes a family with more series than descriptions are left."""
+    stored = state.descriptions.discovery
+    most = limits.DISCOVERED_SERIES_MAX
+    left = most - max(stored.series_count, most * stored.size_bytes // limits.DISCOVERED_BYTES_MAX)
+    if left <= most // RESERVED_SHARE and not stored.of_topic(topic):
+        sizes = state.series_limit.family_sizes
+        if any(sizes[family_key(key_of(*names))] > left for names in described):
+            raise InvalidArgument("topic", "the last descriptions are for small families of series")
 
 
 def discovery_operations(

@@ -27,6 +27,9 @@ METADATA: Final = "metadata"
 ROUNDED: Final = "rounded"
 """Integers that lost their last digits in a series of floats."""
 
+IGNORED: Final = "ignored"
+"""Messages of which the owner's rules left out all or a part. They are not logged."""
+
 FORBIDDEN: Final = "forbidden"
 """Values outside the scope of a token. They also count as REFUSED or TEXT, and only so in the metrics."""
 
@@ -64,6 +67,8 @@ class LeftOut:
             return
         kind = source, reason
         self.counts[kind] += count
+        if reason == IGNORED:
+            return
         self._unsaid[kind] += count
         self._examples.setdefault(kind, example[:EXAMPLE_CHARACTERS_MAX])
         now_s = time.monotonic()

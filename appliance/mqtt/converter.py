@@ -21,6 +21,7 @@ from appliance.errors import NotApplied
 from appliance.ingest.appender import TEXT_NEEDS_UPGRADE
 from appliance.ingest.left_out import (
     EXAMPLE_CHARACTERS_MAX,
+    IGNORED,
     METADATA,
     MQTT,
     REFUSED,
@@ -71,6 +72,8 @@ CLOCK_WAIT_NS: Final = 5_000_000_000
 _ONLY_TEXT: Final = (
     "it holds only text. Send a number, or list all topics to store with “raftberry mqtt broker on --topic”"
 )
+
+_IGNORED: Final = "it is ignored: see Settings, or “raftberry mqtt ignore list”"
 
 RESERVED_SHARE: Final = 10
 """In the last tenth of the limit on series, MQTT creates only those of small families, and it never takes the second
@@ -195,9 +198,16 @@ class MessageConverter:
         if not self._is_read(message):
             return []
         self._why_empty = ""
+        rules = self._node.state.settings.ignore_rules.values()
+        if any(rule.ignores_message(message.topic) for rule in rules):
+            self._left_out.add(MQTT, IGNORED, 1, "")
+            self._note_empty(message, _IGNORED)
+            return []
         values = self._forms.read(message.topic, message.payload, arrival_ns)
         if values is None:
             values = yield from self._parse(message, arrival_ns)
+        if rules:
+            values = yield from self._without_ignored(message.topic, values)
         if values and (own_ns := values[0].time_ns) is not None:
             self.offsets.hear(values[0].series[0], own_ns, arrival_ns)
         rows = yield from self._rows_of(values, message, arrival_ns)
@@ -264,6 +274,19 @@ class MessageConverter:
     def _refuse(self, user: str, name: str, reason: str) -> None:
         self.protected.add(user, name, reason)
         self._left_out.add(MQTT, REFUSED, 1, f"user {user}: {name} {reason}")
+
+    def _without_ignored(self, topic: str, values: list[Parsed]) -> Steps[list[Parsed]]:
+        state = self._node.state
+        kept = []
+        for value in values:
+            series = kept_name(state.keeps_spelling, *value.series)
+            if not any(rule.ignores_value(topic, *series) for rule in state.settings.ignore_rules.values()):
+                kept.append(value)
+            yield None
+        if len(kept) < len(values):
+            self._left_out.add(MQTT, IGNORED, 1, "")
+            self._why_empty = _IGNORED
+        return kept
 
     def _rows_of(self, values: list[Parsed], message: Publication, arrival_ns: int) -> Steps[list[Row]]:
         rows: list[Row] = []

@@ -28,7 +28,7 @@ _OFF_LIMITS_WHEN_FULL: Final = frozenset(
 
 
 _FREE_WITH_CHECKPOINT: Final = frozenset(
-    {"delete", "expire", "delete_series", "delete_readings", "drop_readings"}
+    {"delete", "expire", "delete_series", "delete_listed_series", "delete_readings", "drop_readings"}
 )
 
 

@@ -22,6 +22,7 @@ from raftberry.v1 import key_value_pb2 as key_value
 from raftberry.v1 import local_pb2 as local
 from raftberry.v1 import login_pb2 as login
 from raftberry.v1 import maintenance_pb2 as maintenance
+from raftberry.v1 import mqtt_ignore_pb2 as ignore
 from raftberry.v1 import mqtt_pb2 as mqtt
 from raftberry.v1 import policy_pb2 as policy
 from raftberry.v1 import reading_pb2 as reading
@@ -132,6 +133,16 @@ SET_DISCOVERY_PREFIX = Method(
 )
 GET_DISCOVERY_PREFIX = Method(
     mqtt.GetDiscoveryPrefixRequest, mqtt.GetDiscoveryPrefixResponse, page=Page.OWNER
+)
+
+ADD_IGNORE_RULE = Method(ignore.AddIgnoreRuleRequest, ignore.AddIgnoreRuleResponse, page=Page.OWNER)
+LIST_IGNORE_RULES = Method(ignore.ListIgnoreRulesRequest, ignore.ListIgnoreRulesResponse, page=Page.OWNER)
+DELETE_IGNORE_RULE = Method(ignore.DeleteIgnoreRuleRequest, ignore.DeleteIgnoreRuleResponse, page=Page.OWNER)
+PREVIEW_IGNORE_RULE = Method(
+    ignore.PreviewIgnoreRuleRequest, ignore.PreviewIgnoreRuleResponse, page=Page.OWNER
+)
+DELETE_IGNORED_SERIES = Method(
+    ignore.DeleteIgnoredSeriesRequest, ignore.DeleteIgnoredSeriesResponse, page=Page.OWNER
 )
 
 # Those that take any token show names and figures of nodes, and no measured data.

@@ -17,7 +17,7 @@ from typing import Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from appliance import features
+from appliance import features, limits
 from appliance.errors import ConditionFailed, Fatal, InvalidArgument, NotApplied, WrittenByNewer
 from appliance.model import CONFIGURATION, Configuration, Position, Verdict
 from appliance.state import legacy_writes
@@ -45,7 +45,7 @@ from appliance.state.retention.policies import RETENTION_KINDS
 from appliance.state.tables import Tables
 from appliance.storage.store import StoreReader
 from appliance.tsdb.compaction.compact import CompactionBatch, compact_some
-from appliance.tsdb.encoding.series_keys import key_of
+from appliance.tsdb.encoding.series_keys import key_of, names_of
 from appliance.tsdb.query.chosen import SeriesList, choose
 from appliance.tsdb.query.engine import PreparedQuery, begin_query
 from appliance.tsdb.query.scan import Scan
@@ -85,6 +85,7 @@ class StateMachine(StateReads):
             "expire": self._expire,
             "set_series": self._set_series,
             "delete_series": self._delete_series,
+            "delete_listed_series": self._delete_listed_series,
             "delete_readings": self._delete_readings,
             "found": self._found,
             "change_settings": self._change_settings,
@@ -426,6 +427,22 @@ class StateMachine(StateReads):
         if count and self._tables.alarms.instances:
             self._tables.alarms.series_deleted([pattern.sensor], self._now)
         return self._took_effect(series_count=count)
+
+    def _delete_listed_series(self, operation: command_pb2.Operation) -> OperationResult:
+        tables = self._tables
+        listed = operation.delete_listed_series.keys
+        if len(listed) > limits.DELETED_PER_OPERATION_MAX:
+            raise InvalidArgument(
+                "keys", f"more than {limits.DELETED_PER_OPERATION_MAX}; nothing was deleted"
+            )
+        keys = [key for key in dict.fromkeys(listed) if key in tables.series.rows]
+        tables.series.delete_keys(keys)
+        names = list(map(names_of, keys))
+        for sensor, metric in names:
+            tables.descriptions.series_deleted(sensor, metric)
+        if keys and tables.alarms.instances:
+            tables.alarms.series_deleted({sensor for sensor, _ in names}, self._now)
+        return self._took_effect(series_count=len(keys))
 
     def _change_retention(self, operation: command_pb2.Operation) -> OperationResult:
         series_count = self._tables.series.count

@@ -24,6 +24,7 @@ __all__ = [
     "decode_columns",
     "decode_command",
     "delete_key",
+    "delete_listed_series",
     "delete_series",
     "encode_columns",
     "encode_command",
@@ -127,6 +128,10 @@ def set_series(
         producer_id=producer_id,
         sequence=sequence,
     )
+
+
+def delete_listed_series(keys: Iterable[bytes]) -> command_pb2.Operation:
+    return command_pb2.Operation(delete_listed_series=command_pb2.DeleteListedSeries(keys=keys))
 
 
 def delete_series(

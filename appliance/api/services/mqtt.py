@@ -61,7 +61,9 @@ class MqttService(Service):
         self, request: mqtt_pb2.SetBrokerRequest, context: Context
     ) -> mqtt_pb2.SetBrokerResponse:
         wanted = request.settings
-        switches = BrokerSwitches(wanted.on, wanted.anonymous, _filters("settings.topics", wanted.topics))
+        switches = BrokerSwitches(
+            wanted.on, wanted.anonymous, valid_filters("settings.topics", wanted.topics)
+        )
         return mqtt_pb2.SetBrokerResponse(**await self._write(operations.set_broker(switches), context))
 
     async def GetBroker(
@@ -101,8 +103,8 @@ class MqttService(Service):
                 name = _name(new.user.name)
                 if name in users:
                     raise InvalidArgument("users", f"{name} is there twice")
-                publish = _filters("publish", new.user.publish)
-                subscribe = _filters("subscribe", new.user.subscribe)
+                publish = valid_filters("publish", new.user.publish)
+                subscribe = valid_filters("subscribe", new.user.subscribe)
                 users[name] = MqttUser(name, await _hash_of(new, settings), publish, subscribe)
                 await budget.pause()
         return mqtt_pb2.SetMqttUsersResponse(
@@ -145,7 +147,7 @@ class MqttService(Service):
         self, request: mqtt_pb2.SetMqttSourceRequest, context: Context
     ) -> mqtt_pb2.SetMqttSourceResponse:
         source = StoredSource(
-            request.url.strip(), _filters("topics", request.topics), _certificates(request.ca_pem)
+            request.url.strip(), valid_filters("topics", request.topics), _certificates(request.ca_pem)
         )
         # The state checks the sizes in the same way. An entry that it refuses would still hold the password.
         StoredSource.of(source.message())
@@ -252,7 +254,7 @@ def _name(text: str) -> str:
     return text
 
 
-def _filters(field: str, filters: Sequence[str]) -> tuple[str, ...]:
+def valid_filters(field: str, filters: Sequence[str]) -> tuple[str, ...]:
     if len(filters) > limits.MQTT_FILTERS_MAX:
         raise InvalidArgument(field, f"{len(filters)} filters; give at most {limits.MQTT_FILTERS_MAX}")
     if any(len(each.encode()) > limits.MQTT_TEXT_BYTES_MAX for each in filters):

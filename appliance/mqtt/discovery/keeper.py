@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from appliance import features, limits
 from appliance.devices.description import Layer
-from appliance.devices.discovered import discovery_operations, storable
+from appliance.devices.discovered import check_space, discovery_operations, storable, without_ignored
 from appliance.devices.renames import following_operations
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, OutcomeUnknown, Overloaded
 from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX, METADATA, MQTT, LeftOut
@@ -174,6 +174,8 @@ class Discovery:
                 self.early = EarlySeries()
 
     def _hear_config(self, topic: str, payload: bytes) -> None:
+        if any(rule.ignores_message(topic) for rule in self._node.state.settings.ignore_rules.values()):
+            payload = b""
         try:
             named = self._publishers.state_topics(topic, DiscoveryConfig(payload).state_topics())
         except UnreadableConfig as error:
@@ -223,12 +225,15 @@ class Discovery:
     async def _storable(self, topic: str, payload: bytes, budget: Budget) -> Described | None:
         """Return what a message says of series, or None if that cannot be stored."""
         try:
-            return self._for_this_level(topic, payload, await self.describe(topic, payload, budget))
+            described = without_ignored(self._node.state, await self.describe(topic, payload, budget))
+            check_space(self._node.state, topic, described)
         except InvalidArgument as error:
             self._count(topic, error.message)
         except Exception:
             # A retained message would come again, and stop the broker on each node in turn.
             log.exception("a discovery message cannot be read topic=%a", topic[:EXAMPLE_CHARACTERS_MAX])
+        else:
+            return self._for_this_level(topic, payload, described)
         return None
 
     async def describe(self, topic: str, payload: bytes, budget: Budget) -> Described:

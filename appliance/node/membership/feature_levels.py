@@ -61,6 +61,9 @@ class Levels:
         elif kind == "set_alarm" and operation.set_alarm.rule.condition > command_pb2.AlarmRule.SILENT:
             kind = "an alarm on text"
             needed = features.TEXT
+        elif operation.change_settings.WhichOneof("change") in ("add_ignore_rule", "delete_ignore_rule"):
+            kind = "ignoring topics"
+            needed = features.IGNORE_RULES
         elif kind == "change_logins":
             kind = "a login"
         elif kind == "change_settings" and operation.change_settings.HasField("set_discovery_prefix"):

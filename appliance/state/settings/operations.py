@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, StoredSource
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.settings_pb2 import ChangeSettings, MqttSource, PutMqttUsers
@@ -41,6 +42,14 @@ def delete_source() -> Operation:
 
 def set_discovery_prefix(prefix: str) -> Operation:
     return Operation(change_settings=ChangeSettings(set_discovery_prefix=prefix))
+
+
+def add_ignore_rule(rule: IgnoreRule) -> Operation:
+    return Operation(change_settings=ChangeSettings(add_ignore_rule=rule.message()))
+
+
+def delete_ignore_rule(topic_filter: str) -> Operation:
+    return Operation(change_settings=ChangeSettings(delete_ignore_rule=topic_filter))
 
 
 def name_serving(serving: ServingNode) -> Operation:

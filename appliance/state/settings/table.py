@@ -3,6 +3,7 @@
     key        value, after the format byte 1
     a          the shared address as text
     b          BrokerSwitches
+    i FILTER   MqttIgnoreRule
     n          ServingNode
     p          the prefix of discovery topics as text
     s          MqttSource
@@ -27,8 +28,9 @@ from appliance.errors import (
     NotFound,
     Overloaded,
 )
-from appliance.limits import MQTT_USERS_BYTES_MAX, MQTT_USERS_MAX
+from appliance.limits import MQTT_FILTERS_MAX, MQTT_IGNORED_BYTES_MAX, MQTT_USERS_BYTES_MAX, MQTT_USERS_MAX
 from appliance.state.record_format import FORMAT, check_format
+from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.values import (
     BrokerSwitches,
     MqttUser,
@@ -41,6 +43,7 @@ from raftberry.internal.v1 import settings_pb2
 
 _ADDRESS: Final = b"a"
 _BROKER: Final = b"b"
+_IGNORED: Final = b"i"
 _SERVING: Final = b"n"
 _DISCOVERY_PREFIX: Final = b"p"
 _SOURCE: Final = b"s"
@@ -56,6 +59,7 @@ class SettingsTable:
         self.users: dict[str, MqttUser] = {}
         self.source: StoredSource | None = None
         self.discovery_prefix = ""
+        self.ignore_rules: dict[str, IgnoreRule] = {}
         self.serving = ServingNode()
         self.version = 0
         """A number that rises with each change of this table. It is not replicated."""
@@ -88,6 +92,11 @@ class SettingsTable:
             case "set_discovery_prefix":
                 self.discovery_prefix = check_discovery_prefix(change.set_discovery_prefix)
                 self._store(_DISCOVERY_PREFIX, self.discovery_prefix.encode())
+            case "add_ignore_rule":
+                self._add_ignore_rule(IgnoreRule.of(change.add_ignore_rule))
+            case "delete_ignore_rule":
+                self.ignore_rules.pop(change.delete_ignore_rule, None)
+                self._store(_IGNORED + change.delete_ignore_rule.encode(), b"")
             case "name_serving":
                 self._name_serving(ServingNode.of(change.name_serving))
             case _:
@@ -137,6 +146,18 @@ class SettingsTable:
             raise NotFound(f"there is no user {name}; `raftberry mqtt user list` shows them all")
         self._store(_USER + name.encode(), b"")
 
+    def _add_ignore_rule(self, added: IgnoreRule) -> None:
+        rule = added.with_exceptions_of(self.ignore_rules.get(added.filter))
+        rules = self.ignore_rules | {rule.filter: rule}
+        size_bytes = sum(len("".join((one.filter, *one.exceptions)).encode()) for one in rules.values())
+        if len(rules) > MQTT_FILTERS_MAX or size_bytes > MQTT_IGNORED_BYTES_MAX:
+            raise Overloaded(
+                f"{MQTT_FILTERS_MAX} filters can be ignored, in {MQTT_IGNORED_BYTES_MAX} bytes with their exceptions: "
+                "nothing was changed; replace some by a wider one"
+            )
+        self.ignore_rules = rules
+        self._store(_IGNORED + rule.filter.encode(), rule.message().SerializeToString())
+
     def _name_serving(self, serving: ServingNode) -> None:
         if serving.epoch != self.epoch + 1 or not self.needs_serving_node:
             raise ConditionFailed("the settings have changed since this node was chosen: it was not named")
@@ -177,7 +198,8 @@ class SettingsTable:
                 "settings",
                 key,
                 record,
-                is_key_known=key[:1] in (_ADDRESS, _BROKER, _DISCOVERY_PREFIX, _SERVING, _SOURCE, _USER),
+                is_key_known=key[:1]
+                in (_ADDRESS, _BROKER, _DISCOVERY_PREFIX, _IGNORED, _SERVING, _SOURCE, _USER),
             )
             try:
                 self._load(key, record[1:])
@@ -197,6 +219,9 @@ class SettingsTable:
             self.discovery_prefix = check_discovery_prefix(content.decode())
         elif key == _SERVING:
             self.serving = ServingNode.of(settings_pb2.ServingNode.FromString(content))
+        elif key[:1] == _IGNORED:
+            rule = IgnoreRule.of(settings_pb2.MqttIgnoreRule.FromString(content))
+            self.ignore_rules[rule.filter] = rule
         elif key == _SOURCE:
             self.source = StoredSource.of(settings_pb2.MqttSource.FromString(content))
         else:

@@ -26,7 +26,7 @@ class BrokerSwitches:
 
     @classmethod
     def of(cls, message: settings_pb2.BrokerSwitches) -> Self:
-        return cls(message.is_on, message.is_anonymous, _filters("topics", message.topics))
+        return cls(message.is_on, message.is_anonymous, checked_filters("topics", message.topics))
 
     def message(self) -> settings_pb2.BrokerSwitches:
         return settings_pb2.BrokerSwitches(
@@ -50,8 +50,8 @@ class MqttUser:
         return cls(
             _text("name", message.name),
             _text("password", message.password_hash),
-            _filters("publish", message.publish),
-            _filters("subscribe", message.subscribe),
+            checked_filters("publish", message.publish),
+            checked_filters("subscribe", message.subscribe),
         )
 
     def message(self) -> settings_pb2.MqttUser:
@@ -72,7 +72,7 @@ class StoredSource:
     def of(cls, message: settings_pb2.MqttSource) -> Self:
         return cls(
             _text("url", message.url, 4 * MQTT_TEXT_BYTES_MAX),
-            _filters("topics", message.topics),
+            checked_filters("topics", message.topics),
             _text("ca", message.ca, MQTT_CA_BYTES_MAX),
         )
 
@@ -130,7 +130,7 @@ def _text(name: str, text: str, bytes_max: int = MQTT_TEXT_BYTES_MAX) -> str:
     return text
 
 
-def _filters(name: str, filters: Sequence[str]) -> tuple[str, ...]:
+def checked_filters(name: str, filters: Sequence[str]) -> tuple[str, ...]:
     if len(filters) > MQTT_FILTERS_MAX:
         raise InvalidArgument(
             name, f"{len(filters)} filters, the limit is {MQTT_FILTERS_MAX}; nothing was changed"

@@ -349,6 +349,7 @@ async def test_reflection_lists_and_describes_every_service(api: Api) -> None:
         "raftberry.v1.PolicyService",
         "raftberry.v1.AlarmService",
         "raftberry.v1.MqttService",
+        "raftberry.v1.MqttIgnoreService",
         "raftberry.v1.MaintenanceService",
         "raftberry.v1.AccessService",
         "api.v1.KeyValueService",

@@ -1,0 +1,138 @@
+"""mqtt ignore: the topics whose messages are delivered, but not stored."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+from appliance.cli.common import connect, connection_options, note, output_option
+from appliance.cli.output import Row, emit, emit_one
+from appliance.cli.questions import confirm
+from appliance.client.connection import Connection
+from appliance.rpc.methods import (
+    ADD_IGNORE_RULE,
+    DELETE_IGNORE_RULE,
+    DELETE_IGNORED_SERIES,
+    LIST_IGNORE_RULES,
+    PREVIEW_IGNORE_RULE,
+)
+from appliance.util.units import Duration
+from raftberry.v1 import mqtt_ignore_pb2 as pb
+
+COLUMNS: Final = ("filter", "exceptions")
+REGULARS_SHOWN_MAX: Final = 5
+
+
+@click.group()
+def ignore() -> None:
+    """Leave topics out of what is stored, from the cluster's broker and from a source.
+
+    \b
+    Example: sudo raftberry mqtt ignore add 'rtl_433/+/events/Toyota/#'
+    """
+
+
+@ignore.command()
+@click.argument("topic_filter", metavar="FILTER")
+@click.option(
+    "--except", "exceptions", multiple=True, metavar="FILTER", help="Store these nevertheless; repeatable."
+)
+@click.option("--delete-series", is_flag=True, help="Also delete the series that match, with their readings.")
+@click.option("--dry-run", is_flag=True, help="Only show what matches.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask before series are deleted.")
+@connection_options
+@output_option
+def add(
+    topic_filter: str,
+    exceptions: tuple[str, ...],
+    delete_series: bool,
+    dry_run: bool,
+    yes: bool,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
+) -> None:
+    """Stop storing the messages that match FILTER. Subscribers still get them.
+
+    A device or a key in a message counts as a further level of its topic. A filter that is added again keeps its
+    exceptions.
+
+    \b
+    Examples:
+      sudo raftberry mqtt ignore add 'evcc/site/forecast/#' --delete-series
+      sudo raftberry mqtt ignore add 'frigate/stats/cpu_usages/#'
+      sudo raftberry mqtt ignore add 'home/+/BTtoMQTT/#' --except 'home/+/BTtoMQTT/A4C138F0E1D2/#'
+    """
+    rule = pb.IgnoreRule(filter=topic_filter, exceptions=exceptions)
+    deleted_count = 0
+    with connect(endpoints, timeout) as connection:
+        found = connection.call(PREVIEW_IGNORE_RULE, pb.PreviewIgnoreRuleRequest(rule=rule))
+        _note_matches(found)
+        if not dry_run:
+            if delete_series and found.series_count and not yes:
+                confirm(f"Delete these {found.series_count:,} series with all their readings?")
+            connection.call(ADD_IGNORE_RULE, pb.AddIgnoreRuleRequest(rule=rule))
+            deleted_count = _delete_series(connection, topic_filter) if delete_series else 0
+    emit_one(_row(found.rule) | {"series_count": found.series_count, "deleted_count": deleted_count}, output)
+    if dry_run:
+        note("nothing was changed")
+    elif found.series_count and not delete_series:
+        note("the series stay; the same command with --delete-series deletes them")
+
+
+@ignore.command(name="list")
+@connection_options
+@output_option
+def list_rules(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+    """List the filters that are ignored, with their exceptions.
+
+    \b
+    Example: sudo raftberry mqtt ignore list
+    """
+    with connect(endpoints, timeout) as connection:
+        emit(
+            map(_row, connection.call(LIST_IGNORE_RULES, pb.ListIgnoreRulesRequest()).rules), COLUMNS, output
+        )
+
+
+@ignore.command()
+@click.argument("topic_filter", metavar="FILTER")
+@connection_options
+@output_option
+def delete(topic_filter: str, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+    """Store the messages that match FILTER again.
+
+    \b
+    Example: sudo raftberry mqtt ignore delete 'evcc/site/forecast/#'
+    """
+    request = pb.DeleteIgnoreRuleRequest(filter=topic_filter)
+    with connect(endpoints, timeout) as connection:
+        response = connection.call(DELETE_IGNORE_RULE, request, is_repeatable=False)
+    emit_one({"deleted": topic_filter, "index": response.index, "term": response.term}, output)
+
+
+def _note_matches(found: pb.PreviewIgnoreRuleResponse) -> None:
+    if found.series_count:
+        examples = ", ".join(map(repr, found.sensors))
+        note(
+            f"it matches {found.series_count:,} series of {found.sensor_count:,} sensors, such as {examples}"
+        )
+    if found.regular_count:
+        examples = ", ".join(map(repr, found.regular_sensors[:REGULARS_SHOWN_MAX]))
+        note(
+            f"{found.regular_count:,} of the sensors may be your own, such as {examples}; --except keeps one"
+        )
+
+
+def _delete_series(connection: Connection, topic_filter: str) -> int:
+    count = 0
+    while True:
+        response = connection.call(DELETE_IGNORED_SERIES, pb.DeleteIgnoredSeriesRequest(filter=topic_filter))
+        count += response.series_count
+        if not response.has_more:
+            return count
+
+
+def _row(rule: pb.IgnoreRule) -> Row:
+    return {"filter": rule.filter, "exceptions": list(rule.exceptions)}

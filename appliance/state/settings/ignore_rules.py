@@ -1,0 +1,104 @@
+"""The rules by which MQTT messages, or some of their values, are not stored. Pure functions.
+
+A filter matches the topic of a message. It also matches the parts of a series' name that come from the payload, as if
+they were further levels: the device in a message of rtl_433, and keys of JSON. `apply` never matches a filter, so these
+rules need no feature level.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
+from typing import Self
+
+from appliance.errors import InvalidArgument
+from appliance.state.settings.values import checked_filters
+from raftberry.internal.v1 import settings_pb2
+
+
+@dataclass(frozen=True)
+class IgnoreRule:
+    """A topic filter, and the filters that are excepted from it."""
+
+    filter: str
+    exceptions: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, message: settings_pb2.MqttIgnoreRule) -> Self:
+        if not message.filter:
+            raise InvalidArgument("filter", "it is empty; nothing was changed")
+        return cls(
+            *checked_filters("filter", [message.filter]), checked_filters("exceptions", message.exceptions)
+        )
+
+    def message(self) -> settings_pb2.MqttIgnoreRule:
+        return settings_pb2.MqttIgnoreRule(filter=self.filter, exceptions=self.exceptions)
+
+    def with_exceptions_of(self, earlier: IgnoreRule | None) -> IgnoreRule:
+        """Return the rule with the exceptions of an earlier one too, so that adding it again endangers no device."""
+        exceptions = dict.fromkeys((*(earlier.exceptions if earlier else ()), *self.exceptions))
+        return IgnoreRule(self.filter, checked_filters("exceptions", list(exceptions)))
+
+    def ignores_message(self, topic: str) -> bool:
+        """Return whether all of a message is ignored, whatever it holds."""
+        return not self.exceptions and _matches(self.filter, topic)
+
+    def ignores_value(self, topic: str, sensor: str, metric: str) -> bool:
+        """Return whether a value of a message is ignored."""
+        # A single value at `a/b/c` has the sensor `a/b`, but MQTT's `a/+` does not match it.
+        has_sensor = not topic.startswith(f"{sensor}/") and _matches(self.filter, sensor)
+        if not (has_sensor or _matches(self.filter, topic) or _matches_key(self.filter, sensor, metric)):
+            return False
+        return not self._excepts(sensor, metric, topic)
+
+    def matches_series(self, sensor: str, metric: str) -> bool:
+        """Return whether ignored messages may have written a series. Its topic is its sensor, or its whole name."""
+        return _matches_series(self.filter, sensor, metric) and not self._excepts(sensor, metric)
+
+    @cached_property
+    def _excepted_prefixes(self) -> tuple[str, ...]:
+        return tuple(map(_literal_prefix, self.exceptions))
+
+    def _excepts(self, sensor: str, metric: str, topic: str = "") -> bool:
+        names = topic, f"{sensor}/{metric}", _key_path(sensor, metric)
+        return any(name.startswith(self._excepted_prefixes) for name in names) and any(
+            _matches_series(each, sensor, metric) or (topic and _matches(each, topic))
+            for each in self.exceptions
+        )
+
+
+def _matches_series(topic_filter: str, sensor: str, metric: str) -> bool:
+    return (
+        _matches(topic_filter, sensor)
+        or _matches(topic_filter, f"{sensor}/{metric}")
+        or _matches_key(topic_filter, sensor, metric)
+    )
+
+
+def _matches_key(topic_filter: str, sensor: str, metric: str) -> bool:
+    """Return whether a filter matches the keys of a value. It must spell out the first, or `a/+` would match `a`."""
+    if not _matches(topic_filter, _key_path(sensor, metric)):
+        return False
+    further = topic_filter.split("/")[sensor.count("/") + 1 :]
+    return bool(further) and further[0] not in ("+", "#")
+
+
+def _key_path(sensor: str, metric: str) -> str:
+    return f"{sensor}/{metric.replace('.', '/')}"
+
+
+def _matches(topic_filter: str, name: str) -> bool:
+    return name.startswith(_literal_prefix(topic_filter)) and bool(_compiled(topic_filter).fullmatch(name))
+
+
+@lru_cache(maxsize=1_024)
+def _literal_prefix(topic_filter: str) -> str:
+    return topic_filter.partition("+")[0].partition("#")[0].removesuffix("/")
+
+
+@lru_cache(maxsize=1_024)
+def _compiled(topic_filter: str) -> re.Pattern[str]:
+    levels = topic_filter.removesuffix("/#").split("/")
+    pattern = "/".join({"+": "[^/]*+", "#": ".*"}.get(level) or re.escape(level) for level in levels)
+    return re.compile(f"{pattern}(?:/.*)?" if topic_filter.endswith("/#") else pattern, re.DOTALL)

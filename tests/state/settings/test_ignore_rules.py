@@ -1,0 +1,67 @@
+"""What a rule ignores, and how rules are stored."""
+
+from __future__ import annotations
+
+import pytest
+
+from appliance import errors, limits
+from appliance.state.operations import delete_listed_series
+from appliance.state.settings.ignore_rules import IgnoreRule
+from appliance.state.settings.operations import add_ignore_rule, delete_ignore_rule
+from appliance.tsdb.encoding.series_keys import key_of
+from tests.state.fakes import Cluster, write
+
+
+@pytest.mark.parametrize(
+    ("topic_filter", "topic", "sensor", "metric", "is_ignored"),
+    [
+        ("a/+", "a/b", "a/b", "t", True),
+        ("a/+", "a/b/t", "a/b", "t", False),
+        ("a/+/+", "a/b", "a/b", "t", False),
+        ("a/+/+", "a/b/t", "a/b", "t", True),
+        ("a/#", "a", "a", "t", True),
+        ("a/#", "ab/c", "ab/c", "t", False),
+        ("a.c/(", "abc/(", "abc/(", "t", False),
+        ("#", "a\nb", "a%0Ab", "t", True),
+        ("rtl/+/Toyota/#", "rtl/events", "rtl/events/Toyota/f1", "kPa", True),
+        ("rtl/+/Toyota/#", "rtl/events", "rtl/events/Nexus-TH/4", "C", False),
+        ("frigate/stats/cpu_usages/#", "frigate/stats", "frigate/stats", "cpu_usages.7.mem", True),
+        ("frigate/stats/cpu_usages/#", "frigate/stats", "frigate/stats", "service.uptime", False),
+        ("z/+/linkquality", "z/Hall", "z/Hall", "linkquality", True),
+        ("telegraf/#", "telegraf/pi/cpu", "pi", "cpu.idle", True),
+    ],
+)
+def test_a_filter_matches_topics_and_what_a_payload_adds(
+    topic_filter: str, topic: str, sensor: str, metric: str, is_ignored: bool
+) -> None:
+    assert IgnoreRule(topic_filter).ignores_value(topic, sensor, metric) == is_ignored
+    assert not IgnoreRule("#", (topic_filter,)).ignores_value(topic, sensor, metric) or not is_ignored
+
+
+def test_a_rule_has_its_golden_bytes_and_keeps_its_exceptions() -> None:
+    node = Cluster()
+    node.apply(add_ignore_rule(IgnoreRule("a/#", ("a/b",))), add_ignore_rule(IgnoreRule("a/#", ("a/c",))))
+    assert node.state.settings.records() == [(b"ia/#", b"\x01\x0a\x03a/#\x12\x03a/b\x12\x03a/c")]
+    node.checkpoint()
+    node.restart()
+    assert node.state.settings.ignore_rules == {"a/#": IgnoreRule("a/#", ("a/b", "a/c"))}
+    node.apply(delete_ignore_rule("a/#"), delete_ignore_rule("unknown"))
+    node.checkpoint()
+    assert (node.state.settings.ignore_rules, node.store.count("settings")) == ({}, 0)
+
+
+@pytest.mark.parametrize(
+    ("size", "count"), [(3, limits.MQTT_FILTERS_MAX), (400, limits.MQTT_IGNORED_BYTES_MAX // 400)]
+)
+def test_rules_are_limited_in_number_and_total_size(size: int, count: int) -> None:
+    applied = Cluster().apply(*(add_ignore_rule(IgnoreRule(f"{n:0{size}}")) for n in range(count + 1)))
+    assert [type(each.error) for each in applied.results] == [type(None)] * count + [errors.Overloaded]
+
+
+def test_a_list_of_series_is_deleted_up_to_its_limit() -> None:
+    node = Cluster()
+    node.apply(write([1], [1.0], "a"), write([1], [1.0], "b"))
+    keys = [key_of("a", "m"), b"\xff"] * (limits.DELETED_PER_OPERATION_MAX // 2)
+    too_many, fitting = node.apply(delete_listed_series([*keys, b""]), delete_listed_series(keys)).results
+    assert (type(too_many.error), fitting.series_count) == (errors.InvalidArgument, 1)
+    assert list(node.state.series_names()) == [("b", "m")]
