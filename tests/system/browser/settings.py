@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from playwright.sync_api import Locator, Page, expect
 
+from tests.process.support.mqtt import Device
 from tests.system.browser.cluster import raftberry
 from tests.system.browser.connect import ODD_NAME, look_at, shown
 
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def visit_all(tour: Tour) -> None:
-    for visit in (backup, keeping, credentials, refusals, looks, logins):
+    for visit in (backup, keeping, credentials, leftovers, refusals, looks, logins):
         tour.attempt(f"settings {visit.__name__}", partial(visit, tour))
 
 
@@ -121,6 +122,52 @@ def credentials(tour: Tour) -> None:
             part(page, section).get_by_role("button", name=f"Revoke {ODD_NAME}").tap()
             press(page, "Revoke")
             expect(part(page, section).locator("li")).to_have_count(1)
+
+
+def leftovers(tour: Tour) -> None:
+    """Clean up after scripts and passing phones: more topics than one call deletes."""
+    address = f"127.0.0.1:{tour.dev.base + 3}"
+    for number in range(40):
+        with Device(address, f"script_{number:02}", is_persistent=True):
+            pass
+    with Device(address, ODD_NAME) as device, tour.owner_page("#/settings", "phone") as page:
+        for number in range(2_100):
+            device.client.publish(f"home/gateway/BTtoMQTT/{number:012X}", "passing", retain=True)
+        device.client.publish("cmnd/heater/POWER", ODD_NAME, qos=1, retain=True).wait_for_publish(60)
+        dialog = page.get_by_role("dialog").last
+        matched = page.locator(".matched p")
+        page.get_by_role("button", name="Show clients").tap()
+        expect(matched).to_have_text("41 clients")
+        expect(dialog).to_contain_text(ODD_NAME)
+        look_at(tour, page, "settings-clients-phone")
+        press(page, "Next")
+        press(page, "Delete script_39")
+        press(page, "Delete")
+        expect(matched).to_have_text("40 clients")
+        page.get_by_label("Search").fill("SCRIPT_1")
+        press(page, "Delete the 10 away")
+        press(page, "Delete")
+        expect(matched).to_have_text("0 clients")
+        page.get_by_label("Search").fill("")
+        press(page, "Delete the 29 away")
+        press(page, "Delete")
+        expect(matched).to_have_text("1 client")
+        press(page, "Close")
+        page.get_by_role("button", name="Show retained messages").tap()
+        expect(matched).to_contain_text("2,101 messages")
+        look_at(tour, page, "settings-retained-phone")
+        press(page, "home/# 2,100")
+        press(page, "Delete these 2,100")
+        tour.shoot(page, "settings-retained-delete-phone")
+        press(page, "Delete")
+        expect(matched).to_have_text(re.compile("^0 messages"))
+        page.get_by_label("Search").fill("heater")
+        press(page, "Delete cmnd/heater/POWER")
+        press(page, "Delete")
+        expect(matched).to_have_text(re.compile("^0 messages"))
+        press(page, "Close")
+        expect(part(page, "MQTT")).to_contain_text("Persistent sessions: 0.")
+        expect(part(page, "MQTT")).to_contain_text("Topics: 0.")
 
 
 def refusals(tour: Tour) -> None:

@@ -2,16 +2,18 @@
 
 import { call } from "../call.js";
 import { addUser, switchBrokerOn } from "../connect/credentials.js";
+import { count } from "../format.js";
 import { confirm, FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
 import { Field, linesOf, sentence } from "../ui/forms.js";
 import { Copyable, Warning } from "../ui/parts.js";
 import { html } from "../ui/preact.js";
+import { ClientsDialog, RetainedDialog } from "./broker-lists.js";
 import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 /** @import { Proto } from "#api" */
 
 /** @param {Proto.GetBrokerResponse} broker */
-function brokerRow({ settings, node, status }) {
+function brokerRow({ settings, node }) {
   if (!settings?.on)
     return html`<${Item} name="The cluster's broker" about="Off.">
       <${ChangeButton} onPress=${() => switchBrokerOn().then(() => true)}>Switch on<//>
@@ -23,7 +25,6 @@ function brokerRow({ settings, node, status }) {
   const ask = () => confirm("Switch the broker off?", text, { action: "Switch off", onConfirm });
   const about = [
     node ? `On, at ${node}.` : "On.",
-    status && `Connections: ${status.connection_count}.`,
     settings.anonymous && "Clients need no login.",
     settings.topics.length && `It stores only ${settings.topics.join(", ")}`,
   ];
@@ -46,6 +47,23 @@ function discoveryRow(prefix) {
   <//>`;
 }
 
+/** @param {Proto.BrokerStatus} status */
+function listRows({ connection_count, persistent_session_count, retained_count }) {
+  /** @param {string} name @param {string} about @param {unknown} List */
+  const row = (name, about, List) =>
+    html`<${Item} name=${name} about=${about}>
+      <${ChangeButton} aria-label="Show ${name.toLowerCase()}"
+        onPress=${() => openDialog(html`<${List} />`).then(() => true)}>Show<//>
+    <//>`;
+  const [connections, sessions, retained] = [connection_count, persistent_session_count, retained_count].map((each) =>
+    count(Number(each)),
+  );
+  return [
+    row("Clients", `Connections: ${connections}. Persistent sessions: ${sessions}.`, ClientsDialog),
+    row("Retained messages", `Topics: ${retained}.`, RetainedDialog),
+  ];
+}
+
 export const BrokerSection = section(
   "MQTT",
   () =>
@@ -57,6 +75,7 @@ export const BrokerSection = section(
   ([broker, { url }, { prefix }]) =>
     html`<ul class="items">
         ${brokerRow(broker)}
+        ${broker.status?.serving && listRows(broker.status)}
         <${Item} name="Your own broker" about=${url ? `The cluster reads ${url}` : "None is set here."}>
           <a class="link-button" href="#/connect?with=mosquitto">${url ? "Change" : "Set up"}</a>
         <//>

@@ -7,7 +7,8 @@ import { createContext, html, useContext, useRef } from "../ui/preact.js";
 
 /** @import { Children } from "../ui/preact.js" */
 
-const Reloading = createContext(async () => {});
+/** The function that reloads the list in which a button stands. */
+export const Reloading = createContext(async () => {});
 
 /**
  * Return the component of a section. It asks the node by itself, so one that fails leaves the others.
@@ -52,9 +53,11 @@ export function ChangeButton({ onPress, ...props }) {
  * Show a button such as "Revoke", which asks first. `what` completes its name and its question. `text` says what
  * follows.
  * @param {{ verb: string, what: string, text: string, onConfirm: () => unknown, title?: string,
- *   action?: string }} props
+ *   action?: string, label?: string }} props `label` replaces the verb on the button
  */
-export function DeleteButton({ verb, what, text, onConfirm, title = `${verb} ${what}?`, action = verb }) {
+export function DeleteButton({ verb, what, text, onConfirm, title = `${verb} ${what}?`, action = verb, label }) {
   const ask = () => confirm(title, text, { action, onConfirm });
-  return html`<${ChangeButton} class="danger" aria-label="${verb} ${what}" onPress=${ask}>${verb}<//>`;
+  return html`<${ChangeButton} class="danger" aria-label=${label ?? `${verb} ${what}`} onPress=${ask}>
+    ${label ?? verb}
+  <//>`;
 }
