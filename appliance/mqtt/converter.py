@@ -331,11 +331,11 @@ class MessageConverter:
         """Return whether discovery names a series. Of an object, it must name the value and not just the topic."""
         if self.discovery.describes(kept_name(self._node.state.keeps_spelling, *spelled)):
             return True
-        return self.discovery.topics.names(topic) and spelled == series_at(topic, ())
+        return spelled == series_at(topic, ()) and self.discovery.names(topic)
 
     def _is_named(self, topic: str) -> bool:
         """Return whether a filter or a discovery message names a topic that is read."""
-        return self.topics is not None or self.discovery.topics.names(topic)
+        return self.topics is not None or self.discovery.names(topic)
 
     def _count_omissions(self, topic: str, found: ParsedMessage) -> None:
         for reason, count in found.counts.items():

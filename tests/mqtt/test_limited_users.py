@@ -8,12 +8,14 @@ from unittest.mock import Mock
 import pytest
 
 from appliance import features, limits
+from appliance.devices.description import Layer
 from appliance.devices.descriptions import Descriptions
 from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.broker.server.logins import rights_of
 from appliance.mqtt.discovery import keeper
 from appliance.mqtt.feeds import common_filter
 from appliance.mqtt.messages.topics import Filters
+from appliance.state.broker.records import retained_key
 from appliance.state.descriptions.feeds import feed_bytes
 from appliance.state.operations import delete_series, raise_feature_level
 from appliance.state.settings.operations import delete_user, put_users
@@ -22,6 +24,7 @@ from tests.memory_node import memory_node, until
 from tests.mqtt.broker.codec import client_packets as wire
 from tests.mqtt.broker.sessions.rig import Will, connect_packet
 from tests.mqtt.recording import FakeNode, received, recorder_for, serving
+from tests.state.descriptions.changes import own_device
 from tests.system.browser.discovered_house import payload_of
 
 HASH = "$6$c2FsdHNhbHRzYWx0$" + "A" * 86 + "=="
@@ -152,11 +155,17 @@ async def test_a_user_loses_a_series_once_another_topic_feeds_it(fed: tuple[str,
     assert not await house.send("wall", "wall/log", "t,sensor=shed value=7")
 
 
-async def test_an_old_series_is_not_adopted_if_another_users_filter_names_it() -> None:
+@pytest.mark.parametrize("sign", ["none", "a filter", "discovery", "a retained message"])
+async def test_an_old_series_is_adopted_unless_something_names_its_topic(sign: str) -> None:
     house = House(features.SERIES_FEEDS - 1)
-    await house.send("radio", "meters", {"gas": 4})
+    sensor = "meters" if sign == "a filter" else "shed"
+    await house.send("", f"{sensor}/gas", "4")
+    if sign == "discovery":
+        await house.send("", OTHER, {"stat_t": "shed/gas"})
+    elif sign == "a retained message":
+        house.node.state.broker.retained.put(retained_key("shed/gas"), b"4", 1)
     house.upgrade()
-    assert not await house.send("wall", "wall/log", "gas,sensor=meters value=7")
+    assert await house.send("wall", "wall/log", f"gas,sensor={sensor} value=7") is (sign == "none")
 
 
 async def test_below_its_level_a_line_writes_anywhere_and_no_feed_is_stored() -> None:
@@ -233,6 +242,15 @@ async def test_discovery_does_not_replace_a_message_that_is_not_stored_yet() -> 
     house.recorder.converter.discovery.hear(DOOR, payload_of(door()))
     await house.send("wall", DOOR, "")
     assert house.door()[0] == "Front door"
+
+
+async def test_discovery_takes_no_fields_of_the_owner_from_a_removed_device() -> None:
+    house = House()
+    await house.send("", DOOR, door())
+    house.node.apply(own_device("zigbee2mqtt/Door", Layer(room="Hall")))
+    await house.send("", DOOR, "")
+    await house.send("wall", DOOR, door(stat_t="wall/door"))
+    assert house.door()[1] == "Hall"
 
 
 async def test_a_user_describes_changes_and_removes_its_own_series() -> None:

@@ -34,7 +34,7 @@ from appliance.mqtt.discovery.configs import (
 from appliance.mqtt.discovery.layers import describe_entity
 from appliance.mqtt.discovery.publishers import ConfigPublishers
 from appliance.mqtt.discovery.tasmota import describe_tasmota
-from appliance.mqtt.discovery.topics import DiscoveredTopics, EarlySeries
+from appliance.mqtt.discovery.topics import DiscoveredTopics, EarlySeries, marker_of
 from appliance.mqtt.messages.scope import Refuse
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.spelling import kept_name
@@ -129,6 +129,10 @@ class Discovery:
     def describes(self, series: Series) -> bool:
         """Return whether a message describes a series, be it one that an earlier reader of the broker heard."""
         return self._node.state.descriptions.discovery.of_series(series) is not EMPTY or series in self.early
+
+    def names(self, state_topic: str) -> bool:
+        """Return whether a message that was heard names a topic, or a stored one that describes none of its series."""
+        return self.topics.names(state_topic) or self.describes(marker_of(state_topic))
 
     async def describe_early(self, state_topic: str) -> None:
         """Find the series of the waiting messages that name a topic, whose first state has come."""
@@ -248,17 +252,29 @@ class Discovery:
                 described[kept_name(state.keeps_spelling, *spelled)] = layer
                 await budget.pause()
         usual_topic = with_usual_prefix(topic, state.settings.discovery_prefix)
+        undescribed: set[str] = set()
         for platform, entity in config.entities(usual_topic) if usual_topic else ():
+            is_described = False
             for spelled, layer, is_plain in describe_entity(
                 usual_topic.split("/")[2], platform, entity, config.device, topics_for
             ):
+                is_described = True
                 series = kept_name(state.keeps_spelling, *spelled)
                 if is_plain or series not in described:
                     described[series] = layer
                 await budget.pause()
+            if not is_described:
+                undescribed.update(map(entity.topic, ("state_topic", "topic", "t")))
             if len(described) > limits.DESCRIBED_PER_OPERATION_MAX:
                 break
             await budget.pause()
+        for each in self.topics.named_by(topic):
+            if (
+                each in undescribed
+                and not has_wildcard(each)
+                and len(described) < limits.DESCRIBED_PER_OPERATION_MAX
+            ):
+                described[marker_of(each)] = Layer()
         whole = storable(topic, ((*series, layer) for series, layer in described.items()))
         return whole if scope is None else await self._publishers.allowed(topic, whole, scope, budget)
 
@@ -292,6 +308,8 @@ class Discovery:
             self._removed_count += len(before)
             while self._removed_count > REMOVED_SERIES_MAX:
                 self._removed_count -= len(self._removed.pop(next(iter(self._removed))))
+        if not self._publishers.may_move(topic, before):
+            return
         for operation in following_operations(table.owner, before, described):
             if reason := await self._write(operation):
                 log.warning(

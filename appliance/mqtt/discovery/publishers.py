@@ -60,6 +60,11 @@ class ConfigPublishers:
         """Forget the publisher of a topic that has no message any more."""
         self._users.pop(topic, None)
 
+    def may_move(self, topic: str, before: Described) -> bool:
+        """Return whether a topic's publisher may take the owner's fields from the series of an earlier message."""
+        scope = self.scope_at(topic)
+        return scope is None or all(self._covers(series, scope) for series in before)
+
     def state_topics(self, topic: str, named: Iterable[str]) -> list[str]:
         """Return the state topics that a message may name. The topics of a wildcard are judged by their series."""
         scope = self.scope_at(topic)

@@ -14,11 +14,13 @@ from typing import Final
 from appliance.ingest.readings import Series
 from appliance.limits import MIB
 from appliance.mqtt.discovery.configs import TOPIC_CHARACTERS_MAX, has_wildcard
+from appliance.names.from_tags import sensor_name
 
 TOPICS_PER_MESSAGE_MAX: Final = 1_000
 SIZE_BYTES_MAX: Final = 16 * MIB
 SHAPES_MAX: Final = 32
 EARLY_MAX: Final = 10_000
+MARKER_METRIC: Final = "$state_topic"
 
 _NAME_BYTES: Final = 150
 """The memory of a kept name, besides its characters."""
@@ -113,6 +115,11 @@ class EarlySeries:
 
     def add(self, series: Iterable[Series]) -> None:
         self._series.update(islice(series, EARLY_MAX - len(self._series)))
+
+
+def marker_of(state_topic: str) -> Series:
+    """Return the name under which a state topic is stored whose entity describes no series, as a trigger does."""
+    return sensor_name(state_topic), MARKER_METRIC
 
 
 def _shape_of(named: str) -> Shape | None:

@@ -39,6 +39,26 @@ async def test_a_named_state_is_stored(when: str, topic: str, path: str, content
     assert latest(reader) == expected
 
 
+@pytest.mark.parametrize(
+    ("entity", "content", "expected"),
+    [
+        ({"atype": "trigger", "t": "button/action"}, "single", {"button action": "single"}),
+        (
+            {"stat_t": "button/action", "val_tpl": "{{ value_json.side }} {{ value_json.kind }}"},
+            {"side": "left", "kind": "long"},
+            {"button/action side": "left", "button/action kind": "long"},
+        ),
+    ],
+)
+async def test_a_topic_whose_entity_describes_no_series_is_named_after_a_restart(
+    entity, content, expected
+) -> None:
+    reader = Reader()
+    await reader.send((CONFIG, entity))
+    await Reader(reader.node).send(("button/action", content))
+    assert latest(reader) == expected
+
+
 async def test_a_state_that_discovery_no_longer_names_is_not_stored() -> None:
     reader = Reader()
     await reader.send(config("heater/target/set"))
