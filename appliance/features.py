@@ -94,6 +94,18 @@ NUMBER_WORDS: Final = 12
 DISCOVERY_PREFIX: Final = 12
 """The settings may name another prefix of discovery topics."""
 
+SILENT_DEVICES: Final = 12
+"""A silence is judged by device, and availability and wills are no signs of life: see state/alarms/availability.py."""
+
+EDITED_ALARMS: Final = 12
+"""An alarm that is replaced keeps its mute. One that is replaced or deleted while it rings ends at MQTT targets."""
+
+QUIET_HOURS: Final = 12
+"""Alarms may have hours in which they send nothing: see state/alarms/quiet_hours.py."""
+
+METER_ALARMS: Final = 12
+"""Alarms may judge what a meter counted: see state/alarms/meter_window.py."""
+
 LEVEL: Final = 12
 """The highest level that this version knows."""
 

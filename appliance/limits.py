@@ -81,6 +81,9 @@ ALARM_TARGETS_MAX: Final = 10
 ALARM_INSTANCES_MAX: Final = 10_000
 """The number of series or sensors that all alarm rules watch together. Checking all of them takes 3 ms."""
 
+ALARM_METERS_MAX: Final = 200
+"""The number of those series whose count is judged. Each takes about 1 KB of the state, and 0.1 ms for a write."""
+
 ALARM_EVENTS_MAX: Final = 1_000
 """The length of the alarm history. The oldest event is deleted first, with its messages even if they were never
 sent."""

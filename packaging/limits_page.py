@@ -96,7 +96,7 @@ ROWS: Final = (
     (
         "Alarms",
         f"{limits.ALARM_RULES_MAX} alarms, {limits.ALARM_TARGETS_MAX} targets and "
-        f"{limits.ALARM_INSTANCES_MAX:,} watched series",
+        f"{limits.ALARM_INSTANCES_MAX:,} watched series, {limits.ALARM_METERS_MAX} of them with `--counts-above`",
     ),
     (
         "Tokens",

@@ -152,8 +152,8 @@ class NodeCore:
         self._has_answered_read = False
         self._has_applied_administration = False
         self.verification = Verification(self)
-        self.alarms = AlarmKeeper(self)
-        self.notifications = NotificationDelivery(self, hooks.notifications)
+        self.alarms = AlarmKeeper(self, self.housekeeping.clocks.wall_ns)
+        self.notifications = NotificationDelivery(self, hooks.notifications, self.housekeeping.clocks.wall_ns)
         self.heartbeats = Heartbeats(self, hooks.notifications, self.notifications.may_send)
         self.node_problems = NodeProblems(
             self, hooks.notifications, self.notifications.may_send, self._lack_of_space

@@ -59,7 +59,7 @@ class ReadingWrites:
         """Write the readings of a batch."""
         write = operation.write_batch
         stats = self.tables.series.stats
-        if few := decode_few(write):
+        if few := self._few(write):
             first = few[0][0]
             apply = partial(self._store_few, few, now)
         else:
@@ -85,18 +85,30 @@ class ReadingWrites:
         if broker.is_repeated(change, self.tables.settings.epoch):
             return OperationResult(Verdict.DUPLICATE, 0, plain.term)
         has_readings = change.HasField("readings")
+        if has_readings and self.tables.alarms.rules:
+            self.tables.alarms.note_wills(broker.deleted_will_topics(change))
         try:
-            if has_readings and (few := decode_few(change.readings)):
+            if has_readings and (few := self._few(change.readings)):
                 self._store_few(few, now)
             elif has_readings:
                 self.store(decode_batch(change.readings), now)
         except SeriesGone as error:
             # The committer looks up the series again, so the node need not give them by name.
             raise ConditionFailed(error.message) from error
+        finally:
+            self.tables.alarms.note_wills(())
         skipped_count = broker.apply(change)
         if has_readings and not skipped_count:
             return plain
         return OperationResult(Verdict.APPLIED, plain.index, plain.term, skipped_count=skipped_count)
+
+    def _few(self, write: command_pb2.WriteBatch) -> list[tuple[int, int, int]] | None:
+        """Return the readings of a batch that is faster to store one by one."""
+        few = decode_few(write)
+        # The count of a meter is judged once, after all of its readings.
+        if few and self.tables.alarms.has_meters and len(few) > 1:
+            return None
+        return few
 
     def _store_few(self, readings: list[tuple[int, int, int]], now: Now) -> None:
         stats = self.tables.series.stats

@@ -30,6 +30,7 @@ from appliance.rpc.methods import (
     GET_SAMPLE,
     GET_STATUS,
     LIST,
+    LIST_ALARMS,
     LIST_SERIES,
     LIST_TOKENS,
     METHODS,
@@ -47,6 +48,8 @@ from appliance.rpc.methods import (
     Token,
 )
 from appliance.state.access import TokenRecord, token_message
+from appliance.state.alarms.operations import set_alarm
+from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.membership import AddLearner
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import access_pb2, cluster_pb2, device_pb2, key_value_pb2, reading_pb2
@@ -170,6 +173,17 @@ async def test_a_pattern_shows_only_what_the_token_may_read(secured: Api) -> Non
         assert [one.sensor for each in await reader.call(method) for one in each.readings] == ["greenhouse"]
     assert [one.sensor for each in await reader.call(LIST_SERIES) for one in each.series] == ["greenhouse"]
     assert await is_denied(reader, QUERY, sensor="kitchen", metric="m")
+
+
+@pytest.mark.parametrize(("glob", "seen"), [("*", ["greenhouse", "kitchen"]), ("greenhouse", ["greenhouse"])])
+async def test_a_token_sees_the_alarms_within_its_rights_that_watch_nothing(
+    secured: Api, glob: str, seen: list[str]
+) -> None:
+    for name in ("greenhouse", "kitchen"):
+        await secured.node.commit(set_alarm(Rule(name, name, "*", Condition.ABOVE)))
+    made = await secured.using("operator").call(CREATE_TOKEN, name="anna", rights={"read": [glob]})
+    listed = await secured.using(made.token).call(LIST_ALARMS)
+    assert [one.alarm.name for one in listed.alarms if "watches nothing" in one.warning] == seen
 
 
 async def first_message(api: Api, method: Method, **fields: Any) -> Any:

@@ -65,6 +65,7 @@ from appliance.peers.wire import BadFrame, decode_frame, decode_response
 from appliance.state import StateMachine, StateOptions
 from appliance.state.alarms.mail_urls import parse_mail_url
 from appliance.state.alarms.push_urls import PUSH_KINDS
+from appliance.state.alarms.quiet_hours import DAY_MINUTES, minute_text, parse_minute
 from appliance.state.alarms.rules import Target as AlarmTarget
 from appliance.state.alarms.urls import check_url, shown
 from appliance.state.configuration import decode_configuration, encode_configuration
@@ -477,6 +478,12 @@ def _text(*parsers: Callable[[str], object]) -> Callable[[bytes], None]:
     return run
 
 
+def _time_of_day(data: bytes) -> None:
+    minute = parse_minute("quiet", data.decode("utf-8", "replace"))
+    assert minute < DAY_MINUTES
+    assert parse_minute("quiet", minute_text(minute)) == minute
+
+
 def _alarm_target(data: bytes) -> None:
     """Make the request for each kind of target that takes the URL."""
     url = data.decode("utf-8", "replace").strip()
@@ -830,6 +837,7 @@ TARGETS: Final[dict[str, Target]] = {
         [carried.encode(reading_pb2.Readings(sensor="wired/a", metric="m", time_unix_nano=[1], value=[2]))],
         (CorruptData,),
     ),
+    "time_of_day": Target(_time_of_day, [b"22:00", b"7:05", b"24:00"], (InvalidArgument,)),
     "alarm_target": Target(
         _alarm_target,
         [

@@ -7,7 +7,7 @@ import pytest
 from appliance.node.alarms.interfaces import Message
 from appliance.notify.texts import text_of, title_of
 from appliance.state.alarms.rules import Target
-from appliance.state.alarms.texts import duration_text, number_text, sentence
+from appliance.state.alarms.texts import Wording, duration_text, number_text, sentence
 from raftberry.internal.v1 import command_pb2
 
 MINUTE_NS = 60 * 10**9
@@ -120,3 +120,18 @@ def test_a_receiver_with_little_space_has_fewer_lines() -> None:
     text = text_of(Message(PHONE, events, (0,) * 20), fits=lambda text: len(text) <= 500)
     assert len(text) <= 500
     assert text.endswith("and 17 more")
+
+
+@pytest.mark.parametrize(
+    ("value", "wording", "expected"),
+    [
+        (7.222222222222222, Wording("s"), "7.222"),
+        (7.222222222222222, Wording("s", "°C"), "7.2 °C"),
+        (55.55, Wording("s", "%", device_class="humidity"), "56 %"),
+        (0.012345, Wording("s", "kWh"), "0.012 kWh"),
+        (123456.789, Wording("s"), "123457"),
+        (-9.9961, Wording("s", "°C"), "-9.996 °C"),
+    ],
+)
+def test_a_value_is_rounded_as_on_the_page_but_never_onto_its_limit(value, wording, expected) -> None:
+    assert sentence(freezer(value=value), wording).startswith(f"s is {expected}, above -10")

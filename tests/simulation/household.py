@@ -17,7 +17,10 @@ from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.node.writes.outcome import Outcome
 from appliance.state import OperationResult
 from appliance.state.alarms.operations import delete_alarm, set_alarm, set_alarm_target
+from appliance.state.alarms.quiet_hours import QuietHours
 from appliance.state.alarms.rules import Condition, Rule, Target
+from appliance.state.retention.zones import set_zone
+from appliance.times.calendar_windows import ZoneOffsets
 from raftberry.internal.v1 import command_pb2
 from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import EPOCH_NS, MILLISECOND_NS, SECOND_NS, Schedule
@@ -35,6 +38,21 @@ SPIKE = Rule("spike", SENSOR, "temperature", Condition.ABOVE, 2 * LIMIT, 2 * LIM
 GONE = Rule("gone", SENSOR, "temperature", Condition.IS, text="unavailable")
 QUIET = Rule("quiet", SENSOR, "*", Condition.SILENT, for_ns=1_200 * MILLISECOND_NS)
 NAG = Rule("nag", SENSOR, "temperature", Condition.ABOVE, LIMIT, LIMIT, repeat_ns=700 * MILLISECOND_NS)
+COUNT = Rule(
+    "count", SENSOR, "temperature", Condition.COUNTS_ABOVE, LIMIT, LIMIT, within_ns=900 * MILLISECOND_NS
+)
+"""It takes the temperature for a meter, which then has glitches and restarts."""
+
+FLICKER = ZoneOffsets(
+    "Flicker",
+    tuple((EPOCH_NS + 2 * turn * SECOND_NS, turn % 2 * 12 * 3_600 * SECOND_NS) for turn in range(11)),
+)
+"""A zone in which noon and midnight take turns every two seconds, until it stays night."""
+
+SIESTA = replace(
+    SPIKE, name="siesta", limit=LIMIT, until=LIMIT, quiet=QuietHours(11 * 60, 13 * 60, FLICKER.key)
+)
+AVAILABILITY = "online"
 PRODUCER = "household"
 TOKENS = ("old", "new")
 """The tokens of the sensor. It repeats some writes with the other one."""
@@ -156,7 +174,7 @@ class Household:
 
     def _allow_text(self) -> None:
         self._sends_text = True
-        self._set([set_alarm(NAG)], lambda: None)
+        self._set([set_alarm(NAG), set_alarm(COUNT), set_zone(FLICKER), set_alarm(SIESTA)], lambda: None)
 
     def end_reminders(self) -> None:
         """Delete the alarm that repeats, so that the cluster comes to rest."""
@@ -195,6 +213,12 @@ class Household:
             self._phase_ends_ns = now_ns + self._rng.randint(300, 2_500) * MILLISECOND_NS
         if self._phase != "silent" and not self.is_resting:
             self._write_readings()
+        elif not self.is_resting:
+            write = Write(
+                [Reading(SENSOR, AVAILABILITY, EPOCH_NS + now_ns, 2 * 10**9 + 100 * self._sequence)]
+            )
+            self._number(write, 2 * 10**9)
+            self._submit(write, lambda _: None, level=features.SILENT_DEVICES)
         self._schedule.after(self._rng.randint(50, 250) * MILLISECOND_NS, self._write)
 
     def _write_readings(self) -> None:

@@ -42,8 +42,8 @@ def everybody_sends(patch: Patch) -> None:
         patch,
         NotificationDelivery,
         "_go_through",
-        "elif notification.taker != node.me.member_id:",
-        "elif False:",
+        "if notification.taker != node.me.member_id:",
+        "if False:",
     )
     mutate(
         patch,

@@ -20,7 +20,7 @@ from appliance.consensus import deferral, flow, log, snapshot_chunks
 from appliance.node.alarms import keeper, node_problems, notification_queue, notifications
 from appliance.node.upkeep import log_sizes
 from appliance.node.writes import forwarding, next_entry, proposals
-from appliance.state.alarms import instances
+from appliance.state.alarms import instances, meter_window
 from appliance.tsdb.encoding import batch_codec
 from appliance.tsdb.series import stats
 from appliance.tsdb.series.stats import GROUP_BITS, GROUPS_PER_TURN, FrozenStats
@@ -54,6 +54,8 @@ ALARM_TIMES: Sizes = (
     (limits, "ALARM_REPEAT_MIN_NS", 100_000_000),
     (instances, "END_AFTER_MIN_NS", 400_000_000),
     (instances, "ENTRY_EVERY_MIN_NS", 200_000_000),
+    (keeper, "POSTPONE_NS", 200_000_000),
+    (meter_window, "PARTS", 10**12),
     (keeper, "OUTAGE_NS", 2_000_000_000),
     (node_problems, "LOOK_EVERY_NS", 200_000_000),
     (node_problems, "TELL_AFTER_NS", 3_000_000_000),

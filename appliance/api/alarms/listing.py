@@ -17,7 +17,7 @@ from appliance.state.alarms.episodes import Episode, episodes_of, is_beginning
 from appliance.state.alarms.events import GIVEN_UP, OPEN, SENT, Notice, key_of_event
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.rules import Rule, rule_message
-from appliance.state.alarms.texts import Wording, sentence
+from appliance.state.alarms.texts import WITHDRAWN, Wording, sentence
 from appliance.state.alarms.urls import shown
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import alarm_pb2
@@ -92,7 +92,7 @@ class AlarmListing:
             yield self._episode(events)
 
     async def alarms(self) -> AsyncIterator[ListedAlarm]:
-        """Yield the alarms by name. Those that watch no series that the reader may see are left out."""
+        """Yield the alarms by name: those that watch the reader's series, or whose globs are within its rights."""
         states = dict(sorted(self._alarms.rules.items()))
         instances: dict[str, list[AlarmInstance]] = {name: [] for name in states}
         for (name, sensor, metric), instance in self._alarms.instances.items():
@@ -101,8 +101,8 @@ class AlarmListing:
         # A warning tells that series exist, so only a reader of all series gets it.
         warnings = self._alarms.pattern_warnings() if self._may_read is None else {}
         async for name, found in in_turns(instances.items(), 5):
-            if found or self._may_read is None:
-                rule = states[name].rule
+            rule = states[name].rule
+            if found or self._is_seen(rule.sensor, rule.metric):
                 yield ListedAlarm(
                     rule,
                     await self._common_wording(rule, found),
@@ -154,7 +154,7 @@ class AlarmListing:
     def _ringing(self, instance: AlarmInstance) -> alarm_pb2.RingingSeries:
         _, sensor, metric = instance.key
         wording = self._wordings.of_instance(instance)
-        value = self._alarms.value_of(instance)
+        value = self._alarms.value_of(instance, self._elapsed_ns)
         message = alarm_pb2.RingingSeries(
             sensor=sensor,
             metric=metric,
@@ -162,7 +162,7 @@ class AlarmListing:
             muted=instance.is_muted(self._elapsed_ns),
             recovering=instance.is_recovering,
             display_name=wording.subject,
-            display_value="" if value is None else wording.of_value(value),
+            display_value="" if value is None else wording.of_value(value, instance.rule.limit),
         )
         if isinstance(value, str):
             message.text_value = value
@@ -224,17 +224,18 @@ class AlarmListing:
             began_unix_nano=first.time_unix_nano if is_beginning(first) else 0,
             text=sentence(first, wording),
             muted=any(event.muted for event in events),
+            quiet=first.quiet,
             reminder_count=sum(1 + event.replaced_count for event in events if event.reminder),
             notices=map(_notice_message, {notice.target: notice for notice in notices}.values()),
         )
         if not last.ringing:
             message.ended_unix_nano = last.time_unix_nano
-            message.end_text = sentence(last, wording)
+            message.end_text = WITHDRAWN if last.withdrawn_unix_nano else sentence(last, wording)
         elif self._still_rings(last):
             message.ringing = True
         else:
             message.ended_unix_nano = last.withdrawn_unix_nano
-            message.end_text = "The alarm was deleted or set anew"
+            message.end_text = WITHDRAWN
         return message
 
     def _still_rings(self, event: command_pb2.AlarmEvent) -> bool:

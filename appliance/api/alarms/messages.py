@@ -6,7 +6,9 @@ from typing import Final
 
 from appliance.api import validate
 from appliance.errors import InvalidArgument
+from appliance.state.alarms.quiet_hours import QuietHours, minute_text, parse_minute
 from appliance.state.alarms.rules import Condition, Rule
+from appliance.times.calendar_windows import find_zone
 from raftberry.v1 import alarm_pb2
 
 _CONDITIONS: Final = {
@@ -15,6 +17,7 @@ _CONDITIONS: Final = {
     "silent_nano": Condition.SILENT,
     "is_text": Condition.IS,
     "is_not_text": Condition.IS_NOT,
+    "counts_above": Condition.COUNTS_ABOVE,
 }
 _FIELDS: Final = {condition: field for field, condition in _CONDITIONS.items()}
 
@@ -24,14 +27,16 @@ def rule_from(alarm: alarm_pb2.Alarm, *, unnamed: str = "") -> Rule:
     kind = alarm.WhichOneof("condition")
     if kind is None:
         raise InvalidArgument(
-            "alarm.condition", "missing; give above, below, silent_nano, is_text or is_not_text"
+            "alarm.condition", "missing; give above, below, counts_above, silent_nano, is_text or is_not_text"
         )
     condition = _CONDITIONS[kind]
     if condition is Condition.SILENT and (alarm.for_nano or alarm.HasField("until")):
         raise InvalidArgument("alarm.for_nano", "set beside silent_nano, which is a time already")
     if condition in (Condition.IS, Condition.IS_NOT) and alarm.HasField("until"):
         raise InvalidArgument("alarm.until", f"set beside {kind}; it belongs to above and below")
-    limit = {Condition.ABOVE: alarm.above, Condition.BELOW: alarm.below}.get(condition, 0.0)
+    if alarm.within_nano and condition is not Condition.COUNTS_ABOVE:
+        raise InvalidArgument("alarm.within_nano", f"set beside {kind}; it belongs to counts_above")
+    limit = getattr(alarm, kind) if kind in ("above", "below", "counts_above") else 0.0
     return Rule(
         name=validate.name("alarm.name", alarm.name or unnamed),
         sensor=validate.required_pattern("alarm.sensor", alarm.sensor),
@@ -43,13 +48,29 @@ def rule_from(alarm: alarm_pb2.Alarm, *, unnamed: str = "") -> Rule:
         to=tuple(dict.fromkeys(validate.name("alarm.to", name) for name in alarm.to)),
         text=alarm.is_text or alarm.is_not_text,
         repeat_ns=alarm.repeat_nano,
+        within_ns=alarm.within_nano,
+        quiet=_quiet_from(alarm.quiet) if alarm.HasField("quiet") else None,
     )
+
+
+def _quiet_from(hours: alarm_pb2.QuietHours) -> QuietHours:
+    start_minute = parse_minute("alarm.quiet.start", hours.start)
+    end_minute = parse_minute("alarm.quiet.end", hours.end)
+    try:
+        return QuietHours(start_minute, end_minute, find_zone(hours.time_zone).key)
+    except ValueError as error:
+        raise InvalidArgument("alarm.quiet.time_zone", str(error)) from error
 
 
 def alarm_message(rule: Rule) -> alarm_pb2.Alarm:
     message = alarm_pb2.Alarm(
         name=rule.name, sensor=rule.sensor, metric=rule.metric, to=rule.to, repeat_nano=rule.repeat_ns
     )
+    message.within_nano = rule.within_ns
+    if rule.quiet:
+        message.quiet.start = minute_text(rule.quiet.start_minute)
+        message.quiet.end = minute_text(rule.quiet.end_minute)
+        message.quiet.time_zone = rule.quiet.time_zone
     if rule.is_silence:
         message.silent_nano = rule.for_ns
         return message

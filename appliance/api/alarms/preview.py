@@ -43,7 +43,9 @@ _PLAIN_METRICS: Final = frozenset(("state", "status", "value"))
 class RulePreview:
     """The series that the globs of one rule mean, sorted by name. Make it with `preview_of`."""
 
-    def __init__(self, node: AnyNode, rule: Rule, numbers: list[Names], texts: list[Names]) -> None:
+    def __init__(
+        self, node: AnyNode, rule: Rule, numbers: list[Names], texts: list[Names], note: str
+    ) -> None:
         self._node = node
         self._state = node.state
         self._wordings = Wordings(node.state)
@@ -52,7 +54,7 @@ class RulePreview:
         self.rule = rule
         """The rule to store."""
 
-        self._note = ""
+        self._note = note
         self._warning = ""
 
     @property
@@ -234,9 +236,11 @@ class RulePreview:
         if rule.is_silence:
             return message
         message.metric = names[1]
-        value = self._state.alarms.value_for(rule, names)
-        if value is not None:
-            message.display_value = wording.of_value(value)
+        if rule.is_on_count:
+            total = self._value(names, is_text=False)
+            message.display_value = "" if total is None else wording.of_value(total)
+        elif (value := self._state.alarms.value_for(rule, names)) is not None:
+            message.display_value = wording.of_value(value, rule.limit)
             if rule.is_on_text or isinstance(value, str):
                 message.bad = (value == rule.text) == (rule.condition is Condition.IS)
             else:
@@ -245,19 +249,42 @@ class RulePreview:
 
 
 async def preview_of(node: AnyNode, rule: Rule) -> RulePreview:
-    """Search the series of a rule, and read its text as a state where it is one. Raises InvalidArgument."""
+    """Search the series of a rule, and read its text as a state where it is one. Raises InvalidArgument.
+
+    The sensor that has the name of a device, like `tele/plug`, may only say that it is online. Its silence then means
+    the sensors below it.
+    """
+    numbers, texts, has_others = await _series_of(node, rule)
+    note = ""
+    if rule.names_one_sensor and rule.metric == "*" and has_others and not numbers:
+        below = replace(rule, sensor=f"{rule.sensor}/*")
+        numbers, _, _ = await _series_of(node, below)
+        note = f"{rule.sensor} only says whether it is online, which is no sign of life"
+        if numbers:
+            rule = below
+            note += f": the alarm watches '{below.sensor}/*'"
+    preview = RulePreview(node, rule, numbers, texts, note)
+    if rule.is_on_text:
+        await preview.read_word()
+    await preview.add_warning()
+    return preview
+
+
+async def _series_of(node: AnyNode, rule: Rule) -> tuple[list[Names], list[Names], bool]:
+    """Return the series of numbers and of text that a rule means, and whether it leaves out some for availability."""
     numbers: list[Names] = []
     texts: list[Names] = []
+    has_others = False
     with await node.reserve_listing(rule.sensor, rule.metric) as reservation:
         found = node.state.begin_series(rule.sensor, rule.metric, include_text=rule.is_on_text)
         await capture(found)
         reservation.keep(found.taken_count)
         async for series in in_turns(found.results(), NAMES_AT_ONCE):
-            if series.reading_count and rule.means_metric(series.metric):
+            if not series.reading_count or not rule.means_metric(series.metric):
+                continue
+            if node.state.alarms.means(rule, series.sensor, series.metric):
                 is_text = series.value_type is ValueType.TEXT
                 (texts if is_text else numbers).append((series.sensor, series.metric))
-    preview = RulePreview(node, rule, numbers, texts)
-    if rule.is_on_text:
-        await preview.read_word()
-    await preview.add_warning()
-    return preview
+            else:
+                has_others = True
+    return numbers, texts, has_others

@@ -7,6 +7,7 @@ import time
 from dataclasses import replace
 from typing import Final
 
+from appliance import features
 from appliance.api import validate
 from appliance.api.access import present_caller
 from appliance.api.alarms.listing import AlarmListing
@@ -14,6 +15,7 @@ from appliance.api.alarms.messages import alarm_message, rule_from
 from appliance.api.alarms.preview import preview_of
 from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns
 from appliance.api.spelled_globs import stored_globs
+from appliance.api.time_zones import ensure_zone
 from appliance.names.spelling import kept_name
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.standby import AnyNode
@@ -37,12 +39,15 @@ class AlarmService(Service):
     ) -> alarm_pb2.SetAlarmResponse:
         rule = await self._spelled(rule_from(request.alarm))
         remark = ""
-        if rule.is_on_text:
+        if rule.is_on_text or rule.names_one_sensor:
             await self._node.read_barrier(
                 reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context)
             )
             preview = await preview_of(self._node, rule)
             rule, remark = preview.rule, preview.remark
+        if rule.quiet and self._node.state.feature_level >= features.QUIET_HOURS:
+            self._node.state.alarms.check_rule(rule_of(rule_message(rule)))
+            await ensure_zone(self._node, rule.quiet.time_zone, context)
         outcome = await self._node.commit(set_alarm(rule), deadline_ns=deadline_ns(context))
         return alarm_pb2.SetAlarmResponse(
             index=outcome.index, term=outcome.term, alarm=alarm_message(rule), remark=remark

@@ -9,6 +9,7 @@ from itertools import product
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns
 from appliance.api.spelled_globs import stored_globs
+from appliance.api.time_zones import ensure_zone
 from appliance.errors import InvalidArgument
 from appliance.limits import ROLL_UPS_MAX
 from appliance.model import Position
@@ -17,8 +18,6 @@ from appliance.names.spelling import spellings
 from appliance.node.standby import AnyNode
 from appliance.state.retention.policies import Policy, RollUp, check_policy, delete_policy, set_policy
 from appliance.state.retention.roll_up_forecast import RollUpForecast
-from appliance.state.retention.zones import set_zone
-from appliance.times.calendar_windows import ZoneOffsets, find_zone
 from raftberry.v1 import policy_pb2, reading_pb2
 
 
@@ -102,11 +101,9 @@ class PolicyService(Service):
 
     async def _set_zone(self, policy: Policy, context: Context) -> None:
         """Give the cluster this machine's rules for the zone of a valid policy, unless it has some."""
-        name = _zone_name(policy)
-        if name and name not in self._node.state.retention.policies.zones.offsets:
+        if name := _zone_name(policy):
             check_policy(policy)
-            zone = await asyncio.to_thread(ZoneOffsets.of, find_zone(name))
-            await self._node.commit(set_zone(zone), deadline_ns=deadline_ns(context))
+            await ensure_zone(self._node, name, context)
 
 
 def _width(roll_up: policy_pb2.RollUp, time_zone: str) -> Width:

@@ -6,18 +6,22 @@ import sys
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
+from zoneinfo import ZoneInfo
 
 import click
 
 from appliance.cli.common import DurationType, connect, connection_options, note, output_option
 from appliance.cli.data.alarm_history import emit_events, history
+from appliance.cli.data.alarm_quiet import quiet_hours, quiet_text
 from appliance.cli.data.alarm_target import target, test
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.series_globs import describe_mismatch, matching, split_globs
 from appliance.cli.tables import Text
+from appliance.cli.time_options import zone_option
 from appliance.client.connection import Connection
+from appliance.client.failures import NotServed
 from appliance.client.texts import require_text
-from appliance.errors import PermissionDenied
+from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.limits import TEXT_BYTES_MAX
 from appliance.names.globs import other_splits
 from appliance.rpc.methods import DELETE_ALARM, LIST_ALARMS, MUTE_ALARM, PREVIEW_ALARM, SET_ALARM
@@ -60,11 +64,17 @@ alarm.add_command(test)
 @click.argument("series", metavar="SENSOR/METRIC")
 @click.option("--above", type=float, help="Rings while the newest value is greater.")
 @click.option("--below", type=float, help="Rings while the newest value is smaller.")
+@click.option(
+    "--counts-above",
+    type=float,
+    help="Rings while a meter has counted more than this within the time of --within.",
+)
+@click.option("--within", type=DurationType(), help="The time over which --counts-above adds up.")
 @click.option("--is", "is_text", metavar="TEXT", help="Rings while the newest value is this text or state.")
 @click.option(
     "--is-not", "is_not_text", metavar="TEXT", help="Rings while a text or a state has another value."
 )
-@click.option("--silent", type=DurationType(), help="Rings when a sensor has sent no number for this time.")
+@click.option("--silent", type=DurationType(), help="Rings when a device has sent no number for this time.")
 @click.option("--until", type=float, help="The value at which the alarm ends.  [default: the limit]")
 @click.option(
     "--for",
@@ -78,6 +88,12 @@ alarm.add_command(test)
 @click.option(
     "--repeat", type=DurationType(), help="How often to send a reminder while it rings.  [default: never]"
 )
+@click.option(
+    "--quiet",
+    metavar="HH:MM-HH:MM",
+    help="Send nothing in these hours. What still rings is sent at their end.",
+)
+@zone_option("The time zone of --quiet.  [default: that of this machine]")
 @click.option("--dry-run", "is_dry_run", is_flag=True, help="Only list the series that it would watch.")
 @connection_options
 @output_option
@@ -86,6 +102,8 @@ def set_alarm(
     series: str,
     above: float | None,
     below: float | None,
+    counts_above: float | None,
+    within: Duration | None,
     is_text: str | None,
     is_not_text: str | None,
     silent: Duration | None,
@@ -93,6 +111,8 @@ def set_alarm(
     duration: Duration | None,
     to: tuple[str, ...],
     repeat: Duration | None,
+    quiet: str | None,
+    zone: ZoneInfo | None,
     is_dry_run: bool,
     endpoints: tuple[str, ...],
     timeout: Duration,
@@ -108,20 +128,30 @@ def set_alarm(
       raftberry alarm set freezer freezer/temperature --above -10 --until -12 --for 10m
       raftberry alarm set batteries '*/battery' --below 20 --until 25
       raftberry alarm set door door/state --is open --for 5m --repeat 1h
-      raftberry alarm set greenhouse greenhouse --silent 15m
+      raftberry alarm set greenhouse greenhouse --silent 15m --quiet 22:00-07:00 --timezone Europe/Rome
+      raftberry alarm set tap water/total --counts-above 200 --within 1h
     """
-    if sum(one is not None for one in (above, below, is_text, is_not_text, silent)) != 1:
-        raise click.UsageError("Give one of --above, --below, --is, --is-not and --silent.")
+    if sum(one is not None for one in (above, below, counts_above, is_text, is_not_text, silent)) != 1:
+        raise click.UsageError("Give one of --above, --below, --counts-above, --is, --is-not and --silent.")
+    if (counts_above is None) != (within is None):
+        raise click.UsageError(
+            "--counts-above and --within belong together, as in --counts-above 200 --within 1h."
+        )
     if silent is not None and (until is not None or duration is not None):
         raise click.UsageError("--until and --for belong to alarms on values; --silent is a time already.")
     is_on_text = is_text is not None or is_not_text is not None
     if is_on_text and until is not None:
-        raise click.UsageError("--until belongs to --above and --below.")
-    wanted = alarm_pb2.Alarm(name=name, to=to, for_nano=duration or 0, repeat_nano=repeat or 0)
+        raise click.UsageError("--until belongs to --above, --below and --counts-above.")
+    wanted = alarm_pb2.Alarm(
+        name=name, to=to, for_nano=duration or 0, repeat_nano=repeat or 0, quiet=quiet_hours(quiet, zone)
+    )
     if above is not None:
         wanted.above = above
     elif below is not None:
         wanted.below = below
+    elif counts_above is not None:
+        wanted.counts_above = counts_above
+        wanted.within_nano = within or 0
     elif is_text is not None:
         wanted.is_text = _checked_text("--is", is_text)
     elif is_not_text is not None:
@@ -136,9 +166,9 @@ def set_alarm(
         sensor, metric, remark = _globs_of(connection, series, is_text=is_on_text)
         wanted.sensor = sensor
         wanted.metric = metric
-        if is_dry_run or repeat:
+        if is_dry_run or repeat or quiet or within:
             # A node that knows no preview would also drop --repeat without a word.
-            preview = connection.call(PREVIEW_ALARM, alarm_pb2.PreviewAlarmRequest(alarm=wanted))
+            preview = _preview(connection, wanted)
             if is_dry_run:
                 _show_preview(preview, wanted, remark, output)
                 return
@@ -146,7 +176,7 @@ def set_alarm(
         listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
     stored = response.alarm if response.HasField("alarm") else wanted
     state = next((one for one in listed.alarms if one.alarm.name == name), alarm_pb2.AlarmState())
-    row = {"alarm": name, "series": f"{sensor}/{metric}", "condition": _condition(stored)}
+    row = {"alarm": name, "series": f"{stored.sensor}/{stored.metric}", "condition": _condition(stored)}
     emit_one(row | {"watched": state.watched_count, "index": response.index, "term": response.term}, output)
     _note_remarks(remark, response.remark, is_state=is_on_text and not _is_on_text(stored))
     if state.warning and state.watched_count and not is_on_text and silent is None:
@@ -231,7 +261,7 @@ def mute(
 @connection_options
 @output_option
 def delete(name: str, endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
-    """Delete an alarm. If it is ringing, it ends without a message.
+    """Delete an alarm. If it is ringing, it ends, and only MQTT targets are told.
 
     \b
     Example: raftberry alarm delete freezer
@@ -239,6 +269,22 @@ def delete(name: str, endpoints: tuple[str, ...], timeout: Duration, output: str
     with connect(endpoints, timeout) as connection:
         response = connection.call(DELETE_ALARM, alarm_pb2.DeleteAlarmRequest(name=name), is_repeatable=False)
     emit_one({"deleted": name, "index": response.index, "term": response.term}, output)
+
+
+def _preview(connection: Connection, wanted: alarm_pb2.Alarm) -> alarm_pb2.PreviewAlarmResponse:
+    """Return the preview. Raises NotServed if the node has dropped a field, as it does with those it does not know."""
+    too_old = NotServed(
+        "the node is of a version without --quiet and --counts-above: nothing was changed; upgrade every node"
+    )
+    try:
+        preview = connection.call(PREVIEW_ALARM, alarm_pb2.PreviewAlarmRequest(alarm=wanted))
+    except InvalidArgument as error:
+        if error.field == "alarm.condition":
+            raise too_old from error
+        raise
+    if wanted.HasField("quiet") and not preview.alarm.HasField("quiet"):
+        raise too_old
+    return preview
 
 
 def _show_preview(
@@ -331,6 +377,7 @@ def _rows(one: alarm_pb2.AlarmState, output: str) -> Iterator[Row]:
         "recovering": False,
         "repeat": format_duration(one.alarm.repeat_nano) if one.alarm.repeat_nano else None,
         "name": one.display_name or None,
+        "quiet": quiet_text(one.alarm) or None,
     }
     if not one.ringing:
         yield row
@@ -365,10 +412,14 @@ def _condition(one: alarm_pb2.Alarm, displayed: str = "") -> str:
     elif displayed.startswith("is "):
         text = displayed
     else:
-        limit = one.above if kind == "above" else one.below
-        text = f"{kind} {limit:.15g}"
+        limit = getattr(one, kind) if kind else 0.0
+        text = f"{str(kind).replace('_', ' ')} {limit:.15g}"
+        if one.within_nano:
+            text += f" within {format_duration(one.within_nano)}"
         if one.HasField("until") and one.until != limit:
             text += f" until {one.until:.15g}"
     if one.for_nano:
         text += f" for {format_duration(one.for_nano)}"
-    return text + (f" repeat {format_duration(one.repeat_nano)}" if one.repeat_nano else "")
+    if one.repeat_nano:
+        text += f" repeat {format_duration(one.repeat_nano)}"
+    return f"{text} quiet {quiet_text(one)}" if one.HasField("quiet") else text

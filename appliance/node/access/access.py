@@ -147,7 +147,7 @@ class TokenCaller:
         is_one = not is_pattern(sensor) and not is_pattern(metric)
         if not self.record.read or (is_one and not self._read(sensor, metric)):
             raise self._denied(f"read {sensor}/{metric}", "--read", self.record.read, f"{sensor}/*")
-        return self._read
+        return None if self.may_read_all else self._read
 
     def check_key_write(self, key: str) -> None:
         if not self._key_write(key):

@@ -6,13 +6,15 @@ when, and a new leader continues from there. An idle cluster without a problem w
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
-from appliance import limits
+from appliance import features, limits
+from appliance.node.alarms.silent_devices import SilentDevices
 from appliance.node.parts import NodeParts
 from appliance.node.status.status import Problem
-from appliance.state.alarms.operations import turn_alarms
+from appliance.state.alarms.instances import AlarmInstance
+from appliance.state.alarms.operations import end_silences, turn_alarms
 from appliance.state.alarms.texts import duration_text
 from appliance.tsdb.series.present_readings import FUTURE_AFTER_NS
 
@@ -22,10 +24,20 @@ TURNS_MAX: Final = 1_000
 OUTAGE_NS: Final = 10 * 1_000_000_000
 """Length of an outage after which sensors get time to return before one of them counts as silent."""
 
+POSTPONE_NS: Final = 5 * 1_000_000_000
+"""Time between two looks at the alarms that are due and held back. All share the same moments."""
+
+REVIVALS_EVERY_NS: Final = 1_000_000_000
+"""Time between two looks for silent devices that send again under another sensor."""
+
 
 class AlarmKeeper:
-    def __init__(self, node: NodeParts) -> None:
+    def __init__(self, node: NodeParts, wall_ns: Callable[[], int]) -> None:
+        """Keep the alarms of a node. wall_ns: returns the time that the leader gives to entries."""
         self._node = node
+        self._wall_ns = wall_ns
+        self._devices = SilentDevices()
+        self._revivals_ns = 0
         self._proposed_at = 0
         self._confirmed_ns: int | None = None
         self._outage_ended_ns = node.clock.monotonic_ns()
@@ -43,17 +55,57 @@ class AlarmKeeper:
             return
         idle_ns = node.writes.idle_ns()
         elapsed_ns = node.state.elapsed_ns + idle_ns
+        if self._devices.search_some():
+            node.request_wake()
+        if revived := self._revived(elapsed_ns):
+            self._proposed_at = node.log.last_index
+            node.writes.propose_own([end_silences(revived[:TURNS_MAX], node.me.member_id)])
+            return
         schedule = alarms.schedule
         if elapsed_ns < schedule.next_ns and idle_ns < schedule.entry_every_ns:
             return
         majority_for_ns = node.clock.monotonic_ns() - self._outage_ended_ns
         review = schedule.review(elapsed_ns, silences_from_ns=elapsed_ns - majority_for_ns)
-        if review.due:
+        if due := self._without_held(review.due, elapsed_ns):
             self._proposed_at = node.log.last_index
-            node.writes.propose_own([turn_alarms(review.due[:TURNS_MAX], node.me.member_id)])
+            node.writes.propose_own([turn_alarms(due[:TURNS_MAX], node.me.member_id)])
         elif idle_ns >= review.entry_every_ns:
             self._proposed_at = node.log.last_index
             node.writes.propose_own([])
+
+    def _revived(self, elapsed_ns: int) -> list[AlarmInstance]:
+        """Return the ringing silences whose device sends again."""
+        state = self._node.state
+        if elapsed_ns < self._revivals_ns or state.feature_level < features.SILENT_DEVICES:
+            return []
+        self._revivals_ns = elapsed_ns + REVIVALS_EVERY_NS
+        ringing = [one for one in state.alarms.instances.values() if one.is_bad and one.rule.is_silence]
+        if not ringing or not self._devices.knows(state, ringing, elapsed_ns):
+            return []
+        return self._devices.revived(state, ringing, elapsed_ns)
+
+    def _without_held(self, due: list[AlarmInstance], elapsed_ns: int) -> list[AlarmInstance]:
+        """Return the instances to turn now. Postpone reminders in quiet hours, and silences of a part of a device."""
+        state = self._node.state
+        wall_ns = self._wall_ns()
+        held = {
+            one
+            for one in due
+            if one.is_ringing
+            and one.is_bad
+            and one.lapses_at_ns > elapsed_ns
+            and state.alarms.is_quiet(one.rule.quiet, wall_ns)
+        }
+        silences = [one for one in due if one.is_plain_silence]
+        undecided: set[AlarmInstance] = set()
+        if silences and state.feature_level >= features.SILENT_DEVICES:
+            if self._devices.knows(state, silences, elapsed_ns):
+                held |= set(silences) - self._devices.speakers(state, silences)
+            else:
+                undecided = set(silences)
+        for instance in held:
+            state.alarms.schedule.postpone(instance, (elapsed_ns // POSTPONE_NS + 1) * POSTPONE_NS)
+        return [one for one in due if one not in held and one not in undecided]
 
     def problems(self) -> Iterator[Problem]:
         """Yield a problem for each alarm that misses series or readings."""
@@ -68,10 +120,13 @@ class AlarmKeeper:
             )
         for name, state in sorted(alarms.rules.items()):
             if state.left_out is not None:
+                full = f"{limits.ALARM_INSTANCES_MAX} watched series"
+                if state.rule.is_on_count and len(alarms.instances) < limits.ALARM_INSTANCES_MAX:
+                    full = f"{limits.ALARM_METERS_MAX} watched meters"
                 yield Problem(
                     "alarm_series_limit",
                     f"alarm {name} does not watch {'/'.join(filter(None, state.left_out))} and what came after it: "
-                    f"there are {limits.ALARM_INSTANCES_MAX} watched series, the limit; set it with a narrower pattern",
+                    f"there are {full}, the limit; set it with a narrower pattern",
                 )
 
     def _has_majority(self) -> bool:

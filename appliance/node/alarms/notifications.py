@@ -31,6 +31,8 @@ REPORTS_WITHIN_NS: Final = 15 * SECOND_NS
 """Time that a new leader waits for reports of messages that another node took."""
 
 GIVE_UP_AFTER_NS: Final = 24 * 3_600 * SECOND_NS
+"""Age at which a message is given up. It doubles for an alarm with quiet hours, which may take most of a day."""
+
 UNREACHED_AFTER_NS: Final = 600 * SECOND_NS
 LOOK_EVERY_NS: Final = SECOND_NS // 10
 """Time between two passes over the open messages. A thousand of them must not slow down every cycle."""
@@ -53,8 +55,10 @@ class _Ending(NamedTuple):
 
 
 class NotificationDelivery:
-    def __init__(self, node: NodeParts, sender: NotificationSender) -> None:
+    def __init__(self, node: NodeParts, sender: NotificationSender, wall_ns: Callable[[], int]) -> None:
+        """Send messages with `sender`. wall_ns: returns the time that the leader gives to entries."""
         self._node = node
+        self._wall_ns = wall_ns
         self._sender = sender
         self._queues: dict[str, TargetQueue] = {}
         self._closing: dict[NotificationKey, _Ending] = {}
@@ -98,20 +102,26 @@ class NotificationDelivery:
             self._go_through(now_ns)
 
     def _go_through(self, now_ns: int) -> None:
-        """Take, send or give up each open message."""
+        """Take, send or give up each open message. In quiet hours it waits, unless it tells a broker of an edit."""
         node = self._node
         mine: dict[str, list[Event]] = {}
         to_take: list[NotificationKey] = []
         failed: dict[str, list[NotificationKey]] = {}
+        alarms = node.state.alarms
+        with_hours = {name: state.rule.quiet for name, state in alarms.rules.items() if state.rule.quiet}
+        quiet = {name for name, hours in with_hours.items() if alarms.is_quiet(hours, self._wall_ns())}
         for event, notification in node.state.alarms.events.open_notifications():
             key = event.id, notification.target
             if key in self._closing or key in self._sending.get(notification.target, ()):
                 continue
-            if self._age_ns(event) > GIVE_UP_AFTER_NS:
+            if self._age_ns(event) > GIVE_UP_AFTER_NS * (2 if event.rule.name in with_hours else 1):
                 self._closing[key] = _Ending(is_given_up=True)
-            elif notification.taker and event.id <= self._inherited_to and not self._is_settled(now_ns):
                 continue
-            elif notification.taker != node.me.member_id:
+            is_held = event.rule.name in quiet and (event.ringing or not event.withdrawn_unix_nano)
+            is_inherited = notification.taker and event.id <= self._inherited_to
+            if is_held or (is_inherited and not self._is_settled(now_ns)):
+                continue
+            if notification.taker != node.me.member_id:
                 to_take.append(key)
             else:
                 mine.setdefault(notification.target, []).append(event)

@@ -41,7 +41,13 @@ class Wordings:
         if is_silence:
             name = description.device_name
             return Wording(name if sensor in (description.device, name) else f"{name} ({sensor})")
-        return Wording(description.title, description.unit, description.words, description.number_words)
+        return Wording(
+            description.title,
+            description.unit,
+            description.words,
+            description.number_words,
+            description.device_class,
+        )
 
     def of_instance(self, instance: AlarmInstance) -> Wording:
         return self.of_series(instance.key[1], instance.named_by, is_silence=instance.rule.is_silence)

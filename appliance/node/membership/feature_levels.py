@@ -53,6 +53,12 @@ class Levels:
         if kind == "set_alarm_target" and operation.set_alarm_target.target.kind in LATER_TARGET_KINDS:
             kind = f"a target of the kind {operation.set_alarm_target.target.kind}"
             needed = features.REMINDERS
+        elif kind == "set_alarm" and operation.set_alarm.rule.HasField("quiet"):
+            kind = "an alarm with quiet hours"
+            needed = features.QUIET_HOURS
+        elif kind == "set_alarm" and operation.set_alarm.rule.condition == command_pb2.AlarmRule.COUNTS_ABOVE:
+            kind = "an alarm on what a meter counts"
+            needed = features.METER_ALARMS
         elif kind == "set_alarm" and operation.set_alarm.rule.repeat_nano:
             kind = "an alarm that repeats"
             needed = features.REMINDERS

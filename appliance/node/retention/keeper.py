@@ -82,7 +82,7 @@ class RetentionKeeper:
         self._next_look_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
         self._names: Iterator[SeriesKey] | None = None
         self._zones: list[str] = []
-        """Zones that the running search has yet to compare with this machine's rules."""
+        """Zones of roll-ups and quiet hours that have yet to be compared with this machine's rules."""
 
         self._drops: list[Drop] = []
         """Drops because of age."""
@@ -125,13 +125,15 @@ class RetentionKeeper:
             self._go_on_rolling()
         elif self._space.wants_less() and not self._is_paused():
             self._drop_oldest()
+        elif self._zones and not doubt:
+            self._look_at_zone(self._zones.pop(), node.clock.wall_ns())
         elif self._names is not None:
             self._look_on()
         elif node.clock.monotonic_ns() >= self._next_look_ns:
             self._next_look_ns = node.clock.monotonic_ns() + node.options.retention_interval_ns
             policies = node.state.retention.policies
+            self._zones = sorted(policies.zones.offsets)
             if policies.policies:
-                self._zones = sorted(policies.zones.offsets)
                 self._names = self._search()
                 node.request_wake()
             else:
@@ -172,9 +174,6 @@ class RetentionKeeper:
             self._forget()
             return
         now = self._node.clock.wall_ns()
-        if self._zones:
-            self._look_at_zone(self._zones.pop(), now)
-            return
         for _ in range(SERIES_AT_ONCE):
             key = next(self._names, None)
             if key is None:

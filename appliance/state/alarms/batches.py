@@ -1,6 +1,7 @@
 """Judges the readings of a batch by operations on whole columns, before they are appended.
 
-Invariant: instances and events are the same as if each reading had been written alone, in the order of arrival.
+Invariant: instances and events are the same as if each reading had been written alone, in the order of arrival. Only
+the count of a meter is judged once, after all its readings.
 
 A first look at the least and the greatest value of each series shows which instances may change. Only their readings
 are sorted. Python then runs once for each instance that changes, however often it does. Loop thread only.
@@ -125,7 +126,7 @@ class AlarmBatches:
         if not sets.any():
             return
         if self._present.is_enabled:
-            sets = sets[_alive_places(watched)]
+            sets = sets[_alive_places(watched, self._offline(watched))]
         _, slots = self._links.members(distinct_rows(sets, self._links.set_count)[0])
         # An open capture must be told of each instance before it changes.
         if not self._instances.captures.is_any_open:
@@ -133,6 +134,14 @@ class AlarmBatches:
         if len(slots):
             for instance in self._bounds.instances_at(np.unique(slots)):
                 self._instances.heard(instance, now)
+
+    def _offline(self, watched: _Watched) -> Mask:
+        """Return which readings say that their device is gone."""
+        is_offline: Mask = watched.values.floats == 0
+        if is_offline.any():
+            rows, places = distinct_rows(watched.rows[watched.places[is_offline]], self._series.stats.count)
+            is_offline[is_offline.copy()] = self._links.are_offline_at_zero(rows)[places]
+        return is_offline
 
     # Values
 
@@ -143,6 +152,9 @@ class AlarmBatches:
         if not sets.any():
             return
         places, slots = self._links.members(sets)
+        if (is_on_count := self._bounds.is_on_count[slots]).any():
+            self._count(watched, places[is_on_count], slots[is_on_count], now)
+            places, slots = places[~is_on_count], slots[~is_on_count]
         is_on_text = self._bounds.is_on_text[slots]
         found: list[_Judged | None] = []
         if is_on_text.any():
@@ -153,6 +165,17 @@ class AlarmBatches:
         changes = [change for judged in found if judged for change in self._changes(judged)]
         if changes:
             self._apply(changes, texts, now)
+
+    def _count(self, watched: _Watched, places: Rows, slots: Rows, now: Now) -> None:
+        """Give the instances of meters their readings, in the order of their names."""
+        row_groups = np.full(len(watched.rows), -1)
+        row_groups[places] = places
+        order, groups = _sorted(watched, row_groups)
+        pairs = zip(self._bounds.instances_at(slots), places.tolist(), strict=True)
+        for instance, place in sorted(pairs, key=lambda pair: pair[0].key):
+            own = order[groups.searchsorted(place) : groups.searchsorted(place, side="right")]
+            if self._instances.count(instance, watched.times[own], watched.values.floats[own], now):
+                self._ringing.ring_if_due(instance, now)
 
     def _for_numbers(self, watched: _Watched, places: Rows, slots: Rows) -> _Judged | None:
         """Return the readings that count for those instances of rules on numbers which may change."""
@@ -300,11 +323,14 @@ def _sorted(watched: _Watched, row_groups: Rows) -> tuple[Rows, Rows]:
     return order, groups[order]
 
 
-def _alive_places(watched: _Watched) -> Rows:
-    """Return the places of the rows that got a value which is not NaN and newer than all before. They may repeat."""
+def _alive_places(watched: _Watched, is_offline: Mask | bool = False) -> Rows:
+    """Return the places of the rows that got a value which is not NaN and newer than all before. They may repeat.
+
+    is_offline: the readings that count as NaN.
+    """
     present = watched.present
     places = watched.places
-    is_nan = np.isnan(watched.values.floats)
+    is_nan = np.isnan(watched.values.floats) | is_offline
     if not is_nan.any():
         return places[(watched.times > present.times[places]) | ~present.is_there[places]]
     # A NaN makes the values late that come after it with an earlier time.

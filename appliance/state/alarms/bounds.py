@@ -20,7 +20,7 @@ from appliance.tsdb.head import Bits, Rows
 
 _SLOTS_MIN: Final = 64
 _COLUMNS: Final = (
-    "_low", "_high", "_text_ids", "_holds_text", "is_bad", "is_on_text", "rule_ids", "is_renewable",
+    "_low", "_high", "_text_ids", "_holds_text", "is_bad", "is_on_text", "is_on_count", "rule_ids", "is_renewable",
 )  # fmt: skip
 
 
@@ -42,6 +42,7 @@ class AlarmBounds:
         """Whether each instance that judges values is bad."""
 
         self.is_on_text: Mask = np.zeros(_SLOTS_MIN, bool)
+        self.is_on_count: Mask = np.zeros(_SLOTS_MIN, bool)
         self.rule_ids: NDArray[np.uint64] = np.zeros(_SLOTS_MIN, np.uint64)
         """A number that the instances of one rule share. It differs between nodes."""
 
@@ -65,6 +66,7 @@ class AlarmBounds:
         rule = instance.rule
         self.is_renewable[instance.slot] = False
         self.is_on_text[instance.slot] = rule.is_on_text
+        self.is_on_count[instance.slot] = rule.is_on_count
         self.rule_ids[instance.slot] = id(rule)
         if rule.is_on_text:
             self._text_ids[instance.slot] = rule.text_id
@@ -90,7 +92,7 @@ class AlarmBounds:
         self.is_bad[slots] = is_bad
         if rule.is_on_text:
             self._holds_text[slots] = is_bad == (rule.condition is Condition.IS)
-        elif not rule.is_silence:
+        elif not (rule.is_silence or rule.is_on_count):
             low, high = rule.steady_range(was_bad=is_bad)
             self._low[slots] = math.nextafter(low, math.inf) if abs(low) >= EXACT_MAX else low
             self._high[slots] = math.nextafter(high, -math.inf) if abs(high) >= EXACT_MAX else high

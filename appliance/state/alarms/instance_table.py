@@ -8,10 +8,15 @@ from __future__ import annotations
 
 import math
 
+import numpy as np
+
+from appliance import limits
 from appliance.state.alarms.bounds import AlarmBounds
+from appliance.state.alarms.changes import Floats
 from appliance.state.alarms.instances import AlarmInstance, InstanceKey, Now
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.schedule import AlarmSchedule
+from appliance.tsdb.encoding.columns import Times
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
@@ -31,8 +36,16 @@ class InstanceTable:
         self.dirty: dict[InstanceKey, None] = {}
         """The instances that changed since the last checkpoint."""
 
+        self.meter_count = 0
+
+    def has_space(self, rule: Rule) -> bool:
+        """Return whether the limits allow one more instance of a rule."""
+        is_full = rule.is_on_count and self.meter_count >= limits.ALARM_METERS_MAX
+        return not is_full and len(self.by_key) < limits.ALARM_INSTANCES_MAX
+
     def add(self, instance: AlarmInstance) -> AlarmInstance:
         self.by_key[instance.key] = instance
+        self.meter_count += instance.rule.is_on_count
         self.bounds.add(instance)
         self.dirty[instance.key] = None
         self.schedule.changed(instance)
@@ -46,6 +59,7 @@ class InstanceTable:
         """Remove an instance. The caller must call `AlarmLinks.forget_watched` afterwards."""
         self.change(instance)
         del self.by_key[instance.key]
+        self.meter_count -= instance.rule.is_on_count
         self.bounds.remove(instance)
         self.schedule.removed(instance)
 
@@ -55,6 +69,8 @@ class InstanceTable:
         if present is None or math.isnan(present.value) or not series.reading_count:
             return False
         rule = instance.rule
+        if rule.is_on_count:
+            return self.count(instance, np.array([present.time]), np.array([float(present.value)]), now)
         if rule.is_on_text:
             is_equal = series.is_text and present.value == rule.text_id
             is_bad = is_equal == (rule.condition is Condition.IS)
@@ -62,11 +78,26 @@ class InstanceTable:
             is_bad = rule.is_bad(present.value, was_bad=instance.is_bad)
         if is_bad is instance.is_bad:
             return False
+        self.set_bad(instance, is_bad, now)
+        return True
+
+    def count(self, instance: AlarmInstance, times: Times, values: Floats, now: Now) -> bool:
+        """Add readings to the window of a meter, and judge its count. Return whether that changed `is_bad`."""
+        assert instance.meter is not None
+        self.change(instance)
+        instance.meter.add(times, values, horizon=self._present.horizon, elapsed_ns=now.elapsed_ns)
+        was_bad = instance.is_bad
+        if instance.rule.is_bad(instance.meter.count(now.elapsed_ns) or 0.0, was_bad=was_bad) is was_bad:
+            self.schedule.changed(instance)
+            return False
+        self.set_bad(instance, not was_bad, now)
+        return True
+
+    def set_bad(self, instance: AlarmInstance, is_bad: bool, now: Now) -> None:
         self.change(instance)
         instance.set_bad(is_bad, now)
         self.bounds.changed(instance)
         self.schedule.changed(instance)
-        return True
 
     def set_all_bad(self, rule: Rule, slots: Rows, is_bad: bool, now: Now) -> None:
         """Record that values have changed instances of a rule, once or more often, and left them in this state."""

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.state.alarms.meter_window import MeterWindow
 from appliance.state.alarms.rules import END_AFTER_MIN_NS, Rule
 from raftberry.internal.v1 import command_pb2
 
@@ -51,6 +52,9 @@ class AlarmInstance:
     `silent_before_ns` is how long a sensor had been silent when its alarm was set: NEVER if it had no reading, and 0
     once a reading has come. `remind_at_ns` is when the next reminder is due, or 0 if none is.
 
+    An alarm that begins in quiet hours is muted until that moment, so that its message is due. The leader holds it
+    back.
+
     `named_by` is the metric whose description names the instance. For a silence it is any watched metric of the
     sensor, or empty until one is known. It is a hint, and no state.
     """
@@ -60,6 +64,7 @@ class AlarmInstance:
         "is_ringing",
         "is_told",
         "key",
+        "meter",
         "muted_until_ns",
         "named_by",
         "remind_at_ns",
@@ -81,6 +86,7 @@ class AlarmInstance:
         self.muted_until_ns = 0
         self.remind_at_ns = 0
         self.silent_before_ns = 0
+        self.meter = MeterWindow(rule.within_ns) if rule.is_on_count else None
         self.named_by = metric
         self.slot = -1
 
@@ -126,18 +132,23 @@ class AlarmInstance:
         return self.rule.is_silence and not self.is_ringing
 
     @property
+    def lapses_at_ns(self) -> int:
+        """When a bad count is good again if no reading comes, because its window moves on. It may be NEVER."""
+        return self.meter.falls_to_ns(self.rule.until) if self.meter and self.is_bad else NEVER
+
+    @property
     def turns_at_ns(self) -> int:
-        """When the alarm begins, ends, or is reported again, if no reading comes before.
+        """When the alarm begins, ends, lapses, or is reported again, if no reading comes before.
 
         It may be NEVER.
         """
         rule = self.rule
         if self.is_ringing and self.is_bad:
-            return self.muted_until_ns or self.remind_at_ns or NEVER
+            return min(self.muted_until_ns or self.remind_at_ns or NEVER, self.lapses_at_ns)
         if self.is_ringing:
             return self.since_ns + (0 if rule.is_silence else max(rule.for_ns, END_AFTER_MIN_NS))
         if self.is_bad or rule.is_silence:
-            return self.since_ns + rule.for_ns
+            return min(self.since_ns + rule.for_ns, self.lapses_at_ns)
         return NEVER
 
     @property
@@ -184,6 +195,7 @@ def instance_record(instance: AlarmInstance) -> bytes:
         silent_before_nano=0 if instance.is_never_heard else instance.silent_before_ns,
         never_heard=instance.is_never_heard,
         remind_at_nano=instance.remind_at_ns,
+        meter=instance.meter.record() if instance.meter else None,
     ).SerializeToString(deterministic=True)
 
 
@@ -197,4 +209,6 @@ def load_instance(rule: Rule, record: command_pb2.WatchRecord) -> AlarmInstance:
     instance.muted_until_ns = record.muted_until_nano
     instance.remind_at_ns = record.remind_at_nano
     instance.silent_before_ns = NEVER if record.never_heard else record.silent_before_nano
+    if rule.is_on_count:
+        instance.meter = MeterWindow(rule.within_ns, record.meter)
     return instance

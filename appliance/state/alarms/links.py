@@ -7,12 +7,13 @@ thread only.
 from __future__ import annotations
 
 from array import array
+from collections.abc import Collection
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance import limits
+from appliance.state.alarms.availability import is_availability, is_of_will
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now
 from appliance.state.alarms.rule_table import RuleTable
@@ -53,6 +54,12 @@ class AlarmLinks:
         self.partners: Rows = np.empty(0, np.intp)
         """By row, if a rule on text watches it: the row of the other series with its names, or NO_ROW."""
 
+        self._is_availability: NDArray[np.bool_] = np.empty(0, np.bool_)
+        """By row, if a silence watches it: whether it says that its device is online."""
+
+        self.will_topics: Collection[str] = ()
+        """The topics of the wills that leave the broker's state in the current operation."""
+
         self.version = 0
         """A number that changes whenever series may have other instances than before."""
 
@@ -82,11 +89,23 @@ class AlarmLinks:
             for instance in self._look_up(row, now)
         }
 
+    def are_offline_at_zero(self, rows: Rows) -> NDArray[np.bool_]:
+        """Return for rows that were looked up whether a 0 in the current operation says that their device is gone."""
+        found = self._is_availability[rows]
+        if self.will_topics:
+            found |= [is_of_will(self.will_topics, *names_of(self._keys[row])) for row in rows.tolist()]
+        return found
+
+    @property
+    def is_prepared(self) -> bool:
+        stats = self._series.stats
+        return not self._rules.states or (self._prepared_count == stats.count and self._keys is stats.keys)
+
     def prepare_some(self) -> None:
         """Link the next rows whose instances all exist, so that the first large batch after a start need not."""
-        stats = self._series.stats
-        if not self._rules.states or (self._prepared_count == stats.count and self._keys is stats.keys):
+        if self.is_prepared:
             return
+        stats = self._series.stats
         self._fit_table()
         begin = self._prepared_count
         unknown = np.flatnonzero(self.judges[begin : stats.count] == _UNKNOWN)[:ROWS_PER_TURN] + begin
@@ -146,6 +165,7 @@ class AlarmLinks:
             self.silences = np.append(self.silences, unknown)
             self.judges = np.append(self.judges, unknown)
             self.partners = np.append(self.partners, unknown)
+            self._is_availability = np.append(self._is_availability, np.zeros(len(unknown), np.bool_))
 
     def _look_up(self, row: int, now: Now | None) -> list[AlarmInstance]:
         """Link a row to its instances, and begin those that rules demand. Return the instances of text that began.
@@ -182,6 +202,7 @@ class AlarmLinks:
                 instance.named_by = min(instance.named_by or names[1], names[1])
                 (silences if rule.is_silence else judges).append(instance)
         self.silences[row] = self._number_of(tuple(silences))
+        self._is_availability[row] = bool(silences) and self._rules.judges_devices and is_availability(*names)
         self.judges[row] = self._number_of(tuple(judges)) or (_LEFT_OUT if is_left_out else _NONE)
         self.partners[row] = NO_ROW
         if judges and any(instance.rule.is_on_text for instance in judges):
@@ -195,7 +216,7 @@ class AlarmLinks:
 
     def _begin(self, state: AlarmState, names: Names, now: Now) -> AlarmInstance | None:
         """Add an instance for a series, or record in the rule that there are too many instances."""
-        if len(self._instances.by_key) >= limits.ALARM_INSTANCES_MAX:
+        if not self._instances.has_space(state.rule):
             if state.left_out is None:
                 state.left_out = names
                 self._rules.dirty_rules.add(state.rule.name)

@@ -45,6 +45,15 @@ def turn_alarms(due: Iterable[AlarmInstance], taker: int) -> command_pb2.Operati
     return command_pb2.Operation(turn_alarms=command_pb2.TurnAlarms(turns=turns, taker=taker))
 
 
+def end_silences(revived: Iterable[AlarmInstance], taker: int) -> command_pb2.Operation:
+    """Return an operation that ends silences whose device sends again. It needs features.SILENT_DEVICES."""
+    operation = turn_alarms(revived, taker)
+    for turn in operation.turn_alarms.turns:
+        turn.ringing = False
+        turn.device_sends = True
+    return operation
+
+
 def take_notices(
     notifications: Iterable[NotificationKey], taker: int, failure: str = ""
 ) -> command_pb2.Operation:

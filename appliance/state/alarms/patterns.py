@@ -15,6 +15,7 @@ from typing import Final
 
 from appliance.names.globs import matcher, other_splits
 from appliance.state.alarms.instances import AlarmState
+from appliance.state.alarms.quiet_hours import minute_text
 from appliance.state.alarms.rules import Rule
 from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, names_of
 from appliance.tsdb.series.table import SeriesTable
@@ -121,12 +122,17 @@ def _options(rule: Rule) -> list[str]:
     else:
         bound = rule.text if rule.is_on_text else repr(rule.limit).removesuffix(".0")
         words = [f"--{rule.condition.name.lower().replace('_', '-')}", bound]
+        if rule.is_on_count:
+            words += ["--within", format_duration(rule.within_ns)]
         if rule.until != rule.limit:
             words += ["--until", repr(rule.until).removesuffix(".0")]
         if rule.for_ns:
             words += ["--for", format_duration(rule.for_ns)]
     if rule.repeat_ns:
         words += ["--repeat", format_duration(rule.repeat_ns)]
+    if quiet := rule.quiet:
+        hours = f"{minute_text(quiet.start_minute)}-{minute_text(quiet.end_minute)}"
+        words += ["--quiet", hours, "--timezone", quiet.time_zone]
     for target in rule.to:
         words += ["--to", target]
     return words

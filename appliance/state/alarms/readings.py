@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import numpy as np
+
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, Now
 from appliance.state.alarms.links import AlarmLinks
@@ -46,16 +48,20 @@ class AlarmReadings:
     def _tell(self, instance: AlarmInstance, series: Series, now: Now, *, is_alive: bool) -> None:
         rule = instance.rule
         if rule.is_silence:
-            if is_alive:
+            if is_alive and not self._says_offline(series):
                 self._instances.heard(instance, now)
             return
         if rule.is_on_text:
             newest = judged_series(self._series, instance)
             if not is_alive or newest is None or newest.row != series.row:
                 return
-        is_changed = self._instances.judge(instance, series, now)
-        if is_changed and instance.is_bad and not instance.is_ringing and self._ringing.rings_at_once(rule):
-            self._ringing.ring(instance, now)
+        if self._instances.judge(instance, series, now):
+            self._ringing.ring_if_due(instance, now)
+
+    def _says_offline(self, series: Series) -> bool:
+        present = self._present.of(series)
+        is_zero = present is not None and present.value == 0
+        return is_zero and self._links.are_offline_at_zero(np.array([series.row])).item()
 
     def _note_ahead(self, name: Names, row: int, instances: Iterable[AlarmInstance]) -> None:
         for instance in instances:

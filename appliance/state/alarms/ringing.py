@@ -37,6 +37,9 @@ class AlarmRinging:
         self.marks_events = False
         """Whether events record that their alarm was muted, or that its rule was removed."""
 
+        self.tells_withdrawals = False
+        """Whether MQTT targets are told that the rule of a ringing alarm was removed."""
+
     def mute(self, operation: command_pb2.Operation, now: Now) -> None:
         mute = operation.mute_alarm
         state = self._rules.state_of(mute.alarm)
@@ -85,11 +88,17 @@ class AlarmRinging:
             instance = self._instances.by_key.get((turn.alarm, turn.sensor, turn.metric))
             if instance is None or instance.since_ns != turn.since_nano:
                 continue
-            if not turn.ringing:
+            if instance.lapses_at_ns <= now.elapsed_ns:
+                self._instances.set_bad(instance, False, now)
+            elif not turn.ringing:
+                if turn.device_sends and instance.is_ringing:
+                    self._instances.heard(instance, now)
                 if instance.is_ringing and not instance.is_bad:
                     self._end(instance, now, turns.taker)
             elif not instance.is_ringing:
-                if instance.is_bad or instance.rule.is_silence:
+                # The leader may have meant a lapse, which a reading has put off since.
+                is_early = instance.meter is not None and instance.turns_at_ns > now.elapsed_ns
+                if (instance.is_bad or instance.rule.is_silence) and not is_early:
                     self.ring(instance, now, taker=turns.taker)
             elif instance.is_bad and instance.turns_at_ns <= now.elapsed_ns:
                 self._remind(instance, now, turns.taker)
@@ -100,22 +109,43 @@ class AlarmRinging:
         instance.muted_until_ns = 0
         instance.is_told = True
         instance.remind_at_ns = _next_reminder_ns(instance.rule, now)
-        self.record(instance, now, present_value(self._series, instance), taker=taker, is_reminder=True)
+        self.record(
+            instance,
+            now,
+            present_value(self._series, instance, now.elapsed_ns),
+            taker=taker,
+            is_reminder=True,
+        )
         self._instances.schedule.changed(instance)
 
     def withdraw(self, instance: AlarmInstance, now: Now) -> None:
-        """Record in the history that the rule of an instance is removed."""
-        if instance.is_ringing and self.marks_events:
+        """Record that the rule of an instance is removed. A broker retains that it rings, so it is told."""
+        if not (instance.is_ringing and self.marks_events):
+            return
+        targets = self._rules.targets
+        brokers = [name for name in instance.rule.to or sorted(targets) if targets[name].kind == "mqtt"]
+        if not (self.tells_withdrawals and instance.is_told and brokers):
             self._events.mark_withdrawn(instance.key, now.unix_ns)
+            return
+        event = _event_of(instance, now)
+        event.withdrawn_unix_nano = now.unix_ns
+        for name in brokers:
+            event.notices.add(target=name)
+        self._events.add(event)
 
     def rings_at_once(self, rule: Rule) -> bool:
         """Return whether a reading that makes an instance of this rule bad begins its alarm."""
         return self.is_prompt and not rule.for_ns
 
-    def ring(self, instance: AlarmInstance, now: Now, *, taker: int = 0) -> None:
+    def ring_if_due(self, instance: AlarmInstance, now: Now) -> None:
+        """Begin the alarm of an instance that a reading has just changed, unless it has to wait."""
+        if instance.is_bad and not instance.is_ringing and self.rings_at_once(instance.rule):
+            self.ring(instance, now)
+
+    def ring(self, instance: AlarmInstance, now: Now, *, taker: int = 0, muted_until_ns: int = 0) -> None:
         """Begin an alarm for the present reading."""
-        self._begin(instance, now)
-        self.record(instance, now, present_value(self._series, instance), taker=taker)
+        self._begin(instance, now, muted_until_ns)
+        self.record(instance, now, present_value(self._series, instance, now.elapsed_ns), taker=taker)
         self._instances.schedule.changed(instance)
 
     def ring_all(self, causes: Sequence[tuple[AlarmInstance, Value]], now: Now) -> None:
@@ -127,19 +157,20 @@ class AlarmRinging:
         for instance, value in causes[dropped_count:]:
             self.record(instance, now, value)
 
-    def _begin(self, instance: AlarmInstance, now: Now) -> None:
-        muted_until_ns = self._rules.states[instance.rule.name].muted_until_ns
+    def _begin(self, instance: AlarmInstance, now: Now, muted_until_ns: int = 0) -> None:
+        muted_until_ns = muted_until_ns or self._rules.states[instance.rule.name].muted_until_ns
+        is_quiet = self._rules.is_quiet(instance.rule.quiet, now.unix_ns)
         self._instances.change(instance)
         self._instances.bounds.is_renewable[instance.slot] = False
         instance.is_ringing = True
         instance.is_bad = True
-        instance.is_told = muted_until_ns <= now.elapsed_ns
-        instance.muted_until_ns = 0 if instance.is_told else muted_until_ns
+        instance.is_told = muted_until_ns <= now.elapsed_ns and not is_quiet
+        instance.muted_until_ns = 0 if instance.is_told else max(muted_until_ns, now.elapsed_ns, 1)
         instance.remind_at_ns = _next_reminder_ns(instance.rule, now)
 
     def _end(self, instance: AlarmInstance, now: Now, taker: int) -> None:
         self._instances.change(instance)
-        self.record(instance, now, present_value(self._series, instance), taker=taker)
+        self.record(instance, now, present_value(self._series, instance, now.elapsed_ns), taker=taker)
         instance.is_ringing = False
         instance.is_told = False
         instance.muted_until_ns = 0
@@ -159,17 +190,12 @@ class AlarmRinging:
         """Record an event. It has a message to each target if the beginning of the alarm was reported."""
         rule = instance.rule
         _, sensor, metric = instance.key
-        event = command_pb2.AlarmEvent(
-            rule=rule_message(rule),
-            sensor=sensor,
-            metric=metric,
-            ringing=instance.is_bad,
-            reminder=is_reminder,
-            deleted=is_deleted,
-            muted=self.marks_events and instance.is_muted(now.elapsed_ns),
-            time_unix_nano=now.unix_ns,
-            elapsed_nano=now.elapsed_ns,
-        )
+        event = _event_of(instance, now)
+        event.ringing = instance.is_bad
+        event.reminder = is_reminder
+        event.deleted = is_deleted
+        event.muted = self.marks_events and instance.is_muted(now.elapsed_ns)
+        event.quiet = not instance.is_told and self._rules.is_quiet(rule.quiet, now.unix_ns)
         if isinstance(value, str):
             event.text_value = value
         elif value is not None:
@@ -184,6 +210,17 @@ class AlarmRinging:
             for name in rule.to or sorted(self._rules.targets):
                 event.notices.add(target=name, taker=taker)
         self._events.add(event)
+
+
+def _event_of(instance: AlarmInstance, now: Now) -> command_pb2.AlarmEvent:
+    _, sensor, metric = instance.key
+    return command_pb2.AlarmEvent(
+        rule=rule_message(instance.rule),
+        sensor=sensor,
+        metric=metric,
+        time_unix_nano=now.unix_ns,
+        elapsed_nano=now.elapsed_ns,
+    )
 
 
 def _next_reminder_ns(rule: Rule, now: Now) -> int:

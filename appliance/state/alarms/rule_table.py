@@ -5,21 +5,29 @@ from __future__ import annotations
 from appliance import limits
 from appliance.errors import (
     ConditionFailed,
+    InvalidArgument,
     NotFound,
     Overloaded,
 )
 from appliance.names.glob_index import GlobIndex
+from appliance.state.alarms.availability import is_no_measurement
 from appliance.state.alarms.events import AlarmEvents
 from appliance.state.alarms.instances import AlarmState, Now
-from appliance.state.alarms.rules import Target, target_of
+from appliance.state.alarms.quiet_hours import QuietHours
+from appliance.state.alarms.rules import Rule, Target, target_of
+from appliance.state.retention.zones import ZoneTable
 from raftberry.internal.v1 import command_pb2
 
 
 class RuleTable:
     """The rules by name and by globs, and the targets. The dirty names changed since the last checkpoint."""
 
-    def __init__(self, events: AlarmEvents) -> None:
+    def __init__(self, events: AlarmEvents, zones: ZoneTable) -> None:
         self._events = events
+        self._zones = zones
+        self.judges_devices = False
+        """Whether silences leave out the series of availability."""
+
         self.states: dict[str, AlarmState] = {}
         self.by_globs: GlobIndex[tuple[str, ...]] = GlobIndex()
         self.targets: dict[str, Target] = {}
@@ -37,7 +45,21 @@ class RuleTable:
         """Return the rules whose globs mean these names, in the order of their own names."""
         names = [name for _, names in self.by_globs.matching(sensor, metric) for name in names]
         states = map(self.states.__getitem__, sorted(names))
-        return [state for state in states if state.rule.means_metric(metric)] if names else []
+        return [state for state in states if self.means(state.rule, sensor, metric)] if names else []
+
+    def means(self, rule: Rule, sensor: str, metric: str) -> bool:
+        """Return whether a rule watches a series that its globs match."""
+        return rule.means_metric(metric) and not (
+            self.judges_devices and is_no_measurement(rule, sensor, metric)
+        )
+
+    def check_zone(self, rule: Rule) -> None:
+        if rule.quiet and rule.quiet.time_zone not in self._zones.offsets:
+            raise InvalidArgument("time_zone", "the cluster does not know the zone of the quiet hours")
+
+    def is_quiet(self, hours: QuietHours | None, unix_ns: int) -> bool:
+        """Return whether an instant lies in the quiet hours of a rule."""
+        return hours is not None and hours.holds(unix_ns, self._zones.offsets[hours.time_zone])
 
     def put(self, state: AlarmState) -> None:
         rule = state.rule

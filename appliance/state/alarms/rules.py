@@ -16,6 +16,7 @@ from appliance import limits
 from appliance.errors import InvalidArgument
 from appliance.names.globs import check_name, check_pattern, is_pattern
 from appliance.names.roll_ups import is_roll_up
+from appliance.state.alarms.quiet_hours import QuietHours, quiet_hours_of
 from appliance.tsdb.encoding.text_ids import text_id
 from raftberry.internal.v1 import command_pb2
 
@@ -38,9 +39,11 @@ class Condition(IntEnum):
     SILENT = 3
     IS = 4
     IS_NOT = 5
+    COUNTS_ABOVE = 6
 
 
 _SILENT: Final = Condition.SILENT
+_ON_TEXT: Final = (Condition.IS, Condition.IS_NOT)
 
 
 @lru_cache(maxsize=limits.ALARM_RULES_MAX)
@@ -54,6 +57,7 @@ class Rule:
 
     A bad value is good again when it reaches `until`. to: names of targets. Empty: all targets. text: the text that is
     bad for IS, and the only good one for IS_NOT. repeat_ns: the time between reminders, or 0 for none.
+    within_ns: for COUNTS_ABOVE, whose value is what a meter counted within this time.
     """
 
     name: str
@@ -66,6 +70,8 @@ class Rule:
     to: tuple[str, ...] = ()
     text: str = ""
     repeat_ns: int = 0
+    within_ns: int = 0
+    quiet: QuietHours | None = None
 
     @property
     def is_silence(self) -> bool:
@@ -73,7 +79,11 @@ class Rule:
 
     @property
     def is_on_text(self) -> bool:
-        return self.condition > _SILENT
+        return self.condition in _ON_TEXT
+
+    @property
+    def is_on_count(self) -> bool:
+        return self.condition is Condition.COUNTS_ABOVE
 
     @property
     def text_id(self) -> int:
@@ -86,7 +96,7 @@ class Rule:
 
     def is_bad(self, value: float, *, was_bad: bool) -> bool:
         """Return whether a number is bad. Between `until` and `limit`, and for NaN, the answer is `was_bad`."""
-        if self.condition is Condition.ABOVE:
+        if self.condition is not Condition.BELOW:
             return value > self.limit or (was_bad and not value <= self.until)
         return value < self.limit or (was_bad and not value >= self.until)
 
@@ -126,7 +136,9 @@ def rule_of(message: command_pb2.AlarmRule) -> Rule:
         if not pattern:
             raise InvalidArgument(field, "an alarm names a glob; * means all")
     if int(message.condition) not in tuple(Condition):
-        raise InvalidArgument("condition", "an alarm has one condition: above, below, silent, is or is not")
+        raise InvalidArgument(
+            "condition", "an alarm has one condition: above, below, counts above, silent, is or is not"
+        )
     rule = Rule(
         name=message.name,
         sensor=message.sensor,
@@ -138,6 +150,8 @@ def rule_of(message: command_pb2.AlarmRule) -> Rule:
         to=tuple(message.to),
         text=message.text,
         repeat_ns=message.repeat_nano,
+        within_ns=message.within_nano,
+        quiet=quiet_hours_of(message.quiet) if message.HasField("quiet") else None,
     )
     _check_times(rule)
     _check_values(rule)
@@ -147,6 +161,8 @@ def rule_of(message: command_pb2.AlarmRule) -> Rule:
 def _check_times(rule: Rule) -> None:
     if rule.repeat_ns and not limits.ALARM_REPEAT_MIN_NS <= rule.repeat_ns <= limits.ALARM_TIME_MAX_NS:
         raise InvalidArgument("repeat_nano", "a reminder comes every minute to every 30 days")
+    if rule.is_on_count and not limits.ALARM_TIME_MIN_NS <= rule.within_ns <= limits.ALARM_TIME_MAX_NS:
+        raise InvalidArgument("within_nano", "an alarm adds up what a meter counted within 10 s to 30 days")
     if not rule.for_ns and not rule.is_silence:
         return
     if not limits.ALARM_TIME_MIN_NS <= rule.for_ns <= limits.ALARM_TIME_MAX_NS:
@@ -160,7 +176,9 @@ def _check_values(rule: Rule) -> None:
         return
     if not (math.isfinite(rule.limit) and math.isfinite(rule.until)):
         raise InvalidArgument("limit", "the limits of an alarm are finite numbers")
-    if rule.condition is Condition.ABOVE and rule.until > rule.limit:
+    if rule.is_on_count and min(rule.limit, rule.until) < 0:
+        raise InvalidArgument("limit", "a meter never counts less than 0")
+    if rule.condition is not Condition.BELOW and rule.until > rule.limit:
         raise InvalidArgument(
             "until", f"the alarm rings above {rule.limit:g}: it ends at that value or below"
         )
@@ -182,6 +200,8 @@ def rule_message(rule: Rule) -> command_pb2.AlarmRule:
         to=rule.to,
         text=rule.text,
         repeat_nano=rule.repeat_ns,
+        within_nano=rule.within_ns,
+        quiet=command_pb2.AlarmRule.QuietHours(**rule.quiet._asdict()) if rule.quiet else None,
     )
 
 

@@ -29,6 +29,9 @@ class AlarmSchedule:
     def __init__(self) -> None:
         self._waiting: dict[InstanceKey, AlarmInstance] = {}
         self._running: dict[InstanceKey, AlarmInstance] = {}
+        self._postponed_ns: dict[InstanceKey, int] = {}
+        """The due instances that the leader holds back, with the time of its next look. It is no state."""
+
         self.next_ns = NEVER
         self.entry_every_ns = NEVER
         """The shortest entry_every_ns of an instance. The value may be too short until the next review."""
@@ -48,6 +51,7 @@ class AlarmSchedule:
         """Schedule instances of one rule on values, which have all become bad or all become good at one time."""
         runs: dict[tuple[bool, int, int], bool] = {}
         for instance in instances:
+            self._postponed_ns.pop(instance.key, None)
             # The rest of their state is the same.
             state = instance.is_ringing, instance.muted_until_ns, instance.remind_at_ns
             if state not in runs:
@@ -61,6 +65,11 @@ class AlarmSchedule:
     def removed(self, instance: AlarmInstance) -> None:
         self._waiting.pop(instance.key, None)
         self._running.pop(instance.key, None)
+        self._postponed_ns.pop(instance.key, None)
+
+    def postpone(self, instance: AlarmInstance, until_ns: int) -> None:
+        """Leave a due instance out of reviews until a time, or until it changes. It causes no entries meanwhile."""
+        self._postponed_ns[instance.key] = until_ns
 
     def review(self, elapsed_ns: int, *, silences_from_ns: int) -> Review:
         """Return the instances that are due, after a look at every instance whose time runs: 3 ms for ten thousand.
@@ -86,6 +95,9 @@ class AlarmSchedule:
     def _look(
         self, instance: AlarmInstance, turns_at_ns: int, elapsed_ns: int, due: list[AlarmInstance]
     ) -> None:
+        if turns_at_ns <= elapsed_ns < (until_ns := self._postponed_ns.get(instance.key, 0)):
+            self.next_ns = min(self.next_ns, until_ns)
+            return
         # An instance that is due counts too: its turn may not fit into the next entry, or that entry may be lost.
         self.next_ns = min(self.next_ns, turns_at_ns)
         if turns_at_ns <= elapsed_ns:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import filterfalse
 
 from appliance import limits
@@ -16,6 +17,8 @@ from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 
 Value = float | int | str
+Means = Callable[[Rule, str, str], bool]
+"""A test of whether a rule watches a series that its globs match."""
 
 
 def own_key(instance: AlarmInstance) -> SeriesKey:
@@ -37,11 +40,13 @@ def judged_series(table: SeriesTable, instance: AlarmInstance) -> Series | None:
     return numbers if number_time is not None and (text_time is None or number_time > text_time) else own
 
 
-def present_value(table: SeriesTable, instance: AlarmInstance) -> Value | None:
+def present_value(table: SeriesTable, instance: AlarmInstance, elapsed_ns: int) -> Value | None:
     """Return the value that an instance judges now, or None if there is none or it is not known.
 
     Memory holds the last text of each series. An earlier one is present only while the last is of the future.
     """
+    if instance.meter:
+        return instance.meter.count(elapsed_ns)
     series = judged_series(table, instance)
     if series is None or not series.reading_count or (present := table.present.of(series)) is None:
         return None
@@ -52,11 +57,13 @@ def present_value(table: SeriesTable, instance: AlarmInstance) -> Value | None:
     return series.last_text if present.value == series.last_value else None
 
 
-def first_instances(table: SeriesTable, rule: Rule, now: Now) -> dict[InstanceKey, AlarmInstance]:
+def first_instances(
+    table: SeriesTable, rule: Rule, means: Means, now: Now
+) -> dict[InstanceKey, AlarmInstance]:
     """Return the instances with which a new rule begins."""
     instances: dict[InstanceKey, AlarmInstance] = {}
     heard: dict[InstanceKey, int] = {}
-    for names, watched in sorted(_series_by_instance(table, rule).items()):
+    for names, watched in sorted(_series_by_instance(table, rule, means).items()):
         instance = AlarmInstance(rule, *names, now)
         instances[instance.key] = instance
         if rule.is_silence and (times := [one.time for one in map(table.present.of, watched) if one]):
@@ -71,12 +78,12 @@ def first_instances(table: SeriesTable, rule: Rule, now: Now) -> dict[InstanceKe
     return instances
 
 
-def _series_by_instance(table: SeriesTable, rule: Rule) -> dict[Names, list[Series]]:
+def _series_by_instance(table: SeriesTable, rule: Rule, means: Means) -> dict[Names, list[Series]]:
     """Return the series of each instance of a new rule. Raises Overloaded as soon as the instances are too many."""
     found: dict[Names, list[Series]] = {}
     for series in table.unsorted(rule.sensor, rule.metric, include_text=rule.is_on_text):
         sensor, metric = series.names
-        if series.is_text == rule.is_on_text and series.reading_count and rule.means_metric(metric):
+        if series.is_text == rule.is_on_text and series.reading_count and means(rule, sensor, metric):
             found.setdefault((sensor, "" if rule.is_silence else metric), []).append(series)
             if len(found) > limits.ALARM_INSTANCES_MAX:
                 raise Overloaded(
@@ -86,7 +93,7 @@ def _series_by_instance(table: SeriesTable, rule: Rule) -> dict[Names, list[Seri
     return found
 
 
-def sensors_heard(table: SeriesTable, silences: list[AlarmInstance]) -> set[InstanceKey]:
+def sensors_heard(table: SeriesTable, silences: list[AlarmInstance], means: Means) -> set[InstanceKey]:
     """Return the keys of those silences whose sensor has a series of numbers that the rule means."""
     by_sensor: dict[str, list[AlarmInstance]] = {}
     for instance in silences:
@@ -96,6 +103,6 @@ def sensors_heard(table: SeriesTable, silences: list[AlarmInstance]) -> set[Inst
         return heard
     for sensor, metric in map(names_of, filterfalse(is_text_key, table.rows)):
         for instance in by_sensor.get(sensor, ()):
-            if matcher(instance.rule.metric)(metric) and instance.rule.means_metric(metric):
+            if matcher(instance.rule.metric)(metric) and means(instance.rule, sensor, metric):
                 heard.add(instance.key)
     return heard

@@ -22,7 +22,7 @@ from appliance.names.globs import matcher
 from appliance.state.alarms.batches import AlarmBatches
 from appliance.state.alarms.events import AlarmEvents
 from appliance.state.alarms.instance_table import InstanceTable
-from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now, load_instance
+from appliance.state.alarms.instances import AlarmInstance, AlarmState, InstanceKey, Now, load_instance
 from appliance.state.alarms.links import AlarmLinks
 from appliance.state.alarms.node_problems import NODES_ALARM, ProblemKey, problem_event
 from appliance.state.alarms.patterns import PatternCheck
@@ -50,6 +50,7 @@ from appliance.state.alarms.series import (
     present_value,
     sensors_heard,
 )
+from appliance.state.retention.zones import ZoneTable
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.batch_writes import RowReadings, append
@@ -74,17 +75,19 @@ ALARM_KINDS: Final = (
 class AlarmTable:
     """The alarms of the cluster. Other modules only read its public attributes."""
 
-    def __init__(self, series: SeriesTable) -> None:
+    def __init__(self, series: SeriesTable, zones: ZoneTable) -> None:
         self._series = series
         self._present = series.present
         self.events = AlarmEvents()
-        self._rules = RuleTable(self.events)
+        self._rules = RuleTable(self.events, zones)
         self._instances = InstanceTable(series)
         self._links = AlarmLinks(series, self._rules, self._instances)
         self._ringing = AlarmRinging(series, self._rules, self._instances, self.events)
         self._readings = AlarmReadings(series, self._links, self._instances, self._ringing)
         self.rules = self._rules.states
         self.targets = self._rules.targets
+        self.means = self._rules.means
+        self.is_quiet = self._rules.is_quiet
         self.instances = self._instances.by_key
         self.captures = self._instances.captures
         self.schedule = self._instances.schedule
@@ -93,6 +96,7 @@ class AlarmTable:
         self._patterns = PatternCheck(series, self.rules)
         self.node_problems: set[ProblemKey] = set()
         self._dirty_problems: set[ProblemKey] = set()
+        self._keeps_mutes = False
         self._appliers: dict[str, Callable[[command_pb2.Operation, Now], None]] = {
             "set_alarm": self._set_alarm,
             "delete_alarm": self._delete_alarm,
@@ -108,6 +112,22 @@ class AlarmTable:
     def set_feature_level(self, level: int) -> None:
         self._ringing.is_prompt = level >= features.BATCHES
         self._ringing.marks_events = level >= features.REMINDERS
+        self._ringing.tells_withdrawals = self._keeps_mutes = level >= features.EDITED_ALARMS
+        self._rules.judges_devices = level >= features.SILENT_DEVICES
+
+    def drop_availability(self, now: Now) -> None:
+        """Drop the silences that watch only availability, when the level has reached features.SILENT_DEVICES."""
+        silences = [
+            one
+            for _, one in sorted(self.instances.items())
+            if one.rule.is_silence and not one.rule.names_one_sensor
+        ]
+        heard = sensors_heard(self._series, silences, self.means)
+        for instance in silences:
+            if instance.key not in heard:
+                self._ringing.withdraw(instance, now)
+                self._instances.drop(instance)
+        self._forget_links()
 
     def apply(self, operation: command_pb2.Operation, now: Now) -> None:
         """Apply an operation. Raises NotApplied, with nothing changed."""
@@ -117,13 +137,13 @@ class AlarmTable:
         """Return the series that an instance judges now, or None for a silence, which watches a sensor."""
         return judged_series(self._series, instance)
 
-    def value_of(self, instance: AlarmInstance) -> Value | None:
-        """Return the number or the text that an instance judges now, if there is one."""
-        return present_value(self._series, instance)
+    def value_of(self, instance: AlarmInstance, elapsed_ns: int) -> Value | None:
+        """Return the number, the text or the count that an instance judges now, if there is one."""
+        return present_value(self._series, instance, elapsed_ns)
 
     def value_for(self, rule: Rule, names: Names) -> Value | None:
         """Return the number or the text that a rule would judge now in a series, if there is one."""
-        return present_value(self._series, AlarmInstance(rule, *names, Now(0, 0)))
+        return present_value(self._series, AlarmInstance(rule, *names, Now(0, 0)), 0)
 
     def present_of(self, series: Series | None) -> Reading | None:
         """Return the reading that alarms judge: the newest one outside the future."""
@@ -134,6 +154,20 @@ class AlarmTable:
         """The time of the newest entry, by the clock of its leader. It is 0 if that is not known."""
         horizon = self._present.horizon
         return 0 if horizon >= TIME_MAX else horizon - FUTURE_AFTER_NS
+
+    @property
+    def has_meters(self) -> bool:
+        return self._instances.meter_count > 0
+
+    @property
+    def links_version(self) -> int:
+        """A number that changes when a rule changes or a series is deleted."""
+        return self._links.version
+
+    @property
+    def is_linked(self) -> bool:
+        """Whether `search_some` has given every instance its `named_by`."""
+        return self._links.is_prepared
 
     def state_counts(self, elapsed_ns: int) -> Counter[str]:
         """Count the instances by state: see AlarmInstance.state."""
@@ -166,11 +200,17 @@ class AlarmTable:
         append(self._series, readings)
         self._present.end_operation()
 
+    def note_wills(self, topics: Collection[str]) -> None:
+        """Take the topics of the wills that the next readings may come from. Call it without any after them."""
+        self._links.will_topics = topics if self._rules.judges_devices else ()
+
     def series_deleted(self, sensors: Collection[str], now: Now) -> None:
         """End the alarms of deleted series. sensors: their names, or one glob."""
         is_sensor = matcher(next(iter(sensors))) if len(sensors) == 1 else sensors.__contains__
         instances = [instance for key, instance in sorted(self.instances.items()) if is_sensor(key[1])]
-        heard = sensors_heard(self._series, [instance for instance in instances if instance.rule.is_silence])
+        heard = sensors_heard(
+            self._series, [instance for instance in instances if instance.rule.is_silence], self.means
+        )
         for instance in instances:
             is_there = (
                 instance.key in heard if instance.rule.is_silence else own_key(instance) in self._series.rows
@@ -203,19 +243,50 @@ class AlarmTable:
                 f"this alarm would watch {count} series, and there is room for "
                 f"{limits.ALARM_INSTANCES_MAX - kept_count}: nothing was changed; use a narrower pattern"
             )
+        if rule.is_on_count:
+            others = (one.rule for one in self.instances.values() if one.rule.name != rule.name)
+            free_count = limits.ALARM_METERS_MAX - sum(one.is_on_count for one in others)
+            if count > free_count:
+                raise Overloaded(
+                    f"this alarm would watch {count} meters, and there is room for {free_count}: nothing was "
+                    "changed; use a narrower pattern"
+                )
 
     def _set_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
         rule = rule_of(operation.set_alarm.rule)
         self.check_rule(rule)
-        instances = first_instances(self._series, rule, now)
+        self._rules.check_zone(rule)
+        instances = first_instances(self._series, rule, self.means, now)
         self.check_watched_count(rule, len(instances))
+        state = AlarmState(rule)
+        replaced: dict[InstanceKey, AlarmInstance] = {}
         if rule.name in self.rules:
+            if self._keeps_mutes:
+                state.muted_until_ns = self.rules[rule.name].muted_until_ns
+                replaced = {key: self.instances[key] for key in instances if key in self.instances}
             self._remove(rule.name, now)
-        self._put(AlarmState(rule))
-        for instance in instances.values():
-            self._instances.add(instance)
-            if not rule.is_silence and (series := self.series_of(instance)) is not None:
-                self._instances.judge(instance, series, now)
+        self._put(state)
+        for key, instance in instances.items():
+            self._add_first(instance, replaced.get(key), now)
+
+    def _add_first(self, instance: AlarmInstance, earlier: AlarmInstance | None, now: Now) -> None:
+        """Add an instance of a new rule. It takes over the count of the one that it replaces, and its mute.
+
+        Only an alarm that rings can be muted, so a muted one that is still bad rings on at once.
+        """
+        rule = instance.rule
+        muted_until_ns = 0
+        if earlier is not None:
+            if earlier.rule.within_ns == rule.within_ns:
+                instance.meter = earlier.meter
+            if earlier.is_muted(now.elapsed_ns):
+                muted_until_ns = earlier.muted_until_ns
+                instance.is_bad = earlier.is_bad and earlier.rule.condition is rule.condition
+        self._instances.add(instance)
+        if not rule.is_silence and (series := self.series_of(instance)) is not None:
+            self._instances.judge(instance, series, now)
+        if muted_until_ns and instance.is_bad:
+            self._ringing.ring(instance, now, muted_until_ns=muted_until_ns)
 
     def _delete_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
         self._rules.state_of(operation.delete_alarm.name)
@@ -227,10 +298,10 @@ class AlarmTable:
         self._links.forget_all()
 
     def _remove(self, name: str, now: Now) -> None:
-        """Remove a rule and its instances. Alarms that ring end without a message."""
+        """Remove a rule and its instances. Alarms that ring end, which only brokers are told."""
         self._rules.remove(name)
         self._present.notes_life = bool(self.rules)
-        for instance in [instance for key, instance in self.instances.items() if key[0] == name]:
+        for instance in [instance for key, instance in sorted(self.instances.items()) if key[0] == name]:
             self._ringing.withdraw(instance, now)
             self._instances.drop(instance)
         self._forget_links()

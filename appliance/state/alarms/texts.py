@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import struct
 from typing import Final, NamedTuple
@@ -12,6 +13,10 @@ from raftberry.internal.v1 import command_pb2
 
 _UNITS: Final = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 _BYTE_UNITS: Final = (("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3))
+_DECIMALS: Final = {"%": 1, "hPa": 0, "W": 1, "V": 2, "A": 2, "kWh": 2, "m³": 2, "lx": 0, "ppm": 0, "dBm": 0}
+"""The decimals of a value of 1 or more, by its unit, as web/static/format.js shows it."""
+
+WITHDRAWN: Final = "The alarm was deleted or set anew"
 
 Event = command_pb2.AlarmEvent
 Rule = command_pb2.AlarmRule
@@ -24,6 +29,7 @@ class Wording(NamedTuple):
     unit: str = ""
     words: tuple[str, str] | None = None
     number_words: NumberWords = ()
+    device_class: str = ""
 
     @property
     def all_words(self) -> dict[float, str]:
@@ -34,11 +40,35 @@ class Wording(NamedTuple):
         """The numbers that the series is known to have, in rising order."""
         return list(self.all_words) if self.number_words else [0.0, 1.0]
 
-    def of_value(self, value: float | str) -> str:
-        """Return a value as a word of state, a number with its unit, or a quoted text."""
+    def of_value(self, value: float | str, *limits: float) -> str:
+        """Return a value as a word of state, a rounded number with its unit, or a quoted text."""
         if isinstance(value, str):
             return quoted(value)
-        return self.all_words.get(value) or self.of_number(value)
+        return self.all_words.get(value) or self.of_rounded(value, *limits)
+
+    def of_rounded(self, number: float, *limits: float) -> str:
+        """Return a number with the digits of the dashboard, or with more where it would reach or cross a limit."""
+        if isinstance(number, int) or not math.isfinite(number) or not number:
+            return self.of_number(number)
+        candidates = (round(number, decimals) for decimals in itertools.count(self._decimals(number)))
+        rounded = next(
+            one
+            for one in candidates
+            if all((one > limit, one < limit) == (number > limit, number < limit) for limit in limits)
+        )
+        return self.of_number(rounded)
+
+    def _decimals(self, number: float) -> int:
+        if self.device_class == "temperature" or self.unit in ("°C", "°F"):
+            return 1
+        whole_digits = math.floor(math.log10(abs(number))) + 1
+        if self.unit not in _DECIMALS:
+            return max(4 - whole_digits, 0)
+        if abs(number) < 1:
+            return 2 - whole_digits
+        return (
+            0 if self.unit == "%" and self.device_class in ("humidity", "battery") else _DECIMALS[self.unit]
+        )
 
     def of_number(self, number: float) -> str:
         if self.unit == "B" and 1e3 <= number < 1e16:
@@ -64,6 +94,8 @@ class Wording(NamedTuple):
             return "silent"
         if rule.condition in (Rule.IS, Rule.IS_NOT):
             return f"{'is' if rule.condition == Rule.IS else 'is not'} {quoted(rule.text)}"
+        if rule.condition == Rule.COUNTS_ABOVE:
+            return f"counts above {self.of_number(rule.limit)} within {duration_text(rule.within_nano)}"
         if word := self.bad_word(rule):
             return f"is {word}"
         return f"{'above' if rule.condition == Rule.ABOVE else 'below'} {self.of_number(rule.limit)}"
@@ -80,6 +112,10 @@ def sentence(event: Event, wording: Wording | None = None) -> str:
     subject = wording.subject
     if event.deleted:
         return f"{subject} was deleted: the alarm is over"
+    if event.withdrawn_unix_nano and not event.ringing:
+        return f"{subject}: {WITHDRAWN.lower()}"
+    if event.rule.condition == Rule.COUNTS_ABOVE:
+        return f"{subject} {_count(event, wording)}"
     if event.rule.condition == Rule.SILENT:
         return f"{subject} {_silence(event)}"
     say = _text if event.rule.condition in (Rule.IS, Rule.IS_NOT) else _value
@@ -94,6 +130,23 @@ def _silence(event: Event) -> str:
     if event.silent_nano >= 2 * event.rule.for_nano > 0:
         return f"has sent nothing for {duration_text(event.silent_nano)}"
     return f"has sent nothing{_duration(event.rule)}"
+
+
+def _count(event: Event, wording: Wording) -> str:
+    rule = event.rule
+    amount = (
+        f"{wording.of_rounded(event.value, rule.limit, rule.until)} within {duration_text(rule.within_nano)}"
+    )
+    above = f"above {wording.of_number(rule.limit)}"
+    if not event.ringing:
+        return f"is back at {amount}"
+    if event.value <= rule.limit:
+        return f"counted {amount}: it was {above}, and is not back at {wording.of_number(rule.until)}"
+    return (
+        f"counted {amount}, still {above}"
+        if event.reminder
+        else f"counted {amount}, {above}{_duration(rule)}"
+    )
 
 
 def _text(event: Event, wording: Wording) -> str:
@@ -118,7 +171,7 @@ def _value(event: Event, wording: Wording) -> str:
     rule = event.rule
     kind = event.WhichOneof("newest")
     number = getattr(event, kind) if kind else math.nan
-    value = wording.of_value(number)
+    value = wording.of_value(number, rule.limit, rule.until)
     word = wording.bad_word(rule)
     if word and number in (0, 1):
         if not event.ringing:

@@ -82,6 +82,15 @@ class BrokerTable:
             )
         return False
 
+    def deleted_will_topics(self, operation: command_pb2.ChangeBroker) -> set[str]:
+        """Return the topics of the stored wills that an operation deletes, as it does when it publishes them."""
+        keys = (records.will_key(change.delete_will) for change in operation.changes if change.delete_will)
+        return {
+            records.decode(broker_pb2.MqttWill, key, self.records.values[key]).message.topic
+            for key in keys
+            if key in self.records.values
+        }
+
     def apply(self, operation: command_pb2.ChangeBroker) -> int:
         """Apply the changes of the operation that is next. Return the number of items that were beyond a limit."""
         skipped_count = self.apply_changes(operation.changes[:])

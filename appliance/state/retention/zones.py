@@ -1,4 +1,4 @@
-"""The time zones of roll-ups, as replicated tables of offsets from UTC.
+"""The time zones of roll-ups and of quiet hours, as replicated tables of offsets from UTC.
 
 Invariant: `apply` reads these tables and never a machine's tzdata, so nodes with different tzdata agree on every
 window. Only the future of a zone changes (node/retention/zone_rules.py), so a written window never moves. A zone stays

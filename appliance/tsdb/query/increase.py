@@ -67,6 +67,17 @@ def increments(pieces: Iterator[Columns]) -> Iterator[Columns]:
         yield Columns(waiting.times[1:], _counted(waiting.values, _accepted(waiting.values)))
 
 
+def counted_so_far(values: NDArray[np.float64]) -> tuple[NDArray[np.float64], int]:
+    """Return what each reading but the first counted if the series ends here, and how many of these amounts are final.
+
+    The first reading must be an accepted one, and so is the last with a final amount. Alarms call this in `apply`, so
+    they must keep its results until a new feature level.
+    """
+    accepted = _accepted(values)
+    decided = np.flatnonzero(accepted[:-GLITCH_READINGS_MAX])
+    return _counted(values, accepted).astype(np.float64), decided.item(-1) if len(decided) else 0
+
+
 def surely_accepted(values: Values) -> int | None:
     """Return the index of a reading that is accepted whatever came before and comes after these. None if there is none.
 

@@ -135,7 +135,9 @@ class AlarmIndex:
         states = {one.state(self._node.elapsed_ns()) for one in self._by_series.get(name, ())}
         silences = (one.rule for one in self._by_series.get((sensor, ""), ()))
         spans = [
-            rule.for_ns for rule in silences if matcher(rule.metric)(metric) and rule.means_metric(metric)
+            rule.for_ns
+            for rule in silences
+            if matcher(rule.metric)(metric) and self._node.state.alarms.means(rule, *name)
         ]
         return {
             "alarm": next((state for state in ("ringing", "muted") if state in states), None),
@@ -143,9 +145,9 @@ class AlarmIndex:
         }
 
     def limits_of(self, name: Name) -> list[AlarmJson]:
-        """Return the alarms that watch the numbers of a series."""
+        """Return the alarms whose limit is one for the numbers of a series."""
         rules = (one.rule for one in self._by_series.get(name, ()))
-        return [_json(alarm_message(rule)) for rule in rules if not rule.is_on_text]
+        return [_json(alarm_message(rule)) for rule in rules if not (rule.is_on_text or rule.is_on_count)]
 
 
 async def ringing_alarms(request: Request) -> RingingAlarms:
@@ -191,12 +193,12 @@ async def _shown(node: AnyNode, listing: AlarmListing, listed: ListedAlarm) -> S
 
 def _ringing(node: AnyNode, instance: AlarmInstance) -> RingingSeries:
     wording = Wordings(node.state).of_instance(instance)
-    value = node.state.alarms.value_of(instance)
+    value = node.state.alarms.value_of(instance, node.elapsed_ns())
     return RingingSeries(
         *instance.key[1:],
         wording=_wording(instance.rule, wording),
         value=None if value is None or isinstance(value, str) else as_json_number(value),
-        display_value="" if value is None else wording.of_value(value),
+        display_value="" if value is None else wording.of_value(value, instance.rule.limit),
         since_ms=instance.shown_since_unix_ns / MILLISECOND_NS,
         phase=_phase(instance, value),
         muted=instance.is_muted(node.elapsed_ns()),
@@ -205,7 +207,14 @@ def _ringing(node: AnyNode, instance: AlarmInstance) -> RingingSeries:
 
 def _wording(rule: Rule, wording: Wording) -> AlarmWording:
     word = wording.of_value(rule.text) if rule.is_on_text else wording.bad_word(rule_message(rule))
-    return AlarmWording(*wording, limit=word or wording.of_number(rule.limit), is_limit_a_number=not word)
+    return AlarmWording(
+        wording.subject,
+        wording.unit,
+        wording.words,
+        wording.number_words,
+        limit=word or wording.of_number(rule.limit),
+        is_limit_a_number=not word,
+    )
 
 
 def _phase(instance: AlarmInstance, value: Value | None) -> Phase:

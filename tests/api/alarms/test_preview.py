@@ -251,3 +251,11 @@ async def test_a_word_whose_number_never_comes_is_refused(api: Api) -> None:
         await preview(api, DOOR, "window", is_text="open")
     assert (await preview(api, DOOR, "window", is_text="OPENED")).watched[0].bad
     assert Wording("Mode", words=("off", "")).of_value(1.0) == "1"
+
+
+async def test_the_silence_of_a_sensor_that_only_says_online_means_its_device(api: Api) -> None:
+    await write(api.node, ("tele/plug", "LWT", 1.0), ("tele/plug/SENSOR", "ENERGY.Power", 5.0))
+    wanted = alarm_pb2.Alarm(name="plug", sensor="tele/plug", metric="*", silent_nano=MINUTE)
+    answer = await api.call(SET_ALARM, alarm=wanted)
+    assert "the alarm watches 'tele/plug/*/*'" in answer.remark
+    assert list(api.node.state.alarms.instances) == [("plug", "tele/plug/SENSOR", "")]

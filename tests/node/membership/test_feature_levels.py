@@ -4,12 +4,15 @@ it.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from appliance import features
 from appliance.errors import ConditionFailed, DataDirectoryRefused
 from appliance.model import Verdict
 from appliance.state.alarms.operations import set_alarm
+from appliance.state.alarms.quiet_hours import QuietHours
 from appliance.state.alarms.rules import Condition, Rule
 from tests.node.harness import Cluster, Machine, cluster, put
 
@@ -107,3 +110,17 @@ def test_an_alarm_on_text_waits_until_every_node_knows_text() -> None:
         operation = set_alarm(Rule("door", "door", "*", Condition.IS, text="open"))
         with pytest.raises(ConditionFailed, match=f"an alarm on text needs feature level {features.TEXT}"):
             leader.core.submit(operation, made.clock.now_ns + 10**10, lambda _: None)
+
+
+def test_quiet_hours_and_meters_wait_until_every_node_knows_them() -> None:
+    rule = Rule("tap", "water", "*", Condition.ABOVE, repeat_ns=10**11)
+    refused = {
+        "with quiet hours": replace(rule, quiet=QuietHours(0, 60, "UTC")),
+        "on what a meter counts": replace(rule, condition=Condition.COUNTS_ABOVE, within_ns=10**11),
+    }
+    with cluster(levels={1: features.LEVEL, 2: features.LEVEL, 3: features.REMINDERS}) as made:
+        leader = made.elect()
+        made.run_for(5_000)
+        for words, one in refused.items():
+            with pytest.raises(ConditionFailed, match=f"an alarm {words} needs feature level 12"):
+                leader.core.submit(set_alarm(one), made.clock.now_ns + 10**10, lambda _: None)

@@ -13,13 +13,14 @@ from appliance.state.alarms.node_problems import NODES_ALARM
 from appliance.state.alarms.rules import Rule
 from appliance.tsdb.encoding.series_keys import names_of
 from raftberry.internal.v1 import command_pb2
+from tests.simulation.checkers.alarm_meter import MeterReference
 from tests.simulation.checkers.series_numbers import SeriesNumbers, Value
 from tests.simulation.failure import CheckFailed
-from tests.simulation.household import GONE, HOT, NAG, QUIET, SENSOR, SPIKE
+from tests.simulation.household import COUNT, FLICKER, GONE, HOT, NAG, QUIET, SENSOR, SIESTA, SPIKE
 from tests.simulation.schedule import SECOND_NS
 
 FUTURE_NS = 300 * SECOND_NS
-RULES = {rule.name: rule for rule in (GONE, HOT, NAG, QUIET, SPIKE)}
+RULES = {rule.name: rule for rule in (COUNT, GONE, HOT, NAG, QUIET, SIESTA, SPIKE)}
 
 
 class Event(NamedTuple):
@@ -60,6 +61,16 @@ class Newest:
         self.last_time = max(self.last_time, time)
 
 
+def is_siesta(unix_ns: int) -> bool:
+    offset_ns = max(
+        ((since, offset) for since, offset in FLICKER.changes if since <= unix_ns), default=(0, 0)
+    )[1]
+    return unix_ns >= CLOCK_EARLIEST_UNIX_NANO and (unix_ns + offset_ns) // (3_600 * SECOND_NS) % 24 in (
+        11,
+        12,
+    )
+
+
 class AlarmReference:
     def __init__(self) -> None:
         self.elapsed_ns = 0
@@ -68,6 +79,11 @@ class AlarmReference:
         self._told_ns: dict[str, int] = {}
         """When each alarm last began or reminded."""
 
+        self.is_held = False
+        """Whether SIESTA rings, and began in its quiet hours without a message since."""
+
+        self._meter = MeterReference(COUNT.within_ns)
+        self.unix_ns = 0
         self._level = features.FIRST
         self._number = Newest()
         self._text = Newest()
@@ -79,6 +95,7 @@ class AlarmReference:
         """Return the events of an entry."""
         self.elapsed_ns += command.elapsed_nano
         self._events = []
+        self.unix_ns = command.time_unix_nano
         for operation, took_effect in zip(command.operations, is_applied, strict=True):
             if took_effect:
                 self._apply(operation, command.time_unix_nano)
@@ -93,13 +110,17 @@ class AlarmReference:
 
     def _apply(self, operation: command_pb2.Operation, unix_ns: int) -> None:
         logged = self._numbers.take(operation)
-        readings = [(time, value) for key, time, value in logged.readings if names_of(key)[0] == SENSOR]
+        # The sensor's other series says that it is online, which is no sign of life.
+        own = SENSOR, "temperature"
+        readings = [(time, value) for key, time, value in logged.readings if names_of(key) == own]
         match operation.WhichOneof("kind"):
             case "set_alarm":
                 name = operation.set_alarm.rule.name
-                # Only this alarm is set after the first numbers.
-                value = self._number.value if name == NAG.name and self._number.time else 0
+                # Only these alarms are set after the first numbers.
+                value = self._number.value if name in (NAG.name, SIESTA.name) and self._number.time else 0
                 self.watched[name] = Watched(self.elapsed_ns, is_bad=float(value) > NAG.limit)
+                if name == COUNT.name and self._number.time:
+                    self._count([(self._number.time, self._number.value)], self._horizon(unix_ns))
             case "delete_alarm":
                 del self.watched[operation.delete_alarm.name]
             case "raise_feature_level":
@@ -118,8 +139,9 @@ class AlarmReference:
                     self._turn(turn)
             case "write" if readings:
                 # This operation of older levels is judged once, after all its readings.
-                self._write(readings, self._horizon(unix_ns))
+                self._write(readings, self._horizon(unix_ns), is_counted=False)
             case _:
+                self._count(readings, self._horizon(unix_ns))
                 for reading in readings:
                     self._write([reading], self._horizon(unix_ns))
 
@@ -127,7 +149,17 @@ class AlarmReference:
         is_known = self._level >= features.PRESENT_READINGS and unix_ns >= CLOCK_EARLIEST_UNIX_NANO
         return unix_ns + FUTURE_NS if is_known else 1 << 63
 
-    def _write(self, readings: Sequence[tuple[int, Value]], horizon: int) -> None:
+    def _count(self, readings: Sequence[tuple[int, Value]], horizon: int) -> None:
+        """Judge what the meter has counted after these readings."""
+        numbers = [
+            (time, float(value)) for time, value in readings if time <= horizon and not isinstance(value, str)
+        ]
+        if numbers and COUNT.name in self.watched:
+            self._meter.add(numbers, horizon, self.elapsed_ns)
+            count = self._meter.count(self.elapsed_ns)
+            self._judge(COUNT, count, is_bad=count > COUNT.limit)
+
+    def _write(self, readings: Sequence[tuple[int, Value]], horizon: int, *, is_counted: bool = True) -> None:
         """Take readings of one type, and judge the newest."""
         is_text = isinstance(readings[0][1], str)
         own, other = (self._text, self._number) if is_text else (self._number, self._text)
@@ -143,12 +175,14 @@ class AlarmReference:
             if newest >= max(before, other.time_within(horizon)):
                 self._judge(GONE, own.value, is_bad=own.value == GONE.text)
             return
+        if not is_counted:
+            self._count([(own.time, own.value)], horizon)
         quiet = self.watched.get(QUIET.name)
         if quiet and (newest > before or self._level < features.PRESENT_READINGS):
             quiet.since_ns, quiet.is_bad = self.elapsed_ns, False
         if newest > max(before, other.time_within(horizon)):
             self._judge(GONE, own.value, is_bad=False)
-        for rule in (HOT, NAG, SPIKE):
+        for rule in (HOT, NAG, SIESTA, SPIKE):
             self._judge(rule, own.value, is_bad=own.value > rule.limit)
 
     def _judge(self, rule: Rule, value: Value, *, is_bad: bool) -> None:
@@ -158,15 +192,26 @@ class AlarmReference:
         watched.since_ns, watched.is_bad = self.elapsed_ns, is_bad
         if is_bad and not watched.is_ringing and not rule.for_ns and self._level >= features.BATCHES:
             watched.is_ringing = True
-            self._told_ns[rule.name] = self.elapsed_ns
+            self._note_turn(rule, is_ringing=True)
             self._events.append(Event(rule.name, True, value))
+
+    def _note_turn(self, rule: Rule, *, is_ringing: bool) -> None:
+        self._told_ns[rule.name] = self.elapsed_ns
+        if rule is SIESTA:
+            self.is_held = is_ringing and is_siesta(self.unix_ns)
 
     def _turn(self, turn: command_pb2.TurnAlarms.Turn) -> None:
         watched = self.watched.get(turn.alarm)
         rule = RULES[turn.alarm]
         if watched is None or watched.since_ns != turn.since_nano:
             return
-        if turn.ringing and self.overdue_ns(rule) >= 0:
+        if rule is COUNT and watched.is_bad and self._meter.count(self.elapsed_ns) <= rule.until:
+            watched.since_ns, watched.is_bad = self.elapsed_ns, False
+            self.counts["count_lapsed"] += 1
+            return
+        is_released = rule is SIESTA and self.is_held and watched.is_bad
+        if turn.ringing and (is_released or self.overdue_ns(rule) >= 0):
+            self.is_held &= not is_released
             self._told_ns[rule.name] = self.elapsed_ns
             self._events.append(Event(turn.alarm, True, is_reminder=True))
         if watched.is_ringing is turn.ringing:
@@ -176,7 +221,7 @@ class AlarmReference:
         early_ns = watched.since_ns + rule.for_ns - self.elapsed_ns
         if turn.ringing and early_ns > 0:
             raise CheckFailed("alarm_in_time", f"{turn.alarm} rings {early_ns:,} ns early")
-        self._told_ns[rule.name] = self.elapsed_ns
+        self._note_turn(rule, is_ringing=turn.ringing)
         watched.is_ringing = turn.ringing
         watched.is_bad = turn.ringing
         self._events.append(Event(turn.alarm, turn.ringing))

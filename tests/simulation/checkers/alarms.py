@@ -13,10 +13,10 @@ from appliance.model import MemberId, Verdict
 from appliance.node.alarms.interfaces import Message
 from appliance.state import Applied
 from raftberry.internal.v1 import command_pb2, peer_pb2
-from tests.simulation.checkers.alarm_reference import AlarmReference, Event, Watched
+from tests.simulation.checkers.alarm_reference import AlarmReference, Event, Watched, is_siesta
 from tests.simulation.checkers.base import Checker
 from tests.simulation.failure import require
-from tests.simulation.household import HOT, NAG, QUIET, Phone
+from tests.simulation.household import FLICKER, HOT, NAG, QUIET, SIESTA, Phone
 from tests.simulation.node import Machine, Process
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Schedule
 
@@ -106,9 +106,13 @@ class AlarmChecker(Checker):
                 self._last_nag = event
         begun = [_as_expected(event, expected) for event in found]
         require(begun == expected, "alarm", f"{begun} at {applied.index}, the log says {expected}")
-        self.counts["future_ignored"] = self._reference.counts["future_ignored"]
+        for name, count in self._reference.counts.items():
+            self.counts[name] = count
         for instance in alarms.instances.values():
             watched = self._reference.watched[instance.rule.name]
+            if instance.rule.name == SIESTA.name:
+                is_held = instance.is_ringing and not instance.is_told
+                require(is_held == self._reference.is_held, "alarm", f"held: {is_held} at {applied.index}")
             # The time of a good value counts for nothing, and the reference takes it from the alarm's setting.
             if instance.rule.is_silence or instance.is_bad or watched.is_bad or watched.is_ringing:
                 state = Watched(instance.since_ns, instance.is_bad, instance.is_ringing)
@@ -150,6 +154,13 @@ class AlarmChecker(Checker):
             if event.notices and event.id not in self._phone.received and event.id not in self._replaced
         ]
         require(not missing, "message_arrives", f"{len(missing)} never did, {missing[:5]} among them")
+        siesta = self._reference.watched.get(SIESTA.name)
+        is_due = siesta is not None and siesta.is_bad and self._reference.is_held
+        is_over = (
+            not is_siesta(self._reference.unix_ns)
+            and self._reference.unix_ns > FLICKER.changes[-1][0] + LATE_NS_MAX
+        )
+        require(not (is_due and is_over), "alarm_in_time", f"{SIESTA.name} is still held back")
         hot = self._reference.watched.get(HOT.name)
         if hot is not None and hot.is_bad and not hot.is_ringing:
             late_ns = self._reference.elapsed_ns - hot.since_ns - HOT.for_ns

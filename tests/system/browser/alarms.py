@@ -33,6 +33,10 @@ BY_COMMAND: Final = {
     "two lines": ("climate.heating/state", "--is", " a\nb "),
     "no text": ("climate.heating/state", "--is", ""),
     "silence": ("zigbee2mqtt/Attic/*", "--silent", "2505601s"),
+    "count": (
+        "zigbee2mqtt/*/energy", "--counts-above", "2.5", "--within", "5407s", "--until", "1",
+        "--quiet", "21:15-6:45", "--timezone", "Asia/Tokyo",
+    ),
     "state": ("zigbee2mqtt/Front door/contact", "--below", "1", "--until", "2"),
 }  # fmt: skip
 
@@ -73,7 +77,14 @@ def visit_all(tour: Tour) -> None:
     with receiving() as receiver:
         for visit in (first_alarm, targets):
             tour.attempt(visit.__name__, partial(visit, tour, receiver))
-        for other in (wrong_input, states_and_text, editing_loses_nothing, looks, muting_and_deleting):
+        for other in (
+            wrong_input,
+            states_and_text,
+            counts_and_quiet_hours,
+            editing_loses_nothing,
+            looks,
+            muting_and_deleting,
+        ):
             tour.attempt(other.__name__, partial(other, tour))
 
 
@@ -240,6 +251,30 @@ def states_and_text(tour: Tour) -> None:
         field(page, "Name").fill(FORMULA)
         submit(page)
         expect(card(page, FORMULA)).to_contain_text(f'RingingRings when Heating Mode is not "{SCRIPT}".')
+
+
+def counts_and_quiet_hours(tour: Tour) -> None:
+    with tour.owner_page("#/alarms", "phone") as page:
+        press(page, "Add alarm")
+        field(page, "Series").fill("energy")
+        field(page, "Series").press("Enter")
+        expect(field(page, "Rings when")).to_have_value("counts_above")
+        field(page, "Limit").fill("2000")
+        field(page, "Within").select_option("6\u00a0h")
+        field(page, "Name").fill("hungry")
+        tour.shoot(page, "alarm-form-count")
+        page.get_by_text("More options").click()
+        field(page, "Send nothing in quiet hours").check()
+        field(page, "Quiet until").fill("22:00")
+        press(page, "Save")
+        expect(page.get_by_role("dialog")).to_contain_text("Choose another time.")
+        field(page, "Quiet until").fill("06:30")
+        field(page, "Time zone").fill("Europe/Rome")
+        tour.shoot(page, "alarm-form-quiet")
+        tour.check_accessibility(page, "the quiet hours of an alarm")
+        submit(page)
+        expect(card(page, "hungry")).to_contain_text(re.compile(r"counts above 2000.* within 6.h\."))
+        expect(card(page, "hungry")).to_contain_text("Quiet from 22:00 to 06:30 (Europe/Rome).")
 
 
 def editing_loses_nothing(tour: Tour) -> None:

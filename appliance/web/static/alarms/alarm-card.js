@@ -10,7 +10,7 @@ import { Button, classes } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { editAlarm, watchedText } from "./alarm-form.js";
 import { isPattern, TimeField, timeOf, timeValues } from "./fields.js";
-import { isSet, numberText, timeText, unbroken } from "./numbers.js";
+import { isSet, limitOf, numberText, timeText, unbroken } from "./numbers.js";
 import { badText, linkTo, MuteButton, sinceText, useFirstRinging } from "./ringing.js";
 import { testTarget } from "./target-form.js";
 
@@ -112,7 +112,7 @@ function ruleSentence({ alarm, wording }) {
   const subject =
     (!isPattern(sensor + metric) && wording.title) || (metric === "*" ? `any value of ${sensors}` : named);
   const lasting = isSet(alarm.for_nano) ? ` for ${timeText(alarm.for_nano)}` : "";
-  return `Rings when ${subject} is ${unbroken(badText(alarm, wording))}${lasting}.`;
+  return `Rings when ${subject} ${"counts_above" in alarm ? "counts" : "is"} ${unbroken(badText(alarm, wording))}${lasting}.`;
 }
 
 /**
@@ -120,13 +120,14 @@ function ruleSentence({ alarm, wording }) {
  * @param {ShownAlarm} shown @param {string[]} targets those that exist
  */
 function detailSentences({ alarm, wording, watched_count: count, muted_ms }, targets) {
-  const { until } = alarm;
+  const { until, quiet } = alarm;
   const unit = wording.unit && `\u00a0${wording.unit}`;
   const told = alarm.to.length ? alarm.to.filter((name) => targets.includes(name)) : targets;
   return [
     count > 1 && `${watchedText(alarm, count)}.`,
-    until !== undefined && until !== (alarm.above ?? alarm.below) && `Good again at ${numberText(until)}${unit}.`,
+    until !== undefined && until !== limitOf(alarm) && `Good again at ${numberText(until)}${unit}.`,
     isSet(alarm.repeat_nano) && `Reminds every ${timeText(alarm.repeat_nano)}.`,
+    quiet && `Quiet from ${quiet.start} to ${quiet.end} (${quiet.time_zone}).`,
     told.length ? `Tells ${format.list(told)}.` : "Tells nobody.",
     muted_ms && `Muted for another ${format.duration(muted_ms / 1000)}.`,
   ]

@@ -13,6 +13,7 @@ import { ownName, SeriesPicker } from "../ui/series-picker.js";
 import * as condition from "./condition.js";
 import { Folded, freeName, isPattern, NameField, TimeField, timeOf, timeValues } from "./fields.js";
 import { isSet } from "./numbers.js";
+import { QuietFields, quietOf, quietValues } from "./quiet-hours.js";
 import { editTarget } from "./target-form.js";
 
 /**
@@ -52,6 +53,7 @@ function firstValues(alarm, series) {
     ...when,
     ...(series && !name ? condition.likeliest(series) : condition.reworded(when, series)),
     ...timeValues("repeat", alarm.repeat_nano),
+    ...quietValues(alarm),
     all_targets: !to.length,
     ...Object.fromEntries(to.map((target) => [`to_${target}`, true])),
   };
@@ -65,6 +67,7 @@ const alarmOf = (values, targets) => ({
   ...condition.conditionOf(values),
   to: values.all_targets ? [] : targets.filter((target) => values[`to_${target}`]),
   repeat_nano: timeOf(values, "repeat"),
+  quiet: quietOf(values),
 });
 
 /** @param {{ alarm?: Proto.Alarm, first: Values, listed: Proto.ListAlarmsResponse, found?: ListedSeries }} props */
@@ -100,7 +103,7 @@ function AlarmForm({ alarm, first, listed, found }) {
     if (!sensor && !metric) throw new Error("Choose the series that the alarm watches.");
     if (!sensor || !metric) throw new FieldError(sensor ? "metric" : "sensor", "Fill this in. * means all.");
     if (!values.all_targets && !wanted.to.length) throw new Error("Choose a target under More options.");
-    // Setting it again would end its ringing and its muting.
+    // Setting it again would end its ringing.
     if (alarm && JSON.stringify(wanted) === JSON.stringify(alarmOf(first, offered))) return;
     await call("AlarmService/SetAlarm", { alarm: wanted });
     if (alarm && name !== alarm.name) await call("AlarmService/DeleteAlarm", { name: alarm.name });
@@ -138,10 +141,11 @@ function AlarmForm({ alarm, first, listed, found }) {
     </div>
     <${condition.ConditionFields} values=${values} series=${series} alarm=${alarm} />
     <${NameField} taken=${taken} suggested=${hasSeries && freeName(title, taken, condition.nameEnding(values, series))}
-      hint=${alarm && "Saving a change starts the alarm anew. If it rings, that ends without a message."} />
-    <${Folded} title="More options" open=${!first.all_targets || isSet(first.repeat) || Boolean(first.until)}>
+      hint=${alarm && "Saving a change starts the alarm anew. It stays muted if it is."} />
+    <${Folded} title="More options" open=${!first.all_targets || isSet(first.repeat) || Boolean(first.until) || first.is_quiet}>
       <${TimeField} name="repeat" label="Remind me while it rings" least_s=${60} none="Never" prefix="Every "
         usual_s=${[900, 3600, 6 * 3600, 86400]} />
+      <${QuietFields} values=${values} />
       <${condition.UntilField} values=${values} />
       <div hidden=${!offered.length}>
         <${Checkbox} name="all_targets" label="Tell all targets" />

@@ -4,7 +4,7 @@ import * as format from "../format.js";
 import { Field, Row, Select } from "../ui/forms.js";
 import { html } from "../ui/preact.js";
 import { NumberField, TimeField, timeOf, timeValues } from "./fields.js";
-import { numberText, parseNumber } from "./numbers.js";
+import { isSet, limitOf, numberText, parseNumber } from "./numbers.js";
 
 /**
  * @import { ListedSeries, Proto, ProtoInput } from "#api"
@@ -14,6 +14,7 @@ import { numberText, parseNumber } from "./numbers.js";
 const CONDITIONS = {
   above: "it is above",
   below: "it is below",
+  counts_above: "it counts more than",
   is_text: "its text is",
   is_not_text: "its text is not",
   silent_nano: "it sends nothing",
@@ -24,7 +25,7 @@ const RESTING_WORDS = /^(off|closed|clear|dry|ok|normal|locked|online|connected)
 const HOUR_NANO = "3600000000000";
 
 /** @param {Values} values */
-const hasLimit = ({ condition }) => condition === "above" || condition === "below";
+const hasLimit = ({ condition }) => ["above", "below", "counts_above"].includes(condition);
 /** @param {Values} values */
 const hasText = ({ condition }) => condition === "is_text" || condition === "is_not_text";
 
@@ -47,13 +48,14 @@ function statesOf(series) {
 
 /** Return the first values of the fields. @param {Partial<Proto.Alarm>} alarm */
 export function conditionValues(alarm) {
-  const limit = alarm.above ?? alarm.below;
+  const limit = limitOf(alarm);
   return {
     condition: Object.keys(CONDITIONS).find((key) => key in alarm) ?? "above",
     limit: numberText(limit ?? ""),
     until: alarm.until === limit ? "" : numberText(alarm.until ?? ""),
     text: alarm.is_text ?? alarm.is_not_text ?? "",
     ...timeValues("silence", alarm.silent_nano ?? HOUR_NANO),
+    ...timeValues("within", isSet(alarm.within_nano) ? alarm.within_nano : HOUR_NANO),
     ...timeValues("wait", alarm.for_nano),
   };
 }
@@ -63,6 +65,7 @@ export function likeliest(series) {
   const words = switchWords(series);
   if (words) return { condition: RESTING_WORDS.test(words[1]) ? "zero" : "one" };
   if (statesOf(series).length && series.kind === "state") return { condition: "is_text" };
+  if (series.kind === "meter") return { condition: "counts_above" };
   return { condition: series.class === "battery" ? "below" : "above" };
 }
 
@@ -86,7 +89,8 @@ export function bareCondition(values) {
   const { condition, text } = values;
   if (condition === "silent_nano") return { fields: { silent_nano: HOUR_NANO }, isWhole: true };
   const [key, limit] = OF_WORDS[condition] ?? [condition, hasText(values) ? text : parseNumber(values.limit).number];
-  return { fields: { [key]: limit ?? 0 }, isWhole: hasText(values) ? text !== "" : limit !== undefined };
+  const window = key === "counts_above" ? { within_nano: HOUR_NANO } : {};
+  return { fields: { [key]: limit ?? 0, ...window }, isWhole: hasText(values) ? text !== "" : limit !== undefined };
 }
 
 /**
@@ -96,14 +100,15 @@ export function bareCondition(values) {
 export function conditionOf(values) {
   if (values.condition === "silent_nano") return { silent_nano: timeOf(values, "silence") };
   const until = hasLimit(values) ? parseNumber(values.until).number : undefined;
-  return { ...bareCondition(values).fields, until, for_nano: timeOf(values, "wait") };
+  const within_nano = values.condition === "counts_above" ? timeOf(values, "within") : undefined;
+  return { ...bareCondition(values).fields, until, within_nano, for_nano: timeOf(values, "wait") };
 }
 
 /** Return the end of a name for the alarm. @param {Values} values @param {ListedSeries} [series] */
 export function nameEnding({ condition, text }, series) {
   const [zero, one] = series?.words ?? [];
   /** @type {Record<string, string | undefined>} */
-  const endings = { zero, one, above: "too high", below: "too low", is_text: text, is_not_text: `not ${text}` };
+  const endings = { zero, one, above: "too high", below: "too low", counts_above: "counts too much", is_text: text, is_not_text: `not ${text}` };
   return endings[condition] ?? "silent";
 }
 
@@ -112,7 +117,8 @@ export function ConditionFields({ values, series, alarm }) {
   const words = switchWords(series);
   const states = words ? Object.keys(OF_WORDS).map((key, place) => [key, `it is ${words[place]}`]) : [];
   const isSilence = values.condition === "silent_nano";
-  const isTotal = hasLimit(values) && series?.kind === "meter";
+  const isCount = values.condition === "counts_above";
+  const isTotal = hasLimit(values) && !isCount && series?.kind === "meter";
   const isBlank = (alarm?.is_text ?? alarm?.is_not_text)?.trim() === "";
   const limit = html`<${NumberField} name="limit" label="Limit" required
     hint=${limitHint(values.limit, series?.unit)} />`;
@@ -120,15 +126,18 @@ export function ConditionFields({ values, series, alarm }) {
     suggestions=${statesOf(series)} />`;
   const silence = html`<${TimeField} name="silence" label="Silent for" least_s=${10}
     usual_s=${[300, 900, 3600, 6 * 3600, 86400]} />`;
+  const within = html`<${TimeField} name="within" label="Within" least_s=${10}
+    usual_s=${[900, 3600, 6 * 3600, 86400]} />`;
   const wait = html`<${TimeField} name="wait" label="Only if it lasts" least_s=${10} none="Ring at once"
     usual_s=${[60, 300, 600, 1800, 3600]} />`;
   return html`<${Row}>
       <${Select} name="condition" label="Rings when" choices=${[...states, ...Object.entries(CONDITIONS)]}
-        hint=${isTotal && "This compares the meter's total, not what it counted today."} />
+        hint=${isTotal && "This compares the meter's total, not what it counted lately."} />
       ${hasLimit(values) && limit}
       ${hasText(values) && text}
       ${isSilence && silence}
     <//>
+    ${isCount && within}
     ${!isSilence && wait}`;
 }
 
@@ -145,7 +154,7 @@ export function UntilField({ values }) {
   const limit = Number(parseNumber(values.limit).number);
   /** @param {number} until */
   function check(until) {
-    if (values.condition === "above") return until > limit ? "This must be the limit or less." : "";
+    if (values.condition !== "below") return until > limit ? "This must be the limit or less." : "";
     return until < limit ? "This must be the limit or more." : "";
   }
   if (!hasLimit(values)) return null;

@@ -42,6 +42,7 @@ function line(episode) {
     <p class="hint">
       ${told.length ? told : "Nobody was told. "}
       ${reminders > 0 && `${format.counted(reminders, "reminder")}. `}
+      ${episode.quiet && "Began in quiet hours. "}
       ${episode.muted && "Muted."}
     </p>
   </li>`;

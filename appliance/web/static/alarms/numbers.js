@@ -42,3 +42,6 @@ export const isSet = (nano = "0") => Number(nano) > 0;
 
 /** Keep each number on one line with the word after it, which may be its unit. @param {string} text */
 export const unbroken = (text) => text.replace(/(\d) /g, "$1\u00a0");
+
+/** Return the limit of an alarm on numbers. @param {Partial<import("#api").Proto.Alarm>} alarm */
+export const limitOf = (alarm) => alarm.above ?? alarm.below ?? alarm.counts_above;

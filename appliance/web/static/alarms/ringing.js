@@ -5,6 +5,7 @@ import * as format from "../format.js";
 import { chartLink, keyOf } from "../series.js";
 import { Button } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
+import { timeText } from "./numbers.js";
 
 /** @import { Proto, RingingSeries } from "#api" */
 
@@ -26,6 +27,7 @@ export const sinceText = ({ since_ms }, now) =>
  * @param {Proto.Alarm} alarm @param {import("#api").AlarmWording} wording
  */
 export function badText(alarm, { limit, is_limit_a_number }) {
+  if ("counts_above" in alarm) return `above ${limit} within ${timeText(alarm.within_nano)}`;
   if (is_limit_a_number) return `${"above" in alarm ? "above" : "below"} ${limit}`;
   return "is_not_text" in alarm ? `not ${limit}` : limit;
 }

@@ -1,5 +1,6 @@
 // The alarms that ring, on top of Home: what, since when, and a button that mutes.
 
+import { limitOf } from "../alarms/numbers.js";
 import { badText, linkTo, MuteButton, RINGING_SHOWN, sinceText, useFirstRinging } from "../alarms/ringing.js";
 import * as format from "../format.js";
 import { classes, ErrorLine } from "../ui/parts.js";
@@ -20,7 +21,7 @@ function ringingSentence(alarm, series, now) {
   if (alarm.silent_nano) return phase === "recovering" ? "sends again" : `silent ${since}`;
   // The text and the word of a state stand before this sentence already, as the value.
   if (phase === "bad" && !wording.is_limit_a_number && !("is_not_text" in alarm)) return since;
-  const number = format.described(alarm.above ?? alarm.below, { unit: wording.unit }, LIMIT_DIGITS);
+  const number = format.described(limitOf(alarm), { unit: wording.unit }, LIMIT_DIGITS);
   const bad = badText(alarm, wording.is_limit_a_number ? { ...wording, limit: number } : wording);
   if (phase === "recovering") return `was ${bad}, good again ${since}`;
   return phase === "was_bad" ? `was ${bad}, not good ${since}` : `${bad} ${since}`;

@@ -1,0 +1,108 @@
+"""Judges silences by device. The state has an instance for each sensor, and one device may have many sensors.
+
+A Tasmota plug sends `SENSOR` all day and `INFO1` once. So only the sensor that was heard last rings for its device, and
+a reading of any other one ends that.
+
+Invariant: devices come from descriptions, which `apply` must not read. So the leader decides, and the log has only its
+turns. The table of devices is a cache, which is made a slice at a time when a silence is due or rings. Loop thread
+only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator, Sequence
+from typing import Final
+
+from appliance.devices.descriptions import SLICE_SERIES, Descriptions
+from appliance.node.alarms.wording import WordedState
+from appliance.state.alarms.instances import AlarmInstance
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+
+PAUSE_NS: Final = SECOND_NS
+PAUSE_PER_SENSOR_NS: Final = 10 * MILLISECOND_NS
+"""The least time between two searches for changed descriptions. Each new series counts as such a change."""
+
+
+class SilentDevices:
+    def __init__(self) -> None:
+        self._device_of: dict[str, str] = {}
+        self._sensors_of: dict[str, list[str]] = {}
+        self._search: Iterator[bool] | None = None
+        self._links_version = -1
+        self._descriptions_version: Hashable = None
+        self._paused_until_ns = 0
+
+    def search_some(self) -> bool:
+        """Describe the next sensors. Return whether a search goes on."""
+        if self._search is not None and not next(self._search, False):
+            self._search = None
+        return self._search is not None
+
+    def knows(self, state: WordedState, silences: Sequence[AlarmInstance], elapsed_ns: int) -> bool:
+        """Return whether the devices of these instances are known. If not, a search has begun."""
+        if self._search is not None:
+            return False
+        version = Descriptions(state).version
+        if (
+            self._links_version != state.alarms.links_version
+            or (self._descriptions_version != version and elapsed_ns >= self._paused_until_ns)
+            or any(one.key[1] not in self._device_of for one in silences)
+        ):
+            self._links_version = state.alarms.links_version
+            self._descriptions_version = version
+            self._paused_until_ns = elapsed_ns + PAUSE_NS + PAUSE_PER_SENSOR_NS * len(state.alarms.instances)
+            self._search = self._describe(state)
+        return not self.search_some()
+
+    def speakers(self, state: WordedState, due: Sequence[AlarmInstance]) -> set[AlarmInstance]:
+        """Return the instance that may ring for the device of each due one. A device that rings already has none."""
+        return {
+            max(group, key=_recency)
+            for group, _ in self._by_device(state, due)
+            if not any(one.is_ringing for one in group)
+        }
+
+    def revived(
+        self, state: WordedState, ringing: Sequence[AlarmInstance], elapsed_ns: int
+    ) -> list[AlarmInstance]:
+        """Return those ringing instances whose device has sent under another sensor since, and is not silent again."""
+        found: list[AlarmInstance] = []
+        for group, own in self._by_device(state, ringing):
+            heard_ns = max(
+                (one.since_ns for one in group if not (one.is_bad or one.silent_before_ns)), default=0
+            )
+            found += [one for one in own if max(one.since_ns, elapsed_ns - one.rule.for_ns) < heard_ns]
+        return found
+
+    def _by_device(
+        self, state: WordedState, silences: Sequence[AlarmInstance]
+    ) -> Iterator[tuple[list[AlarmInstance], list[AlarmInstance]]]:
+        """Yield for each alarm and device of these instances all of its instances, and those among the given."""
+        given: dict[tuple[str, str], list[AlarmInstance]] = {}
+        for instance in silences:
+            given.setdefault((instance.key[0], self._device_of[instance.key[1]]), []).append(instance)
+        for (alarm, device), own in given.items():
+            keys = ((alarm, sensor, "") for sensor in self._sensors_of[device])
+            yield list(filter(None, map(state.alarms.instances.get, keys))), own
+
+    def _describe(self, state: WordedState) -> Iterator[bool]:
+        descriptions = Descriptions(state)
+        device_of: dict[str, str] = {}
+        sensors_of: dict[str, list[str]] = {}
+        for instance in list(state.alarms.instances.values()):
+            sensor = instance.key[1]
+            if not instance.rule.is_silence or sensor in device_of:
+                continue
+            # After a start, the links have yet to find a metric of the sensor.
+            while not instance.named_by and not state.alarms.is_linked:
+                yield True
+            device_of[sensor] = descriptions.describe(sensor, instance.named_by).device
+            sensors_of.setdefault(device_of[sensor], []).append(sensor)
+            if not len(device_of) % SLICE_SERIES:
+                yield True
+        self._device_of = device_of
+        self._sensors_of = sensors_of
+
+
+def _recency(instance: AlarmInstance) -> tuple[int, str]:
+    return instance.since_ns - instance.silent_before_ns, instance.key[1]

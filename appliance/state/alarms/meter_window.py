@@ -1,0 +1,110 @@
+"""The amount that one meter counted lately, for a rule with COUNTS_ABOVE.
+
+A reading counts what the aggregate `increase` gives it (tsdb/query/increase.py). That may depend on the three readings
+after it, so the newest readings are kept. The amounts of older ones are added up in PARTS parts of the window.
+
+The window ends at the newest reading, by that reading's own time, so readings that waited in a queue are no burst.
+From that reading's arrival on it moves with the state's elapsed time, because many meters send nothing at rest.
+
+Invariant: it holds at most 7 readings and PARTS + 1 sums. A part leaves with its oldest reading, so the count is never
+too high. Sums are added from left to right, which gives every machine the same bits. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from appliance.state.alarms.changes import Floats
+from appliance.times.nanoseconds import TIME_MIN
+from appliance.tsdb.encoding.columns import Times
+from appliance.tsdb.query.increase import counted_so_far
+from raftberry.internal.v1 import command_pb2
+
+PARTS: Final = 60
+DECIMALS: Final = 6
+"""The decimals of a count. With all of them, the rise from 0.1 to 0.4 would pass a limit of 0.3."""
+
+Record = command_pb2.WatchRecord.Meter
+
+
+class MeterWindow:
+    def __init__(self, within_ns: int, record: Record | None = None) -> None:
+        record = record or Record()
+        self.within_ns = within_ns
+        self._times: Times = np.array(record.times, np.int64)
+        self._values: Floats = np.array(record.values, np.float64)
+        """The newest readings. What the first one counted is in the parts."""
+
+        self._part_times: Times = np.array(record.part_times, np.int64)
+        self._part_counts: Floats = np.array(record.part_counts, np.float64)
+        self._arrived_ns = record.arrived_nano
+        self._totals: list[tuple[int, float]] = []
+        """For each amount, the newest first: the elapsed time at which it leaves, and its sum with all newer ones."""
+
+        if len(self._times):
+            self._add_up(counted_so_far(self._values)[0])
+
+    def add(self, times: Times, values: Floats, *, horizon: int, elapsed_ns: int) -> None:
+        """Take readings in the order of arrival. A late one is left out, and one of the newest time replaces it."""
+        if len(self._times) and self._times[-1] > horizon:
+            # The clock of an earlier leader was ahead.
+            self._times, self._values = self._times[:0], self._values[:0]
+            self._part_times, self._part_counts = self._times, self._values
+            self._totals = []
+        is_finite = np.isfinite(values)
+        if not is_finite.any():
+            return
+        times = np.concatenate((self._times, times[is_finite]))
+        values = np.concatenate((self._values, values[is_finite]))
+        kept = np.flatnonzero(times == np.maximum.accumulate(times))
+        kept = kept[np.append(times[kept[1:]] != times[kept[:-1]], True)]
+        times, values = times[kept], values[kept]
+        if not len(self._times) or times[-1] > self._times[-1]:
+            self._arrived_ns = elapsed_ns
+        counts, settled_count = counted_so_far(values)
+        self._times, self._values = times[settled_count:].copy(), values[settled_count:].copy()
+        self._settle(times[1 : settled_count + 1], counts[:settled_count])
+        self._add_up(counts[settled_count:])
+
+    def count(self, elapsed_ns: int) -> float | None:
+        """Return what the window holds at a time, or None before the first reading."""
+        if not len(self._times):
+            return None
+        elapsed_ns = max(elapsed_ns, self._arrived_ns)
+        return next((total for leaves_ns, total in reversed(self._totals) if leaves_ns > elapsed_ns), 0.0)
+
+    def falls_to_ns(self, amount: float) -> int:
+        """Return the elapsed time from which the count is at most this amount, if no reading comes."""
+        return next((leaves_ns for leaves_ns, total in self._totals if total > amount), self._arrived_ns)
+
+    def record(self) -> Record:
+        return Record(
+            times=self._times.tolist(),
+            values=self._values.tolist(),
+            part_times=self._part_times.tolist(),
+            part_counts=self._part_counts.tolist(),
+            arrived_nano=self._arrived_ns,
+        )
+
+    def _settle(self, times: Times, counts: Floats) -> None:
+        """Add amounts that no later reading can change to the parts, and drop the parts that have left."""
+        times = np.concatenate((self._part_times, times))
+        counts = np.concatenate((self._part_counts, counts))
+        is_kept = (counts > 0) & (times > max(self._times.item(-1) - self.within_ns, TIME_MIN))
+        times = times[is_kept]
+        _, firsts, parts = np.unique(
+            times // -(-self.within_ns // PARTS), return_index=True, return_inverse=True
+        )
+        self._part_times = times[firsts]
+        self._part_counts = np.bincount(parts, counts[is_kept]).astype(np.float64)
+
+    def _add_up(self, newest_counts: Floats) -> None:
+        times = np.concatenate((self._part_times, self._times[1:]))[::-1]
+        with np.errstate(over="ignore"):
+            totals = np.concatenate((self._part_counts, newest_counts))[::-1].cumsum().round(DECIMALS)
+        shift_ns = self._arrived_ns + self.within_ns - self._times.item(-1)
+        self._totals = [
+            (time + shift_ns, total) for time, total in zip(times.tolist(), totals.tolist(), strict=True)
+        ]

@@ -1,0 +1,39 @@
+"""The reference for what a meter counted. It keeps every reading, and counts them anew for each question."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+
+class MeterReference:
+    def __init__(self, within_ns: int) -> None:
+        self._within_ns = within_ns
+        self._readings: list[tuple[int, float]] = []
+        self._arrived_ns = 0
+
+    def add(self, readings: Iterable[tuple[int, float]], horizon: int, elapsed_ns: int) -> None:
+        if self._readings and self._readings[-1][0] > horizon:
+            self._readings = []
+        for time, value in readings:
+            if not self._readings or time > self._readings[-1][0]:
+                self._readings.append((time, value))
+                self._arrived_ns = elapsed_ns
+            elif time == self._readings[-1][0]:
+                self._readings[-1] = time, value
+
+    def count(self, elapsed_ns: int) -> float:
+        if not self._readings:
+            return 0.0
+        start = self._readings[-1][0] + elapsed_ns - self._arrived_ns - self._within_ns
+        return float(sum(amount for time, amount in self._amounts() if time > start))
+
+    def _amounts(self) -> Iterator[tuple[int, float]]:
+        """Go on with the lowest of four readings that is at most a tenth above the total, or else with the next."""
+        readings = self._readings
+        place = 0
+        while following := range(place + 1, min(place + 5, len(readings))):
+            total = readings[place][1]
+            fitting = [one for one in following if total <= readings[one][1] <= total + total / 10]
+            place = min(fitting, key=lambda one: readings[one][1], default=place + 1)
+            time, value = readings[place]
+            yield time, value if value < total * 0.9 else max(value - total, 0)

@@ -1,0 +1,85 @@
+"""An alarm that is replaced or deleted while it rings or is muted."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from appliance import features
+from appliance.state.alarms.operations import delete_alarm, mute_alarm, set_alarm, set_alarm_target
+from appliance.state.alarms.rules import Target
+from appliance.state.alarms.texts import sentence
+from tests.state.alarms.home import FREEZER, MINUTE, SILENT, DatedHome
+
+WARM = replace(FREEZER, for_ns=0)
+
+
+def ringing_home(level: int = features.LEVEL) -> DatedHome:
+    home = DatedHome(WARM, level=level)
+    home.done(home.apply(set_alarm_target(Target("broker", "mqtt", "mqtt:home/alarms"))))
+    home.read(-5.0)
+    return home
+
+
+def told(home: DatedHome) -> list[tuple[bool, list[str]]]:
+    """Return the events after the first one that have messages."""
+    home.wait(0)
+    events = list(home.state.alarms.events.by_id.values())[1:]
+    return [(one.ringing, [notice.target for notice in one.notices]) for one in events if one.notices]
+
+
+@pytest.mark.parametrize("edit", [set_alarm(replace(WARM, limit=-2.0)), delete_alarm(WARM.name)])
+def test_only_the_broker_is_told_of_the_end(edit) -> None:
+    home = ringing_home()
+    home.done(home.apply(edit))
+    assert told(home) == [(False, ["broker"])]
+    assert (
+        sentence(home.state.alarms.events.by_id[2])
+        == "freezer temperature: the alarm was deleted or set anew"
+    )
+    assert not home.state.alarms.told_names("broker")
+
+
+def test_a_broker_that_is_no_target_any_more_is_not_told_that_the_new_alarm_rings() -> None:
+    home = ringing_home()
+    home.done(home.apply(set_alarm(replace(WARM, to=("phone",)))))
+    assert told(home) == [(False, ["broker"]), (True, ["phone"])]
+    assert not home.state.alarms.told_names("broker")
+
+
+def test_a_mute_until_it_is_over_outlasts_an_edit_and_no_more() -> None:
+    home = ringing_home()
+    home.read(-11.0)
+    home.done(home.apply(mute_alarm(WARM.name), set_alarm(replace(WARM, limit=-8.0))))
+    home.checkpoint()
+    home.restart()
+    home.read(-5.0)
+    assert told(home) == [(False, ["broker"])]
+    home.read(-18.0)
+    home.wait(MINUTE)
+    home.read(-5.0)
+    assert told(home)[1:] == [(True, ["broker", "phone"])]
+
+
+def test_a_mute_for_a_time_outlasts_an_edit_that_ends_the_ringing() -> None:
+    home = ringing_home()
+    home.done(home.apply(mute_alarm(WARM.name, for_ns=60 * MINUTE), set_alarm(replace(WARM, limit=-2.0))))
+    home.read(3.0)
+    home.wait(59 * MINUTE)
+    assert told(home) == [(False, ["broker"])]
+    assert [event.reminder for event in home.wait(MINUTE)] == [True]
+
+
+def test_a_muted_silence_stays_muted() -> None:
+    home = DatedHome(SILENT)
+    home.wait(15 * MINUTE)
+    home.done(home.apply(mute_alarm(SILENT.name), set_alarm(replace(SILENT, for_ns=MINUTE))))
+    home.wait(15 * MINUTE)
+    assert told(home) == []
+
+
+def test_a_cluster_of_an_earlier_level_forgets_the_mute_and_tells_no_broker() -> None:
+    home = ringing_home(features.EDITED_ALARMS - 1)
+    home.done(home.apply(mute_alarm(WARM.name, for_ns=60 * MINUTE), set_alarm(WARM)))
+    assert told(home) == [(True, ["broker", "phone"])]

@@ -1,0 +1,176 @@
+"""Alarms on what a meter counted."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from itertools import pairwise
+
+import numpy as np
+import pytest
+
+from appliance import limits
+from appliance.model import Verdict
+from appliance.state.alarms.meter_window import PARTS, MeterWindow
+from appliance.state.alarms.operations import set_alarm, turn_alarms
+from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.alarms.texts import sentence
+from appliance.tsdb.encoding.columns import Columns
+from appliance.tsdb.query.increase import increments
+from tests.state.alarms.batches import Reading, write_batch
+from tests.state.alarms.home import LEADER, MINUTE, NOW, SECOND, YEAR_2036, DatedHome
+from tests.state.fakes import write
+
+HOUR = 60 * MINUTE
+TAP = Rule("tap", "water*", "total", Condition.COUNTS_ABOVE, 200.0, 200.0, within_ns=HOUR)
+
+
+class Meter(DatedHome):
+    def shows(self, *values: float, every_ns: int = MINUTE) -> None:
+        """Write readings that end now, as one batch."""
+        self.wait(every_ns)
+        first = self.unix_ns - (len(values) - 1) * every_ns
+        readings = [
+            Reading("water", "total", first + n * every_ns, float(one)) for n, one in enumerate(values)
+        ]
+        self.done(self.apply(write_batch(self.state, readings)))
+
+    def history(self) -> list[str]:
+        return [sentence(one).removeprefix("water total ") for one in self.state.alarms.events.by_id.values()]
+
+
+@pytest.mark.parametrize(
+    ("values", "counted"),
+    [
+        ((5000, 5100, 5200), None),
+        ((5000, 5100, 5200.5), "200.5"),
+        ((5000, 5100, 10, 120), "220"),
+        ((5000, 0, 0, 0, 5001, 5002), None),
+        ((5000, 4999, float("nan"), float("inf"), 5100), None),
+        ((0.1, 100.2, 200.1), None),
+    ],
+)
+def test_a_meter_rings_above_its_limit_through_restarts_and_not_for_glitches(values, counted) -> None:
+    home = Meter(TAP)
+    for value in values:
+        home.shows(value)
+    assert home.history() == ([f"counted {counted} within 1 h, above 200"] if counted else [])
+
+
+def test_an_alarm_ends_without_a_reading_when_the_window_has_moved_on() -> None:
+    home = Meter(TAP)
+    for value in (5000, 5150, 5300):
+        home.shows(value)
+    home.checkpoint()
+    home.restart()
+    (instance,) = home.state.alarms.instances.values()
+    home.wait(59 * MINUTE - SECOND)
+    assert instance.is_bad
+    home.wait(SECOND)
+    assert instance.is_recovering
+    home.wait(MINUTE)
+    assert home.history()[1:] == ["is back at 0 within 1 h"]
+
+
+def test_readings_that_waited_in_a_queue_are_no_burst() -> None:
+    home = Meter(TAP)
+    home.shows(*range(5000, 8000, 30), every_ns=10 * MINUTE)
+    assert home.history() == []
+
+
+def test_late_and_future_readings_count_nothing() -> None:
+    home = Meter(TAP)
+    home.shows(5000)
+    for time in (NOW - HOUR, YEAR_2036):
+        home.done(home.apply(write([time], [5400.0], "water", "total")))
+        home.done(
+            home.apply(write_batch(home.state, [Reading("water", "total", time + n, 5400.0) for n in (1, 2)]))
+        )
+    home.shows(5001)
+    assert home.history() == []
+
+
+def test_a_new_alarm_counts_from_the_present_reading_and_an_edit_keeps_the_count() -> None:
+    home = Meter()
+    home.shows(4000, 5000)
+    home.done(home.apply(set_alarm(TAP)))
+    home.shows(5150)
+    home.done(home.apply(set_alarm(replace(TAP, limit=100.0, until=100.0))))
+    home.wait(0)
+    assert home.history() == ["counted 150 within 1 h, above 100"]
+
+
+def test_a_turn_for_a_lapse_that_a_reading_put_off_does_not_ring_early() -> None:
+    home = Meter(replace(TAP, for_ns=2 * HOUR))
+    home.shows(5000, 5300)
+    turn = turn_alarms(home.state.alarms.instances.values(), LEADER)
+    home.shows(5600)
+    home.done(home.apply(turn))
+    assert home.history() == []
+
+
+def test_a_restart_at_any_reading_gives_the_same_state() -> None:
+    rng = random.Random(1)
+    steady, restarted = Meter(TAP), Meter(TAP)
+    for _ in range(60):
+        values = [rng.choice((0, 100, 105, 108, 300, 310)) for _ in range(rng.randint(1, 3))]
+        for home in (steady, restarted):
+            home.shows(*values, every_ns=7 * MINUTE)
+        restarted.checkpoint()
+        restarted.restart()
+        assert steady.hash() == restarted.hash()
+    assert steady.history()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_window_counts_what_the_aggregate_does_in_bounded_space(seed: int) -> None:
+    rng = np.random.default_rng(seed)
+    values = rng.integers(0, 9, 3000).cumsum() % 4000 * (rng.random(3000) > 0.05) * 1.0
+    times = NOW + np.arange(3000) * 5 * SECOND
+    window = MeterWindow(HOUR)
+    cuts = [0, *sorted(rng.choice(np.arange(2, 3000), 150, replace=False)), 3000]
+    for begin, end in pairwise(cuts):
+        window.add(times[begin:end], values[begin:end], horizon=YEAR_2036, elapsed_ns=0)
+        counted = np.concatenate(
+            [one.values for one in increments(iter([Columns(times[:end], values[:end])]))]
+        )
+        ages = times[end - 1] - times[1:end]
+        assert counted[ages < HOUR - HOUR // PARTS].sum() <= window.count(0) <= counted[ages < HOUR].sum()
+        assert len(window.record().times) <= 7
+        assert len(window.record().part_times) <= PARTS + 1
+
+
+def test_the_meters_of_all_alarms_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ALARM_METERS_MAX", 2)
+    home = Meter(TAP)
+    for number in range(3):
+        assert home.state.alarms.rules["tap"].left_out is None
+        home.done(home.apply(write([NOW], [1.0], f"water{number}", "total")))
+    assert home.state.alarms.rules["tap"].left_out == ("water2", "total")
+    assert home.apply(set_alarm(TAP)).results[0].verdict is not Verdict.APPLIED
+    home.done(home.apply(set_alarm(replace(TAP, sensor="water[01]"))))
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_taken"),
+    [
+        ({"within_ns": 10 * SECOND - 1}, False),
+        ({"within_ns": 10 * SECOND}, True),
+        ({"within_ns": 720 * HOUR}, True),
+        ({"within_ns": 720 * HOUR + 1}, False),
+        ({"until": -1.0}, False),
+        ({"until": 201.0}, False),
+    ],
+)
+def test_a_window_and_its_limits_must_make_sense(changes, is_taken) -> None:
+    assert (
+        Meter().apply(set_alarm(replace(TAP, **changes))).results[0].verdict is Verdict.APPLIED
+    ) is is_taken
+
+
+def test_a_wrong_reading_that_its_own_request_takes_back_does_not_ring() -> None:
+    home = Meter(TAP)
+    home.shows(5000)
+    home.wait(MINUTE)
+    home.shows(9000, 5001, every_ns=SECOND)
+    assert home.history() == []
