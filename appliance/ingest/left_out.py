@@ -1,6 +1,7 @@
 """Input that was not stored: counted for the metrics, and logged once an hour.
 
-Invariant: for each reason the log gets one example an hour, short and without control characters. Loop thread only.
+Invariant: for each reason the log gets one example an hour, short and without control characters. An example quotes
+no text of a payload, because programs publish their configuration with its passwords. Loop thread only.
 """
 
 from __future__ import annotations
@@ -9,6 +10,8 @@ import logging
 import time
 from collections import Counter
 from typing import Final
+
+from appliance.node.status.arrivals import without_tokens
 
 log = logging.getLogger(__name__)
 
@@ -83,7 +86,7 @@ class LeftOut:
 
     def _say(self) -> None:
         parts = [f"{source}.{reason}={count}" for (source, reason), count in sorted(self._unsaid.items())]
-        examples = [ascii(example) for _, example in sorted(self._examples.items())]
+        examples = [ascii(without_tokens(example)) for _, example in sorted(self._examples.items())]
         log.warning("not stored %s examples=%s", " ".join(parts), " ".join(examples))
         self._unsaid.clear()
         self._examples.clear()

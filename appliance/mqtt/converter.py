@@ -340,7 +340,7 @@ class MessageConverter:
     def _count_omissions(self, topic: str, found: ParsedMessage) -> None:
         for reason, count in found.counts.items():
             first = next((each for each in found.omissions if each.reason == reason), None)
-            self._left_out.add(MQTT, reason, count, f"{topic} {first.path}: {first.text}" if first else topic)
+            self._left_out.add(MQTT, reason, count, f"{topic} {first.path}" if first else topic)
 
     def _exists(self, spelled: Series, is_text: bool) -> bool:
         return self._has(_key(kept_name(self._node.state.keeps_spelling, *spelled), is_text=is_text))

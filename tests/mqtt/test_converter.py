@@ -16,6 +16,7 @@ from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.problems import SHOWN_S, SILENT_AFTER_S, STALE_MAX, SetAsideTopics, SilentFilters
 from appliance.mqtt.reading_times import REMEMBERED_MAX, ArrivalTimes
 from appliance.mqtt.source.subscriber import PENDING_VALUES_MAX
+from appliance.node.access.tokens import TOKEN_PREFIX
 from appliance.tsdb.encoding.series_keys import names_of
 from tests.ingest.fake_node import NOW_NS
 from tests.mqtt.recording import FakeNode, received, recorder_for
@@ -359,3 +360,9 @@ async def test_a_series_is_looked_up_once_while_the_cache_has_it(
         assert {value for _, value in node.readings(topic, "y")} == {ord(topic)}
         assert {value for _, value in node.readings(topic, "z", is_text=True)} == {topic}
     assert lookups.call_count == (4 if names_max > 6 else 10)
+
+
+async def test_the_log_quotes_no_text_that_was_left_out(caplog: pytest.LogCaptureFixture) -> None:
+    await recorded(FakeNode(), message(f"{TOKEN_PREFIX}hush/bridge/info", {"config": {"password": "hush"}}))
+    assert "config.password" in caplog.text
+    assert "hush" not in caplog.text

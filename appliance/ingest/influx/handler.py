@@ -227,10 +227,11 @@ class WriteEndpoints:
             if options.sequence is not None and start < len(body):
                 raise too_much_for_a_sequence()
             if reader.text_count:
-                losses.add(TEXT, reader.text_count, f"too long or not UTF-8: {_shown(reader.first_text)}")
+                measurement = _shown(reader.first_text.partition(b" ")[0])
+                losses.add(TEXT, reader.text_count, f"too long or not UTF-8: a text of {measurement}")
             if reader.first_unreadable is not None:
                 line, reason = reader.first_unreadable
-                losses.add(UNREADABLE, reader.unreadable_count, _shown(line))
+                losses.add(UNREADABLE, reader.unreadable_count, f"a line does not parse: {reason}")
                 complaint = complaint or f"{_UNPARSED} '{_shown(line)}': {reason}"
             with self._queue.storing(reader.size_bytes):
                 await take(reader.take(), known)

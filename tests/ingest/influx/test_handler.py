@@ -373,6 +373,13 @@ async def test_a_number_that_cannot_make_a_write_count_once_is_refused(
     assert server.node.operations == []
 
 
+async def test_the_log_quotes_no_line_that_does_not_parse(caplog: pytest.LogCaptureFixture) -> None:
+    server = Server()
+    assert (await server.write(b"password: hush")).status_code == 400
+    assert "a line does not parse" in caplog.text
+    assert "hush" not in caplog.text
+
+
 def test_input_that_was_left_out_is_logged_once_an_hour(caplog: pytest.LogCaptureFixture) -> None:
     left_out = LeftOut()
     for number in range(3):
