@@ -177,6 +177,8 @@ function SeriesForm({ answer }) {
         <${Field} label="Word for 0" ...${field("zero")} />
         <${Field} label="Word for 1" ...${field("words")} />
       <//>
+    </div>
+    <div hidden=${is_text || meant.kind !== "state"}>
       <${Field} label="Words for other numbers" name="number_words" multiline hint="One in a line, such as 22 = open" />
     </div>
     <div>
