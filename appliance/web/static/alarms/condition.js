@@ -108,7 +108,15 @@ export function conditionOf(values) {
 export function nameEnding({ condition, text }, series) {
   const [zero, one] = series?.words ?? [];
   /** @type {Record<string, string | undefined>} */
-  const endings = { zero, one, above: "too high", below: "too low", counts_above: "counts too much", is_text: text, is_not_text: `not ${text}` };
+  const endings = {
+    zero,
+    one,
+    above: "too high",
+    below: "too low",
+    counts_above: "counts too much",
+    is_text: text,
+    is_not_text: `not ${text}`,
+  };
   return endings[condition] ?? "silent";
 }
 
