@@ -20,6 +20,7 @@ from appliance.notify.requests import body_of, url_of
 from appliance.notify.smtp import send_mail
 from appliance.state.alarms.push_urls import PUSH_KINDS
 from appliance.util.addresses import is_loopback, split_address
+from appliance.util.tls_trust import client_context
 
 log = logging.getLogger(__name__)
 
@@ -120,7 +121,7 @@ def webhook_sender(
 
 def trusted_authorities(environment: Mapping[str, str]) -> ssl.SSLContext:
     """Return a context that trusts the system's authorities, and those of SSL_CERT_FILE and SSL_CERT_DIR."""
-    trusted = ssl.create_default_context(capath=CERTIFICATES)
+    trusted = client_context(capath=CERTIFICATES)
     if folders := environment.get("SSL_CERT_DIR"):
         trusted.load_verify_locations(capath=folders)
     if file := environment.get("SSL_CERT_FILE"):

@@ -22,6 +22,7 @@ from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX
 from appliance.mqtt.source.inbox import Inbox
 from appliance.node.status.arrivals import NAME_CHARACTERS_MAX, Sender, Way
 from appliance.util.mqtt_address import TOPIC_BYTES_MAX, BrokerAddress
+from appliance.util.tls_trust import client_context
 
 KEEPALIVE_S: Final = 15
 """A broken connection is detected after twice this time."""
@@ -281,6 +282,6 @@ def _send_without_delay(_client: Client, _data: Any, opened: Any) -> None:
 
 def _trusting(broker: BrokerAddress) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cafile=broker.ca or None, cadata=broker.ca_pem or None)
+        return client_context(cafile=broker.ca or None, cadata=broker.ca_pem or None)
     except OSError as error:
         raise ValueError(f"{broker.ca or 'its CA'}: {error.strerror or error}") from error

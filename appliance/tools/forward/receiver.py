@@ -19,6 +19,7 @@ from urllib.parse import parse_qsl, unquote, urlencode
 from appliance import __version__
 from appliance.tools.forward.lines import Dialect
 from appliance.tools.influx_address import PORT, basic_login, split_address
+from appliance.util.tls_trust import client_context
 
 RESPONSE_TIMEOUT_S: Final = 60.0
 """A database on an old machine may merge files for long before it answers."""
@@ -122,7 +123,7 @@ class Connection:
             self._headers["Authorization"] = receiver.authorization
         self._trusted: ssl.SSLContext | None = None
         if receiver.scheme == "https":
-            self._trusted = ssl.create_default_context(cafile=receiver.authority)
+            self._trusted = client_context(cafile=receiver.authority)
         self._connection: http.client.HTTPConnection | None = None
         self.break_count = 0
         """How often the receiver was away or ended a connection. It may have restarted then."""

@@ -23,6 +23,7 @@ from appliance.times.nanoseconds import DAY_NS
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.influx_address import PORT, basic_login, split_address
+from appliance.util.tls_trust import client_context
 
 ROWS_AT_ONCE: Final = 10_000
 RESPONSE_S_MAX: Final = 300
@@ -120,8 +121,12 @@ class _Server:
     """Asks InfluxDB."""
 
     def __init__(self, database: Database, password: str) -> None:
-        kind = http.client.HTTPSConnection if database.is_encrypted else http.client.HTTPConnection
-        self._connection = kind(database.host, database.port, timeout=RESPONSE_S_MAX)
+        host, port = database.host, database.port
+        self._connection = (
+            http.client.HTTPSConnection(host, port, timeout=RESPONSE_S_MAX, context=client_context())
+            if database.is_encrypted
+            else http.client.HTTPConnection(host, port, timeout=RESPONSE_S_MAX)
+        )
         self._headers: dict[str, str] = {}
         if database.user:
             self._headers["Authorization"] = basic_login(database.user, password)

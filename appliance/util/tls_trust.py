@@ -1,0 +1,18 @@
+"""The trust in the certificates of other programs' servers: brokers, alarm targets and InfluxDB."""
+
+from __future__ import annotations
+
+import ssl
+
+
+def client_context(
+    *, cafile: str | None = None, capath: str | None = None, cadata: str | None = None
+) -> ssl.SSLContext:
+    """Return ssl's default context, which takes a home-made CA on every version of Python. Raise OSError.
+
+    Python 3.13 refuses a CA without the extension keyUsage, and `openssl req -x509` makes such a one. Chain, dates
+    and host name are still checked.
+    """
+    context = ssl.create_default_context(cafile=cafile, capath=capath, cadata=cadata)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
