@@ -56,9 +56,14 @@ async def query(request: Request) -> Response:
     return JSONResponse({"results": [result]}, headers=HEADERS)
 
 
-async def flux(_request: Request) -> Response:
-    """Refuse a query in Flux."""
-    return json_response(400, f"Raftberry does not understand Flux: {_USE_INFLUXQL}")
+async def flux(request: Request) -> Response:
+    """Refuse a query in Flux.
+
+    Chronograf probes with a request that has no content type, and offers Flux if the answer's type is JSON. So a
+    probe gets the type with which InfluxDB 1 says that Flux is off.
+    """
+    headers = {} if "content-type" in request.headers else {"Content-Type": "text/plain; charset=utf-8"}
+    return json_response(400, f"Raftberry does not understand Flux: {_USE_INFLUXQL}", headers)
 
 
 async def query_v3(_request: Request) -> Response:

@@ -122,3 +122,14 @@ async def test_grafana_recognises_influxdb_1() -> None:
     headers = (await Server().http.get("/ping")).headers
     assert headers["x-influxdb-build"] == "OSS"
     assert headers["x-influxdb-version"].startswith("1.")
+
+
+@pytest.mark.parametrize(
+    ("headers", "content_type"),
+    [({}, "text/plain; charset=utf-8"), ({"content-type": "application/vnd.flux"}, "application/json")],
+)
+async def test_chronografs_probe_for_flux_is_not_answered_as_json(headers: dict, content_type: str) -> None:
+    app = make_app(Server(is_token_required=True).writing, Counter())
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://pi") as http:
+        answer = await http.post("/api/v2/query", headers=headers)
+    assert (answer.status_code, answer.headers["content-type"]) == (400, content_type)
