@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from appliance.times.calendar_windows import Step, find_zone, parse_step
+from appliance.times.calendar_windows import Step, find_zone, parse_step, zone_names
 from appliance.times.iso import BareNumber, date_in_digits, lacks_zone, read_time
 from appliance.times.text import format_time
 from appliance.util.units import parse_duration
@@ -31,7 +31,11 @@ class TimeType(click.ParamType[int]):
         zone = ctx.meta.get(_ZONE) if ctx else None
         try:
             found = read_time(
-                text, now_unix_nano=time.time_ns(), zone=zone, number=BareNumber.SECONDS_OR_NANOSECONDS
+                text,
+                now_unix_nano=time.time_ns(),
+                zone=zone,
+                number=BareNumber.SECONDS_OR_NANOSECONDS,
+                other_zones=([None], map(find_zone, zone_names())),
             )
         except ValueError as error:
             self.fail(str(error), param, ctx)

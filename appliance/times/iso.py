@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from datetime import UTC, date, datetime, tzinfo
 from enum import Enum
 from typing import Final
 
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.zone_labels import Zones, split_label
 from appliance.util.units import parse_duration
 
 TIME_UNIX_NANO_MIN: Final = -(2**63)
@@ -43,10 +45,18 @@ class BareNumber(Enum):
     """In HTTP."""
 
 
-def read_time(text: str, *, now_unix_nano: int, zone: tzinfo | None, number: BareNumber) -> int:
-    """Return the nanoseconds of a time in ISO 8601, a number, `now`, or an age such as `-1w`.
+def read_time(
+    text: str,
+    *,
+    now_unix_nano: int,
+    zone: tzinfo | None,
+    number: BareNumber,
+    other_zones: Iterable[Zones] = (),
+) -> int:
+    """Return the nanoseconds of a time in ISO 8601 or as tables print it, a number, `now`, or an age such as `-1w`.
 
-    zone: used for a time without a zone. None means UTC. ValueError says what is wrong.
+    zone: used for a time without a zone. None means UTC. A label such as CET is looked up in it, and then in each
+    group of other_zones. ValueError says what is wrong.
     """
     text = text.strip()
     if len(text) > TIME_CHARACTERS_MAX:
@@ -59,6 +69,8 @@ def read_time(text: str, *, now_unix_nano: int, zone: tzinfo | None, number: Bar
     elif digits := _NUMBER.fullmatch(text):
         found = _from_milliseconds(digits) if number is BareNumber.MILLISECONDS else _from_epoch(digits)
         hint = f"; numbers are {number.value}"
+    elif labelled := split_label(text, ([zone or UTC], *other_zones)):
+        found = parse_iso_time(*labelled)
     else:
         try:
             found = parse_iso_time(text, zone or UTC)
