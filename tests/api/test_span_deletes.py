@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from appliance.api.span_deletes import TRIES_MAX, delete_span
@@ -73,6 +75,23 @@ async def test_a_delete_gives_up_on_a_series_that_is_written_constantly(node: Me
     with pytest.raises(ConditionFailed, match="written to meanwhile"):
         await delete_span(node, "s", "m", Span(5, 99), deadline_ns=None)
     assert len(await times(node, "m")) == 3 + TRIES_MAX
+
+
+@pytest.mark.parametrize("values", [[1.0, 2.0, 3.0, 4.0], ["a", "b", "c", "d"]], ids=["numbers", "texts"])
+@pytest.mark.parametrize(
+    "deleted", [(3, 4), (4, 3), (1, 2), (2, 1), (2, 3, 4), (4, 1, 3), (1, 2, 3, 4)], ids=str
+)
+async def test_deletes_at_once_leave_the_ends_of_the_readings_that_stay(
+    node: MemoryNode, values: list, deleted: tuple[int, ...]
+) -> None:
+    readings = dict(enumerate(values, 1))
+    await node.store("s", "m", readings)
+    await asyncio.gather(*(delete_span(node, "s", "m", Span(at, at), deadline_ns=None) for at in deleted))
+    left = [at for at in readings if at not in deleted]
+    ends = [(one.first_time, one.last_time) for one in node.state.series("s", "m", include_text=True)]
+    assert ends == ([(left[0], left[-1])] if left else [])
+    latest = node.state.latest("s", "m", include_text=True)
+    assert [one.value for one in latest] == [readings[at] for at in left[-1:]]
 
 
 async def test_all_series_are_listed_once_however_many_match(
