@@ -46,10 +46,14 @@ class Context:
     """It is given back when the statement's answer is encoded."""
 
 
+class AnswerTooLarge(StatementError):
+    """A statement has more rows or values than an answer may have."""
+
+
 def check_size(row_count: int, column_count: int) -> None:
-    """Raise StatementError if a statement's answer is too large."""
+    """Raise AnswerTooLarge if a statement's answer is too large."""
     if row_count > ROWS_MAX or row_count * column_count > VALUES_MAX:
-        raise StatementError(
+        raise AnswerTooLarge(
             f"the answer has more than {ROWS_MAX} rows or {VALUES_MAX} values; take wider windows or a shorter time"
         )
 

@@ -105,4 +105,9 @@ async def _select(
             is_descending=bool(statement.newest_first),
             readable=readable_span(plan, now_ns),
         )
-        await budget.in_thread(partial(encode, select_tables(plan, workspace, epoch), planner.warnings))
+
+        def compute() -> None:
+            tables, warnings = select_tables(plan, workspace, epoch)
+            encode(tables, [*planner.warnings, *warnings])
+
+        await budget.in_thread(compute)

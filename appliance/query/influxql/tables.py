@@ -14,10 +14,11 @@ from zoneinfo import ZoneInfo
 import numpy as np
 
 from appliance.query.influxql.evaluation import Workspace
-from appliance.query.influxql.execution import Execution
 from appliance.query.influxql.lexer import UNITS_NS
+from appliance.query.influxql.open_ranges import rows_that_fit, warning_about
 from appliance.query.influxql.planning import Plan
 from appliance.query.influxql.results import VALUES_AT_ONCE, Row, Table
+from appliance.query.influxql.stored import Groups
 from appliance.query.points import Points
 from appliance.query.texts import Texts
 from appliance.query.values import Integers, Type, Values
@@ -27,18 +28,20 @@ _EPOCH_UNITS: Final = frozenset(("u", "µ", "ms", "s", "m", "h"))
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def select_tables(plan: Plan, workspace: Workspace, epoch: str) -> Iterator[Table]:
-    """Compute a statement, and yield a table for each group that has rows. Read each table before the next.
+def select_tables(plan: Plan, workspace: Workspace, epoch: str) -> tuple[Iterator[Table], list[str]]:
+    """Compute a statement. Return a table for each group that has rows, and warnings. Read each table before the next.
 
     Raises StatementError, NotApplied.
     """
-    execution = Execution(plan, workspace)
-    with np.errstate(all="ignore"):
-        points = next(execution.rows(), Points.none())
+    points, groups, span = rows_that_fit(plan, workspace)
+    warnings = [] if span is None else [warning_about(span)]
+    return _tables(plan, workspace, epoch, points, groups), warnings
+
+
+def _tables(plan: Plan, workspace: Workspace, epoch: str, points: Points, groups: Groups) -> Iterator[Table]:
     if not len(points):
         return
     workspace.memory.add(points.size_bytes)
-    groups = execution.groups
     ranks = -groups.ranks() if workspace.is_descending else groups.ranks()
     order = np.argsort(ranks[points.groups], kind="stable")
     write_times = time_format(epoch, plan.statement.zone)
