@@ -136,7 +136,7 @@ class NodeCore:
             self._snapshot_responses.send,
             clock,
         )
-        self.handover = Handover(self)
+        self.handover = Handover(self, lambda: self.housekeeping)
         self.changes = Changes(self, self.handover.begin)
         self.superseding = Superseding(self, hooks.on_outlived)
         self.levels = Levels(self, state_options.feature_level_max)
@@ -421,6 +421,7 @@ class NodeCore:
         self.sender.cycle()
         self.receiver.cycle()
         self.housekeeping.cycle()
+        self.handover.cycle(now)
         self.verification.cycle()
         self.alarms.cycle()
         self.notifications.cycle()

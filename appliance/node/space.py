@@ -101,6 +101,11 @@ class Space:
         """Used bytes at which writes are refused."""
         return WRITE_LIMIT_PERCENT * self.quota_bytes // 100
 
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether the disk has less free space than it must keep. The quota fills on all nodes, a disk on one."""
+        return self.disk_free_bytes is not None and self.disk_free_bytes < self._options().disk_free_bytes_min
+
     def refusal(self) -> str:
         """Return why operations that need space are refused. Empty if they are accepted."""
         options = self._options()
@@ -117,8 +122,8 @@ class Space:
                 f"store is {percent}% full ({self.used_bytes} bytes, limit {WRITE_LIMIT_PERCENT}%): refusing writes; "
                 f"raise storage.size_max or shorten retention; {what}"
             )
-        free = self.disk_free_bytes
-        if free is not None and free < options.disk_free_bytes_min:
+        if self.is_disk_full:
+            free = self.disk_free_bytes or 0
             return (
                 f"the disk has {free // MIB} MiB free (limit {options.disk_free_bytes_min // MIB} MiB, "
                 f"storage.disk_free_min): refusing writes; Raftberry uses {self.used_bytes // MIB} MiB of it, remove "

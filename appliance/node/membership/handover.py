@@ -5,19 +5,67 @@ Invariant: during a transfer nothing new is proposed or forwarded. Loop thread o
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
+from typing import Final
 
 from appliance.errors import ConditionFailed, NoLeader, NotApplied
 from appliance.model import MemberId
 from appliance.node.parts import NodeParts
+from appliance.node.upkeep.housekeeping import Housekeeping
+from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1 import peer_pb2
+
+FULL_DISK_RETRY_NS: Final = 10 * SECOND_NS
+"""The time between two attempts of a leader with a full disk to hand over."""
 
 
 class Handover:
-    def __init__(self, node: NodeParts) -> None:
+    def __init__(self, node: NodeParts, housekeeping: Callable[[], Housekeeping]) -> None:
         self._node = node
+        self._housekeeping = housekeeping
+        self._full_disk_retry_ns = 0
         self._asked = (0, MemberId(0))
         """The term and the follower of the last attempt."""
+
+    def cycle(self, now_ns: int) -> None:
+        """Hand over if this leader's disk is full and a majority has space. A full leader refuses all writes."""
+        node = self._node
+        house = self._housekeeping()
+        if not house.space.is_disk_full or not node.engine.has_committed_in_term:
+            return
+        if now_ns < self._full_disk_retry_ns and not node.writes.is_held:
+            return
+        with_space = sum(map(house.members_with_space.has_reported_space, self._answering_followers()))
+        if 2 * with_space > sum(member.is_voter for member in node.members.values()):
+            self._full_disk_retry_ns = now_ns + FULL_DISK_RETRY_NS
+            with suppress(NotApplied):
+                self.begin("")
+
+    def check_target(self, target: str) -> None:
+        """Refuse a transfer that waiting would not help, or that would stop all writes. Raises ConditionFailed."""
+        node = self._node
+        voters = {member.name: member.member_id for member in node.members.values() if member.is_voter}
+        if len(voters) == 1:
+            raise ConditionFailed(
+                f"{next(iter(voters))} is the only node that can lead: nothing was changed; "
+                "`sudo raftberry invite` adds another"
+            )
+        leader = node.engine.leader
+        if target not in voters or leader is None or self._lack_of_space(leader):
+            return
+        if reason := self._lack_of_space(voters[target]):
+            raise ConditionFailed(
+                f"{target} has no space, and as the leader it would refuse all writes: nothing was changed ({reason})"
+            )
+
+    def _lack_of_space(self, member: MemberId) -> str:
+        """Return why a member has no space. A follower knows that only of itself and of the leader."""
+        house = self._housekeeping()
+        if member == self._node.me.member_id:
+            return house.space.refusal()
+        is_current = self._node.engine.is_leader or member == self._node.engine.leader
+        return house.members_with_space.reason_of(member) if is_current else ""
 
     def begin(self, target: str) -> MemberId:
         """Ask a follower to take over, and return it.
@@ -37,6 +85,8 @@ class Handover:
             raise ConditionFailed(f"{target} is a learner and can't lead")
         if member is not None and not engine.is_connected(member.member_id):
             raise ConditionFailed(f"{target} is not connected to the leader and can't take over")
+        if target:
+            self.check_target(target)
         follower = self._choose_follower(None if member is None else member.member_id)
         if not self._node.writes.is_held:
             self._asked = (engine.term, follower)
@@ -45,21 +95,23 @@ class Handover:
         return follower
 
     def _choose_follower(self, named: MemberId | None) -> MemberId:
-        followers = [
-            follower for follower in self._node.engine.transfer_candidates() if self._answers(follower)
-        ]
+        followers = self._answering_followers()
         if named is not None:
             if named not in followers:
                 raise ConditionFailed("the node does not answer the leader, and can't take over")
             return named
         if not followers:
             raise ConditionFailed("no follower answers that could take over; the leader stays")
+        followers = [follower for follower in followers if not self._lack_of_space(follower)] or followers
         term, asked = self._asked
         if term != self._node.engine.term or asked not in followers:
             return followers[0]
         if self._node.writes.is_held:
             return asked
         return next((follower for follower in followers if follower != asked), asked)
+
+    def _answering_followers(self) -> list[MemberId]:
+        return [follower for follower in self._node.engine.transfer_candidates() if self._answers(follower)]
 
     def _answers(self, member: MemberId) -> bool:
         """Return whether a node was heard lately.

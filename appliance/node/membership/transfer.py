@@ -28,6 +28,8 @@ async def transfer_leadership(
     before = (core.engine.leader, core.engine.term)
     if core.leader_name() == target and target:
         return target, core.engine.term
+    if not is_leaving:
+        core.handover.check_target(target)
     reason = "no leader is known here"
     try:
         while core.clock.monotonic_ns() < deadline_ns:

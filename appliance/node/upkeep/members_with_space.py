@@ -21,10 +21,12 @@ class MembersWithSpace:
         self._full: dict[MemberId, tuple[str, int]] = {}
         """The reason of each member without space, and when it was reported."""
 
+        self._heard_ns: dict[MemberId, int] = {}
         self._disk_quotas_bytes: dict[MemberId, int] = {}
 
     def heard(self, member: MemberId, sample: peer_pb2.ClockSample) -> None:
         self._disk_quotas_bytes[member] = sample.disk_quota_bytes or QUOTA_BYTES_MIN
+        self._heard_ns[member] = self._clock.monotonic_ns()
         if sample.no_room:
             self._full[member] = sample.no_room, self._clock.monotonic_ns()
         else:
@@ -33,6 +35,12 @@ class MembersWithSpace:
     def reason_of(self, member: MemberId) -> str:
         """Return why a member has no space, as it reported last. Empty if it has space."""
         return self._full[member][0] if member in self._full else ""
+
+    def has_reported_space(self, member: MemberId) -> bool:
+        """Return whether a member said lately that it has space."""
+        heard_ns = self._heard_ns.get(member)
+        is_recent = heard_ns is not None and self._clock.monotonic_ns() - heard_ns <= SAMPLE_AGE_MAX_NS
+        return is_recent and member not in self._full
 
     def disk_quotas_bytes(self, members: Mapping[MemberId, Member]) -> list[int]:
         """Return the quotas that the members' disks allow. Those of older versions have the smallest."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.errors import Overloaded
+from appliance.errors import ConditionFailed, Overloaded
 from appliance.model import Member, MemberId
 from appliance.node.upkeep.members_with_space import MembersWithSpace
 from appliance.node.writes.outcome import Outcome
@@ -19,7 +19,7 @@ from tests.node.retention.test_keeper import submit, write
 def test_every_node_refuses_writes_if_a_majority_has_no_space(is_leader_full: bool) -> None:
     with cluster() as made:
         leader, (one, other) = made.elect(), made.followers
-        full, asked = ([leader], one) if is_leader_full else ([one, other], leader)
+        full, asked = ([leader, other], one) if is_leader_full else ([one, other], leader)
         for machine in full:
             machine.core.housekeeping.disk_has(0)
         made.run_for(25_000)
@@ -37,6 +37,30 @@ def test_one_full_follower_of_three_stops_no_writes() -> None:
         made.followers[0].core.housekeeping.disk_has(0)
         made.run_for(25_000)
         submit(made, leader, write([1], [1.0]))
+
+
+def test_a_leader_with_a_full_disk_hands_over_to_the_majority_with_space() -> None:
+    with cluster() as made:
+        old = made.elect()
+        term = old.core.engine.term
+        old.core.housekeeping.disk_has(0)
+        made.run_for(25_000)
+        assert made.leader is not old
+        assert made.leader.core.engine.term == term + 1
+        submit(made, made.leader, write([1], [1.0]))
+
+
+def test_a_full_follower_is_no_target_of_a_transfer() -> None:
+    with cluster() as made:
+        leader = made.elect()
+        for full, other in (made.followers, made.followers[::-1]):
+            full.core.housekeeping.disk_has(0)
+            other.core.housekeeping.disk_has(None)
+            made.run_for(25_000)
+            for refuse in (leader.core.handover.begin, full.core.handover.check_target):
+                with pytest.raises(ConditionFailed, match="has no space"):
+                    refuse(full.core.me.name)
+            assert leader.core.handover._choose_follower(None) == other.core.me.member_id
 
 
 @pytest.mark.parametrize(("full", "count"), [(1, 2), (2, 4), (2, 3)])
