@@ -183,7 +183,7 @@ def connection_options(command: Command) -> Command:
         type=DurationType(),
         default="10s",
         show_default=True,
-        help="How long to keep trying, for all endpoints together.",
+        help="How long to keep trying, for all endpoints together. If given, also waits for a node to start.",
     )(command)
     return click.option(
         "--endpoint",
@@ -263,7 +263,14 @@ def given(*options: str) -> list[str]:
 
 def connect(endpoints: Sequence[str], timeout: Duration) -> Connection:
     """Return a connection to the endpoints, with the given token and CA."""
-    return Connection(endpoints, timeout_s=timeout / 1e9, credentials=present_credentials())
+    return Connection(
+        endpoints, timeout_s=timeout / 1e9, credentials=present_credentials(), waits_for_node=waits_for_node()
+    )
+
+
+def waits_for_node() -> bool:
+    """Return whether the running command shall wait for a node that is not up yet: only if --timeout asks for that."""
+    return click.get_current_context(silent=True) is not None and bool(given("--timeout"))
 
 
 def note(text: str) -> None:

@@ -41,7 +41,8 @@ def fetch_authority(endpoint: str, fingerprint: bytes) -> bytes:
     try:
         shown = _shown_certificate(endpoint)
     except OSError as error:
-        raise failures.Unreachable(f"{endpoint}: no TLS connection: {error}") from error
+        kind = failures.Unreachable if isinstance(error, ssl.SSLError) else failures.NodeAbsent
+        raise kind(f"{endpoint}: no TLS connection: {error}") from error
     # gRPC accepts a leaf certificate as a root (X509_V_FLAG_PARTIAL_CHAIN). This channel connects only to its holder.
     with open_channel(endpoint, grpc.ssl_channel_credentials(shown.encode()), _OPTIONS) as channel:
         call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_GET_AUTHORITY)

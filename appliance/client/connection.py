@@ -15,7 +15,7 @@ import grpc
 from appliance import errors, limits
 from appliance.client import failures
 from appliance.client.credentials import NO_CREDENTIALS, ClientCredentials
-from appliance.client.reasons import reason_of
+from appliance.client.reasons import is_absence, reason_of
 from appliance.rpc.channels import Option, connect_timeout
 from appliance.rpc.methods import Method, Request, Response
 
@@ -50,7 +50,9 @@ class Connection:
         *,
         timeout_s: float = 10.0,
         credentials: ClientCredentials = NO_CREDENTIALS,
+        waits_for_node: bool = False,
     ) -> None:
+        """Prepare the calls. waits_for_node: they try for all of `timeout_s` even while no node runs."""
         assert endpoints
         self.metadata = credentials.metadata()
         """The metadata that is sent with each call."""
@@ -58,6 +60,7 @@ class Connection:
         self._credentials = credentials
         self.endpoints = tuple(endpoints)
         self.timeout_s = timeout_s
+        self._waits_for_node = waits_for_node
         self._channels: dict[str, grpc.Channel] = {}
         self._first = 0
 
@@ -149,7 +152,8 @@ class Connection:
             if details is not None:
                 channel.close()
                 reason = reason_of(details, is_encrypted=self._credentials.is_encrypted(endpoint))
-                raise failures.Unreachable(f"{endpoint}: {reason}")
+                kind = failures.NodeAbsent if is_absence(details) else failures.Unreachable
+                raise kind(f"{endpoint}: {reason}")
             self._channels[endpoint] = channel
         return self._channels[endpoint]
 
@@ -197,8 +201,11 @@ class Connection:
                 else:
                     self.prefer(endpoint)
                     return result
-            _raise_if_hopeless(refusals)
-            if time.monotonic() + ROUND_PAUSE_S + min(ROUND_S_MIN, self.timeout_s / 2) >= deadline:
+            is_late = time.monotonic() + ROUND_PAUSE_S + min(ROUND_S_MIN, self.timeout_s / 2) >= deadline
+            may_start = self._waits_for_node and any(isinstance(one, failures.NodeAbsent) for one in refusals)
+            if is_late or not may_start:
+                _raise_if_hopeless(refusals)
+            if is_late:
                 raise _most_telling(refusals)
             time.sleep(ROUND_PAUSE_S)
 

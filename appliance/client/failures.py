@@ -25,6 +25,10 @@ class Unreachable(errors.NoLeader):
     """No endpoint accepted a connection."""
 
 
+class NodeAbsent(Unreachable):
+    """Nothing answers at an endpoint, as while its node or its machine starts."""
+
+
 class NotServed(errors.NotApplied):
     """The server refused the request for a reason that has no error class here."""
 

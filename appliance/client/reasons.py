@@ -52,6 +52,23 @@ _BROKEN: Final = (
 )
 
 
+_ABSENT: Final = (
+    "No such file or directory",
+    "Connection refused",
+    "No route to host",
+    "Network is unreachable",
+    "timed out",
+    "errors resolving",
+    "DNS resolution failed",
+    "Name or service not known",
+)
+
+
+def is_absence(details: str) -> bool:
+    """Return whether gRPC's message says that nothing answered, and not that the wrong server did."""
+    return any(part in details for part in _ABSENT)
+
+
 def reason_of(details: str, *, is_encrypted: bool) -> str:
     """Return the explanation for the details of a call that ended UNAVAILABLE before it was sent."""
     for part, reason in _REASONS:

@@ -17,6 +17,7 @@ import pytest
 
 from appliance import errors
 from appliance.cli.main import COMMANDS, cli, run
+from appliance.client import connection
 from appliance.model import Role
 from appliance.rpc import methods
 from appliance.state.retention.policies import Policy, set_policy
@@ -283,6 +284,22 @@ def test_a_read_that_breaks_has_no_unknown_outcome(
     assert result.status == 1
     assert "what gRPC said; nothing was changed, try again" in result.err
     assert "outcome" not in result.err
+
+
+@pytest.mark.parametrize("command", [("write", "kitchen", "temperature", "1"), ("members",), ("status",)])
+def test_a_command_waits_for_a_node_to_start_only_with_timeout(
+    raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...]
+) -> None:
+    probe = connection._silence
+    answers: list[str] = []
+    monkeypatch.setattr(connection, "_silence", lambda *given: answers.pop() if answers else probe(*given))
+    for details, options, status in (
+        ("Connection refused", (), 3),
+        ("CERTIFICATE_VERIFY_FAILED", ("--timeout", "60s"), 3),
+        ("Connection refused", ("--timeout", "60s"), 0),
+    ):
+        answers[:] = [details] * 2
+        assert raftberry(*command, *options).status == status
 
 
 def test_a_read_that_breaks_is_sent_to_another_node(raftberry: Raftberry, nodes: list[ServedNode]) -> None:

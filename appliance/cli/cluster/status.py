@@ -61,7 +61,7 @@ def status(
     if named := given("--interval", "--for"):
         raise click.UsageError(f"{named[0]} needs --live.")
     with survey.Survey(endpoints, timeout_s=min(STATUS_TIMEOUT_S, timeout / 1e9)) as nodes:
-        responses = nodes.ask()
+        responses = nodes.ask_first(timeout)
     if not any(one.status for one in responses):
         raise no_node_answers([f"{one.endpoint}: {one.reason}" for one in responses])
     emit(survey.rows(responses), survey.COLUMNS, output)

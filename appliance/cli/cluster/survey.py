@@ -16,9 +16,10 @@ from typing import Final
 
 from appliance import errors
 from appliance.cli.cluster.silent_nodes import nodes_behind
-from appliance.cli.common import connect
+from appliance.cli.common import connect, waits_for_node
 from appliance.cli.output import Row
-from appliance.client.connection import Connection
+from appliance.client.connection import ROUND_PAUSE_S, Connection
+from appliance.client.failures import NodeAbsent
 from appliance.rpc.methods import GET_STATUS
 from appliance.times.text import Instant
 from appliance.util.units import Duration
@@ -49,6 +50,7 @@ class Answer:
     endpoint: str
     status: cluster_pb2.GetStatusResponse | None
     problem: str = ""
+    is_absent: bool = False
 
     @property
     def reason(self) -> str:
@@ -76,13 +78,23 @@ class Survey:
         """Return one answer for each endpoint, in their order."""
         return list(self._pool.map(self._ask_one, self._connections))
 
+    def ask_first(self, timeout: Duration) -> list[Answer]:
+        """Return the answers as `ask` does. With --timeout, ask for that long until a node has started."""
+        deadline = time.monotonic() + (timeout / 1e9 if waits_for_node() else 0)
+        while True:
+            responses = self.ask()
+            is_starting = any(one.is_absent for one in responses) and not any(one.status for one in responses)
+            if not is_starting or time.monotonic() + ROUND_PAUSE_S >= deadline:
+                return responses
+            time.sleep(ROUND_PAUSE_S)
+
     def _ask_one(self, connection: Connection) -> Answer:
         endpoint = connection.endpoints[0]
         request = cluster_pb2.GetStatusRequest(asks_peers=True)
         try:
             status = connection.call_at(endpoint, GET_STATUS, request, timeout_s=self._timeout_s)
         except errors.RaftberryError as error:
-            return Answer(endpoint, None, str(error))
+            return Answer(endpoint, None, str(error), isinstance(error, NodeAbsent))
         return Answer(endpoint, status)
 
 

@@ -36,7 +36,7 @@ def wired(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
     Example: raftberry wired
     """
     with survey.Survey(endpoints, timeout_s=min(STATUS_TIMEOUT_S, timeout / 1e9)) as nodes:
-        responses = nodes.ask()
+        responses = nodes.ask_first(timeout)
     statuses = sorted((status for _, status in survey.statuses_of(responses)), key=lambda status: status.name)
     if not statuses:
         raise no_node_answers([f"{one.endpoint}: {one.reason}" for one in responses])
