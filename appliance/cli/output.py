@@ -11,7 +11,6 @@ import io
 import json
 import math
 import re
-import sys
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final
@@ -19,7 +18,7 @@ from typing import Final
 import click
 
 from appliance.cli.standard_streams import OutputFailed
-from appliance.cli.tables import Text, plain_line, readable, table_lines, without_controls
+from appliance.cli.tables import Text, plain_line, readable, table_lines
 from appliance.client.texts import numbers_of, value_type_of
 from appliance.times.text import Instant
 from appliance.util.spreadsheet_text import to_spreadsheet
@@ -36,9 +35,6 @@ _NUMBER: Final = re.compile(r"[+-]?\d+(\.\d+)?", re.ASCII)
 
 _RAW_IN_JSON: Final = re.compile(r"[^\x00-\x7e\w]")
 """Characters that the json module leaves as they are, and that may be controls or line ends."""
-
-_WITH_TEXT: Final = frozenset({TYPE_COLUMN, "alarm"})
-"""The columns that mark rows which may hold the text of a reading."""
 
 _PLAIN: Final = frozenset({str, int})
 """The types whose values JSON has as they are. Most cells are of these."""
@@ -62,26 +58,21 @@ def emit(rows: Iterable[Row], columns: Sequence[str], output: str) -> None:
     else:
         found = lines(rows, columns, output)
     while some := list(islice(found, LINES_AT_ONCE)):
-        _print("\n".join(some), columns, output)
+        _print("\n".join(some), output)
 
 
 def emit_forever(rows: Iterable[Row], columns: Sequence[str], output: str) -> None:
     """Print each row when it comes. json means jsonl, because an array would never end."""
     for line in lines(rows, columns, "jsonl" if output == "json" else output):
-        _print(line, columns, output)
+        _print(line, output)
 
 
-def _print(text: str, columns: Sequence[str], output: str) -> None:
-    """Print lines. The text of readings reaches a file or a pipe whole, and never controls a terminal."""
-    if _WITH_TEXT.isdisjoint(columns):
-        click.echo(text)
-        return
-    if output in ("json", "jsonl"):
+def _print(text: str, output: str) -> None:
+    """Print lines. The text of users reaches a file or a pipe whole, and JSON stays valid on a terminal."""
+    if output in ("json", "jsonl") and (not text.isascii() or "\x7f" in text):
         text = _RAW_IN_JSON.sub(
             lambda found: found[0] if found[0].isprintable() else json.dumps(found[0])[1:-1], text
         )
-    elif output == "csv" and sys.stdout.isatty():
-        text = without_controls(text)
     # Without `color`, click would remove a terminal's escapes from the text.
     click.echo(text, color=True)
 
@@ -92,7 +83,7 @@ def emit_one(row: Row, output: str) -> None:
         if output == "table":
             click.echo("\n".join(f"{name}: {readable(name, value)}" for name, value in row.items()))
         elif output == "json":
-            click.echo(json.dumps(_plain(row), ensure_ascii=False, indent=1))
+            _print(json.dumps(_plain(row), ensure_ascii=False, indent=1), output)
         else:
             emit([row], list(row), output)
     except OutputFailed as error:

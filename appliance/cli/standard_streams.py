@@ -2,19 +2,28 @@
 
 A full disk behind `> FILE` must not be mistaken for a full disk of the cluster. And click treats it as an error if a
 reader such as `head` closes the pipe.
+
+Invariant: a terminal and standard error get escapes in place of control characters, whatever a command prints. A
+command that draws with such characters itself takes `unescaped_output`.
 """
 
 from __future__ import annotations
 
 import io
 import os
+import re
 import sys
-from typing import Any, Final
+from collections.abc import Iterable
+from typing import Any, Final, TextIO
 
 from appliance.errors import RaftberryError
+from appliance.util.terminal_text import without_controls
 
 _OUTPUT: Final = 1
 _ERROR: Final = 2
+
+_PROGRESS_BAR: Final = re.compile(r"\r\x1b\[\?25l|\x1b\[\?25h|")
+"""The codes with which click's progress bar begins a write. They hide and show the cursor."""
 
 
 class ReaderGone(Exception):
@@ -46,8 +55,34 @@ class _ErrorOutput(io.FileIO):
             return len(data)
 
 
+class _Escaping:
+    """A stream of text that gets escapes in place of control characters."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self.unescaped = stream
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.unescaped, name)
+
+    def write(self, text: str, /) -> int:
+        kept = _PROGRESS_BAR.match(text)
+        assert kept is not None
+        self.unescaped.write(kept[0] + without_controls(text[kept.end() :]))
+        return len(text)
+
+    def writelines(self, lines: Iterable[str], /) -> None:
+        for line in lines:
+            self.write(line)
+
+
+def unescaped_output() -> TextIO:
+    """Return standard output for colours and cursor movements. The caller escapes the text of users itself."""
+    stream: Any = sys.stdout
+    return stream.unescaped if isinstance(stream, _Escaping) else sys.stdout
+
+
 def guard_streams() -> None:
-    """Make sys.stdout and sys.stderr fail as this module says. Streams that a test has put there stay."""
+    """Make sys.stdout and sys.stderr fail and escape as this module says. A test's own streams are not reopened."""
     if sys.stdout is None:
         sys.stdout = _to_nowhere()
     elif sys.stdout is sys.__stdout__:
@@ -55,7 +90,9 @@ def guard_streams() -> None:
     if sys.stderr is None:
         sys.stderr = _to_nowhere()
     elif sys.stderr is sys.__stderr__:
-        sys.stderr = _text(_ErrorOutput(_ERROR, "wb", closefd=False), sys.stderr)
+        sys.stderr = _Escaping(_text(_ErrorOutput(_ERROR, "wb", closefd=False), sys.stderr))
+    if sys.stdout.isatty():
+        sys.stdout = _Escaping(unescaped_output())
 
 
 def abandon_output() -> None:

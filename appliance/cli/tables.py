@@ -8,7 +8,6 @@ from __future__ import annotations
 import math
 import re
 import struct
-import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final
@@ -17,6 +16,7 @@ from rich.cells import cell_len, set_cell_size
 
 from appliance.cli.time_options import present_zone
 from appliance.times.text import Instant, format_local_time
+from appliance.util.terminal_text import shown
 
 VALUE_WIDTH_MAX: Final = 60
 """The width of a value in a table of many rows. The other formats show it whole."""
@@ -73,7 +73,7 @@ def plain_line(row: Row, columns: Sequence[str]) -> str:
 def readable(name: str, value: object) -> str:
     """Return a whole value on one line."""
     text = _readable(name, value)
-    return text if text.isprintable() else "".join(map(_shown, text))
+    return text if text.isprintable() else "".join(map(shown, text))
 
 
 def human_size(size_bytes: float) -> str:
@@ -162,18 +162,6 @@ def _cell(column: str, value: object) -> str:
     if column != "value" or cell_len(text) <= VALUE_WIDTH_MAX:
         return text
     return set_cell_size(text, VALUE_WIDTH_MAX - 1).rstrip() + "…"
-
-
-def without_controls(text: str) -> str:
-    """Return lines of text with escapes for all that could control the terminal, but their line feeds."""
-    return "".join(character if character == "\n" else _shown(character) for character in text)
-
-
-def _shown(character: str) -> str:
-    """Return the character, or its escape if it could control the terminal."""
-    if character.isprintable() or unicodedata.category(character) == "Zs":
-        return character
-    return character.encode("unicode_escape").decode()
 
 
 def _readable(column: str, value: object) -> str:

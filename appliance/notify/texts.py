@@ -9,6 +9,7 @@ from typing import Final
 from appliance.node.alarms.interfaces import LINES_MAX, Message
 from appliance.state.alarms.node_problems import NODES_ALARM
 from appliance.state.alarms.texts import duration_text, sentence
+from appliance.util.terminal_text import without_direction_controls
 
 LATE_FROM_NS: Final = 120 * 1_000_000_000
 """The age from which an event is marked as late.
@@ -51,12 +52,13 @@ def cut(text: str, fits: Callable[[str], bool]) -> str:
 def lines_of(message: Message) -> list[str]:
     """Return a line for each event. If there are several alarms, each line begins with the name of its alarm."""
     has_one_alarm = len({event.rule.name for event in message.events}) == 1
-    return [
+    lines = (
         ("" if has_one_alarm or event.text else f"{event.rule.name}: ")
         + sentence(event, message.wordings.get(event.id))
         + _lateness(age_ns)
         for event, age_ns in zip(message.events, message.ages_ns, strict=True)
-    ]
+    )
+    return list(map(without_direction_controls, lines))
 
 
 def _lateness(age_ns: int) -> str:

@@ -92,6 +92,11 @@ def test_durations_have_two_units(seconds: int, expected: str) -> None:
     assert duration_text(seconds * 10**9) == expected
 
 
+def test_a_name_cannot_turn_the_direction_of_its_value() -> None:
+    text = text_of(Message(PHONE, events=(freezer(sensor="a\u202eb"),), ages_ns=(0,)))
+    assert "a\\u202eb" in text
+
+
 def test_a_delayed_event_names_its_delay() -> None:
     message = Message(PHONE, (freezer(), freezer(ringing=False)), (50 * MINUTE_NS, 30 * 10**9))
     first, second = text_of(message).split("\n")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+import httpx
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
@@ -53,6 +54,15 @@ def test_home_shows_the_house_and_renames_a_device(tour):
         field(page, "Name").fill("Galley")
         save(page)
         expect(card_of(page, "Galley")).to_contain_text("°C")
+
+
+def test_a_name_cannot_turn_the_direction_of_its_value(tour):
+    line = "shed\u202e,room=a\u2067 level=20"
+    httpx.post(f"{tour.dev.web(1)}/write", content=line.encode(), trust_env=False).raise_for_status()
+    for address in ("#/home", "#/sensors?q=shed"):
+        with tour.owner_page(address) as page:
+            expect(page.locator("main")).to_contain_text(re.compile(r"hed\\u202e"))
+            assert not re.search("[\u202e\u2067]", page.locator("main").text_content())
 
 
 def test_sensors_finds_a_series_and_renames_it(tour):

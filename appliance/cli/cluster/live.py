@@ -22,6 +22,7 @@ from appliance.cli.cluster import survey
 from appliance.cli.common import connect
 from appliance.cli.main import EXIT_NO_QUORUM, EXIT_OK
 from appliance.cli.output import Row, reading_rows
+from appliance.cli.standard_streams import unescaped_output
 from appliance.cli.tables import human_size, readable, render_table
 from appliance.client.connection import Connection
 from appliance.rpc.methods import GET_LATEST
@@ -71,14 +72,14 @@ class View:
         parts = [f"{time.strftime('%H:%M:%S')} {self.headline}", render_table(self.nodes, NODE_COLUMNS)]
         if self.values:
             parts.append(render_table(self.values, VALUE_COLUMNS))
-        return "\n".join([*parts, *(f"alarm: {alarm}" for alarm in self.alarms)]) + "\n"
+        return "\n".join([*parts, *(f"alarm: {readable('alarm', alarm)}" for alarm in self.alarms)]) + "\n"
 
     def as_renderable(self) -> Group:
         """Return the state for a terminal."""
         parts: list[Panel | Table | Text] = [Panel(self.headline, title="raftberry", expand=True)]
         parts.append(_node_table(self.nodes))
         parts.append(_value_table(self.values, self.value_count))
-        parts += [Text(f"alarm: {alarm}", style="bold red") for alarm in self.alarms]
+        parts += [Text(f"alarm: {readable('alarm', alarm)}", style="bold red") for alarm in self.alarms]
         return Group(*parts, Text("ctrl-C ends the view", style="dim"))
 
 
@@ -105,7 +106,9 @@ def show(endpoints: Sequence[str], *, interval: Duration, duration: Duration | N
 
         try:
             if is_terminal:
-                with Live(console=Console(), auto_refresh=False, screen=False) as display:
+                with Live(
+                    console=Console(file=unescaped_output()), auto_refresh=False, screen=False
+                ) as display:
                     return _repeat(look, lambda view: _draw(display, view), pause_s, deadline)
             return _repeat(look, lambda view: click.echo(view.as_text()), pause_s, deadline)
         except KeyboardInterrupt:

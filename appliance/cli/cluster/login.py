@@ -12,6 +12,7 @@ from appliance.cli.cluster.forming import open_to_network
 from appliance.cli.common import connect, connection_options, given, note, output_option
 from appliance.cli.output import Row, emit
 from appliance.cli.qr_code import qr_lines
+from appliance.cli.standard_streams import unescaped_output
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX
 from appliance.errors import PermissionDenied
@@ -78,7 +79,7 @@ def login(
         request = login_pb2.CreateLoginRequest(name=name, read_only=read_only, host=host)
         made = connection.call(CREATE_LOGIN, request, is_repeatable=False)
     _explain(made.dashboard, is_read_only=read_only)
-    click.echo("\n".join([*qr_lines(made.link, sys.stdout.encoding), made.link]))
+    click.echo("\n".join([*qr_lines(made.link, sys.stdout.encoding), made.link]), file=unescaped_output())
 
 
 @login.command(name="list")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import sys
 from datetime import UTC
 from functools import partial
@@ -15,7 +14,6 @@ import click
 from appliance.cli.common import connect, connection_options, note
 from appliance.cli.data.locale_option import LocaleType
 from appliance.cli.data.text_option import text_option
-from appliance.cli.tables import without_controls
 from appliance.cli.time_options import TimeType, zone_option
 from appliance.client.connection import Connection
 from appliance.client.texts import require_text
@@ -103,7 +101,7 @@ def export_csv(
             return written
 
         if file is None:
-            written = write(_Terminal() if with_text and sys.stdout.isatty() else sys.stdout)
+            written = write(sys.stdout)
         else:
             with whole_file(file, encoding="utf-8") as out:
                 written = write(out)
@@ -126,10 +124,3 @@ def _note_text_left_out(connection: Connection, asked: reading_pb2.QueryRequest)
     )
     if names:
         note(f"the text of {len(names)} series is left out, such as {next(iter(names))}: --text exports it")
-
-
-class _Terminal(io.StringIO):
-    """Standard output, for text that must not control the terminal."""
-
-    def write(self, text: str, /) -> int:
-        return sys.stdout.write(without_controls(text))

@@ -127,7 +127,9 @@ def get(
         response = connection.call(GET, request)
     if not response.HasField("key_value"):
         raise NotFound(f"{key}: no such key")
-    if raw:
+    if raw and sys.stdout.isatty():
+        sys.stdout.write(response.key_value.value.decode(errors="backslashreplace"))
+    elif raw:
         sys.stdout.buffer.write(response.key_value.value)
     else:
         emit_one(_row(response.key_value), output)

@@ -164,14 +164,17 @@ const UNSEEN = /[\p{Cc}\u2028\u2029\u202a-\u202e\u2066-\u2069]/gu;
 const ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 const SHORT_TEXT = 40;
 
+/** @param {string} control */
+const escapeOf = (control) => ESCAPES[control] ?? `\\u${control.charCodeAt(0).toString(16).padStart(4, "0")}`;
+
+/** Return a text with escapes for its controls, but for tabs and line ends. @param {string} found */
+export const escapeControls = (found) => found.replace(UNSEEN, (each) => (ESCAPES[each] ? each : escapeOf(each)));
+
 /** The text of a reading. It stands in quotes where it could pass for a number or for nothing. @param {string} found */
 export function text(found, length = Infinity) {
   const letters = [...found];
   const kept = letters.length > length ? `${letters.slice(0, length - 1).join("")}…` : found;
-  const seen = kept.replace(
-    UNSEEN,
-    (each) => ESCAPES[each] ?? `\\u${each.charCodeAt(0).toString(16).padStart(4, "0")}`,
-  );
+  const seen = kept.replace(UNSEEN, escapeOf);
   return /^[\s\d.,+–-]*$|^NaN$/.test(seen) ? `“${seen}”` : seen;
 }
 
