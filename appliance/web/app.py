@@ -45,6 +45,7 @@ from appliance.web.views.calls import post_call
 from appliance.web.views.catalog import Catalogs
 from appliance.web.views.chart import get_chart
 from appliance.web.views.curves import Curves, get_curves
+from appliance.web.views.folding import Folding
 from appliance.web.views.health import healthz, readyz
 from appliance.web.views.home import get_description, get_device, get_home
 from appliance.web.views.metrics import get_metrics
@@ -133,6 +134,7 @@ def make_web_server(
     app.state.sessions = sessions
     app.state.names = Names(node)
     app.state.catalogs = Catalogs(node, app.state.names)
+    app.state.folding = Folding(node, app.state.catalogs)
     app.state.orders = Orders(node, app.state.names, app.state.catalogs)
     app.state.charts = ReadSlots()
     app.state.static = load_static()

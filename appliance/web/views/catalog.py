@@ -27,6 +27,8 @@ from appliance.devices.descriptions import Descriptions
 from appliance.names.roll_ups import rolled_from
 from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
+from appliance.tsdb.encoding.series_keys import key_of
+from appliance.tsdb.series.limit import family_key
 from appliance.web.views.names import Indexes, Name, Names, SortedNames
 from appliance.web.views.sliced import AT_ONCE, in_order, slices
 
@@ -163,6 +165,7 @@ class Catalogs:
         self._node = node
         self._names = names
         self._kept: SeriesCatalog | None = None
+        self._first: SeriesCatalog | None = None
         self._version: Hashable = None
         self._stored_version: Hashable = None
         self._made_s = 0.0
@@ -185,7 +188,10 @@ class Catalogs:
         names = (await self._names.by_name()).names
         if self._kept is None and names.count > SMALL_COUNT:
             self._renew(names)
-            return await _catalog(names.first(SMALL_COUNT), self._node.state)
+            state = self._node.state
+            self._first = self._first or await _catalog(await _first_names(names, state), state)
+            return self._first
+        self._first = None
         return await self.of(names)
 
     async def of(self, names: SortedNames) -> SeriesCatalog:
@@ -234,6 +240,19 @@ class Catalogs:
         self._version, self._stored_version = versions
         self._made_s = time.monotonic()
         self._took_s = self._made_s - begun_s
+
+
+async def _first_names(names: SortedNames, state: StateMachine) -> SortedNames:
+    """Return SMALL_COUNT names or fewer. A house comes before the large families of its street."""
+    sizes = state.series_limit.family_sizes
+    found: list[Name] = []
+    async for part in slices(names, AT_ONCE // 2):
+        found += [
+            name for name in part if "@" not in name[1] and sizes[family_key(key_of(*name))] <= SMALL_COUNT
+        ]
+        if len(found) >= SMALL_COUNT:
+            break
+    return await SortedNames.of(found[:SMALL_COUNT]) if found else names.first(SMALL_COUNT)
 
 
 def shelf_of(description: Description) -> Shelf:

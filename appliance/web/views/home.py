@@ -81,6 +81,9 @@ class HomeAnswer(Struct):
     group_count: int
     series_count: int
     hidden_count: int
+    folded_count: int
+    """The number of cards that are folded away. 0 in a search, which finds these too."""
+
     is_behind: bool
     """Whether the order of the cards is still being computed."""
 
@@ -136,18 +139,23 @@ async def get_home(request: Request) -> HomeAnswer:
     """Answer GET /api/v1/home?q=TEXT&offset=N&limit=N&hidden=0, which counts cards.
 
     Each &s=SENSOR%0AMETRIC is a series that the browser has pinned. With hidden=1 the cards hold the hidden series.
+    With folded=1 they are those of the devices that were heard once or long ago.
     """
     catalogs: Catalogs = request.app.state.catalogs
     offset = whole(request, "offset", default=0, high=10_000_000)
     limit = whole(request, "limit", default=CARDS_MAX, high=CARDS_MAX)
     is_hidden = whole(request, "hidden", default=0, high=1) == 1
+    is_folded = whole(request, "folded", default=0, high=1) == 1
     own_pins = series_names(request)
     text = request.query_params.get("q", "")[:NAME_BYTES_MAX]
-    catalog = await (catalogs.complete() if text else catalogs.at_once())
-    is_behind = catalogs.is_behind(catalog)
-    cards = catalog.hidden if is_hidden else catalog.shown
     if text:
-        cards = await cards.where(await catalog.containing(text))
+        catalog = await catalogs.complete()
+        is_behind, folded_count = catalogs.is_behind(catalog), 0
+        cards = await (catalog.hidden if is_hidden else catalog.shown).where(await catalog.containing(text))
+    else:
+        lists, is_behind = await request.app.state.folding.lists()
+        catalog, folded_count = lists.catalog, len(lists.folded)
+        cards = catalog.hidden if is_hidden else lists.folded if is_folded else lists.listed
     page = await _Page.of(request, catalog)
     pinned = dict.fromkeys([*catalog.names.at(catalog.pinned[:PINNED_MAX]), *own_pins])
     groups, next_offset = await page.cards(cards, offset, limit)
@@ -156,6 +164,7 @@ async def get_home(request: Request) -> HomeAnswer:
         group_count=len(cards),
         series_count=len(cards.places),
         hidden_count=len(catalog.hidden.places),
+        folded_count=folded_count,
         is_behind=is_behind,
         groups=groups,
         next_offset=next_offset,

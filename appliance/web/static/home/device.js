@@ -4,6 +4,7 @@ import { get } from "../call.js";
 import * as format from "../format.js";
 import { keyOf } from "../series.js";
 import { isOwner } from "../session.js";
+import { ignoreLike } from "../settings/ignored.js";
 import { Dialog, openDialog } from "../ui/dialogs.js";
 import { useAnswer } from "../ui/hooks.js";
 import { Button, ErrorLine, OwnerNotice } from "../ui/parts.js";
@@ -49,7 +50,7 @@ function DeviceDialog({ device, name, onChange }) {
 /** @param {{ answer: DeviceAnswer, onEdit: (editing: Promise<boolean>) => unknown }} props */
 function Shelves({ answer: { series, series_count, heard_ms, now_ms }, onEdit }) {
   if (!series.length) return "This device has no series any more.";
-  const { device, device_name, room, device_hidden } = series[0];
+  const { sensor, device, device_name, room, device_hidden } = series[0];
   const about = [
     room || "No room",
     device_hidden && "hidden",
@@ -65,6 +66,7 @@ function Shelves({ answer: { series, series_count, heard_ms, now_ms }, onEdit })
     const own = series.filter((row) => shelfOf(row) === shelf);
     return own.length > 0 && html`<h3>${title}</h3><ul class="values">${own.map(item)}</ul>`;
   });
+  const ignore = html`<${Button} onPress=${() => onEdit(ignoreLike(sensor))}>Ignore devices like this<//>`;
   const rest = series_count - series.length;
   const restLink = `#/sensors?${new URLSearchParams({ q: device_name })}`;
   return html`<div class="device-top">
@@ -73,5 +75,6 @@ function Shelves({ answer: { series, series_count, heard_ms, now_ms }, onEdit })
     </div>
     ${shelves}
     ${rest > 0 && html`<p><a href=${restLink}>${format.count(rest)} more on Sensors</a></p>`}
+    ${isOwner() && html`<div class="actions">${ignore}</div>`}
     ${!isOwner() && html`<${OwnerNotice} purpose="rename, hide or move this" />`}`;
 }

@@ -14,7 +14,10 @@ import { ClusterLine } from "./cluster-line.js";
 import { Pager, Search, SearchBar, useAddress } from "./list-controls.js";
 import { refocus, useKeptFocus } from "./rows.js";
 
-/** @typedef {import("#api").HomeAnswer & { q: string, showsHidden: boolean }} Cards an answer, with what was asked */
+/**
+ * @typedef {import("#api").HomeAnswer & { q: string, showsHidden: boolean, showsFolded: boolean }} Cards an answer,
+ *   with what was asked
+ */
 
 const REFRESH_MS = 5000;
 const BEHIND_MS = 1000;
@@ -22,22 +25,23 @@ const NOW_MS = 15000;
 // A room with more cards gets the whole width. Smaller ones stand side by side.
 const SMALL_ROOM_CARDS = 4;
 
-const isWhole = (/** @type {Cards} */ cards) => !cards.q && !cards.showsHidden;
+const isWhole = (/** @type {Cards} */ cards) => !cards.q && !cards.showsHidden && !cards.showsFolded;
 const tellUnsent = () => toast("The node did not send this dialog. Reload the page.", "bad");
 
 /** @param {{ parameters: URLSearchParams }} props */
 export default function HomePage({ parameters }) {
   const showsHidden = parameters.has("hidden");
+  const showsFolded = parameters.has("folded");
   // The offset of this page comes first, and those of the pages before it follow.
   const [{ q, offsets }, setQuery] = useState({ q: parameters.get("q") ?? "", offsets: [0] });
   async function ask() {
-    const asked = { s: firstOf(pins()), q, offset: offsets[0], hidden: Number(showsHidden) };
-    return { ...(await get("/api/v1/home", asked)), q, showsHidden };
+    const asked = { s: firstOf(pins()), q, offset: offsets[0], hidden: Number(showsHidden), folded: Number(showsFolded) };
+    return { ...(await get("/api/v1/home", asked)), q, showsHidden, showsFolded };
   }
   const every_ms = (/** @type {Cards | undefined} */ cards) => (cards?.is_behind ? BEHIND_MS : REFRESH_MS);
   const { answer: cards, error, reload } = useAnswer(ask, [q, offsets], { every_ms });
   useListener(document, "constant", reload);
-  useAddress("home", { q, hidden: showsHidden && "1" });
+  useAddress("home", { q, hidden: showsHidden && "1", folded: showsFolded && "1" });
   useSteadyCards();
   const content = useRef(null);
   useKeptFocus(content);
@@ -69,8 +73,11 @@ export default function HomePage({ parameters }) {
   const turn = (/** @type {{ offset: number }} */ { offset }) =>
     setQuery({ q, offsets: [offset, ...offsets.filter((each) => each < offset)] });
   const hiddenCount = showsHidden ? 0 : (shown?.hidden_count ?? 0);
-  const title = showsHidden
-    ? html`<div class="bar"><h1>Hidden</h1><a href="#/home">Back to Home</a></div>`
+  const foldedCount = shown && isWhole(shown) ? shown.folded_count : 0;
+  const folded = `${format.counted(foldedCount, "device")} heard once or long ago`;
+  const heading = showsHidden ? "Hidden" : showsFolded && "Heard once or long ago";
+  const title = heading
+    ? html`<div class="bar"><h1>${heading}</h1><a href="#/home">Back to Home</a></div>`
     : html`<h1 class="sr">Home</h1>`;
   return html`<${GreyWhenCutOff}>
     ${!showsConnect && title}
@@ -88,6 +95,7 @@ export default function HomePage({ parameters }) {
     </div>
     <div class="bar after">
       <${Pager} class="together" previous=${offsets[1] ?? null} next=${shown?.next_offset ?? null} onTurn=${turn} />
+      ${foldedCount > 0 && html`<a href="#/home?folded">${folded}</a>`}
       ${hiddenCount > 0 && html`<a href="#/home?hidden">${format.count(hiddenCount)} hidden series</a>`}
     </div>
   <//>`;
@@ -121,11 +129,12 @@ const FirstConnect = () =>
   html`<${LazyPage} load=${() => import("../connect/connect.js")} parameters=${new URLSearchParams("first=1")} />`;
 
 /** @param {Cards} cards */
-function remarkOn({ is_behind, more_pinned_count, groups, q, showsHidden }) {
+function remarkOn({ is_behind, more_pinned_count, groups, q, showsHidden, showsFolded }) {
   if (is_behind) return "The node is still sorting its series. More may follow.";
   if (more_pinned_count) return `${format.count(more_pinned_count)} more series are pinned than Home shows.`;
   if (groups.length) return null;
   if (q) return "No device, room or series has that in its name.";
+  if (showsFolded) return "No device is folded away.";
   return showsHidden ? "Nothing is hidden." : "There is no reading to show.";
 }
 

@@ -10,6 +10,7 @@ import { html, useState } from "../ui/preact.js";
 import { LoginsSection, TokensSection } from "./access.js";
 import { AddressSection } from "./address.js";
 import { BrokerSection, UsersSection } from "./broker.js";
+import { IgnoredSection } from "./ignored.js";
 import { KeepingSection } from "./keeping.js";
 
 /** @import { Proto } from "#api" */
@@ -25,7 +26,7 @@ export default function SettingsPage() {
     return html`<h1>Settings</h1><${OwnerNotice} purpose="see and change the settings" /><${PagesCard} />`;
   return html`<h1>Settings</h1>
     <div class="settings">
-      <div><${KeepingSection} /><${BackupCard} /><${JoinCard} /><${AddressSection} /></div>
+      <div><${KeepingSection} /><${IgnoredSection} /><${BackupCard} /><${JoinCard} /><${AddressSection} /></div>
       <div><${BrokerSection} /><${UsersSection} /><${TokensSection} /><${LoginsSection} /><${PagesCard} /></div>
     </div>`;
 }

@@ -1,0 +1,97 @@
+// The MQTT topics that are not stored: their list in Settings, and the form that Home opens too.
+
+import { call } from "../call.js";
+import * as format from "../format.js";
+import { FormDialog, openDialog } from "../ui/dialogs.js";
+import { Checkbox, Field, linesOf, useForm } from "../ui/forms.js";
+import { useAnswer } from "../ui/hooks.js";
+import { breakable, toast, Warning } from "../ui/parts.js";
+import { html, useState } from "../ui/preact.js";
+import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
+
+/**
+ * @import { Proto } from "#api"
+ * @typedef {{ filter: string, exceptions: string[] }} Rule
+ */
+
+const PREVIEW_AFTER_MS = 400;
+const NAMED_MAX = 3;
+
+/**
+ * Open the form with a rule for this sensor and those like it. Resolve to whether it was saved.
+ * @param {string} sensor
+ */
+export async function ignoreLike(sensor) {
+  const { rule } = await call("MqttIgnoreService/PreviewIgnoreRule", { like_sensor: sensor });
+  return askForRule("Ignore devices like this", rule);
+}
+
+/** @param {string} title @param {Rule} [rule] */
+const askForRule = async (title, rule = { filter: "", exceptions: [] }) =>
+  Boolean(await openDialog(html`<${IgnoreForm} title=${title} first=${rule} />`));
+
+/** @param {{ title: string, first: Rule }} props */
+function IgnoreForm({ title, first }) {
+  const form = useForm({ filter: first.filter, exceptions: first.exceptions.join("\n"), deletes: false });
+  const { filter, exceptions, deletes } = form.values;
+  const rule = { filter: filter.trim(), exceptions: linesOf(exceptions) };
+  const preview = async () => (rule.filter ? call("MqttIgnoreService/PreviewIgnoreRule", { rule }) : null);
+  const { answer, error, isCurrent } = useAnswer(preview, [rule], { after_ms: PREVIEW_AFTER_MS });
+  const found = isCurrent && !error ? answer : null;
+  const [deletedCount, setDeletedCount] = useState(0);
+  async function save() {
+    await call("MqttIgnoreService/AddIgnoreRule", { rule });
+    let count = 0;
+    for (let hasMore = deletes; hasMore; ) {
+      const deleted = await call("MqttIgnoreService/DeleteIgnoredSeries", { filter: rule.filter });
+      count += deleted.series_count;
+      hasMore = deleted.has_more;
+      setDeletedCount(count);
+    }
+    toast(count ? `Ignored, and ${format.count(count)} series deleted.` : "Ignored from now on.");
+  }
+  // The owner agrees to delete what is shown, so another rule asks again.
+  const askAgain = () => form.set({ deletes: false });
+  const outcome = isCurrent ? found && matches(found) : "Looking for series …";
+  const offer = `Delete these ${format.count(found?.series_count)} series and their readings`;
+  return html`<${FormDialog} title=${title} form=${form} onSubmit=${save}
+      submit=${deletes ? "Ignore and delete" : "Ignore"} look=${deletes ? "danger" : "primary"}>
+    <${Field} name="filter" label="Topics" required onChange=${askAgain}
+      hint="Their MQTT messages are still delivered, but not stored. + stands for one level, # for all further ones." />
+    <${Field} name="exceptions" label="Except" multiline onChange=${askAgain}
+      hint="One filter in a line, for devices of your own." />
+    <div class="form" role="status">
+      ${deletedCount > 0 ? `${format.count(deletedCount)} series deleted …` : (outcome ?? error?.message)}
+    </div>
+    ${Boolean(found?.series_count) && html`<${Checkbox} name="deletes" label=${offer} />`}
+  <//>`;
+}
+
+/** @param {Proto.PreviewIgnoreRuleResponse} found */
+function matches({ series_count, sensor_count, sensors, regular_count, regular_sensors }) {
+  if (!series_count) return "No stored series matches.";
+  const names = (/** @type {string[]} */ all) =>
+    all.slice(0, NAMED_MAX).map((name) => html`<p class="hint">${breakable(name)}</p>`);
+  const regulars = html`<${Warning}>
+    <p>${format.count(regular_count)} of them may be your own. Add those that you need under Except.</p>
+    ${names(regular_sensors)}
+  <//>`;
+  const lead = `It matches ${format.counted(sensor_count, "sensor")}${sensor_count > NAMED_MAX ? ", such as" : ""}:`;
+  return html`<div><p>${lead}</p>${names(sensors)}</div>${regular_count > 0 && regulars}`;
+}
+
+/** @param {Rule} rule */
+const ruleRow = (rule) =>
+  html`<${Item} key=${rule.filter} name=${rule.filter}
+      about=${rule.exceptions.length ? `Except ${rule.exceptions.join(", ")}` : "Delivered, but not stored."}>
+    <${DeleteButton} verb="Remove" what=${rule.filter} text="Its messages are stored again."
+      onConfirm=${() => call("MqttIgnoreService/DeleteIgnoreRule", { filter: rule.filter })} />
+  <//>`;
+
+export const IgnoredSection = section(
+  "Ignored topics",
+  () => call("MqttIgnoreService/ListIgnoreRules"),
+  ({ rules }) =>
+    html`<${Items} rows=${rules.map(ruleRow)} empty="None. Ignore passing phones and cars, or forecasts." />
+      <div class="actions"><${ChangeButton} onPress=${() => askForRule("Ignore topics")}>Ignore topics<//></div>`,
+);

@@ -1,0 +1,167 @@
+"""Decides which cards Home lists, and which it folds away: those of devices that passed by or are long gone.
+
+Invariant: a device with a room, or with any field of the owner, is never folded, and neither are all devices. One turn
+of the event loop examines only a slice of the series. With many series, a request gets the previous lists at once, and
+the next ones are made in the background.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Hashable
+from dataclasses import dataclass
+from itertools import chain
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from appliance.devices.descriptions import Descriptions
+from appliance.devices.regulars import BRIEF_NS, GONE_NS, is_described_by_owner
+from appliance.names.families import MANY_NAMES, family_of, has_ids
+from appliance.node.standby import AnyNode
+from appliance.state import StateMachine
+from appliance.times.nanoseconds import DAY_NS, SECOND_NS
+from appliance.web.views.catalog import Cards, Catalogs, SeriesCatalog
+from appliance.web.views.curves import AHEAD_NS
+from appliance.web.views.sliced import slices
+
+LONG_AGO_NS: Final = 30 * DAY_NS
+PASSED_NS: Final = 900 * SECOND_NS
+"""The silence after which a device of a crowd has passed."""
+
+MANY_IDS: Final = 50
+"""The number of briefly heard devices above which a family is a *crowd*. One without ids needs MANY_NAMES."""
+
+AWAITED_SERIES_MAX: Final = 10_000
+"""The most series for which a request waits for current lists."""
+
+RESTS_PER_WORK: Final = 3
+"""The pause between two renewals, as a multiple of the time that one takes."""
+
+STALE_S: Final = 60.0
+EXAMINED_AT_ONCE: Final = 100
+
+_FACTS: Final = np.dtype(
+    [
+        ("first_ns", np.float64),
+        ("last_ns", np.float64),
+        ("reading_count", np.int64),
+        ("is_kept", np.bool_),
+        ("family", np.int64),
+    ]
+)
+"""The facts of a name. `family` is a hash, which is odd for a family with ids."""
+
+
+@dataclass(frozen=True, slots=True)
+class CardLists:
+    """The cards of a catalog. `is_behind` and `stored_version` are as of the time at which they were sorted."""
+
+    catalog: SeriesCatalog
+    listed: Cards
+    folded: Cards
+    is_behind: bool
+    stored_version: Hashable
+
+
+class Folding:
+    def __init__(self, node: AnyNode, catalogs: Catalogs) -> None:
+        self._node = node
+        self._catalogs = catalogs
+        self._kept: CardLists | None = None
+        self._made_s = 0.0
+        self._took_s = 0.0
+        self._renewal: asyncio.Task[CardLists] | None = None
+
+    async def lists(self) -> tuple[CardLists, bool]:
+        """Return the lists, and whether better ones follow soon."""
+        state = self._node.state
+        if state.series_count + state.text_series_count <= AWAITED_SERIES_MAX:
+            made = await self._make()
+            return made, made.is_behind
+        kept = self._kept or await asyncio.shield(self._renew())
+        age_s = time.monotonic() - self._made_s
+        is_behind = (
+            kept.is_behind or kept.stored_version != Descriptions(state).stored_version or age_s > STALE_S
+        )
+        if is_behind or age_s >= RESTS_PER_WORK * self._took_s:
+            self._renew()
+        return kept, is_behind
+
+    def _renew(self) -> asyncio.Task[CardLists]:
+        if self._renewal is None or self._renewal.done():
+            self._renewal = asyncio.create_task(self._make(), name="cards of Home")
+        return self._renewal
+
+    async def _make(self) -> CardLists:
+        begun_s = time.monotonic()
+        catalog = await self._catalogs.at_once()
+        is_behind = self._catalogs.is_behind(catalog)
+        state = self._node.state
+        stored_version = Descriptions(state).stored_version
+        listed, folded = await _fold(catalog.shown, await _facts_of(catalog, state))
+        self._kept = CardLists(catalog, listed, folded, is_behind, stored_version)
+        self._made_s = time.monotonic()
+        self._took_s = self._made_s - begun_s
+        return self._kept
+
+
+async def _facts_of(catalog: SeriesCatalog, state: StateMachine) -> NDArray[np.void]:
+    """Return the facts of each name, of its numbers and its text together."""
+    facts = np.empty(catalog.names.count, _FACTS)
+    labels = chain.from_iterable(text.split("\n") for text in catalog.labels)
+    begin = 0
+    async for part in slices(zip(catalog.names, labels, strict=True), EXAMINED_AT_ONCE):
+        rows = []
+        for name, label in part:
+            first_ns, last_ns, count = np.inf, -np.inf, 0
+            for series in (state.find_series(*name), state.find_series(*name, is_text=True)):
+                if series and series.reading_count:
+                    first_ns, last_ns = min(first_ns, series.first_time), max(last_ns, series.last_time)
+                    count += series.reading_count
+            room, _, device, _ = label.split("\t")
+            is_kept = bool(room) or is_described_by_owner(state.descriptions, device, name)
+            family = family_of(name[0].encode(), b"")
+            rows.append((first_ns, last_ns, count, is_kept, hash(family) & -2 | has_ids(family)))
+        facts[begin : begin + len(rows)] = rows
+        begin += len(rows)
+    return facts
+
+
+async def _fold(cards: Cards, facts: NDArray[np.void]) -> tuple[Cards, Cards]:
+    """Return the listed cards and the folded ones. Devices of a crowd that may still be there are listed last."""
+    if not len(cards):
+        return cards, cards
+
+    async def by_card(field: str, reduce: np.ufunc = np.maximum) -> NDArray[Any]:
+        await asyncio.sleep(0)
+        return reduce.reduceat(facts[field][cards.places], cards.begins[:-1])
+
+    async def chosen(is_chosen: NDArray[np.bool_]) -> Cards:
+        await asyncio.sleep(0)
+        is_wanted = np.zeros(len(facts), np.bool_)
+        is_wanted[cards.places] = np.repeat(is_chosen, np.diff(cards.begins))
+        return await cards.where(is_wanted)
+
+    last_ns = await by_card("last_ns")
+    counts = await by_card("reading_count")
+    may_fold = (counts > 0) & ~await by_card("is_kept")
+    is_brief = may_fold & (last_ns - await by_card("first_ns", np.minimum) < BRIEF_NS)
+    # Silence counts up to the newest reading, so that neither an outage nor imported history folds the house.
+    silent_ns = np.max(last_ns, where=last_ns <= time.time_ns() + AHEAD_NS, initial=0) - last_ns
+    families, places, sizes = np.unique(
+        (await by_card("family"))[is_brief], return_inverse=True, return_counts=True
+    )
+    in_crowd = np.zeros(len(cards), np.bool_)
+    in_crowd[is_brief] = (sizes > np.where(families % 2, MANY_IDS, MANY_NAMES))[places]
+    is_folded = in_crowd & ((counts == 1) | (silent_ns > PASSED_NS))
+    is_folded |= (is_brief & (silent_ns > GONE_NS)) | (may_fold & (silent_ns > LONG_AGO_NS))
+    is_listed = ~is_folded & (counts > 0)
+    if not is_listed.any():
+        is_listed, is_folded = is_folded, is_listed
+    first = await chosen(is_listed & ~in_crowd)
+    last = await chosen(is_listed & in_crowd)
+    begins = np.concatenate([first.begins[:-1], last.begins + len(first.places)])
+    return Cards(np.concatenate([first.places, last.places]), begins), await chosen(is_folded)

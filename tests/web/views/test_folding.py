@@ -1,0 +1,82 @@
+"""Home folds away the devices that were heard once or long ago."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+import httpx
+import pytest
+
+from appliance.devices.description import Layer
+from appliance.web.views import catalog, folding, names
+from appliance.web.views.folding import MANY_IDS
+from appliance.web.views.sliced import AT_ONCE
+from tests.memory_node import NOW_NS, MemoryNode
+from tests.state.descriptions.changes import own_device
+from tests.web.web_port import get, store_each
+
+MINUTE_NS = 60 * 10**9
+HOUR = 60
+DAY = 24 * HOUR
+
+
+@pytest.fixture(autouse=True)
+def _current_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(names, "NAMES_KEPT_S", 0.0)
+
+
+async def hear(node: MemoryNode, sensors: Iterable[str], *minutes_ago: int) -> None:
+    for sensor in sensors:
+        await node.store(sensor, "m", {NOW_NS - each * MINUTE_NS: 1.0 for each in minutes_ago})
+
+
+async def devices(http: httpx.AsyncClient, **parameters: object) -> list[str]:
+    return [card["device"] for card in (await get(http, "home", **parameters))["groups"]]
+
+
+@pytest.mark.parametrize(
+    ("minutes_ago", "is_folded"),
+    [((DAY - 1,), False), ((DAY + 1,), True), ((DAY + HOUR, DAY + 1), True), ((DAY + HOUR + 2, DAY + 1), False),
+     ((90 * DAY, 30 * DAY - 1), False), ((90 * DAY, 30 * DAY + 1), True)],
+)  # fmt: skip
+async def test_a_device_is_folded_sooner_if_it_was_heard_briefly(node, http, minutes_ago, is_folded) -> None:
+    await hear(node, ["attic"], 0)
+    await hear(node, ["cellar"], *minutes_ago)
+    assert await devices(http, folded=1) == ["cellar"] * is_folded
+    assert await devices(http) == ["attic"] + ["cellar"] * (not is_folded)
+    assert await devices(http, q="cellar") == ["cellar"]
+    await node.commit(own_device("cellar", Layer(device_name="Cellar")))
+    assert await devices(http) == ["attic", "cellar"]
+
+
+async def test_a_crowd_does_not_push_a_new_sensor_off_home(node, http) -> None:
+    cars = [f"cars/{number:02}" for number in range(MANY_IDS + 1)]
+    await hear(node, ["cellar", *cars[1:]], 0)
+    await hear(node, ["cars/own1"], 2 * HOUR, 0)
+    assert (await get(http, "home"))["folded_count"] == 0
+    await hear(node, cars[:1], 17, 16)
+    await hear(node, cars[1:2], 1)
+    assert await devices(http) == ["cars/own1", "cellar", cars[1]]
+    assert (await get(http, "home"))["folded_count"] == MANY_IDS
+
+
+async def test_home_is_not_folded_empty(node, http) -> None:
+    await hear(node, [f"cars/{number}" for number in range(MANY_IDS + 1)], 0)
+    assert len(await devices(http)) == MANY_IDS + 1
+
+
+async def test_with_many_series_the_house_comes_first_and_a_request_waits_for_no_sorting(
+    node, http, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(catalog, "SMALL_COUNT", AT_ONCE)
+    monkeypatch.setattr(folding, "AWAITED_SERIES_MAX", AT_ONCE)
+    await store_each(node, [*((f"cars/{number}", "m") for number in range(2 * AT_ONCE)), ("hall", "m")])
+    assert await devices(http) == ["hall"]
+    async with asyncio.timeout(60):
+        while (await get(http, "home", limit=1))["is_behind"]:
+            pass
+        await store_each(node, [("attic", "m")])
+        assert await devices(http, limit=1) == ["hall"]
+        while await devices(http, limit=1) != ["attic"]:
+            pass
