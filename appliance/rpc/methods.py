@@ -141,6 +141,9 @@ DELETE_IGNORE_RULE = Method(ignore.DeleteIgnoreRuleRequest, ignore.DeleteIgnoreR
 PREVIEW_IGNORE_RULE = Method(
     ignore.PreviewIgnoreRuleRequest, ignore.PreviewIgnoreRuleResponse, page=Page.OWNER
 )
+GET_IGNORE_PROPOSAL = Method(
+    ignore.GetIgnoreProposalRequest, ignore.GetIgnoreProposalResponse, page=Page.OWNER
+)
 DELETE_IGNORED_SERIES = Method(
     ignore.DeleteIgnoredSeriesRequest, ignore.DeleteIgnoredSeriesResponse, page=Page.OWNER
 )

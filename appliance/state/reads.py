@@ -208,6 +208,9 @@ class StateReads:
     def has_series(self, key: SeriesKey) -> bool:
         return key in self._tables.series.rows
 
+    def series_by_key(self, key: SeriesKey) -> Series | None:
+        return self._tables.series.by_key(key)
+
     def keeps_spelling(self, sensor: str, metric: str) -> bool:
         """Return whether a series must keep these names, which are not composed."""
         return keeps_spelling(self._tables, sensor, metric)

@@ -42,6 +42,12 @@ def listing(count: int) -> str:
     return json.dumps({"sensor": houses(count)})
 
 
+def ignore_rule(count: int) -> str:
+    return json.dumps(
+        {"rule": {"filter": "#", "exceptions": [f"{'+/' * 150}x{each}" for each in range(count)]}}
+    )
+
+
 CASES: Final = [
     call("empty elements", "MqttService/SetMqttUsers", users, BODY_BYTES, "400"),
     call("too many elements", "MqttService/SetMqttUsers", users, 4 << 20, "400"),
@@ -53,6 +59,7 @@ CASES: Final = [
         BODY_BYTES,
         "400",
     ),
+    call("many exceptions", "MqttIgnoreService/PreviewIgnoreRule", ignore_rule, 100, "200"),
     call("a list of all series", "ReadingService/ListSeries", listing, SHORT_SERIES, "400"),
     call("all newest readings", "ReadingService/GetLatest", listing, SHORT_SERIES, "400"),
 ]

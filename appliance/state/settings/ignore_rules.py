@@ -7,7 +7,6 @@ rules need no feature level.
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Self
@@ -57,19 +56,21 @@ class IgnoreRule:
         return _matches_series(self.filter, sensor, metric) and not self._excepts(sensor, metric)
 
     @cached_property
-    def _excepted_prefixes(self) -> tuple[str, ...]:
-        return tuple(map(_literal_prefix, self.exceptions))
+    def _by_last_word(self) -> list[tuple[str, str]]:
+        """The exceptions, each with the last level that it spells out. That is mostly a device's id."""
+        return [(each.rstrip("/+#").rpartition("/")[2], each) for each in self.exceptions]
 
     def _excepts(self, sensor: str, metric: str, topic: str = "") -> bool:
-        names = topic, f"{sensor}/{metric}", _key_path(sensor, metric)
-        return any(name.startswith(self._excepted_prefixes) for name in names) and any(
-            _matches_series(each, sensor, metric) or (topic and _matches(each, topic))
-            for each in self.exceptions
+        names = f"{topic}/{sensor}/{metric}"
+        likely = [each for word, each in self._by_last_word if word in names]
+        return any(
+            _matches_series(each, sensor, metric) or (topic and _matches(each, topic)) for each in likely
         )
 
 
 def _matches_series(topic_filter: str, sensor: str, metric: str) -> bool:
-    return (
+    prefix = _literal_prefix(topic_filter)
+    return (sensor.startswith(prefix) or prefix.startswith(sensor)) and (
         _matches(topic_filter, sensor)
         or _matches(topic_filter, f"{sensor}/{metric}")
         or _matches_key(topic_filter, sensor, metric)
@@ -89,16 +90,18 @@ def _key_path(sensor: str, metric: str) -> str:
 
 
 def _matches(topic_filter: str, name: str) -> bool:
-    return name.startswith(_literal_prefix(topic_filter)) and bool(_compiled(topic_filter).fullmatch(name))
+    if not name.startswith(_literal_prefix(topic_filter)):
+        return False
+    wanted = topic_filter.split("/")
+    levels = name.split("/", len(wanted))
+    if wanted[-1] == "#":
+        wanted.pop()
+        del levels[len(wanted) :]
+    return len(wanted) == len(levels) and all(
+        one in ("+", level) for one, level in zip(wanted, levels, strict=True)
+    )
 
 
 @lru_cache(maxsize=1_024)
 def _literal_prefix(topic_filter: str) -> str:
     return topic_filter.partition("+")[0].partition("#")[0].removesuffix("/")
-
-
-@lru_cache(maxsize=1_024)
-def _compiled(topic_filter: str) -> re.Pattern[str]:
-    levels = topic_filter.removesuffix("/#").split("/")
-    pattern = "/".join({"+": "[^/]*+", "#": ".*"}.get(level) or re.escape(level) for level in levels)
-    return re.compile(f"{pattern}(?:/.*)?" if topic_filter.endswith("/#") else pattern, re.DOTALL)

@@ -15,6 +15,7 @@ from appliance.rpc.methods import (
     ADD_IGNORE_RULE,
     DELETE_IGNORE_RULE,
     DELETE_IGNORED_SERIES,
+    GET_IGNORE_PROPOSAL,
     LIST_IGNORE_RULES,
     PREVIEW_IGNORE_RULE,
 )
@@ -41,7 +42,8 @@ async def test_a_proposed_rule_keeps_the_regular_device_and_deletes_the_others(
     for operation in discovery_operations(node.state.descriptions, topics):
         await node.commit(operation)
 
-    found = await api.call(PREVIEW_IGNORE_RULE, like_sensor=PHONES[0])
+    proposal = await api.call(GET_IGNORE_PROPOSAL, sensor=PHONES[0])
+    found = await api.call(PREVIEW_IGNORE_RULE, rule=proposal.rule)
     assert (found.rule.filter, found.rule.exceptions) == ("home/gw/BTtoMQTT/#", [f"{THERMOMETER}/#"])
     assert (found.series_count, found.sensor_count, found.sensors, found.regular_count) == (6, 4, PHONES, 0)
     without = await api.call(PREVIEW_IGNORE_RULE, rule={"filter": found.rule.filter})

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def visit_all(tour: Tour) -> None:
-    for visit in (backup, keeping, credentials, leftovers, refusals, looks, logins):
+    for visit in (backup, keeping, credentials, leftovers, ignored, refusals, looks, logins):
         tour.attempt(f"settings {visit.__name__}", partial(visit, tour))
 
 
@@ -168,6 +168,30 @@ def leftovers(tour: Tour) -> None:
         press(page, "Close")
         expect(part(page, "MQTT")).to_contain_text("Persistent sessions: 0.")
         expect(part(page, "MQTT")).to_contain_text("Topics: 0.")
+
+
+def ignored(tour: Tour) -> None:
+    """Ignore a tyre sensor from its card, and take that back."""
+    tour.command("write", "rtl_433/pi/events/Toyota/f1a2b3c4", "pressure_kPa", "230")
+    with tour.owner_page("#/home?q=Toyota", "phone") as page:
+        page.get_by_role("button", name="All of Toyota").tap()
+        press(page, "Ignore devices like this")
+        expect(page.get_by_label("Topics")).to_have_value("rtl_433/pi/events/Toyota/#")
+        page.get_by_label("Delete these 1 series").check()
+        look_at(tour, page, "home-ignore-phone")
+        press(page, "Ignore and delete")
+        expect(page.get_by_role("dialog")).to_have_text(re.compile("no series any more"))
+    with tour.owner_page("#/settings", "phone", troubles_allowed=True) as page:
+        page.get_by_role("button", name="Ignore topics").tap()
+        page.get_by_label("Topics", exact=True).fill("a/#/b")
+        press(page, "Ignore")
+        expect(page.get_by_label("Topics", exact=True)).to_have_accessible_description(
+            re.compile("is no topic")
+        )
+        press(page, "Cancel")
+        page.get_by_role("button", name="Remove rtl_433/pi/events/Toyota/#").tap()
+        press(page, "Remove")
+        expect(part(page, "Ignored topics")).to_contain_text("None.")
 
 
 def refusals(tour: Tour) -> None:

@@ -35,7 +35,13 @@ export default function HomePage({ parameters }) {
   // The offset of this page comes first, and those of the pages before it follow.
   const [{ q, offsets }, setQuery] = useState({ q: parameters.get("q") ?? "", offsets: [0] });
   async function ask() {
-    const asked = { s: firstOf(pins()), q, offset: offsets[0], hidden: Number(showsHidden), folded: Number(showsFolded) };
+    const asked = {
+      s: firstOf(pins()),
+      q,
+      offset: offsets[0],
+      hidden: Number(showsHidden),
+      folded: Number(showsFolded),
+    };
     return { ...(await get("/api/v1/home", asked)), q, showsHidden, showsFolded };
   }
   const every_ms = (/** @type {Cards | undefined} */ cards) => (cards?.is_behind ? BEHIND_MS : REFRESH_MS);

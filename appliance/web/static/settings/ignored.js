@@ -22,7 +22,7 @@ const NAMED_MAX = 3;
  * @param {string} sensor
  */
 export async function ignoreLike(sensor) {
-  const { rule } = await call("MqttIgnoreService/PreviewIgnoreRule", { like_sensor: sensor });
+  const { rule } = await call("MqttIgnoreService/GetIgnoreProposal", { sensor });
   return askForRule("Ignore devices like this", rule);
 }
 
@@ -42,7 +42,7 @@ function IgnoreForm({ title, first }) {
   async function save() {
     await call("MqttIgnoreService/AddIgnoreRule", { rule });
     let count = 0;
-    for (let hasMore = deletes; hasMore; ) {
+    for (let hasMore = Boolean(deletes); hasMore;) {
       const deleted = await call("MqttIgnoreService/DeleteIgnoredSeries", { filter: rule.filter });
       count += deleted.series_count;
       hasMore = deleted.has_more;

@@ -26,8 +26,11 @@ export default function SettingsPage() {
     return html`<h1>Settings</h1><${OwnerNotice} purpose="see and change the settings" /><${PagesCard} />`;
   return html`<h1>Settings</h1>
     <div class="settings">
-      <div><${KeepingSection} /><${IgnoredSection} /><${BackupCard} /><${JoinCard} /><${AddressSection} /></div>
-      <div><${BrokerSection} /><${UsersSection} /><${TokensSection} /><${LoginsSection} /><${PagesCard} /></div>
+      <div><${KeepingSection} /><${BackupCard} /><${JoinCard} /><${AddressSection} /></div>
+      <div>
+        <${BrokerSection} /><${UsersSection} /><${IgnoredSection} />
+        <${TokensSection} /><${LoginsSection} /><${PagesCard} />
+      </div>
     </div>`;
 }
 
