@@ -36,6 +36,7 @@ from appliance.mqtt.feeds import Feeds
 from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.forms import PayloadForms
 from appliance.mqtt.messages.reader import (
+    VALUE,
     MessageReader,
     MessageRefused,
     ParsedMessage,
@@ -331,7 +332,8 @@ class MessageConverter:
         """Return whether discovery names a series. Of an object, it must name the value and not just the topic."""
         if self.discovery.describes(kept_name(self._node.state.keeps_spelling, *spelled)):
             return True
-        return spelled == series_at(topic, ()) and self.discovery.names(topic)
+        is_member = spelled[0] == topic and spelled[1] != VALUE
+        return not is_member and spelled == series_at(topic, ()) and self.discovery.names(topic)
 
     def _is_named(self, topic: str) -> bool:
         """Return whether a filter or a discovery message names a topic that is read."""

@@ -62,10 +62,19 @@ PAYLOADS: dict[str, Callable[[int], str]] = {
 TOPICS: dict[str, Callable[[int], str]] = {
     "many levels": lambda size: "/" * (size // 16),
     "levels that resemble commands": lambda size: "/set/a" * (size // 100) + "/x",
+    "levels that resemble openWB's": lambda size: "a/set" + "/get" * (size // 70) + "/x/y",
     "escapes": lambda size: "*" * (size // 16),
     "too long": lambda size: "*" * size,
 }
 SHAPES = {
+    "events of a Shelly": lambda size: (
+        "s/events/rpc",
+        json.dumps({"params": {"events": [{"data": {"address": "a", "t": 1}}] * (size // 40)}}),
+    ),
+    "one large event of a Shelly": lambda size: (
+        "s/events/rpc",
+        '{"params":{"events":[{"data":{"address":"a",' + fields(size // 10, '"{}":1') + "}}]}}",
+    ),
     **{name: lambda size, make=make: ("a/b", make(size)) for name, make in PAYLOADS.items()},
     **{
         f"topic: {name}": lambda size, make=make: (make(size), "{" + fields(VALUES_MAX, '"id{}":1') + "}")

@@ -303,8 +303,8 @@ class MessageReader:
             members = tuple(_with_domoticz_values(*member) for member in members)
         yield from self._pause()
         sensor = sensor_name(self._topic)
-        if device is None:
-            yield from self._read_relayed(sensor, shelly_events(self._topic, content), time_ns)
+        if device is None and (events := shelly_events(self._topic, content)):
+            yield from self._read_relayed(sensor, events, time_ns)
         leaves = yield from self._numbers(
             sensor, "", members, unwanted=self._without_series(sensor, time_keys)
         )
@@ -381,7 +381,7 @@ class MessageReader:
                 (optional if leaf.is_optional else required).append(leaf)
             elif len(discovered) < VALUES_MAX:
                 discovered += yield from self._discovered(sensor, [leaf])
-        if all(leaf.key in TIME_KEYS for leaf in required):
+        if self._listed_senders and all(leaf.key in TIME_KEYS for leaf in required):
             # Beside other numbers, a list names something else than the sender, such as its gateways.
             self.found.identifiers += self._listed_senders
         count = counts[False] + counts[True]
