@@ -67,7 +67,7 @@ def hide_unreadable(status: cluster_pb2.GetStatusResponse, codes: Mapping[str, s
     for field, _ in status.ListFields():
         holds_text = field.type in (field.TYPE_STRING, field.TYPE_BYTES, field.TYPE_MESSAGE)
         if holds_text and field.name not in PUBLIC_TEXT_FIELDS | _FILTERED_FIELDS:
-            status.ClearField(field.name)  # type: ignore[arg-type]
+            status.ClearField(field.name)
 
 
 def _visible_problem(text: str, code: str) -> str:

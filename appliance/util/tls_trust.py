@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import ssl
+from pathlib import Path
 
 
 def client_context(
-    *, cafile: str | None = None, capath: str | None = None, cadata: str | None = None
+    *, cafile: str | Path | None = None, capath: str | None = None, cadata: str | None = None
 ) -> ssl.SSLContext:
     """Return ssl's default context, which takes a home-made CA on every version of Python. Raise OSError.
 
