@@ -204,3 +204,18 @@ def test_the_cluster_does_not_read_its_own_broker(serving: Node) -> None:
     wait_for("the problem", lambda: "tries to read its own broker" in problems_of(serving))
     raftberry("mqtt", "source", "delete", *where)
     assert "tries to read its own broker" not in problems_of(serving)
+
+
+def test_a_node_that_does_not_serve_lists_and_deletes_what_a_client_has_left(
+    shared_cluster: Cluster, serving: Node
+) -> None:
+    other = next(node for node in shared_cluster if node is not serving)
+    where = ("-e", other.client_address, "-o", "json")
+    with Device(serving.broker_address, "left-behind", is_persistent=True) as script:
+        script.client.publish("left/1", "old", qos=1, retain=True).wait_for_publish(60)
+    (client,) = raftberry_rows("mqtt", "client", "list", "--search", "LEFT-", *where)
+    assert (client["client_id"], client["address"]) == ("left-behind", "127.0.0.1")
+    (message,) = raftberry_rows("mqtt", "retained", "list", "left/#", *where)
+    assert (message["topic"], message["payload_start"]) == ("left/1", "old")
+    assert raftberry("mqtt", "client", "delete", "left-behind", *where) == {"deleted_count": 1}
+    assert raftberry("mqtt", "retained", "delete", "left/#", "--yes", *where) == {"deleted_count": 1}
