@@ -21,6 +21,7 @@ from typing import Final
 import numpy as np
 import openpyxl
 from google.protobuf.message import DecodeError
+from starlette.requests import Request
 
 from appliance import features
 from appliance.api.failures import status_of
@@ -105,6 +106,7 @@ from appliance.tsdb.format.texts import TextRecord, decode_texts, encode_texts
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.present_readings import decode_group
 from appliance.util.units import parse_duration, parse_size
+from appliance.web.logins.cookies import cookie_of
 from raftberry.internal.v1 import backup_pb2, command_pb2, peer_pb2
 from raftberry.v1 import reading_pb2
 from tests.api.write.writing import WritingNode
@@ -823,8 +825,22 @@ TARGETS: Final[dict[str, Target]] = {
             lambda t: read_time(t, now_unix_nano=0, zone=None, number=BareNumber.SECONDS_OR_NANOSECONDS),
             lambda t: read_time(t, now_unix_nano=0, zone=None, number=BareNumber.MILLISECONDS),
         ),
-        [b"64MiB", b"1.5s", b"n1=a:1", b"2026-01-31T12:00:00.5+02:00", b"-1h", b"1700000000"],
+        [
+            b"64MiB",
+            b"1.5s",
+            b"n1=a:1",
+            b"2026-01-31T12:00:00.5+02:00",
+            b"-1h",
+            b"1700000000",
+            b"2026-01-31 12:00:00.250 CET",
+            b"2026-01-31 12:00 +03",
+        ],
         words=[b"9" * 5_000, b".", b"e", b"inf", b"\xd9\xa1", b" ", b"-"],
+    ),
+    "cookie": Target(
+        lambda data: cookie_of(Request({"type": "http", "headers": [(b"cookie", data)]}), "raftberry_login"),
+        [b'other="a\\"b"; raftberry_login=Ab-_9'],
+        words=[b";", b"=", b"\\", b"raftberry_login="],
     ),
     "one_wire": Target(
         lambda data: one_wire.parse(data.decode("ascii", "replace").strip()),
