@@ -137,6 +137,9 @@ def dev_cluster(
         for file, sensor, metric in series:
             command = raftberry("import", str(DATA / file), "--sensor", sensor, "--metric", metric)
             subprocess.run(command, env=environment, cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
+            # These readings are years old, and Home folds such a device away unless the owner has edited it.
+            command = raftberry("device", "set", sensor, "--name", sensor)
+            subprocess.run(command, env=environment, cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
         if own_sensors:
             start("sensor", "--name", "pi-1", "--interval", "250ms")
         yield dev

@@ -180,7 +180,7 @@ def ignored(tour: Tour) -> None:
         page.get_by_label("Delete these 1 series").check()
         look_at(tour, page, "home-ignore-phone")
         press(page, "Ignore and delete")
-        expect(page.get_by_role("dialog")).to_have_text(re.compile("no series any more"))
+        expect(page.get_by_text("This device has no series any more.")).to_be_visible()
     with tour.owner_page("#/settings", "phone", troubles_allowed=True) as page:
         page.get_by_role("button", name="Ignore topics").tap()
         page.get_by_label("Topics", exact=True).fill("a/#/b")
