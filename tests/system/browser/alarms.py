@@ -256,7 +256,7 @@ def states_and_text(tour: Tour) -> None:
 def counts_and_quiet_hours(tour: Tour) -> None:
     with tour.owner_page("#/alarms", "phone") as page:
         press(page, "Add alarm")
-        field(page, "Series").fill("energy")
+        field(page, "Series").fill("SENSOR ENERGY.Total")
         field(page, "Series").press("Enter")
         expect(field(page, "Rings when")).to_have_value("counts_above")
         field(page, "Limit").fill("2000")
