@@ -14,7 +14,7 @@ import { isSet, limitOf, numberText, parseNumber } from "./numbers.js";
 const CONDITIONS = {
   above: "it is above",
   below: "it is below",
-  counts_above: "it counts more than",
+  counts_above: "it counts above",
   is_text: "its text is",
   is_not_text: "its text is not",
   silent_nano: "it sends nothing",
