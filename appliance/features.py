@@ -106,6 +106,9 @@ QUIET_HOURS: Final = 12
 METER_ALARMS: Final = 12
 """Alarms may judge what a meter counted: see state/alarms/meter_window.py."""
 
+SPOOL: Final = 12
+"""A node merges what it took without a majority, and may acknowledge it alone: see ingest/spool/DESIGN.md."""
+
 LEVEL: Final = 12
 """The highest level that this version knows."""
 

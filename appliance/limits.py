@@ -308,8 +308,8 @@ PAGE_ANSWER_BYTES_MAX: Final = MIB
 WIRED_SENSORS_MAX: Final = 64
 """The number of wired sensors that one node reads."""
 
-WIRED_WAITING_MAX: Final = 50_000
-"""The number of readings of wired sensors that wait in a node's memory for a majority. They take some 10 MB."""
+SPOOL_BYTES_MAX: Final = 128 * MIB
+"""The size of a node's spool, which holds messages and wired readings while the node has no majority."""
 
 EVENTS_KEPT: Final = 4_096
 """The number of consensus events that a node keeps for WatchEvents."""

@@ -85,7 +85,7 @@ ROWS: Final = (
     ),
     (
         "[Wired sensors](wired.md) of a node",
-        f"{limits.WIRED_SENSORS_MAX}. Without a majority, it buffers {limits.WIRED_WAITING_MAX:,} readings",
+        f"{limits.WIRED_SENSORS_MAX}. Without a majority, its spool holds {size(limits.SPOOL_BYTES_MAX)}",
     ),
     ("Members of a cluster", f"{limits.MEMBERS_MAX}, of which {limits.VOTERS_MAX} vote"),
     (

@@ -23,6 +23,7 @@ from raftberry.internal.v1 import (
     login_pb2,
     peer_pb2,
     settings_pb2,
+    spool_pb2,
 )
 from raftberry.v1 import join_pb2
 
@@ -36,6 +37,7 @@ FILES: Final = (
     descriptions_pb2.DESCRIPTOR,
     peer_pb2.DESCRIPTOR,
     backup_pb2.DESCRIPTOR,
+    spool_pb2.DESCRIPTOR,
     join_pb2.DESCRIPTOR,
 )
 """The files whose messages must stay compatible. JoinResponse is stored on disk, and joins span versions."""

@@ -34,7 +34,7 @@ TOP_FLOOR = 9
 
 INNER_ORDER = {
     "tsdb": ["encoding", "", "series", "index", "format", "query", "compaction"],
-    "ingest": ["", "http", "influx", "wired"],
+    "ingest": ["", "http", "influx", "spool", "wired"],
     "mqtt": [
         "broker/commits", "messages", "discovery", "", "source", "broker", "broker/codec", "broker/sessions",
         "broker/server", "alarms",

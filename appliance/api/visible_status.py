@@ -15,6 +15,7 @@ from raftberry.v1 import cluster_pb2
 
 PUBLIC_PROBLEMS: Final = frozenset(
     {
+        "broker_alone",
         "clock_not_set",
         "clock_off",
         "devices_port_closed",
@@ -32,6 +33,10 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "retention_held",
         "shared_address",
         "snapshot_failed",
+        "spool_damaged",
+        "spool_failed",
+        "spool_full",
+        "spool_waiting",
         "states_differ",
         "two_clusters",
     }

@@ -24,6 +24,7 @@ from appliance.host.notify import Notifier
 from appliance.host.resources import read_resources
 from appliance.ingest.influx.handler import SharedIngest
 from appliance.ingest.left_out import LeftOut
+from appliance.ingest.spool.spool import Spool
 from appliance.model import Member
 from appliance.mqtt.alarms import AlarmPublisher, BrokerRelay
 from appliance.mqtt.broker.server.certificate import BrokerCertificate
@@ -101,6 +102,7 @@ class Parts:
 
 def assemble(
     serving: Serving,
+    spool: Spool,
     failpoints: Failpoints | None,
     *,
     on_quarantined: Callable[[str], None],
@@ -186,7 +188,7 @@ def assemble(
     upcalls = CoreLinks(core, node, lambda member, frame: relay.on_frame(member, frame))  # noqa: PLW0108
     links = PeerLinks(serving.peer_server, peers, upcalls, rng=serving.rng)
     ingest = SharedIngest()
-    broker = _make_broker(config, serving.trust, core, node, ingest.tallies.left_out)
+    broker = _make_broker(config, serving.trust, core, node, spool, ingest.tallies.left_out)
     relay: BrokerRelay = BrokerRelay(core, SideLinks(core, links), broker)
     reader = SourceReader(source, core, node, ingest.tallies.left_out)
     broker_calls = OwnerCalls(node, SideLinks(core, links), broker.answer_owner)
@@ -197,7 +199,9 @@ def assemble(
     return parts
 
 
-def _make_broker(config: Config, trust: Trust, core: NodeCore, node: Node, left_out: LeftOut) -> BrokerServer:
+def _make_broker(
+    config: Config, trust: Trust, core: NodeCore, node: Node, spool: Spool, left_out: LeftOut
+) -> BrokerServer:
     certificate = BrokerCertificate(trust.keyring, partial(host_names, config), core)
     ports = [
         PortOptions(option, address, _is_login_required(address, config, trust), tls)
@@ -207,13 +211,7 @@ def _make_broker(config: Config, trust: Trust, core: NodeCore, node: Node, left_
         )
         if address
     ]
-    return BrokerServer(
-        node,
-        ports,
-        left_out,
-        member_id=core.me.member_id,
-        source_client_id=client_id_of(core),
-    )
+    return BrokerServer(core, node, spool, ports, left_out, source_client_id=client_id_of(core))
 
 
 def _is_login_required(address: str, config: Config, trust: Trust) -> bool:

@@ -22,6 +22,7 @@ from appliance.daemon.rebuilding import Rebuilder, rebuild_intent
 from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
 from appliance.host.machine_id import advertised_host, present_host, primary_address
 from appliance.host.notify import Notifier
+from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.wired.carried import holds_only_wired
 from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.node.access.tokens import parse_invite
@@ -54,8 +55,13 @@ class Life:
         self.is_ending = False
         self.serving: Serving | None = None
         self.parts: Parts | None = None
+        self.spool_keeper = SpoolKeeper(config.data)
         self.wired = WiredRecorder(
-            Path(config.wired.sys), config.wired.every_ns, lambda: self.config.node.name, system_clock
+            Path(config.wired.sys),
+            config.wired.every_ns,
+            lambda: self.config.node.name,
+            system_clock,
+            self.spool_keeper.spool,
         )
         self._joiner: Joiner | None = None
         self._join_failure = ""

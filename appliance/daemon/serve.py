@@ -92,8 +92,11 @@ async def serve(
     life = Life(config, system_random(), notifier_from_environment(), read_again or (lambda: config))
     failpoints = Failpoints(failpoint, life.rng) if failpoint else None
     _prepare_loop(life.end)
-    async with life.wired.sampling():
-        await _live(life, failpoints)
+    try:
+        async with life.wired.sampling():
+            await _live(life, failpoints)
+    finally:
+        await life.spool_keeper.close()
     return 0
 
 
@@ -172,6 +175,8 @@ async def _one_life(life: Life, failpoints: Failpoints | None) -> None:
         draw_member_id=lambda: life.rng.getrandbits(64) or 1,
     )
     with directory:
+        with more_time(life.notifier, "reading the spool"):
+            await life.spool_keeper.open()
         _found_alone(config, directory, keyring)
         identity = directory.identity
         trust = Trust(config, keyring, identity)
@@ -224,6 +229,7 @@ async def _run(life: Life, serving: Serving, failpoints: Failpoints | None) -> N
         with more_time(serving.notifier, "recovering journal and store"):
             parts = assemble(
                 serving,
+                life.spool_keeper.spool,
                 failpoints,
                 on_quarantined=life.rebuild_later,
                 # A removed node stands by without links, so it disturbs no member.
@@ -433,7 +439,9 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         # The status lists it before the problems of the source and of the wired sensors.
         parts.node.other_problems.insert(0, lambda: [Problem("backup", backups.describe())])
         await client.start()
-        await _run_until_stopped(life, serving, parts)
+        parts.node.before_hand_over.append(parts.broker.stop)
+        with life.spool_keeper.merging(core, parts.node, ingest.tallies.left_out, life.wired.count_losses):
+            await _run_until_stopped(life, serving, parts)
     keeping.cancel()
     await client.stop(grace=1.0)
     await parts.links.stop()
@@ -443,7 +451,6 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
 async def _run_until_stopped(life: Life, serving: Serving, parts: Parts) -> None:
     parts.node.start()
     parts.node.other_problems.append(parts.broker.problems)
-    parts.node.before_hand_over.append(parts.broker.stop)
     parts.broker.start()
     await parts.links.start()
     log.info(

@@ -10,8 +10,15 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from appliance.errors import InvalidArgument, NotApplied, OutcomeUnknown
+from appliance.errors import (
+    InvalidArgument,
+    NotApplied,
+    OutcomeUnknown,
+    SeriesLimitReached,
+    TextSeriesLimitReached,
+)
 from appliance.ingest.appender import Appender, IngestNode
+from appliance.ingest.batch_builder import BatchBuilder
 from appliance.ingest.known_fields import KnownFields
 from appliance.ingest.left_out import REFUSED, Losses
 from appliance.ingest.readings import (
@@ -28,7 +35,11 @@ from appliance.ingest.readings import (
     float_bits,
     integer_bits,
 )
+from appliance.node.access.access import EVERYONE
+from appliance.state import StateMachine
 from appliance.times.nanoseconds import SECOND_NS
+from appliance.tsdb.encoding.batch import Batch
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 
 NAMES_MAX: Final = 20_000
 """The number of series at which the cache begins anew. Each takes some 300 bytes."""
@@ -96,3 +107,39 @@ class NamedRows:
                 await asyncio.sleep(RETRY_S)
             losses.add_all(part)
         return losses
+
+
+class RowBatch:
+    """Builds the batch of one operation for each of its tries, without the readings that earlier tries had refused."""
+
+    def __init__(self, named_rows: NamedRows) -> None:
+        self._named_rows = named_rows
+        self._limits_met: dict[int, str] = {}
+        """The reason why no series can be created, by the kind of series."""
+
+        self._all_refused = ""
+        """The reason why none of the readings can be stored."""
+
+        self.losses = Losses()
+        """The readings that the last batch leaves out."""
+
+    def build(self, state: StateMachine, rows: Sequence[Row]) -> Batch | None:
+        """Return the batch of rows that fit one. Their series are looked up anew, because one may have been deleted."""
+        self.losses = Losses()
+        if self._all_refused or not rows:
+            self.losses.add(REFUSED, len(rows), self._all_refused)
+            return None
+        readings, known = self._named_rows.readings_of(rows)
+        builder = BatchBuilder(state, readings, is_atomic=False)
+        for _ in builder.build(known, EVERYONE, self._limits_met, None):
+            pass
+        assert builder.count == len(rows), "the bounds of an operation are those of a batch"
+        self.losses = builder.losses
+        return builder.batch
+
+    def note_refusal(self, error: NotApplied | OutcomeUnknown) -> None:
+        if isinstance(error, SeriesLimitReached):
+            kind = TEXT_KIND if isinstance(error, TextSeriesLimitReached) else FLOAT_KIND
+            self._limits_met[kind] = error.message
+        elif isinstance(error, InvalidArgument):
+            self._all_refused = error.message

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.payload_times import is_plausible
+from appliance.node.retention.clocks import AGREEMENT_NS
 from appliance.tsdb.encoding.series_keys import SeriesKey
 
 BATCH_MESSAGES_MAX: Final = 20
@@ -90,6 +91,9 @@ class _History:
     stored_ns: int = 0
     """The time that the last value got."""
 
+    floor_ns: int = 0
+    """The time of a reading that a node with a faster clock has stored. Values without a time come after it."""
+
     overtaken: range = range(0)
     """Own times that would put a later message before a value that was stored at its arrival."""
 
@@ -114,8 +118,11 @@ class OwnTimes:
         self, series: SeriesKey, own_ns: int | None, number: float, arrival_ns: int, *, is_repeated: bool
     ) -> Steps[int | None]:
         """Return the time for a value, or None if it is stored already. own_ns: the time that its message names."""
+        is_first = series not in self._histories
         history = self._history_of(series, arrival_ns, is_repeated=is_repeated)
         if own_ns is None:
+            if is_first and (newest := self._newest(series)) and newest.time_ns <= arrival_ns + AGREEMENT_NS:
+                history.floor_ns = newest.time_ns
             return _without_own(history, arrival_ns)
         own = TimedNumber(own_ns, number)
         last, history.own = history.own, own
@@ -204,6 +211,8 @@ def _without_own(history: _History, arrival_ns: int) -> int:
     time_ns = arrival_ns
     if history.own is not None and is_plausible(history.stored_ns, arrival_ns):
         time_ns = max(arrival_ns, history.stored_ns + 1)
+    if time_ns <= history.floor_ns <= arrival_ns + AGREEMENT_NS:
+        time_ns = history.floor_ns = history.floor_ns + 1
     history.stored_ns = time_ns
     history.is_interrupted = True
     history.overtaken = range(arrival_ns - UNDER_WAY_NS_MAX, time_ns + 1)

@@ -13,6 +13,7 @@ from typing import Final
 
 import numpy as np
 
+from appliance import features
 from appliance.errors import ConditionFailed, InvalidArgument, SeriesGone
 from appliance.model import Verdict
 from appliance.state.alarms.instances import Now
@@ -97,7 +98,10 @@ class ReadingWrites:
             raise ConditionFailed(error.message) from error
         finally:
             self.tables.alarms.note_wills(())
-        skipped_count = broker.apply(change)
+        if change.HasField("spool"):
+            skipped_count = broker.merge(change, plain.index)
+        else:
+            skipped_count = broker.apply(change, has_stamps=self.tables.feature_level >= features.SPOOL)
         if has_readings and not skipped_count:
             return plain
         return OperationResult(Verdict.APPLIED, plain.index, plain.term, skipped_count=skipped_count)

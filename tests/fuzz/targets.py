@@ -40,6 +40,9 @@ from appliance.errors import (
 )
 from appliance.host.wired import one_wire
 from appliance.host.wired.sensor import NoReading
+from appliance.ingest.spool.records import MARKER as SPOOL_MARKER
+from appliance.ingest.spool.records import encode_frames
+from appliance.ingest.spool.spool import scan
 from appliance.ingest.wired import carried
 from appliance.model import (
     DEFLATED,
@@ -108,11 +111,13 @@ from appliance.tsdb.series.present_readings import decode_group
 from appliance.util.units import parse_duration, parse_size
 from appliance.web.logins.cookies import cookie_of
 from raftberry.internal.v1 import backup_pb2, command_pb2, peer_pb2
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from raftberry.v1 import reading_pb2
 from tests.api.write.writing import WritingNode
 from tests.fuzz import discovery_messages, mqtt_streams
 from tests.host.fake_sys import AFTER_RESET, BAD_CRC, w1_slave
 from tests.ingest.influx.both_ways import read_both_ways
+from tests.ingest.spool.memory import MemorySpoolFile
 from tests.state.broker.changes import one_of_each
 from tests.state.descriptions import changes as description_changes
 from tests.state.fakes import Cluster, FakeReader, FakeStore
@@ -131,6 +136,13 @@ class Target:
     examples: int = 300
     words: Sequence[bytes] = field(default=())
     """Parts of the grammar, for targets that parse text."""
+
+
+def _scan_spool(data: bytes) -> None:
+    """Read the bytes as a spool's file, and as the record in an intact frame."""
+    file = MemorySpoolFile()
+    for file.data in (data, encode_frames([data], 0)):
+        scan(file)
 
 
 # peers ---------------------------------------------------------------------------------------------------
@@ -847,6 +859,15 @@ TARGETS: Final[dict[str, Target]] = {
         [w1_slave(23.125).encode(), w1_slave(-10).encode()],
         (NoReading,),
         words=[AFTER_RESET.encode(), BAD_CRC.encode(), b"9" * 5_000, b"-", b"\n", b"NO"],
+    ),
+    "spool": Target(
+        _scan_spool,
+        [
+            encode_frames(
+                [SpoolRecord(number=1, readings=[{"sensor": "s", "text": b"on"}]).SerializeToString()] * 2, 0
+            )
+        ],
+        words=[SPOOL_MARKER],
     ),
     "carried_readings": Target(
         lambda data: list(carried.records(io.BytesIO(carried.MAGIC + data))),

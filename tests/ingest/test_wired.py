@@ -18,7 +18,7 @@ from appliance.errors import ConfigurationError, CorruptData, NoLeader, NotAppli
 from appliance.ingest import named_rows
 from appliance.ingest.left_out import LeftOut, Losses
 from appliance.ingest.readings import Readings
-from appliance.ingest.wired import carried, recorder, sampler
+from appliance.ingest.wired import carried, sampler
 from appliance.ingest.wired.recorder import WiredRecorder
 from appliance.ingest.wired.sampler import Sampler
 from appliance.limits import WIRED_SENSORS_MAX
@@ -26,6 +26,7 @@ from appliance.node.runtime import Node
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import reading_pb2
 from tests.host.fake_sys import I2C, PROBE, FakeSys, w1_slave
+from tests.ingest.spool.memory import memory_spool
 from tests.node.harness import FakeClock
 
 SENSOR = f"wired/{PROBE}"
@@ -101,7 +102,7 @@ async def test_values_are_shown_but_not_stored_while_the_clock_is_not_set(fake: 
 
 
 async def test_sensors_beyond_the_limit_are_named_in_the_status(fake: FakeSys) -> None:
-    one = WiredRecorder(fake.root, 0, lambda: "pi-1", FakeClock())
+    one = WiredRecorder(fake.root, 0, lambda: "pi-1", FakeClock(), memory_spool(FakeClock()))
     for number in range(WIRED_SENSORS_MAX):
         fake.probe(w1_slave(20), f"28-{number:012x}")
     await one.sample()
@@ -133,44 +134,31 @@ class Cluster:
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     made = Cluster()
     monkeypatch.setattr(named_rows, "Appender", lambda *_: made)
-    monkeypatch.setattr(recorder, "RETRY_S", 0)
+    monkeypatch.setattr(named_rows, "RETRY_S", 0)
     return made
 
 
 def node() -> Node:
-    lists: dict[str, Any] = {"other_fields": [], "other_problems": [], "before_hand_over": []}
+    lists: dict[str, Any] = {"other_fields": [], "other_problems": []}
     return cast(Node, SimpleNamespace(wall_ns=FakeClock().wall_ns, **lists))
 
 
-async def test_readings_wait_for_a_majority_and_an_overflow_is_told(
-    fake: FakeSys, cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
+async def test_readings_wait_in_the_spool_and_an_overflow_is_told(
+    fake: FakeSys, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     clock = FakeClock()
-    one = WiredRecorder(fake.root, 0, lambda: "pi-1", clock, waiting_max=3)
+    spool = memory_spool(clock, bytes_max=200)
+    one = WiredRecorder(fake.root, 0, lambda: "pi-1", clock, spool)
     left_out = LeftOut()
-
-    async def measure(*values: int) -> None:
-        for value in values:
+    async with one.storing(node(), left_out, tmp_path):
+        for value in (1, 2, 3, 4):
             fake.probe(w1_slave(value))
             await one.sample()
-
-    await measure(1, 2, 3)
-    assert one.problems() == []
-    async with one.storing(node(), left_out, tmp_path):
-        await until(lambda: cluster.asked_count == 1)
-        await measure(4)
-        cluster.answers.put_nowait(NoLeader("no majority"))
-        await until(lambda: cluster.asked_count == 2)
-        # It displaces a reading that is on its way.
-        await measure(5)
-        cluster.answers.put_nowait(None)
-        cluster.answers.put_nowait(None)
-        await until(lambda: 5 in cluster.stored)
-    assert cluster.stored == [2, 3, 4, 5]
+    assert [reading.number for record in spool.oldest() for reading in record.readings] == [1, 2, 3]
     assert left_out.counts == {("wired", "overflow"): 1}
     assert "wired.overflow=1" in caplog.text
     (problem,) = (each.text for each in one.problems())
-    assert problem.startswith("1 wired readings were not stored: at most 3 wait")
+    assert problem.startswith("1 wired readings were not stored: the spool is full")
     clock.now_ns += 86_400 * SECOND_NS
     assert one.problems() == []
 
@@ -178,7 +166,7 @@ async def test_readings_wait_for_a_majority_and_an_overflow_is_told(
 async def test_the_carried_file_stays_until_all_of_it_is_stored(cluster: Cluster, tmp_path: Path) -> None:
     file = carried.path_of(tmp_path, 7)
     file.write_bytes(GOLDEN + carried.encode(RECORD))
-    one = WiredRecorder(tmp_path, 0, lambda: "pi-1", FakeClock())
+    one = WiredRecorder(tmp_path, 0, lambda: "pi-1", FakeClock(), memory_spool(FakeClock()))
     cluster.answers.put_nowait(None)
     async with one.storing(node(), LeftOut(), tmp_path):
         await until(lambda: cluster.asked_count == 2)
@@ -193,7 +181,7 @@ async def test_the_carried_file_stays_until_all_of_it_is_stored(cluster: Cluster
 async def test_a_damaged_carried_file_is_kept_and_named(cluster: Cluster, tmp_path: Path) -> None:
     file = carried.path_of(tmp_path, 7)
     file.write_bytes(GOLDEN + b"\x05")
-    one = WiredRecorder(tmp_path, 0, lambda: "pi-1", FakeClock())
+    one = WiredRecorder(tmp_path, 0, lambda: "pi-1", FakeClock(), memory_spool(FakeClock()))
     cluster.answers.put_nowait(None)
     async with one.storing(node(), LeftOut(), tmp_path):
         await until(one.problems)

@@ -23,6 +23,7 @@ from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from appliance.tsdb.query.spec import QuerySpec
 from tests.ingest import fake_node
+from tests.ingest.spool.memory import memory_spool
 from tests.memory_node import MemoryNode, until
 
 
@@ -65,7 +66,9 @@ async def serving(
     await node.commit(set_broker(BrokerSwitches(is_on=True, topics=topics)))
     await until(lambda: node.serving.duty.epoch)
     period = Period(
+        node.core,
         node,
+        memory_spool(node.clock),
         left_out,
         epoch=node.serving.duty.epoch,
         rights_of=rights_of,

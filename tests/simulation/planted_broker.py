@@ -5,10 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from appliance.ingest.spool import placement
+from appliance.ingest.spool.spool import Spool, SpoolContents
+from appliance.mqtt.broker.commits.overlay import RetainedOverlay
+from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.state.broker.sessions import SessionTable
+from appliance.state.broker.stamps import RetainedStamps, Stamp
 from appliance.state.broker.table import BrokerTable
+from appliance.times.hangs import HangWatch
+from tests.ingest.spool.memory import MemorySpoolFile
 from tests.simulation.mutation import Patch, mutate
 
 Plant = Callable[[Patch], None]
@@ -16,9 +23,7 @@ Plant = Callable[[Patch], None]
 
 def early_puback(patch: Patch) -> None:
     """Acknowledge a message when the committer has it."""
-    mutate(
-        patch, CommitQueue, "_pass_on", "self._awaited.append((ticket, item.on_durable))", "item.on_durable()"
-    )
+    mutate(patch, CommitQueue, "_pass_on", "awaited.append((ticket, item.on_durable))", "item.on_durable()")
 
 
 def queue_lost_at_a_move(patch: Patch) -> None:
@@ -46,6 +51,44 @@ def repeated_operation_applied(patch: Patch) -> None:
     mutate(patch, BrokerTable, "is_repeated", "return True", "del operation.changes[:]; return False")
 
 
+def wills_of_a_replaced_node(patch: Patch) -> None:
+    mutate(patch, CommitQueue, "add", "item.kind = ItemKind.WILL", "pass")
+
+
+def spooled_readings_by_the_clock(patch: Patch) -> None:
+    patch.setattr(placement, "_may_be_older", lambda *_: False)
+
+
+def time_of_waking(patch: Patch) -> None:
+    """Store what a node reads after a hang with the time of its waking."""
+    patch.setattr(HangWatch, "arrival_ns", HangWatch.note_running)
+    spooled_readings_by_the_clock(patch)
+
+
+def spool_replaces_the_successors_retained(patch: Patch) -> None:
+    patch.setattr(RetainedStamps, "of", lambda *_: Stamp())
+
+
+def no_overlay(patch: Patch) -> None:
+    patch.setattr(RetainedOverlay, "covered_topics", lambda _: [])
+
+
+def lone_retained_dropped(patch: Patch) -> None:
+    patch.setattr(SpoolContents, "last_changes", lambda *_: {})
+
+
+def spool_lost_at_a_stop(patch: Patch) -> None:
+    patch.setattr(MemorySpoolFile, "size_bytes", lambda _: 0)
+
+
+def acknowledged_before_the_spool_is_written(patch: Patch) -> None:
+    patch.setattr(Spool, "durable_number", property(lambda spool: spool.last_number))
+
+
+def never_alone(patch: Patch) -> None:
+    patch.setattr(SpoolingCommitter, "acknowledges_alone", False)
+
+
 BROKER_BUGS: Final[dict[Plant, str]] = {
     early_puback: "broker_stored",
     queue_lost_at_a_move: "broker_queued",
@@ -53,4 +96,7 @@ BROKER_BUGS: Final[dict[Plant, str]] = {
     retained_in_another_entry: "broker_stored",
     packet_ids_not_stored: "broker_once",
     repeated_operation_applied: "broker_once",
+    wills_of_a_replaced_node: "broker_will",
+    no_overlay: "broker_retained",
+    lone_retained_dropped: "broker_retained",
 }

@@ -17,6 +17,7 @@ import pysyncobj.syncobj as syncobj
 
 from appliance import limits
 from appliance.consensus import deferral, flow, log, snapshot_chunks
+from appliance.mqtt.broker.commits import spooling
 from appliance.node.alarms import keeper, node_problems, notification_queue, notifications
 from appliance.node.upkeep import log_sizes
 from appliance.node.writes import forwarding, next_entry, proposals
@@ -48,6 +49,9 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
     (batch_codec, "FEW_READINGS_MAX", (1, batch_codec.FEW_READINGS_MAX)),
 )
 TINIEST: Sizes = tuple((module, name, sizes[0]) for module, name, sizes in _TINY)
+
+SPOOL_TIMES = ((spooling, "ALONE_AFTER_NS", 1_000_000_000), (spooling, "PATIENT_NS", 500_000_000))
+"""Short times, so that the faults of a run outlast them."""
 
 ALARM_TIMES: Sizes = (
     (limits, "ALARM_TIME_MIN_NS", 100_000_000),

@@ -206,7 +206,7 @@ class World:
         if plan.has_alarms:
             self._add_household()
         self.home: Home | None = None
-        self.broker = BrokerChecker(self.reference)
+        self.broker = BrokerChecker()
         if plan.has_broker:
             self.home = Home(self.machines, self.broker, self.schedule, self._rng("home"))
             self.checkers = (*self.checkers, self.broker, self.home)
@@ -244,6 +244,8 @@ class World:
             sizes = ()
         if self.plan.has_alarms:
             sizes = (*sizes, *seams.ALARM_TIMES)
+        if self.plan.has_broker:
+            sizes = (*sizes, *seams.SPOOL_TIMES)
         if self.plan.is_upgrading:
             sizes = (*sizes, (node_core, "StateMachine", EitherStateMachine))
         return seams.applied(active.seconds, self._rng("pysyncobj"), sizes, self.counts)

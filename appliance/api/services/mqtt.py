@@ -62,7 +62,10 @@ class MqttService(Service):
     ) -> mqtt_pb2.SetBrokerResponse:
         wanted = request.settings
         switches = BrokerSwitches(
-            wanted.on, wanted.anonymous, valid_filters("settings.topics", wanted.topics)
+            wanted.on,
+            wanted.anonymous,
+            valid_filters("settings.topics", wanted.topics),
+            wanted.acknowledge_alone,
         )
         return mqtt_pb2.SetBrokerResponse(**await self._write(operations.set_broker(switches), context))
 
@@ -74,7 +77,10 @@ class MqttService(Service):
         names = {member.member_id: member.name for member in self._node.state.members()}
         response = mqtt_pb2.GetBrokerResponse(
             settings=mqtt_pb2.BrokerSettings(
-                on=switches.is_on, anonymous=switches.is_anonymous, topics=switches.topics
+                on=switches.is_on,
+                anonymous=switches.is_anonymous,
+                topics=switches.topics,
+                acknowledge_alone=switches.acknowledges_alone,
             ),
             node=names.get(settings.serving.member_id, "") if switches.is_on else "",
             user_count=len(settings.users),

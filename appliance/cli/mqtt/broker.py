@@ -10,6 +10,7 @@ import click
 from appliance.cli.common import connect, connection_options, given, note, output_option
 from appliance.cli.output import Row, emit_one
 from appliance.client.connection import Connection
+from appliance.errors import ConditionFailed
 from appliance.rpc.methods import GET_BROKER, SET_BROKER
 from appliance.util.addresses import is_loopback, split_address
 from appliance.util.units import Duration
@@ -52,22 +53,39 @@ def refuse_options_before(command: str) -> None:
     metavar="FILTER",
     help="Store only these topics as readings; repeatable.  [default: all but commands and metadata]",
 )
+@click.option(
+    "--acknowledge-alone/--no-acknowledge-alone",
+    help="Keep lights working with one node left: without a majority, acknowledge messages when they are on that "
+    "node's disk. They are lost if this disk fails before the others return.  [default: no]",
+)
 @connection_options
 @output_option
 def on(
-    anonymous: bool, topics: tuple[str, ...], endpoints: tuple[str, ...], timeout: Duration, output: str
+    anonymous: bool,
+    topics: tuple[str, ...],
+    acknowledge_alone: bool,
+    endpoints: tuple[str, ...],
+    timeout: Duration,
+    output: str,
 ) -> None:
     """Switch the broker on, at port 1883, and 8883 with TLS. The options replace those of an earlier `on`.
 
     \b
     Examples:
       sudo raftberry mqtt broker on
+      sudo raftberry mqtt broker on --acknowledge-alone
       sudo raftberry mqtt broker on --topic 'tele/+/SENSOR' --topic 'zigbee2mqtt/#'
     """
-    settings = mqtt_pb2.BrokerSettings(on=True, anonymous=anonymous, topics=topics)
+    settings = mqtt_pb2.BrokerSettings(
+        on=True, anonymous=anonymous, topics=topics, acknowledge_alone=acknowledge_alone
+    )
     with connect(endpoints, timeout) as connection:
         connection.call(SET_BROKER, mqtt_pb2.SetBrokerRequest(settings=settings))
         state = _when_serving(connection)
+    if acknowledge_alone and not state.settings.acknowledge_alone:
+        raise ConditionFailed(
+            "the broker is on, but without --acknowledge-alone, which the node does not know: upgrade every node"
+        )
     _show(state, output)
     status = state.status
     if not status.serving:
@@ -108,7 +126,12 @@ def _show(state: mqtt_pb2.GetBrokerResponse, output: str) -> None:
     status = state.status
     row: Row = {"broker": "on" if settings.on else "off"}
     if settings.on:
-        row |= {"node": state.node, "anonymous": settings.anonymous, "topics": list(settings.topics)}
+        row |= {
+            "node": state.node,
+            "anonymous": settings.anonymous,
+            "topics": list(settings.topics),
+            "acknowledge_alone": settings.acknowledge_alone,
+        }
     row["users"] = state.user_count
     if settings.on and state.HasField("status"):
         row |= {

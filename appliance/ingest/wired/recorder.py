@@ -1,48 +1,47 @@
-"""Samples the wired sensors for as long as the process runs, and stores their readings whenever the node can.
+"""Samples the wired sensors for as long as the process runs, and gives their readings to the spool.
 
-Invariant: a reading waits in memory until a majority has it, or it is counted as lost, in the status and the log. The
-readings outlive a serving phase, so an invite or a join leaves no gap. Without sensors nothing is written. Loop thread.
+Invariant: a reading waits in the spool until a majority has it, or it is counted as lost, in the status and the log.
+The spool outlives a serving phase, so an invite or a join leaves no gap. Without sensors nothing is written.
+Loop thread only.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
 from dataclasses import replace
-from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from appliance.errors import CorruptData, NotApplied, StorageFailed
 from appliance.ingest.left_out import LeftOut, Losses
 from appliance.ingest.named_rows import NamedRows
-from appliance.ingest.readings import Row
+from appliance.ingest.spool.merger import RECORD_READINGS_MAX
+from appliance.ingest.spool.records import spooled_reading
+from appliance.ingest.spool.spool import PATIENT_NS, Spool
 from appliance.ingest.wired import carried
 from appliance.ingest.wired.sampler import Sampler
-from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, WIRED_SENSORS_MAX, WIRED_WAITING_MAX
+from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, WIRED_SENSORS_MAX
 from appliance.node.runtime import Node
 from appliance.node.status.status import NodeStatus, Problem
 from appliance.storage.files import remove
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import SECOND_NS
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
 log = logging.getLogger(__name__)
 
 SOURCE: Final = "wired"
 OVERFLOW: Final = "overflow"
 
-RETRY_S: Final = 1.0
-FINISH_S_MAX: Final = 1.0
-
 LOSS_SHOWN_NS: Final = 86_400 * SECOND_NS
 """The time for which the status tells of lost readings."""
 
 
 class WiredRecorder:
-    """The wired sensors of the process, and their readings that wait. `node_name` may change with a join."""
+    """The wired sensors of the process. `node_name` may change with a join."""
 
     def __init__(
         self,
@@ -50,21 +49,13 @@ class WiredRecorder:
         every_ns: int,
         node_name: Callable[[], str],
         clock: Clock,
-        *,
-        waiting_max: int = WIRED_WAITING_MAX,
+        spool: Spool,
     ) -> None:
         self._every_ns = every_ns
         self._node_name = node_name
         self._clock = clock
         self._sampler = Sampler(sys, clock, self._wall_ns)
-        self._waiting_max = waiting_max
-        self._waiting: deque[Row] = deque(maxlen=waiting_max)
-        self._sent_count = 0
-        """The number of the oldest readings that are on their way to the cluster."""
-
-        self._has_waiting = asyncio.Event()
-        self._is_drained = asyncio.Event()
-        self._is_drained.set()
+        self._spool = spool
         self._node: Node | None = None
         self._left_out = LeftOut()
         self._lost = Losses()
@@ -79,30 +70,21 @@ class WiredRecorder:
             yield
         finally:
             task.cancel()
-            if self._waiting:
-                log.warning(
-                    "%d wired readings are lost: the node ends before they were stored", len(self._waiting)
-                )
 
     @asynccontextmanager
     async def storing(self, node: Node, left_out: LeftOut, data: Path) -> AsyncIterator[None]:
-        """Store the readings through this node while the body runs, and those that a join left in `data`."""
+        """Use the clock and the status of this node while the body runs, and store what a join left in `data`."""
         self._node = node
         self._left_out = left_out
         node.other_fields.append(self.fill_in)
         node.other_problems.append(self.problems)
-        node.before_hand_over.append(self._finish)
-        tasks = [
-            _start(self._store_forever(node)),
-            _start(self._store_carried(node, data)),
-        ]
+        task = _start(self._store_carried(node, data))
         try:
             yield
         finally:
             self._node = None
-            for task in tasks:
-                task.cancel()
-            await asyncio.wait(tasks)
+            task.cancel()
+            await asyncio.wait([task])
 
     def fill_in(self, status: NodeStatus) -> NodeStatus:
         every_seconds = self._every_ns / SECOND_NS
@@ -121,16 +103,21 @@ class WiredRecorder:
         return found
 
     async def sample(self) -> None:
-        """Read all sensors once. Their readings then wait, and displace the oldest if too many do."""
+        """Read all sensors once. Their readings then wait in the spool, unless that is full."""
         rows = await self._sampler.sample(self._node_name())
-        if not rows:
+        if self._spool.is_full:
+            self._lose(OVERFLOW, len(rows), "the spool is full, because the cluster takes no writes")
             return
-        displaced_count = max(0, len(self._waiting) + len(rows) - self._waiting_max)
-        self._note_overflow(max(0, displaced_count - self._sent_count))
-        self._sent_count = max(0, self._sent_count - displaced_count)
-        self._waiting.extend(rows)
-        self._is_drained.clear()
-        self._has_waiting.set()
+        for start in range(0, len(rows), RECORD_READINGS_MAX):
+            readings = map(spooled_reading, rows[start : start + RECORD_READINGS_MAX])
+            self._spool.add(
+                SpoolRecord(source=SpoolRecord.WIRED, readings=readings), write_within_ns=PATIENT_NS
+            )
+
+    def count_losses(self, losses: Losses) -> None:
+        """Count readings that the cluster never takes."""
+        for reason, count in losses.counts.items():
+            self._lose(reason, count, losses.examples[reason])
 
     async def _sample_forever(self) -> None:
         due_ns = self._clock.monotonic_ns()
@@ -147,41 +134,6 @@ class WiredRecorder:
             raise NotApplied("this machine's clock is not set")
         return now_ns
 
-    async def _store_forever(self, node: Node) -> None:
-        names = NamedRows()
-        while True:
-            await self._has_waiting.wait()
-            rows = list(islice(self._waiting, carried.RECORD_READINGS_MAX))
-            self._sent_count = len(rows)
-            is_stored = False
-            try:
-                is_stored = await self._try_to_store(node, names, rows)
-            finally:
-                # Newer readings may have displaced some of these meanwhile.
-                for _ in range(self._sent_count if is_stored else 0):
-                    self._waiting.popleft()
-                self._note_overflow(0 if is_stored else len(rows) - self._sent_count)
-                self._sent_count = 0
-            if not self._waiting:
-                self._has_waiting.clear()
-                self._is_drained.set()
-
-    async def _try_to_store(self, node: Node, names: NamedRows, rows: Sequence[Row]) -> bool:
-        """Store readings, or count them as lost if the cluster never takes them. Return False to be called again."""
-        losses = await names.try_to_store(node, rows)
-        if losses is None:
-            await asyncio.sleep(RETRY_S)
-            return False
-        for reason, count in losses.counts.items():
-            self._lose(reason, count, losses.examples[reason])
-        return True
-
-    def _note_overflow(self, count: int) -> None:
-        reason = (
-            f"at most {self._waiting_max:,} wait while the cluster takes no writes, and the oldest go first"
-        )
-        self._lose(OVERFLOW, count, reason)
-
     def _lose(self, reason: str, count: int, example: str) -> None:
         if not count:
             return
@@ -191,10 +143,6 @@ class WiredRecorder:
         self._lost_ns = now_ns
         self._lost.add(reason, count, example)
         self._left_out.add(SOURCE, reason, count, example)
-
-    async def _finish(self) -> None:
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self._is_drained.wait(), FINISH_S_MAX)
 
     async def _store_carried(self, node: Node, data: Path) -> None:
         names = NamedRows()
@@ -207,8 +155,7 @@ class WiredRecorder:
                         series = record.sensor, record.metric
                         pairs = zip(record.time_unix_nano, record.value, strict=True)
                         rows = [(series, time_ns, value) for time_ns, value in pairs]
-                        while not await self._try_to_store(node, names, rows):
-                            pass
+                        self.count_losses(await names.store(node, rows))
                         count += len(rows)
                 await asyncio.to_thread(remove, path)
             except (OSError, CorruptData, StorageFailed) as error:

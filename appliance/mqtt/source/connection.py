@@ -21,6 +21,7 @@ from appliance.mqtt.message import Publication
 from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX
 from appliance.mqtt.source.inbox import Inbox
 from appliance.node.status.arrivals import NAME_CHARACTERS_MAX, Sender, Way
+from appliance.times.hangs import HangWatch
 from appliance.util.mqtt_address import TOPIC_BYTES_MAX, BrokerAddress
 from appliance.util.tls_trust import client_context
 
@@ -79,6 +80,8 @@ class SourceConnection:
         self._keepalive_s = keepalive_s
         self._inbox = Inbox(self._call_in_loop)
         self._is_closed = False
+        self._hangs = HangWatch(time.monotonic_ns)
+        self._note_running()
         self._left_to_finish: int | None = None
         """The number of messages that are still to be acknowledged, after `finish`."""
 
@@ -215,6 +218,11 @@ class SourceConnection:
     def _on_unsubscribe(self, _client: Client, _data: Any, mid: int, _reasons: Any, _properties: Any) -> None:
         self._call_in_loop(self._confirm, mid)
 
+    def _note_running(self) -> None:
+        if not self._is_closed:
+            self._hangs.note_running()
+            self._loop.call_later(0.5, self._note_running)
+
     def _on_message(self, _client: Client, _data: Any, message: MQTTMessage) -> None:
         try:
             topic = message.topic
@@ -230,7 +238,7 @@ class SourceConnection:
             message.retain,
             is_repeated=message.dup,
             sender=sender,
-            arrived_ns=time.monotonic_ns(),
+            arrived_ns=self._hangs.arrival_ns(),
             packet_id=message.mid,
         )
         self._inbox.put(publication)

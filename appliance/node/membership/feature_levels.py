@@ -75,6 +75,12 @@ class Levels:
         elif kind == "change_settings" and operation.change_settings.HasField("set_discovery_prefix"):
             kind = "a prefix of discovery topics"
             needed = features.DISCOVERY_PREFIX
+
+        elif kind == "change_broker" and operation.change_broker.HasField("spool"):
+            needed = features.SPOOL
+        elif kind == "change_settings" and operation.change_settings.set_broker.acknowledges_alone:
+            kind = "acknowledging alone"
+            needed = features.SPOOL
         elif kind == "change_settings":
             kind = "a setting of the cluster"
         elif kind == "set_owner_fields" and operation.set_owner_fields.series_edit.layer.number_words:

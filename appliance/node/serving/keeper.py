@@ -16,6 +16,7 @@ from appliance.node.serving.duty import Duty
 from appliance.node.serving.interfaces import AddressSetter, Reply
 from appliance.node.serving.lease import ANNOUNCE_FOR_NS, Lease, View
 from appliance.node.serving.naming import Naming
+from appliance.node.serving.uncommitted import uncommitted_operations
 from appliance.state.settings.operations import name_serving
 from appliance.state.settings.table import SettingsTable
 from appliance.state.settings.values import ServingNode
@@ -66,6 +67,7 @@ class ServingKeeper:
         self._held_ns = now_ns
         """When a holder was last known."""
 
+        self._is_named_in_log: bool | None = None
         self._deleted_ns: int | None = None
         self._proposed: tuple[int, int, int] | None = None
         self._is_leaving = False
@@ -199,7 +201,9 @@ class ServingKeeper:
         self._follow_address(settings.address, now_ns)
         if not self.address:
             # After a restart without a majority, devices find the broker where they last found it.
-            stands_in = named.member_id == me and now_ns - self._started_ns >= SILENCE_NS
+            stands_in = now_ns - self._started_ns >= SILENCE_NS and (
+                named.member_id == me or self._was_named_last()
+            )
             duty = Duty(True, named.epoch) if is_named else Duty(stands_in)
             self._tell(duty, has_settings_changed=has_changed)
             if settings.needs_serving_node and not is_named and not self._is_leaving:
@@ -221,6 +225,18 @@ class ServingKeeper:
             self._name(chosen.member_id, chosen.boot_count)
         if request is not None:
             self._setter.request(request, self.address, self._finish)
+
+    def _was_named_last(self) -> bool:
+        """Return whether the uncommitted log names this node, as long as it has heard no leader since its start."""
+        node = self._node
+        if node.engine.confirmed_ns() is not None:
+            self._is_named_in_log = False
+        elif self._is_named_in_log is None:
+            self._is_named_in_log = any(
+                operation.change_settings.name_serving.member_id == node.me.member_id
+                for operation in uncommitted_operations(node.log, node.state.position.index)
+            )
+        return self._is_named_in_log
 
     def _finish(self, reply: Reply) -> None:
         self._lease.finish(self._node.clock.monotonic_ns(), reply)

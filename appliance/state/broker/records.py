@@ -11,6 +11,9 @@ The first byte of a key is its kind. A value is the format byte 1, and then a me
     5     >Q place                      >Q its message, MqttPlace
     6     hash of client id             MqttWill
     7     hash of topic                 MqttMessage
+    7     hash of topic, "s"            >QQ the topic's stamp: epoch, sequence. It shares a page with the message
+    8     nothing                       >QQ the stamp of the topics that have neither a message nor a stamp
+    9     >Q writer of a spool          >QQ index of the log, number of the last record that was merged
 
 A hash is the first 20 bytes of SHA-256, because a topic can be longer than a key. A record refers only to records of
 lower kinds. Pure functions, called on any thread.
@@ -38,9 +41,13 @@ MESSAGE: Final = b"\4"
 PLACE: Final = b"\5"
 WILL: Final = b"\6"
 RETAINED: Final = b"\7"
+SHARED_STAMP: Final = b"\x08"
+CURSOR: Final = b"\x09"
+STAMP_SUFFIX: Final = b"s"
 
 _HEAD: Final = struct.Struct(">QQQ")
 _NUMBER: Final = struct.Struct(">Q")
+_PAIR: Final = struct.Struct(">QQ")
 _HELD_ID: Final = struct.Struct(">QI")
 _HASH_BYTES: Final = 20
 
@@ -73,6 +80,18 @@ def will_key(client_id: str) -> bytes:
 
 def retained_key(topic: str) -> bytes:
     return RETAINED + _hash(topic)
+
+
+def stamp_key(retained: bytes) -> bytes:
+    return retained + STAMP_SUFFIX
+
+
+def is_stamp_key(key: bytes) -> bool:
+    return key == SHARED_STAMP or (key[:1] == RETAINED and key[1 + _HASH_BYTES :] == STAMP_SUFFIX)
+
+
+def cursor_key(writer: int) -> bytes:
+    return CURSOR + _NUMBER.pack(writer)
 
 
 def number_of(key: bytes) -> int:
@@ -114,6 +133,18 @@ def decode_head(key: bytes, record: bytes) -> tuple[int, int, int]:
     if key != HEAD or len(record) != 1 + _HEAD.size:
         raise corrupt(key, "it has another size than its format")
     return _HEAD.unpack_from(record, 1)
+
+
+def encode_pair(first: int, second: int) -> bytes:
+    return FORMAT + _PAIR.pack(first, second)
+
+
+def decode_pair(key: bytes, record: bytes) -> tuple[int, int]:
+    """Return the numbers of a stamp or a cursor. Raises CorruptData and WrittenByNewer."""
+    check_format(TABLE, key, record)
+    if len(record) != 1 + _PAIR.size:
+        raise corrupt(key, "it has another size than its format")
+    return _PAIR.unpack_from(record, 1)
 
 
 def survives_restore(key: bytes) -> bool:

@@ -16,6 +16,7 @@ from appliance.state.broker import records
 from appliance.state.broker.bounds import BrokerBounds, size_of
 from appliance.state.broker.record_set import BoundedRecords, RecordSet
 from appliance.state.broker.sessions import SessionTable
+from appliance.state.broker.stamps import RetainedStamps, SpoolCursors, Stamp, retained_topic
 from raftberry.internal.v1 import broker_pb2, command_pb2
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
@@ -41,6 +42,11 @@ class BrokerTable:
         self.retained = BoundedRecords(self.records, bounds.retained_max, bounds.retained_bytes_max)
         self.wills = BoundedRecords(self.records, bounds.wills_max, bounds.will_bytes_max)
         self.sessions = SessionTable(self.records, bounds)
+        self.stamps = RetainedStamps(self.records, self.retained)
+        self.cursors = SpoolCursors(self.records)
+        self.merged_retained_count = 0
+        """The number of retained messages that spools have changed. It is not replicated."""
+
         self.sequence = 0
         self.writer = 0
         """Sequence and writer of the last operation."""
@@ -68,6 +74,8 @@ class BrokerTable:
 
     def is_repeated(self, operation: command_pb2.ChangeBroker, epoch: int) -> bool:
         """Return whether an operation was applied before. Raises ConditionFailed if it must not be applied now."""
+        if operation.HasField("spool"):
+            return operation.spool.first_number <= self.cursors.of(operation.spool.writer)
         if operation.epoch != epoch or not epoch:
             raise ConditionFailed(
                 f"the broker's changes are of epoch {operation.epoch}, the serving node has epoch {epoch}: "
@@ -91,12 +99,34 @@ class BrokerTable:
             if key in self.records.values
         }
 
-    def apply(self, operation: command_pb2.ChangeBroker) -> int:
+    def apply(self, operation: command_pb2.ChangeBroker, *, has_stamps: bool) -> int:
         """Apply the changes of the operation that is next. Return the number of items that were beyond a limit."""
-        skipped_count = self.apply_changes(operation.changes[:])
+        changes = operation.changes[:]
+        skipped_count = self.apply_changes(changes)
+        if has_stamps:
+            stamp = Stamp(operation.epoch, operation.sequence)
+            for change in changes:
+                if (topic := retained_topic(change)) is not None:
+                    self.stamps.put(records.retained_key(topic), stamp)
+            self.stamps.trim()
         self.sequence = operation.sequence
         self.writer = operation.writer
         self._put_head()
+        return skipped_count
+
+    def merge(self, operation: command_pb2.ChangeBroker, index: int) -> int:
+        """Apply a spool's retained messages, where no later stamp wins. Return the number that did not fit."""
+        span = operation.spool
+        stamp = Stamp.of(span.stamp)
+        skipped_count = 0
+        for change in operation.changes:
+            topic = retained_topic(change)
+            if topic is not None and self.stamps.of(key := records.retained_key(topic)) <= stamp:
+                skipped_count += self.apply_changes([change])
+                self.stamps.put(key, stamp)
+                self.merged_retained_count += 1
+        self.stamps.trim()
+        self.cursors.put(span.writer, index, span.last_number)
         return skipped_count
 
     def apply_changes(self, changes: Iterable[BrokerChange]) -> int:
@@ -133,6 +163,10 @@ class BrokerTable:
                 self.sessions.load_message(key, record)
             elif kind == records.PLACE:
                 self.sessions.load_place(key, record)
+            elif records.is_stamp_key(key):
+                self.stamps.load(key, record)
+            elif kind == records.CURSOR:
+                self.cursors.load(key, record)
             elif kind in _CHANGES:
                 name, content = _CHANGES[kind]
                 self._appliers[name](records.decode(content, key, record))

@@ -23,14 +23,20 @@ class BrokerSwitches:
     is_on: bool = False
     is_anonymous: bool = False
     topics: tuple[str, ...] = ()
+    acknowledges_alone: bool = False
 
     @classmethod
     def of(cls, message: settings_pb2.BrokerSwitches) -> Self:
-        return cls(message.is_on, message.is_anonymous, checked_filters("topics", message.topics))
+
+        topics = checked_filters("topics", message.topics)
+        return cls(message.is_on, message.is_anonymous, topics, message.acknowledges_alone)
 
     def message(self) -> settings_pb2.BrokerSwitches:
         return settings_pb2.BrokerSwitches(
-            is_on=self.is_on, is_anonymous=self.is_anonymous, topics=self.topics
+            is_on=self.is_on,
+            is_anonymous=self.is_anonymous,
+            topics=self.topics,
+            acknowledges_alone=self.acknowledges_alone,
         )
 
 

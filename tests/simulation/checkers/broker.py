@@ -1,44 +1,45 @@
 """The broker's promises, judged by what clients saw and by the log.
 
 An acknowledged message is in one entry with its reading and its retained value. It reaches each persistent subscriber.
-A message of QoS 2 counts once. A retained value stays until a later one replaces it.
+A message of QoS 2 counts once. A retained value stays until a later one replaces it. A message that a node
+acknowledged alone is stored in the end, unless that node is lost. device_order.py judges their order.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import dataclass
+from collections.abc import Callable
 
-from appliance.model import Verdict
+import numpy as np
+
+from appliance.model import Position, Verdict
 from appliance.state import Applied
+from appliance.tsdb.encoding.batch_codec import decode_batch
 from tests.simulation.checkers.base import Checker
-from tests.simulation.checkers.reference import Reference
+from tests.simulation.checkers.device_order import DeviceOrder, Sent, retained_number
 from tests.simulation.failure import require
-from tests.simulation.node import Process
+from tests.simulation.node import Machine, Process
 
 
-@dataclass(frozen=True, slots=True)
-class Sent:
-    """A message. subscribers: those whose subscriptions were in the log when it was first sent."""
-
-    number: int
-    topic: str
-    qos: int
-    is_retained: bool
-    subscribers: tuple[str, ...]
+def takes_part(machine: Machine) -> bool:
+    return not (machine.is_shut_out or machine.is_removed or machine.is_gone)
 
 
 class BrokerChecker(Checker):
-    def __init__(self, reference: Reference) -> None:
-        """Begin. The reference must take each entry before this checker does."""
-        self._reference = reference
+    def __init__(self) -> None:
         self._index = 1
         self._epoch = 0
         self._sent: list[Sent] = []
         self._acknowledged: list[Sent] = []
+        self._acknowledged_alone: list[tuple[Sent, Machine]] = []
+        self._takers: dict[int, list[Callable[[], bool]]] = {}
+        self._merged_at: dict[int, list[int]] = {}
         self._stored_at: dict[int, list[int]] = {}
         self._retained_at: dict[int, list[int]] = {}
         """The entries that hold the reading of a message, and those that hold it as a retained value."""
+
+        self._retained_history: dict[str, list[tuple[Position, int, bool]]] = {}
+        """The entry and the number of each retained value of a topic, and whether it came from a spool."""
 
         self._client_ids: dict[int, str] = {}
         self._subscribers: dict[str, None] = {}
@@ -48,6 +49,7 @@ class BrokerChecker(Checker):
         """The last message of each topic that a new subscriber must get, unless it gets a later one."""
 
         self.counts: Counter[str] = Counter()
+        self.order = DeviceOrder(self._sent, self.counts)
 
     def applied(self, process: Process, applied: Applied) -> None:
         if applied.index <= self._index or applied.command is None:
@@ -62,33 +64,103 @@ class BrokerChecker(Checker):
             if result.verdict is not Verdict.APPLIED:
                 continue
             epoch = operation.change_broker.epoch
-            require(epoch >= self._epoch, "broker_epoch", f"epoch {epoch} was applied in epoch {self._epoch}")
+            is_merge = operation.change_broker.HasField("spool")
+            require(
+                is_merge or epoch >= self._epoch,
+                "broker_epoch",
+                f"epoch {epoch} was applied in epoch {self._epoch}",
+            )
             require(
                 not result.skipped_count, "broker_stored", f"entry {applied.index} had changes beyond a limit"
             )
             for change in operation.change_broker.changes:
                 if change.HasField("set_retained"):
                     self._retained_at.setdefault(int(change.set_retained.payload), []).append(applied.index)
+                    history = self._retained_history.setdefault(change.set_retained.topic, [])
+                    history.append(
+                        (Position(applied.index, applied.term), int(change.set_retained.payload), is_merge)
+                    )
                 elif change.HasField("set_session"):
                     self._client_ids[change.set_session.number] = change.set_session.client_id
                 elif change.HasField("subscribe"):
                     self._subscribers[self._client_ids[change.subscribe.session]] = None
-        written = self._reference.written.get(applied.index, ())
-        numbers = [int(value) for key, _, value in written if b"home_" in key]
-        for number in numbers:
-            entries = self._stored_at.setdefault(number, [])
-            entries.append(applied.index)
-            qos = self._sent[number].qos
-            self.counts["stored_twice"] += len(entries) > 1
-            require(
-                qos == 1 or len(entries) == 1, "broker_once", f"message {number} of QoS {qos} is at {entries}"
-            )
+            if operation.change_broker.HasField("readings"):
+                for value in decode_batch(operation.change_broker.readings).batch.bits.view(np.float64):
+                    self._note_stored(self._sent[int(value)], applied.index, is_merge=is_merge)
+        self.order.check(process)
 
-    def begin(self, topic: str, qos: int, *, is_retained: bool) -> Sent:
-        self._sent.append(Sent(len(self._sent), topic, qos, is_retained, tuple(self._subscribers)))
+    def _note_stored(self, sent: Sent, index: int, *, is_merge: bool) -> None:
+        """Note a reading. The committer and the spool may both store it, at the same time."""
+        entries = (self._merged_at if is_merge else self._stored_at).setdefault(sent.number, [])
+        entries.append(index)
+        self.counts["merged_readings"] += is_merge
+        self.counts["stored_twice"] += len(entries) > 1
+        is_once = len(entries) == 1 and not (is_merge and sent.qos == 2)
+        is_repeatable = (
+            sent.qos and not sent.connection and (sent.qos == 1 or self._is_taken_alone(sent.number))
+        )
+        require(is_once or bool(is_repeatable), "broker_once", f"{sent} is at {entries}")
+        self.order.note_kept(sent, index, is_merge=is_merge)
+
+    def taken(self, number: int, process: Process, time_ns: int, has_waived: Callable[[], bool]) -> None:
+        """Note that a broker has made a reading of a message. has_waived: whether it has acknowledged alone."""
+        self._takers.setdefault(number, []).append(has_waived)
+        self.order.note_taken(self._sent[number], process, time_ns)
+
+    def _is_taken_alone(self, number: int) -> bool:
+        return any(has_waived() for has_waived in self._takers.get(number, ()))
+
+    def retained_in_log(self, process: Process) -> dict[str, set[int | None]]:
+        """Return for each topic the values that a committed entry in the log of a node has replaced."""
+        replaced: dict[str, set[int | None]] = {}
+        core = process.core
+        for topic, history in self._retained_history.items():
+            held = [
+                each
+                for each in history
+                if each[0].index <= core.state.position.index or core.log.holds(each[0])
+            ]
+            if held and not held[-1][2]:
+                numbers = [number for _, number, _ in history]
+                replaced[topic] = {None, *numbers[: len(held)]} - set(numbers[len(held) - 1 :])
+        return replaced
+
+    def check_served(self, replaced: dict[str, set[int | None]], served: dict[str, int]) -> None:
+        for topic, numbers in replaced.items():
+            number = served.get(topic)
+            # A publisher may send an older message again.
+            is_known = number is None or self._sent[number].connection
+            require(
+                not is_known or number not in numbers, "broker_retained", f"{topic} is served as {number}"
+            )
+            self.counts["checked_served"] += 1
+
+    def check_at_rest(self, process: Process, served: dict[str, int], connected: list[str]) -> None:
+        """Check the serving node when all is stored. connected: the topics of the devices that are connected."""
+        for sent, machine in self._acknowledged_alone:
+            is_stored = sent.number in self._stored_at or sent.number in self._merged_at
+            require(is_stored or not takes_part(machine), "broker_stored", f"{machine.name} has lost {sent}")
+        for topic, number in served.items():
+            stored = retained_number(process, topic)
+            require(
+                number == stored, "broker_retained", f"{topic} is served as {number}, and stored as {stored}"
+            )
+        self.order.check_online(process, connected)
+
+    def begin(
+        self, topic: str, qos: int, *, is_retained: bool, connection: int = 0, is_will: bool = False
+    ) -> Sent:
+        self._sent.append(
+            Sent(len(self._sent), topic, qos, is_retained, tuple(self._subscribers), connection, is_will)
+        )
         return self._sent[-1]
 
-    def acknowledged(self, sent: Sent) -> None:
+    def acknowledged(self, sent: Sent, process: Process, *, is_alone: bool) -> None:
+        """Note an acknowledgement. One of a node that acknowledges alone promises no queue, and needs that node."""
+        if is_alone:
+            self.counts["acknowledged_alone"] += sent.number not in self._stored_at
+            self._acknowledged_alone.append((sent, process.machine))
+            return
         self.counts[f"acknowledged_qos_{sent.qos}"] += 1
         self._acknowledged.append(sent)
         self.require_stored(sent)
@@ -108,8 +180,8 @@ class BrokerChecker(Checker):
             self._retained_received[subscriber, self._sent[number].topic] = number
             return
         self.counts[f"received_qos_{qos}"] += 1
-        self._received[subscriber, number] += 1
-        is_once = qos < 2 or self._received[subscriber, number] == 1
+        self._received[subscriber, number] += qos == 2
+        is_once = self._received[subscriber, number] <= 1 or self._is_taken_alone(number)
         require(is_once, "broker_once", f"{subscriber} got message {number} of QoS 2 twice")
 
     def undelivered(self) -> list[tuple[str, int]]:
@@ -122,7 +194,8 @@ class BrokerChecker(Checker):
         return [
             topic
             for topic, least in self._retained_least.items()
-            if self._retained_received.get((subscriber, topic), -1) < least
+            if self._retained_received.get((subscriber, topic), -1)
+            < (0 if self._sent[least].connection else least)
         ]
 
     def check_end(self, newcomer: str) -> None:

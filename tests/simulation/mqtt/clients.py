@@ -57,6 +57,7 @@ class _Client:
         self._properties = b"" if self._version == 5 else None
         self._wire: Wire | None = None
         self._period_ns = 0
+        self._period: Period | None = None
         self._attempt = 0
         self.is_connected = False
         self.away_ms_max = 300
@@ -89,11 +90,25 @@ class _Client:
         if attempt == self._attempt and period in self._around.periods():
             self._wire = Wire(self._around.schedule, self._rng, period.process, period.broker, self)
             properties = b"" if self._is_clean else _NEVER_EXPIRES
+            self._period = period
+            will = self._will()
             self._send(
                 packets.connect(
-                    self.name, version=self._version, is_clean=self._is_clean, properties=properties
+                    self.name,
+                    version=self._version,
+                    is_clean=self._is_clean,
+                    properties=properties,
+                    will=will,
+                    is_will_retained=bool(will),
                 )
             )
+
+    def _will(self) -> tuple[str, bytes] | None:
+        return None
+
+    def _note_acknowledged(self, sent: Sent) -> None:
+        assert self._period is not None
+        self._around.checker.acknowledged(sent, self._period.process, is_alone=self._period.has_waived)
 
     def _leave(self, period: Period) -> None:
         if self.is_steady and self.is_connected and period in self._around.periods():
@@ -139,6 +154,8 @@ class Publisher(_Client):
         self._is_retained = is_retained
         self._unacknowledged: dict[int, Sent] = {}
         self._released: list[int] = []
+        self._pause_ns_max = SECOND_NS // 2
+        self.topic = f"home/{name}"
         self.is_stopped = False
 
     @property
@@ -153,7 +170,7 @@ class Publisher(_Client):
         if not self.is_stopped:
             for _ in range(self._rng.choice((1, 1, 3))):
                 self.publish()
-            self._around.schedule.after(self._rng.randint(0, SECOND_NS // 2), self._publish_regularly)
+            self._around.schedule.after(self._rng.randint(0, self._pause_ns_max), self._publish_regularly)
 
     def publish(self) -> Sent | None:
         """Publish the next message, if there is a connection and a free packet id."""
@@ -162,11 +179,14 @@ class Publisher(_Client):
         ]
         if not (self.is_connected and free):
             return None
-        sent = self._around.checker.begin(f"home/{self.name}", self._qos, is_retained=self._is_retained)
+        sent = self._begin()
         if self._qos:
             self._unacknowledged[free[0]] = sent
         self._send(self._packet(sent, free[0]))
         return sent
+
+    def _begin(self) -> Sent:
+        return self._around.checker.begin(self.topic, self._qos, is_retained=self._is_retained)
 
     def _packet(self, sent: Sent, packet_id: int) -> bytes:
         return packets.publish(
@@ -189,12 +209,36 @@ class Publisher(_Client):
     def _handle(self, first: int, body: bytes) -> None:
         kind, packet_id = first >> 4, int.from_bytes(body[:2])
         if kind in (PUBACK, PUBREC):
-            self._around.checker.acknowledged(self._unacknowledged.pop(packet_id))
+            self._note_acknowledged(self._unacknowledged.pop(packet_id))
         if kind == PUBREC:
             self._released.append(packet_id)
             self._send(_acknowledgement(PUBREL, packet_id))
         elif kind == PUBCOMP:
             self._released.remove(packet_id)
+
+
+class Device(Publisher):
+    """Retains its state, has a will at the same topic, and never sends a message again. So its order is known."""
+
+    def __init__(self, name: str, around: Surroundings, rng: random.Random, *, qos: int) -> None:
+        super().__init__(name, around, rng, qos=qos, is_retained=True)
+        self._is_clean = True
+        self._pause_ns_max = rng.choice((1, 4, 10)) * SECOND_NS
+
+    def _will(self) -> tuple[str, bytes]:
+        will = self._around.checker.begin(
+            self.topic, 0, is_retained=True, connection=self._attempt + 1, is_will=True
+        )
+        return self.topic, b"%d" % will.number
+
+    def _begin(self) -> Sent:
+        return self._around.checker.begin(
+            self.topic, self._qos, is_retained=True, connection=self._attempt + 1
+        )
+
+    def _connected(self, *, has_session: bool) -> None:
+        self._unacknowledged.clear()
+        self.publish()
 
 
 class Subscriber(_Client):

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import random
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
 from appliance import features
 from appliance.errors import NotApplied
+from appliance.limits import SPOOL_BYTES_MAX
 from appliance.state.settings.operations import set_address, set_broker
 from appliance.state.settings.values import BrokerSwitches
+from tests.ingest.spool.memory import MemorySpoolFile
 from tests.simulation.checkers.base import Checker
-from tests.simulation.checkers.broker import BrokerChecker
+from tests.simulation.checkers.broker import BrokerChecker, takes_part
 from tests.simulation.failure import require
-from tests.simulation.mqtt.clients import Publisher, Subscriber, Surroundings
+from tests.simulation.mqtt.clients import Device, Publisher, Subscriber, Surroundings
 from tests.simulation.mqtt.lan import ADDRESS, SharedAddress
 from tests.simulation.mqtt.serving import Period, Server
 from tests.simulation.node import Machine, Process
@@ -34,7 +37,10 @@ class Home(Checker):
         self._schedule = schedule
         self._rng = rng
         self._servers: list[Server] = []
-        self._has_address = rng.random() < 0.6
+        self.files: dict[Machine, MemorySpoolFile] = defaultdict(MemorySpoolFile)
+        self.spool_sizes: tuple[int, ...] = (5_000, SPOOL_BYTES_MAX, SPOOL_BYTES_MAX)
+        self.has_address = rng.random() < 0.6
+        self.acknowledges_alone = rng.random() < 0.5
         self.address = SharedAddress(schedule, rng)
         around = Surroundings(schedule, checker, self.periods)
         self._quick = Publisher("esphome", around, rng, qos=0, is_retained=True)
@@ -42,13 +48,23 @@ class Home(Checker):
             Publisher(f"device{number}", around, rng, qos=1 + number % 2, is_retained=number < 2)
             for number in range(4)
         ]
-        self._publishers.append(self._quick)
+        self._devices = [Device(f"lamp{number}", around, rng, qos=number % 2) for number in range(3)]
+        self._publishers += self._quick, *self._devices
         self._subscribers = [Subscriber(f"hub{qos}", around, rng, qos=qos, is_clean=False) for qos in (1, 2)]
         self._newcomer = Subscriber("newcomer", around, rng, qos=1, is_clean=True)
 
     def started(self, process: Process) -> None:
         self._servers = [server for server in self._servers if server.process.is_alive]
-        self._servers.append(Server(process, self._schedule, self._rng, self._checker.counts))
+        self._servers.append(
+            Server(
+                process,
+                self.files[process.machine],
+                self._rng.choice(self.spool_sizes),
+                self._schedule,
+                self._rng,
+                self._checker,
+            )
+        )
 
     def periods(self) -> list[Period]:
         return [server.period for server in self._servers if server.period and server.process.is_alive]
@@ -62,15 +78,19 @@ class Home(Checker):
         """Ask any node for the settings that it lacks, until one has them."""
         process = self._rng.choice(self._machines).process
         if process is not None and process.core.state.feature_level >= features.BROKER:
-            if process.core.state.settings.broker.is_on:
+            state = process.core.state
+            has_spools = state.feature_level >= features.SPOOL
+            wanted = BrokerSwitches(is_on=True, acknowledges_alone=self.acknowledges_alone and has_spools)
+            if state.settings.broker != wanted:
+                process.call(partial(self._submit_settings, process, wanted))
+            elif has_spools:
                 return
-            process.call(partial(self._submit_settings, process))
         self._schedule.after(100 * MILLISECOND_NS, self._turn_on)
 
-    def _submit_settings(self, process: Process) -> None:
+    def _submit_settings(self, process: Process, wanted: BrokerSwitches) -> None:
         core = process.core
-        operation = set_broker(BrokerSwitches(is_on=True))
-        if self._has_address and not core.state.settings.address:
+        operation = set_broker(wanted)
+        if self.has_address and not core.state.settings.address:
             operation = set_address(ADDRESS)
         with suppress(NotApplied):
             core.submit(operation, core.clock.monotonic_ns() + SECOND_NS, lambda _: None)
@@ -93,6 +113,9 @@ class Home(Checker):
         assert last is not None
         self._run_for(QOS_0_NS_MAX)
         self._checker.require_stored(last)
+        (period,) = self.periods()
+        connected = [device.topic for device in self._devices if device.is_connected]
+        self._checker.check_at_rest(period.process, period.retained(), connected)
         for machine in self._machines:
             machine.crash()
         for machine in self._machines:
@@ -102,7 +125,9 @@ class Home(Checker):
         self._run_until(lambda: not self._checker.undelivered() and self._is_stored())
         self._newcomer.is_steady = True
         self._newcomer.start()
-        self._run_until(lambda: not self._checker.outdated_topics(self._newcomer.name))
+        self._run_until(
+            lambda: not (self._checker.outdated_topics(self._newcomer.name) or self._checker.undelivered())
+        )
         self._checker.check_end(self._newcomer.name)
         require(self._run_until(self._is_empty), "broker_progress", "the queues do not become empty")
 
@@ -113,9 +138,20 @@ class Home(Checker):
         return is_one_lost and max(levels, default=features.BROKER) < features.BROKER
 
     def _is_stored(self) -> bool:
-        """Return whether one node serves, is named, and has nothing left to store."""
+        """Return whether one node serves, is named, and nothing is left to store or merge."""
         periods = self.periods()
-        return len(periods) == 1 and periods[0].committer.epoch > 0 and periods[0].committer.is_idle
+        servers = [
+            server
+            for server in self._servers
+            if server.process.is_alive and takes_part(server.process.machine)
+        ]
+        is_merged = all(server.is_merged for server in servers)
+        return (
+            len(periods) == 1
+            and periods[0].committer.epoch > 0
+            and periods[0].committer.is_idle
+            and is_merged
+        )
 
     def _is_empty(self) -> bool:
         return self._is_stored() and not self.periods()[0].process.core.state.broker.sessions.places

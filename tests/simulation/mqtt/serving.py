@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 import random
-from collections import Counter
+from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 from typing import Any
+from unittest.mock import Mock
 
 from appliance.errors import NotApplied
 from appliance.ingest.left_out import LeftOut
 from appliance.ingest.readings import Row
-from appliance.mqtt.broker.commits.committer import Committer
+from appliance.ingest.spool.merger import SpoolMerger
+from appliance.ingest.spool.spool import Spool
+from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.message import Publication, Steps
+from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, TimedNumber
 from appliance.node.writes.outcome import Outcome
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of
+from tests.ingest.spool.memory import MemorySpoolFile, memory_spool
+from tests.simulation.checkers.broker import BrokerChecker
+from tests.simulation.checkers.device_order import series_of
 from tests.simulation.mqtt.lan import EVERYTHING
 from tests.simulation.node import Process
-from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Action, Schedule
+from tests.simulation.schedule import MILLISECOND_NS, Action, Schedule
 
-SENSOR = "mqtt"
 TICK_NS = 250 * MILLISECOND_NS
 
 
@@ -29,24 +36,62 @@ class _Unlogged(LeftOut):
         """Keep the losses that the faults cause out of the simulator's output."""
 
 
+class SimulatedSpoolLoop:
+    """The timers and the thread of a spool. A process that dies during a write leaves a part of it."""
+
+    def __init__(
+        self, process: Process, schedule: Schedule, rng: random.Random, file: MemorySpoolFile
+    ) -> None:
+        self._process = process
+        self._schedule = schedule
+        self._rng = rng
+        self._file = file
+
+    def later(self, delay_ns: int, action: Action) -> None:
+        delay_ns = self._process.machine.clock.real_ns(max(delay_ns, 0))
+        self._schedule.after(delay_ns, partial(self._process.call, action))
+
+    def in_thread(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        before = self._file.data
+        result = job()
+        after = self._file.data
+        self._file.data = (
+            after[: self._rng.randint(len(before), len(after))] if len(after) > len(before) else before
+        )
+
+        def finish() -> None:
+            if self._process.is_alive:
+                self._file.data = after
+                self.later(self._rng.randint(0, MILLISECOND_NS), partial(done, result))
+
+        self._schedule.after(self._process.machine.speed.draw_ns(self._rng, self._schedule.now_ns), finish)
+
+
 class Period:
     """The time in which a process serves with one set of sessions."""
 
     def __init__(
-        self, process: Process, schedule: Schedule, rng: random.Random, counts: Counter[str]
+        self, process: Process, spool: Spool, schedule: Schedule, rng: random.Random, checker: BrokerChecker
     ) -> None:
         core = process.core
         self.process = process
         self.begun_ns = schedule.now_ns
+        self.is_over = False
+        self.has_waived = False
+        """Whether it has ever been allowed to acknowledge alone."""
+
+        self._spool = spool
         self._schedule = schedule
         self._rng = rng
-        self._counts = counts
+        self._checker = checker
+        self._counts = checker.counts
         self._timer_ns: int | None = None
         self._is_work_due = False
-        self._reading_time = 0
-        self.committer = Committer(
-            lambda: core.state,
-            core.clock,
+        self._arrival_times = ArrivalTimes(core.clock.monotonic_ns)
+        self._own_times = OwnTimes(self._newest, Mock())
+        self.committer = SpoolingCommitter(
+            core,
+            spool,
             epoch=core.serving.duty.epoch,
             writer=rng.getrandbits(64),
             wake=self._wake_committer,
@@ -61,25 +106,55 @@ class Period:
             wake=self._wake_sessions,
             rights_of=lambda _: EVERYTHING,
             counts=BrokerCounts(),
+            overlay=self.committer.overlay,
         )
+        self._held = checker.retained_in_log(process)
+        self.has_waived = self.committer.acknowledges_alone
+        spool.listeners.append(self.broker.confirm)
+
+    def tick(self) -> None:
+        self.committer.look()
+        self.has_waived |= self.committer.acknowledges_alone
+        self._counts["ticks_with_full_spool"] += self.committer.is_spool_full
+        self.broker.tick()
+        if self._held and self.broker.figures() is not self.broker._stored_figures:
+            self._checker.check_served(self._held, self.retained())
+            self._held = {}
+
+    def retained(self) -> dict[str, int]:
+        """Return the number that a new subscriber gets for each topic."""
+        slices = self.broker._parts.retained.matching("")
+        return {message.topic: int(message.payload) for messages in slices for message in messages}
 
     def end(self) -> None:
         self.committer.hurry()
         self.broker.stop()
-        self._after(3 * SECOND_NS, self._abandon)
+        self._after(self._rng.choice((20, 3_000)) * MILLISECOND_NS, self._abandon)
 
     def _abandon(self) -> None:
-        self._counts["abandoned_readings"] += len(self.committer.abandon())
+        self._spool.listeners.remove(self.broker.confirm)
+        self.committer.abandon()
+        self.is_over = True
 
     def _convert(self, message: Publication) -> Steps[list[Row]]:
         """Make the number in a payload a reading at its time of arrival, at once or a little later."""
-        time_ns = self._reading_time = max(self._reading_time + 1, self.process.core.clock.wall_ns())
         if self._rng.random() < 0.3:
             # Unlike asyncio's, this future needs no loop.
             pending: Any = Future()
             self._after(self._rng.randint(0, 5) * MILLISECOND_NS, partial(pending.set_result, None))
             yield pending
-        return [((SENSOR, message.topic.replace("/", "_")), time_ns, float(message.payload))]
+        series, number = series_of(message.topic), float(message.payload)
+        arrival_ns = self._arrival_times.time_of(message, self.process.core.housekeeping.clocks.wall_ns())
+        time_ns = yield from self._own_times.time_of(
+            key_of(*series), None, number, arrival_ns, is_repeated=False
+        )
+        assert time_ns is not None
+        self._checker.taken(int(number), self.process, time_ns, lambda: self.has_waived)
+        return [(series, time_ns, number)]
+
+    def _newest(self, key: SeriesKey) -> TimedNumber | None:
+        stored = self.process.core.state.find_series(*names_of(key))
+        return TimedNumber(stored.last_time, stored.last_value) if stored and stored.reading_count else None
 
     def _wake_sessions(self) -> None:
         if not self._is_work_due:
@@ -129,15 +204,34 @@ class Server:
     """Begins and ends the periods of one process, as its duty says."""
 
     def __init__(
-        self, process: Process, schedule: Schedule, rng: random.Random, counts: Counter[str]
+        self,
+        process: Process,
+        file: MemorySpoolFile,
+        bytes_max: int,
+        schedule: Schedule,
+        rng: random.Random,
+        checker: BrokerChecker,
     ) -> None:
         self.process = process
         self.period: Period | None = None
+        self._ended: list[Period] = []
         self._schedule = schedule
         self._rng = rng
-        self._counts = counts
+        self._checker = checker
+        self._counts = checker.counts
+        loop = SimulatedSpoolLoop(process, schedule, rng, file)
+        self.spool = memory_spool(
+            process.core.clock, file, loop, writer=rng.getrandbits(64), bytes_max=bytes_max
+        )
+        self._counts["spools_found"] += not self.spool.is_empty
+        SpoolMerger(process.core, self.spool, lambda _: None, lambda _: None)
         process.core.serving.listeners.append(lambda: schedule.after(0, partial(process.call, self._follow)))
         self._tick_later()
+
+    @property
+    def is_merged(self) -> bool:
+        """Whether nothing is left of its earlier periods and its spool."""
+        return self.spool.is_empty and all(period.is_over for period in self._ended)
 
     def _tick_later(self) -> None:
         self._schedule.after(TICK_NS, partial(self.process.call, self._tick))
@@ -145,7 +239,7 @@ class Server:
     def _tick(self) -> None:
         self._tick_later()
         if self.period is not None:
-            self.period.broker.tick()
+            self.period.tick()
         self._follow()
 
     def _follow(self) -> None:
@@ -155,10 +249,11 @@ class Server:
         if self.period is not None and (not is_serving or self.period.committer.is_superseded):
             self._counts["superseded"] += is_serving
             self.period.end()
+            self._ended.append(self.period)
             self.period = None
         if self.period is not None:
             self._counts["named_while_serving"] += duty.epoch > self.period.committer.epoch
             self.period.committer.epoch = duty.epoch
         elif is_serving:
             self._counts["periods" if duty.epoch else "stand_ins"] += 1
-            self.period = Period(self.process, self._schedule, self._rng, self._counts)
+            self.period = Period(self.process, self.spool, self._schedule, self._rng, self._checker)

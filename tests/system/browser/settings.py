@@ -100,7 +100,14 @@ def keeping(tour: Tour) -> None:
 def credentials(tour: Tour) -> None:
     with tour.owner_page("#/settings", "phone") as page:
         page.get_by_role("button", name="Switch on").tap()
-        expect(part(page, "MQTT")).to_contain_text("On")
+        expect(page.get_by_label("Keep working with one node left")).to_be_checked()
+        tour.shoot(page, "settings-broker-on-phone")
+        press(page, "Switch on")
+        expect(part(page, "MQTT")).to_contain_text("The last node acknowledges messages alone.")
+        page.get_by_role("button", name="Change what happens without a majority").tap()
+        page.get_by_label("Keep working with one node left").uncheck()
+        press(page, "Save")
+        expect(part(page, "MQTT")).to_contain_text("No message is acknowledged.")
         press(page, "Set the discovery prefix")
         page.get_by_label("Another prefix").fill("home/ha")
         tour.shoot(page, "settings-discovery-phone")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Sequence
+from enum import Enum, auto
 from typing import Final
 
 from msgspec import Struct
@@ -37,6 +38,21 @@ ROW_BYTES: Final = 250
 _VALUE_KINDS: Final = frozenset({"set_retained", "set_will", "set_session", "subscribe"})
 
 
+class ItemKind(Enum):
+    """The kind of message in an item, as far as it matters without a majority."""
+
+    AT_LEAST_ONCE = auto()
+    """A message with QoS 0 or 1, or none."""
+
+    EXACTLY_ONCE = auto()
+    WILL = auto()
+    PACKET_ID = auto()
+    """A step of QoS 2 in a stored session. Only a majority confirms it, or a later message could pass for a repeat."""
+
+    SPOOLED = auto()
+    """The spool has its readings and its retained value."""
+
+
 class Change(Struct, eq=False):
     """One encoded change.
 
@@ -57,15 +73,20 @@ class BacklogItem(Struct, eq=False):
 
     ticket: int
     is_awaited: bool
+    kind: ItemKind
     rows: Sequence[Row]
     changes: dict[Change, None]
     size_bytes: int = ITEM_OVERHEAD_BYTES
 
 
 class Backlog:
-    def __init__(self, stored: Callable[[], BrokerTable]) -> None:
-        """Begin empty. stored: returns the applied state, which has all that was confirmed."""
+    def __init__(self, stored: Callable[[], BrokerTable], needs_stamp: Callable[[bytes], bool]) -> None:
+        """Begin empty. stored: returns the applied state, which has all that was confirmed.
+
+        needs_stamp: returns whether the retained message of a key must be committed even if the state has it.
+        """
         self._stored = stored
+        self._needs_stamp = needs_stamp
         self.items: OrderedDict[int, BacklogItem] = OrderedDict()
         """The items that were not taken yet, by their tickets."""
 
@@ -85,16 +106,18 @@ class Backlog:
 
         self.replaced_count = 0
 
-    def add(self, changes: Iterable[BrokerChange], rows: Sequence[Row], *, is_awaited: bool) -> None:
+    def add(
+        self, changes: Iterable[BrokerChange], rows: Sequence[Row], *, is_awaited: bool, kind: ItemKind
+    ) -> None:
         """Add an item with the next ticket, unless it would change nothing and is not awaited."""
-        item = self._begin_item(is_awaited)
+        item = self._begin_item(is_awaited, kind)
         for change in changes:
             if item.size_bytes > ITEM_BYTES_MAX:
-                item = self._begin_item(is_awaited)
+                item = self._begin_item(is_awaited, kind)
             self._add_change(item, change)
         for begin in range(0, len(rows), ITEM_ROWS_MAX):
             if begin or item.size_bytes > ITEM_BYTES_MAX:
-                item = self._begin_item(is_awaited)
+                item = self._begin_item(is_awaited, kind)
             item.rows = rows[begin : begin + ITEM_ROWS_MAX]
             text_bytes = sum([len(value) for _, _, value in item.rows if isinstance(value, bytes)])
             self._grow(item, ROW_BYTES * len(item.rows) + text_bytes)
@@ -126,6 +149,16 @@ class Backlog:
         while self._frees and self._frees[0].ticket <= self._released_ticket:
             self._frees.popleft()
 
+    def has_change_of(self, key: bytes) -> bool:
+        return key in self._latest
+
+    def blank_replaced(self, item: BacklogItem) -> None:
+        """Take the retained values out of an item that was taken, if later changes replace them."""
+        for change in item.changes:
+            is_value = change.key.startswith(records.RETAINED) and not change.is_delete
+            if is_value and self._latest.get(change.key) is not change:
+                change.body = b""
+
     def first_frees(self) -> list[Change]:
         """Return the oldest changes that only remove something, as many as fit one operation."""
         frees: list[Change] = []
@@ -143,9 +176,9 @@ class Backlog:
         for _ in range(count):
             self._frees.popleft()
 
-    def _begin_item(self, is_awaited: bool) -> BacklogItem:
+    def _begin_item(self, is_awaited: bool, kind: ItemKind) -> BacklogItem:
         self.last_ticket += 1
-        item = self.items[self.last_ticket] = BacklogItem(self.last_ticket, is_awaited, (), {})
+        item = self.items[self.last_ticket] = BacklogItem(self.last_ticket, is_awaited, kind, (), {})
         self.size_bytes += item.size_bytes
         return item
 
@@ -163,7 +196,11 @@ class Backlog:
             self._remove_latest(change.key, item)
         if key := change.key:
             # The change that opens a session stays, because the changes after it need the session.
-            if kind != "set_session" or not self._is_opening(key):
+            is_opening = kind == "set_session" and self._is_opening(key)
+            if self._is_of_will(key):
+                self._remove_latest(key, item)
+            # The message before a will stays, because a node that is replaced drops the will.
+            if not is_opening and not (item.kind is ItemKind.WILL and key.startswith(records.RETAINED)):
                 self._remove_latest(key, item)
             if not item.is_awaited and self._changes_nothing(change, kind, message):
                 return
@@ -193,6 +230,12 @@ class Backlog:
         if item is not adding:
             self._forget_if_empty(item)
 
+    def _is_of_will(self, key: bytes) -> bool:
+        """Return whether the last change of a record comes from a will that waits."""
+        change = self._latest.get(key)
+        item = self.items.get(change.ticket) if change else None
+        return item is not None and item.kind is ItemKind.WILL
+
     def _is_opening(self, key: bytes) -> bool:
         """Return whether the last change of a session is its first."""
         change = self._latest.get(key)
@@ -201,6 +244,8 @@ class Backlog:
     def _changes_nothing(self, change: Change, kind: str, message: BrokerChange) -> bool:
         if before := self._latest.get(change.key):
             return before.body == change.body or (before.is_delete and change.is_delete)
+        if change.key.startswith(records.RETAINED) and self._needs_stamp(change.key):
+            return False
         stored = self._stored().records.values.get(change.key)
         if stored is None:
             return change.is_delete

@@ -8,30 +8,26 @@ it is on disk on a majority. No I/O: the caller submits what `take` returns, and
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
-from appliance import limits
+from appliance import features, limits
 from appliance.errors import (
-    InvalidArgument,
     NotApplied,
     OutcomeUnknown,
     Overloaded,
     SeriesLimitReached,
-    TextSeriesLimitReached,
 )
-from appliance.ingest.batch_builder import BatchBuilder
-from appliance.ingest.left_out import MQTT, REFUSED, TEXT, LeftOut, Losses
-from appliance.ingest.named_rows import NamedRows
+from appliance.ingest.left_out import MQTT, REFUSED, TEXT, LeftOut
+from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.readings import Row
-from appliance.mqtt.broker.commits.backlog import Backlog, BacklogItem, Change
+from appliance.mqtt.broker.commits.backlog import Backlog, BacklogItem, Change, ItemKind
 from appliance.mqtt.broker.commits.timing import CommitTiming
-from appliance.node.access.access import EVERYONE
 from appliance.node.writes.outcome import Outcome
 from appliance.state import StateMachine
+from appliance.state.broker.records import retained_key
 from appliance.times.clock import Clock
 from appliance.tsdb.encoding.batch_codec import encode_batch
-from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
 from appliance.tsdb.encoding.series_keys import varint
 from raftberry.internal.v1 import command_pb2
 from raftberry.internal.v1.broker_pb2 import BrokerChange
@@ -69,13 +65,7 @@ class _Group:
     """The items of the operation that is next, and what its tries have shown."""
 
     items: list[BacklogItem]
-    limits_met: dict[int, str] = field(default_factory=dict)
-    """The reason why no series can be created, by the kind of series."""
-
-    all_refused: str = ""
-    """The reason why none of the readings can be stored."""
-
-    losses: Losses = field(default_factory=Losses)
+    batch: RowBatch
     is_in_doubt: bool = False
     lacks_space: bool = False
 
@@ -109,7 +99,7 @@ class Committer:
         self._left_out = left_out or LeftOut()
         self._named_rows = NamedRows()
         self._waiting_bytes_max = waiting_bytes_max
-        self._backlog = Backlog(lambda: state().broker)
+        self._backlog = Backlog(lambda: state().broker, self._needs_stamp)
         self._sequence = state().broker.sequence
         """The sequence of the last operation that the sessions know of."""
 
@@ -124,9 +114,7 @@ class Committer:
         self._retry_ns = 0
         self._is_hurried = False
         self.counts = counts or CommitCounts()
-        self.confirmed = 0
-        """The ticket up to which all is durable."""
-
+        self._committed = 0
         self.problem = ""
         """The reason why the last operation failed. Empty after a success."""
 
@@ -142,9 +130,28 @@ class Committer:
             self._wake()
 
     @property
+    def confirmed(self) -> int:
+        """The ticket up to which all messages are durable."""
+        return self._committed
+
+    @property
+    def committed(self) -> int:
+        """The ticket up to which a majority has all changes."""
+        return self._committed
+
+    @property
+    def acknowledges_alone(self) -> bool:
+        """Whether tickets are confirmed although the changes of sessions stay in memory: see spooling.py."""
+        return False
+
+    @property
+    def is_spool_full(self) -> bool:
+        return False
+
+    @property
     def is_full(self) -> bool:
         """Whether the caller must add no awaited message and no `enqueue`."""
-        return self._backlog.size_bytes >= self._waiting_bytes_max
+        return self._backlog.size_bytes >= self._waiting_bytes_max or self.is_spool_full
 
     @property
     def feature_level(self) -> int:
@@ -174,7 +181,11 @@ class Committer:
         return max(self._timing.due_ns, self._retry_ns)
 
     def add(
-        self, changes: Iterable[BrokerChange], readings: Sequence[Row] = (), is_awaited: bool = False
+        self,
+        changes: Iterable[BrokerChange],
+        readings: Sequence[Row] = (),
+        is_awaited: bool = False,
+        kind: ItemKind = ItemKind.AT_LEAST_ONCE,
     ) -> int:
         """Add changes and readings that share an entry, and return their ticket.
 
@@ -185,24 +196,29 @@ class Committer:
         backlog = self._backlog
         if readings and not is_awaited and self.is_full:
             self.counts.readings_dropped += len(readings)
-            self._left_out.add(MQTT, REFUSED, len(readings), f"the broker's memory is full: {self.problem}")
+            full = "the spool" if self.is_spool_full else "the broker's memory"
+            self._left_out.add(MQTT, REFUSED, len(readings), f"{full} is full: {self.problem}")
             readings = ()
         if not backlog.items:
             self._timing.begin_gathering(self._clock.monotonic_ns())
         first_ticket = backlog.last_ticket + 1
-        backlog.add(changes, readings, is_awaited=is_awaited)
+        backlog.add(changes, readings, is_awaited=is_awaited, kind=kind)
         self.counts.retained_replaced += backlog.replaced_count
         backlog.replaced_count = 0
         if is_awaited:
             self._timing.add_awaited(backlog.last_ticket + 1 - first_ticket)
         elif self.is_idle:
-            self.confirmed = backlog.last_ticket
+            self._committed = backlog.last_ticket
         if backlog.size_bytes >= self._waiting_bytes_max // 32:
             self._timing.end_gathering()
         due_ns = self.due_ns
         if due_ns is not None and (due_before_ns is None or due_ns < due_before_ns):
             self._wake()
         return backlog.last_ticket
+
+    def has_retained(self, topic: str) -> bool:
+        """Return whether a change of a topic's retained message waits."""
+        return self._backlog.has_change_of(retained_key(topic))
 
     def hurry(self) -> None:
         """Gather nothing from now on. Call it before the node stops."""
@@ -221,7 +237,7 @@ class Committer:
         if self._group is None:
             if not (self._is_hurried or self._timing.is_due(now_ns)):
                 return None
-            self._group = _Group(self._backlog.take())
+            self._group = _Group(self._backlog.take(), RowBatch(self._named_rows))
             awaited_count = sum([item.is_awaited for item in self._group.items])
             self._timing.sent(now_ns, awaited_count=awaited_count, is_all=not self._backlog.items)
         group = self._group
@@ -232,8 +248,11 @@ class Committer:
             self._in_flight = self._frees
             return self._operation(self._frees)
         self._in_flight = group
-        operation = self._operation([change for item in group.items for change in item.changes])
-        self._add_readings(group, operation.change_broker)
+        operation = self._operation(
+            [change for item in group.items for change in item.changes if change.body]
+        )
+        if (batch := group.batch.build(self._state(), group.rows)) is not None:
+            encode_batch(batch, operation.change_broker.readings)
         return operation
 
     def finish(self, outcome: Outcome) -> None:
@@ -251,19 +270,28 @@ class Committer:
         self.counts.operations += 1
         self.problem = ""
         if sent is group:
-            self._confirm(group)
+            self._confirm(group.items)
+            self._count_readings(group)
         else:
             self._backlog.note_freed(len(self._frees))
             self._frees = []
             group.lacks_space = False
 
-    def abandon(self) -> list[Row]:
-        """End for good. Return the waiting readings of messages that no client will send again."""
+    def abandon(self) -> None:
+        """End for good."""
         items = [*(self._group.items if self._group else ()), *self._backlog.items.values()]
         self.counts.changes_dropped += sum(len(item.changes) for item in items if not item.is_awaited)
         self._backlog.items.clear()
         self._epoch = 0
-        return [row for item in items if not item.is_awaited for row in item.rows]
+
+    def _needs_stamp(self, key: bytes) -> bool:
+        """Return whether a retained message that the state has may still be replaced by an older one.
+
+        That one may be in this node's uncommitted log, or in the spool of a node that served before this epoch.
+        """
+        state = self._state()
+        is_stale = state.feature_level >= features.SPOOL and state.broker.stamps.of(key).epoch != self._epoch
+        return (is_stale or not self._epoch) and self._backlog.size_bytes < self._waiting_bytes_max
 
     def _operation(self, changes: list[Change]) -> command_pb2.Operation:
         operation = command_pb2.Operation()
@@ -276,22 +304,6 @@ class Committer:
         )
         return operation
 
-    def _add_readings(self, group: _Group, change_broker: command_pb2.ChangeBroker) -> None:
-        """Add the group's readings. Their series are looked up for each try, because one may have been deleted."""
-        rows = group.rows
-        if group.all_refused:
-            group.losses = Losses()
-            group.losses.add(REFUSED, len(rows), group.all_refused)
-        elif rows:
-            readings, known = self._named_rows.readings_of(rows)
-            builder = BatchBuilder(self._state(), readings, is_atomic=False)
-            for _ in builder.build(known, EVERYONE, group.limits_met, None):
-                pass
-            assert builder.count == len(rows), "the bounds of a group are those of a batch"
-            if builder.batch is not None:
-                encode_batch(builder.batch, change_broker.readings)
-            group.losses = builder.losses
-
     def _is_applied(self) -> bool:
         """Return whether the state has the operation in flight, from this try or an earlier one."""
         stored = self._state().broker
@@ -299,27 +311,27 @@ class Committer:
 
     def _note_failure(self, group: _Group, error: NotApplied | OutcomeUnknown, *, is_group: bool) -> None:
         self.problem = error.message
+        group.batch.note_refusal(error)
         delay_ns = RETRY_NS
         if isinstance(error, OutcomeUnknown):
             group.is_in_doubt |= is_group
         elif isinstance(error, SeriesLimitReached):
-            kind = TEXT_KIND if isinstance(error, TextSeriesLimitReached) else FLOAT_KIND
-            group.limits_met[kind] = error.message
             delay_ns = 0
-        elif isinstance(error, InvalidArgument):
-            group.all_refused = error.message
         elif isinstance(error, Overloaded):
             group.lacks_space = True
             delay_ns = OVERLOADED_RETRY_NS
         self._retry_ns = self._clock.monotonic_ns() + delay_ns
 
-    def _confirm(self, group: _Group) -> None:
+    def _confirm(self, items: list[BacklogItem]) -> None:
         backlog = self._backlog
-        backlog.release(group.items)
+        backlog.release(items)
         self._timing.confirmed(self._clock.monotonic_ns())
         self._group = None
-        self.confirmed = next(iter(backlog.items)) - 1 if backlog.items else backlog.last_ticket
-        refused_count = group.losses.counts.get(REFUSED, 0) + group.losses.counts.get(TEXT, 0)
+        self._committed = next(iter(backlog.items)) - 1 if backlog.items else backlog.last_ticket
+
+    def _count_readings(self, group: _Group) -> None:
+        losses = group.batch.losses
+        refused_count = losses.counts.get(REFUSED, 0) + losses.counts.get(TEXT, 0)
         self.counts.readings_stored += sum([len(item.rows) for item in group.items]) - refused_count
         self.counts.readings_refused += refused_count
-        self._left_out.add_losses(MQTT, group.losses)
+        self._left_out.add_losses(MQTT, losses)

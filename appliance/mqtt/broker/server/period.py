@@ -1,7 +1,7 @@
 """One period in which this node serves: the sessions, the converter and the committer, driven by the loop.
 
-Invariant: an orderly end stores what waits, for as long as the log names this node. Readings that are left then are
-stored as ordinary writes. Loop thread only.
+Invariant: an orderly end stores what waits, for as long as the log names this node. Messages that are left then go
+to the spool. Loop thread only.
 """
 
 from __future__ import annotations
@@ -10,17 +10,19 @@ import asyncio
 import logging
 import secrets
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
 from typing import Any, Final
 
 from appliance.errors import NotApplied, OutcomeUnknown
-from appliance.ingest.left_out import MQTT, LeftOut
-from appliance.ingest.named_rows import NamedRows
-from appliance.mqtt.broker.commits.committer import CommitCounts, Committer
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.spool.keeper import wait_until
+from appliance.ingest.spool.spool import Spool
+from appliance.mqtt.broker.commits.committer import CommitCounts
+from appliance.mqtt.broker.commits.spooling import Majority, SpoolingCommitter
 from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.converter import MessageConverter
+from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.node.writes.outcome import Outcome
 from appliance.times.clock import system_clock
@@ -33,7 +35,6 @@ ACKNOWLEDGE_S: Final = 0.5
 """The time at an orderly end for acknowledgements that wait. Without them, clients would send their messages again."""
 
 FLUSH_S: Final = 3.0
-LOOK_EVERY_S: Final = 0.005
 
 
 class Period:
@@ -41,7 +42,9 @@ class Period:
 
     def __init__(
         self,
+        core: NodeCore,
         node: Node,
+        spool: Spool,
         left_out: LeftOut,
         *,
         epoch: int,
@@ -50,18 +53,18 @@ class Period:
         commit_counts: CommitCounts,
     ) -> None:
         self._node = node
+        self._spool = spool
         self._loop = asyncio.get_running_loop()
         self._is_work_due = False
         self._commit_timer: asyncio.Handle | None = None
         self._marked_ticket = 0
         self._has_failed = False
         self._discovery_prefix = node.state.settings.discovery_prefix
-        self._left_out = left_out
         self._tasks: set[asyncio.Task[Any]] = set()
         self.converter = MessageConverter(node, left_out, None, start=self._start)
-        self.committer = Committer(
-            lambda: node.state,
-            system_clock,
+        self.committer = SpoolingCommitter(
+            core,
+            spool,
             epoch=epoch,
             writer=secrets.randbits(64),
             wake=self._wake_committer,
@@ -74,10 +77,12 @@ class Period:
             stored=node.state.broker,
             convert=self.converter.convert,
             on_restored=self.converter.discovery.hear,
+            overlay=self.committer.overlay,
             wake=self._wake_sessions,
             rights_of=rights_of,
             counts=counts,
         )
+        spool.listeners.append(self.broker.confirm)
         self._start(self.converter.discovery.run())
         self.follow(epoch)
 
@@ -100,30 +105,32 @@ class Period:
             self._start(self.converter.silent.start(state.series_names(include_text=True)))
 
     def tick(self) -> None:
-        self._guarded(self.broker.tick)
         committer = self.committer
-        if committer.confirmed >= self._marked_ticket or committer.is_full:
+        self._guarded(committer.look)
+        self._guarded(self.broker.tick)
+        is_alone = committer.majority is not Majority.PRESENT
+        if committer.confirmed >= self._marked_ticket or committer.is_full or is_alone:
             self.converter.mark()
             self._marked_ticket = committer.add(())
 
     async def acknowledge_waiting(self) -> None:
         """Commit without delay from now on, and give clients a moment to get their acknowledgements."""
         self.committer.hurry()
-        await _wait_until(self._is_flushed, ACKNOWLEDGE_S)
+        await wait_until(self._is_flushed, ACKNOWLEDGE_S)
 
     async def end(self) -> None:
-        """Close the connections, and store what waits. Readings may take as long as the cluster has no majority."""
+        """Close the connections, and store what waits, or leave it to the spool."""
         self.committer.hurry()
         self._guarded(self.broker.stop)
         try:
-            await _wait_until(
+            await wait_until(
                 lambda: (self.broker.is_done or self._has_failed) and self._is_flushed(), FLUSH_S
             )
         finally:
             for task in self._tasks:
                 task.cancel()
-            rows = self.committer.abandon()
-        self._left_out.add_losses(MQTT, await NamedRows().store(self._node, rows))
+            self._spool.listeners.remove(self.broker.confirm)
+            self.committer.abandon()
 
     def _is_flushed(self) -> bool:
         """Return whether all is stored that the committer can store."""
@@ -189,10 +196,3 @@ class Period:
         self.committer.finish(outcome)
         self.broker.confirm()
         self._wake_committer()
-
-
-async def _wait_until(is_ready: Callable[[], bool], timeout_s: float) -> None:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(timeout_s):
-            while not is_ready():
-                await asyncio.sleep(LOOK_EVERY_S)

@@ -18,7 +18,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from appliance.ingest.left_out import LeftOut
-from appliance.model import MemberId
+from appliance.ingest.spool.spool import Spool
 from appliance.mqtt.broker.commits.committer import CommitCounts
 from appliance.mqtt.broker.server.link import SocketLink
 from appliance.mqtt.broker.server.logins import ANONYMOUS, MqttLogin, MqttLogins, rights_of
@@ -31,6 +31,7 @@ from appliance.mqtt.broker.sessions.admission import unavailable
 from appliance.mqtt.broker.sessions.counts import BrokerCounts
 from appliance.mqtt.broker.sessions.interfaces import Denied
 from appliance.mqtt.broker.sessions.rights import Rights
+from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.node.status.arrivals import Reason, mqtt_sender
 from appliance.node.status.status import Problem
@@ -52,17 +53,19 @@ SERVES_ELSEWHERE: Final = "another node serves the broker: give devices the shar
 class BrokerServer:
     def __init__(
         self,
+        core: NodeCore,
         node: Node,
+        spool: Spool,
         ports: Sequence[PortOptions],
         left_out: LeftOut,
         *,
-        member_id: MemberId,
         source_client_id: str,
     ) -> None:
         """Prepare the broker. `source_client_id` is the client id with which the cluster reads the user's broker."""
+        self._core = core
         self._node = node
+        self._spool = spool
         self._left_out = left_out
-        self._member_id = member_id
         self._source_client_id = source_client_id
         self._loop = asyncio.get_running_loop()
         self._ports = [BrokerPort(options, self._accept) for options in ports]
@@ -100,8 +103,8 @@ class BrokerServer:
         if self._ending:
             _, unfinished = await asyncio.wait(self._ending, timeout=STOP_S)
             for task in unfinished:
-                log.warning("stopping before the broker has stored all messages: those with QoS 0 are lost")
                 task.cancel()
+            await asyncio.gather(*unfinished, return_exceptions=True)
         for link in list(self._links):
             link.close()
         self._checker.close()
@@ -205,7 +208,9 @@ class BrokerServer:
     def _begin_period(self, epoch: int) -> None:
         log.info("serving the broker epoch=%d", epoch)
         self._period = Period(
+            self._core,
             self._node,
+            self._spool,
             self._left_out,
             epoch=epoch,
             rights_of=self._rights_of,
@@ -261,7 +266,10 @@ class BrokerServer:
 
     def _serves_elsewhere(self, link: SocketLink) -> bool:
         settings = self._node.state.settings
-        return settings.serving.member_id not in (0, self._member_id) and link.local_host != settings.address
+        return (
+            settings.serving.member_id not in (0, self._core.me.member_id)
+            and link.local_host != settings.address
+        )
 
     def check_login(self, link: SocketLink, user: str | None, password: bytes | None) -> None:
         answer = partial(self._answer_login, link)

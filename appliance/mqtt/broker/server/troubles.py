@@ -86,6 +86,15 @@ class Troubles:
             text = f"broker: {dropped_count} readings were lost, because too many waited for a majority or for space"
             self._shown["dropped"] = Problem("broker_readings_lost", text), now_s + SHOWN_S
         reason = "" if committer.is_idle else committer.problem if committer.epoch else "there is no majority"
+        if committer.acknowledges_alone and not committer.is_full:
+            reason = ""
+            text = (
+                "broker: there is no majority, so this node acknowledges messages alone; they are lost if its disk "
+                "fails before the other nodes return"
+            )
+            self._shown["alone"] = Problem("broker_alone", text), now_s + STUCK_S
+        else:
+            self._shown.pop("alone", None)
         if not reason:
             self._failing_since_s = None
             self._shown.pop("stuck", None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from enum import Enum, auto
+from itertools import chain
 from typing import Final
 
 from google.protobuf.message import Message
@@ -11,6 +12,7 @@ from google.protobuf.message import Message
 from appliance import limits
 from appliance.mqtt.broker.codec.reasons import ReasonCode
 from appliance.mqtt.broker.commits.committer import Committer
+from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.sessions import inventory
 from appliance.mqtt.broker.sessions.connection import Connections, MqttConnection
 from appliance.mqtt.broker.sessions.counts import BrokerCounts, BrokerFigures, Refusal
@@ -52,13 +54,15 @@ class Broker:
         counts: BrokerCounts,
         rights_of: RightsOf = Rights,
         on_restored: Callable[[str, bytes, str], None] = lambda *_: None,
+        overlay: RetainedOverlay | None = None,
         bounds: BrokerBounds | None = None,
         connections_max: int = limits.BROKER_CONNECTIONS_MAX,
     ) -> None:
         """Begin at the present content of `stored`.
 
         wake: asks for a call of `work`, in a later turn of the loop. on_restored: gets the topic, payload and limited
-        user of each retained message in `stored`, before any new message is converted.
+        user of each retained message in `stored`, before any new message is converted. overlay: has the retained
+        messages that come from elsewhere than these sessions. `on_restored` gets them too.
         """
         self.counts = counts
         self._on_restored = on_restored
@@ -80,7 +84,14 @@ class Broker:
         """The names of the sweeps that have not ended."""
 
         self._expired_ns = clock.monotonic_ns()
-        self._parts.scheduler.start(self._begin(restore(self._parts, stored.contents(), on_restored)))
+        self._overlay = overlay
+        restoring = restore(self._parts, stored.contents(), on_restored)
+        if overlay is not None:
+            self._overlay_version = overlay.version()
+            restoring = chain(
+                restoring, self._parts.retained.follow(overlay, overlay.covered_topics(), on_restored)
+            )
+        self._parts.scheduler.start(self._begin(restoring))
 
     @property
     def is_done(self) -> bool:
@@ -107,6 +118,7 @@ class Broker:
         if self._phase is _BrokerPhase.SERVING:
             self._start_once("connections", self._check_connections)
             self._start_once("absent", self._sweep_absent)
+            self._start_once("overlay", self._follow_overlay)
             now_ns = self._parts.clock.monotonic_ns()
             if now_ns >= self._expired_ns + EXPIRY_SWEEP_NS:
                 self._expired_ns = now_ns
@@ -235,6 +247,15 @@ class Broker:
     def _sweep_absent(self, *, is_stopping: bool = False) -> Task:
         yield from self._parts.wills.sweep(is_stopping=is_stopping)
         yield from self._parts.registry.sweep(is_stopping=is_stopping)
+
+    def _follow_overlay(self) -> Task:
+        """Take the retained messages that a spool has merged, and forget those of a log that was truncated."""
+        overlay, retained = self._overlay, self._parts.retained
+        if overlay is not None and overlay.version() != self._overlay_version:
+            self._overlay_version = overlay.version()
+            yield from retained.follow(
+                overlay, chain(retained.topics(), overlay.stored_topics()), self._on_restored
+            )
 
     def _expire_messages(self) -> Task:
         yield from self._parts.retained.expire()

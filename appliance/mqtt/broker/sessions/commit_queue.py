@@ -1,7 +1,8 @@
 """Converts messages to readings, and passes these to the committer with all changes, in the order of arrival.
 
-Invariant: callbacks are called in that order too, each when all up to its changes is durable. While the committer
-makes progress, a publisher that is too fast waits. While it makes none, messages go on without being stored.
+Invariant: callbacks are called in that order too, each when all up to its changes is durable. Only those of packet ids
+fall behind, while the node acknowledges alone. While the committer makes progress, a publisher that is too fast waits.
+While it makes none, messages go on without being stored.
 """
 
 from __future__ import annotations
@@ -15,11 +16,14 @@ from msgspec import Struct
 
 from appliance.ingest.readings import Row
 from appliance.limits import KIB, MIB
+from appliance.mqtt.broker.commits.backlog import ItemKind
 from appliance.mqtt.broker.commits.committer import Committer
 from appliance.mqtt.broker.sessions.interfaces import Convert
 from appliance.mqtt.broker.sessions.scheduler import Scheduler
 from appliance.mqtt.message import Publication, Steps
+from appliance.state.broker.stamps import retained_topic
 from appliance.times.clock import Clock
+from appliance.times.hangs import HangWatch
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
@@ -45,6 +49,8 @@ class _Item(Struct, eq=False):
     conversion: Steps[list[Row]] | None
     """The work that finds the readings of its message. It begins when the item is the oldest."""
 
+    kind: ItemKind = ItemKind.AT_LEAST_ONCE
+
 
 class CommitQueue:
     def __init__(self, committer: Committer, convert: Convert, scheduler: Scheduler, clock: Clock) -> None:
@@ -55,7 +61,8 @@ class CommitQueue:
         self._items: deque[_Item] = deque()
         self._size_bytes = 0
         self._awaited: deque[tuple[int, Callable[[], None]]] = deque()
-        """The tickets of the committer for which a callback waits."""
+        self._awaited_ids: deque[tuple[int, Callable[[], None]]] = deque()
+        """The tickets of the committer for which a callback waits: of messages, and of stored packet ids."""
 
         self._waiters: dict[Callable[[], None], None] = {}
         self._progress = (committer.confirmed, clock.monotonic_ns())
@@ -65,6 +72,7 @@ class CommitQueue:
         self._is_held = False
         """Whether the oldest item's conversion waits for a future, or has failed."""
 
+        self._hangs = HangWatch(clock.monotonic_ns)
         self.added_count = 0
 
     @property
@@ -78,21 +86,38 @@ class CommitQueue:
     @property
     def is_full(self) -> bool:
         """Whether the caller must add no `enqueue`, and no callback that a client can cause again and again."""
-        return self._is_stalled and self._committer.is_full
+        return self._committer.is_spool_full or (self._is_stalled and self._committer.is_full)
+
+    @property
+    def acknowledges_alone(self) -> bool:
+        return self._committer.acknowledges_alone
+
+    def has_retained(self, topic: str) -> bool:
+        """Return whether a change of a topic's retained message is not stored yet."""
+        return self._committer.has_retained(topic) or any(
+            retained_topic(change) == topic for item in self._items for change in item.changes
+        )
 
     def add(
         self,
         *changes: BrokerChange,
         message: Publication | None = None,
         on_durable: Callable[[], None] | None = None,
+        kind: ItemKind = ItemKind.AT_LEAST_ONCE,
     ) -> None:
         """Add changes that share an entry with the readings of `message`. With a callback they are stored at once."""
         if message is None:
-            item = _Item(changes, on_durable, ITEM_BYTES + sum([each.ByteSize() for each in changes]), None)
+            item = _Item(
+                changes, on_durable, ITEM_BYTES + sum([each.ByteSize() for each in changes]), None, kind
+            )
         else:
-            message.arrived_ns = self._clock.monotonic_ns()
+            message.arrived_ns = self._hangs.arrival_ns()
             size_bytes = ITEM_BYTES + message.size_bytes * (1 + len(changes))
             item = _Item(changes, on_durable, size_bytes, self._convert(message))
+            if any(change.HasField("delete_will") for change in changes):
+                item.kind = ItemKind.WILL
+            elif message.qos == 2:
+                item.kind = ItemKind.EXACTLY_ONCE
         self._items.append(item)
         self._size_bytes += item.size_bytes
         self.added_count += 1
@@ -100,7 +125,7 @@ class CommitQueue:
 
     def hasten(self) -> None:
         """Store all that was added without waiting for company, unless nothing can be stored anyway."""
-        if not self._is_stalled:
+        if not self._is_stalled and not self.is_full:
             self.add(on_durable=lambda: None)
 
     def must_wait(self, own_count: int, resume: Callable[[], None]) -> bool:
@@ -113,14 +138,14 @@ class CommitQueue:
         return True
 
     def confirm(self) -> None:
-        if self._awaited:
+        if self._awaited or self._awaited_ids:
             self._scheduler.add_output(self._call_back)
         if self._items:
             self._scheduler.add_output(self._pass_on)
 
     def tick(self, *, is_stopping: bool) -> None:
         """Notice whether the committer makes progress. A broker that stops waits for none."""
-        now_ns = self._clock.monotonic_ns()
+        now_ns = self._hangs.note_running()
         if self._committer.is_idle or self._committer.confirmed != self._progress[0]:
             self._progress = (self._committer.confirmed, now_ns)
         self._is_stalled = is_stopping or now_ns - self._progress[1] >= STALLED_AFTER_NS
@@ -129,7 +154,7 @@ class CommitQueue:
     def _pass_on(self) -> bool:
         """Give the oldest item to the committer, with the readings of its message."""
         items = self._items
-        if not items or self._is_held or (self._committer.is_full and not self._is_stalled):
+        if not items or self._is_held or (self._committer.is_full and not self.is_full):
             return False
         item = items[0]
         readings = () if item.conversion is None else self._advance(item.conversion)
@@ -138,10 +163,11 @@ class CommitQueue:
         items.popleft()
         self._size_bytes -= item.size_bytes
         if item.on_durable is not None:
-            ticket = self._committer.add(item.changes, readings, is_awaited=True)
-            self._awaited.append((ticket, item.on_durable))
+            ticket = self._committer.add(item.changes, readings, True, item.kind)
+            awaited = self._awaited_ids if item.kind is ItemKind.PACKET_ID else self._awaited
+            awaited.append((ticket, item.on_durable))
         elif item.changes or readings:
-            self._committer.add(item.changes, readings)
+            self._committer.add(item.changes, readings, False, item.kind)
         if self._waiters and self._size_bytes <= BEHIND_BYTES // 2:
             waiters, self._waiters = self._waiters, {}
             for resume in waiters:
@@ -171,7 +197,11 @@ class CommitQueue:
             self._scheduler.add_output(self._pass_on)
 
     def _call_back(self) -> bool:
-        if not self._awaited or self._awaited[0][0] > self._committer.confirmed:
+        messages, ids = self._awaited, self._awaited_ids
+        if ids and ids[0][0] <= self._committer.committed and not (messages and messages[0][0] < ids[0][0]):
+            ids.popleft()[1]()
+        elif messages and messages[0][0] <= self._committer.confirmed:
+            messages.popleft()[1]()
+        else:
             return False
-        self._awaited.popleft()[1]()
         return True

@@ -71,7 +71,7 @@ class Queues:
         change = BrokerChange()
         add = change.enqueue.places.add
         for session, place in targets:
-            if not self.takes(session):
+            if not self.takes(session) or self._stays_volatile(session):
                 continue
             if self.stored_bytes + _stored_bytes(place) > self._bounds.queued_bytes_max:
                 self._counts.refuse(Refusal.QUEUE_MEMORY, session.client_id, message.topic)
@@ -89,6 +89,10 @@ class Queues:
             return []
         message.write_to(change.enqueue.message, self._clock)
         return [change]
+
+    def _stays_volatile(self, session: ClientSession) -> bool:
+        """Return whether a place is not stored, because its changes would only fill the memory of a lone node."""
+        return self._commits.acknowledges_alone and session.client is not None and session.client.can_receive
 
     def count_stored(self, session: ClientSession, place: QueuePlace) -> None:
         self.stored_bytes += _stored_bytes(place)

@@ -13,6 +13,7 @@ from typing import Final
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import MQTT_5, Connect, Publish
 from appliance.mqtt.broker.codec.reasons import PacketError, ReasonCode, protocol_error
+from appliance.mqtt.broker.commits.backlog import ItemKind
 from appliance.mqtt.broker.sessions.bridges import BridgeReplay
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.parts import BrokerParts
@@ -96,9 +97,12 @@ class PublishReceiver:
         """Take a PUBREL."""
         changes = self._parts.registry.release_id(self._session, packet_id)
         pubcomp = encode.pubcomp(self._version, packet_id)
-        if self._session.number:
+        if packet_id in self._session.volatile_ids:
+            self._session.volatile_ids.remove(packet_id)
+            self._answer_in_order(pubcomp)
+        elif self._session.number:
             # The client may use the id again after PUBCOMP. A node that still held it would drop that message.
-            self._answer_when_durable(pubcomp, *changes)
+            self._answer_when_durable(pubcomp, *changes, kind=ItemKind.PACKET_ID)
         else:
             self._answer_in_order(pubcomp)
 
@@ -134,7 +138,9 @@ class PublishReceiver:
         else:
             self._answer(packet)
 
-    def _answer_when_durable(self, packet: bytes, *changes: BrokerChange) -> None:
+    def _answer_when_durable(
+        self, packet: bytes, *changes: BrokerChange, kind: ItemKind = ItemKind.AT_LEAST_ONCE
+    ) -> None:
         commits = self._parts.commits
         if self._is_withholding or commits.is_full:
             if changes:
@@ -142,7 +148,7 @@ class PublishReceiver:
             self._is_withholding = True
         else:
             self._unanswered_count += 1
-            commits.add(*changes, on_durable=partial(self._send_awaited, packet))
+            commits.add(*changes, on_durable=partial(self._send_awaited, packet), kind=kind)
 
     def _send_awaited(self, packet: bytes) -> None:
         self._unanswered_count -= 1

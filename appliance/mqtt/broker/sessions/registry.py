@@ -133,6 +133,9 @@ class SessionRegistry:
         self._held_count += 1
         if not session.number:
             return []
+        if self._commits.acknowledges_alone:
+            session.volatile_ids.add(packet_id)
+            return []
         return [BrokerChange(hold_id=MqttPacketId(session=session.number, packet_id=packet_id))]
 
     def release_id(self, session: ClientSession, packet_id: int) -> list[BrokerChange]:
@@ -140,7 +143,7 @@ class SessionRegistry:
             return []
         session.held_ids.remove(packet_id)
         self._held_count -= 1
-        if not session.number:
+        if not session.number or packet_id in session.volatile_ids:
             return []
         return [BrokerChange(release_id=MqttPacketId(session=session.number, packet_id=packet_id))]
 

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct, structs
 
 from appliance import features
 from appliance.mqtt.broker.codec.packets import QOS_BITS
+from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.scheduler import Task
 from appliance.mqtt.broker.sessions.session import QueuePlace, Subscription
 from appliance.mqtt.broker.topics import RetainedTree, has_wildcard
-from appliance.mqtt.message import Publication
+from appliance.mqtt.message import Publication, restored_message
 from appliance.node.status.status import Problem
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
@@ -128,6 +129,24 @@ class Retained:
         for slots in self._tree.walk(topic_filter) if topic_filter else [self._tree.sorted_values()]:
             yield [slot.message for slot in slots if slot.message is not None]
 
+    def follow(
+        self, overlay: RetainedOverlay, topics: Iterable[str], hear: Callable[[str, bytes, str], None]
+    ) -> Task:
+        """Take the messages of these topics from the overlay, unless a change of the sessions is on its way."""
+        for topic in topics:
+            stored, own = overlay.message(topic), self._message_of(topic)
+            message = None if stored is None else restored_message(stored, self._clock)
+            if _content(message) != _content(own) and not self._commits.has_retained(topic):
+                if message is None or not self.fits(message):
+                    self.delete(topic)
+                else:
+                    self.put(message)
+                    hear(topic, message.payload, message.limited_user)
+            yield
+
+    def topics(self) -> list[str]:
+        return [slot.message.topic for slot in self._tree.values() if slot.message is not None]
+
     def expire(self) -> Task:
         for topic in list(self._expiring):
             message = self._message_of(topic)
@@ -147,3 +166,7 @@ class Retained:
     def _message_of(self, topic: str) -> Publication | None:
         slot = self._tree.get(topic)
         return slot.message if slot else None
+
+
+def _content(message: Publication | None) -> tuple[bytes, int, bytes] | None:
+    return None if message is None else (message.payload, message.qos, message.properties)

@@ -14,6 +14,7 @@ from typing import Final
 from appliance.mqtt.broker.codec import encode
 from appliance.mqtt.broker.codec.packets import AckPacket, Connect, PubAck, PubRec
 from appliance.mqtt.broker.codec.reasons import ReasonCode, protocol_error
+from appliance.mqtt.broker.commits.backlog import ItemKind
 from appliance.mqtt.broker.sessions.buffers import CHUNK_BYTES, OutputBuffer
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.parts import BrokerParts
@@ -182,7 +183,10 @@ class PublishSender:
         place.packet_id = session.last_packet_id = packet_id
         session.in_flight[packet_id] = place
         place.phase = DeliveryPhase.NUMBERED
-        if place.number and place.qos == 2:
+        if place.number and self._parts.commits.acknowledges_alone:
+            # The packet id of QoS 2 would need a majority. A stored one would make the next node send QoS 2 with it.
+            place.qos = 1
+        elif place.number and place.qos == 2:
             self._store_phase(place, DeliveryPhase.STORING_ID, DeliveryPhase.NUMBERED)
         elif place.number:
             self._parts.commits.add(
@@ -201,7 +205,9 @@ class PublishSender:
         is_released = then is DeliveryPhase.RELEASED
         progress = MqttProgress(place=place.number, packet_id=place.packet_id, is_released=is_released)
         on_durable = partial(_enter_phase, self._session, place, then)
-        self._parts.commits.add(BrokerChange(advance=progress), on_durable=on_durable)
+        self._parts.commits.add(
+            BrokerChange(advance=progress), on_durable=on_durable, kind=ItemKind.PACKET_ID
+        )
 
     def _send(self, place: QueuePlace) -> None:
         if not place.qos:

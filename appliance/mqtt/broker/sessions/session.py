@@ -85,7 +85,7 @@ class ClientSession:
     __slots__ = (
         "client", "client_id", "expiry_s", "filter_usage", "held_ids", "in_flight", "is_ended", "key", "last_packet_id",
         "left_ns", "number", "place_count", "queue", "rights", "sender", "stored_bytes", "subscriptions",
-        "volatile_bytes", "was_resumed",
+        "volatile_bytes", "volatile_ids", "was_resumed",
     )  # fmt: skip
 
     def __init__(self, client_id: str, rights: Rights, number: int) -> None:
@@ -119,6 +119,9 @@ class ClientSession:
         """The size of its stored places, each with its whole message."""
 
         self.volatile_bytes = 0
+        self.volatile_ids: set[int] = set()
+        """The packet ids that are held since the node acknowledged alone. The durable state does not have them."""
+
         self.held_ids: set[int] = set()
         """The packet ids of the client's messages with QoS 2 that wait for their PUBREL."""
 

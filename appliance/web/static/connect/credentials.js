@@ -1,7 +1,8 @@
 // Makes tokens and MQTT users, and switches the broker on.
 
 import { call } from "../call.js";
-import { FieldError } from "../ui/forms.js";
+import { Checkbox, FieldError } from "../ui/forms.js";
+import { html } from "../ui/preact.js";
 
 /** @import { ProtoInput } from "#api" */
 
@@ -34,7 +35,14 @@ export async function addToken(name, rights) {
   return (await call("AccessService/CreateToken", { name, rights })).token;
 }
 
-export async function switchBrokerOn() {
-  const { settings } = await call("MqttService/GetBroker");
-  if (!settings?.on) await call("MqttService/SetBroker", { settings: { ...settings, on: true } });
+export const brokerSettings = async () => (await call("MqttService/GetBroker")).settings;
+
+/** Switch the broker on, and keep its other settings. @param {{ alone: boolean }} values of a form with `AloneChoice` */
+export async function switchBrokerOn({ alone }) {
+  const settings = { ...(await brokerSettings()), on: true, acknowledge_alone: alone };
+  await call("MqttService/SetBroker", { settings });
 }
+
+export const AloneChoice = () =>
+  html`<${Checkbox} name="alone" label="Keep working with one node left (recommended)"
+    hint="That node then acknowledges messages when they are on its own card, and they are lost if this card fails before the others return. Without it, Zigbee2MQTT and others stop until then." />`;

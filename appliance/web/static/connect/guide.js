@@ -9,7 +9,15 @@ import { Button, Card, Copyable, download, ErrorLine, Warning } from "../ui/part
 import { html, useRef, useState } from "../ui/preact.js";
 import { destination, isLoopback } from "./addresses.js";
 import { ArrivalList, POLL_MS, useSender } from "./arrivals.js";
-import { addToken, addUser, switchBrokerOn, tokenNames, userNames } from "./credentials.js";
+import {
+  AloneChoice,
+  addToken,
+  addUser,
+  brokerSettings,
+  switchBrokerOn,
+  tokenNames,
+  userNames,
+} from "./credentials.js";
 import { CERTIFICATE_FILE } from "./programs.js";
 
 /**
@@ -75,12 +83,14 @@ export function Guide({ id, program }) {
 /** @param {{ id: string, program: Program, names: string[], onMade: (login: Login) => void }} props */
 function LoginForm({ id, program, names, onMade }) {
   const isMqtt = program.way === "broker";
+  const isBrokerOff = async () => isMqtt && !(await brokerSettings())?.on;
+  const asksAlone = useAnswer(isBrokerOff).answer;
   let free = id;
   for (let number = 2; names.includes(free); number += 1) free = `${id}-${number}`;
-  /** @param {{ name: string, allTopics: boolean }} values */
+  /** @param {{ name: string, allTopics: boolean, alone: boolean }} values */
   async function make(values) {
     const name = values.name.trim();
-    if (isMqtt) await switchBrokerOn();
+    if (await isBrokerOff()) await switchBrokerOn({ alone: Boolean(asksAlone) && values.alone });
     const login = { name, secret: await (isMqtt ? addUser : addToken)(name, values.allTopics ? {} : program.rights) };
     made.set(id, login);
     rememberedName(id, name);
@@ -93,12 +103,13 @@ function LoginForm({ id, program, names, onMade }) {
   const check = (/** @type {string} */ name) => program.checkName?.(name.trim());
   const filters = program.rights.publish?.join(", ");
   const topicsHint = `Only if you changed its topics. Else it gets ${filters}.`;
-  const values = { name: free, allTopics: false };
+  const values = { name: free, allTopics: false, alone: true };
   return html`<${Form} values=${values} submit=${isMqtt ? "Make the user" : "Make the token"} onSubmit=${make}>
     <p>${purpose}</p>
     ${program.filter && html`<p class="hint">If it sends to a broker already, you can ${link} and change nothing.</p>`}
     <${Field} name="name" label="Name" required hint="You can revoke it under this name in Settings." check=${check} />
     ${filters && html`<${Checkbox} name="allTopics" label="Allow all topics" hint=${topicsHint} />`}
+    ${asksAlone && html`<${AloneChoice} />`}
   <//>`;
 }
 

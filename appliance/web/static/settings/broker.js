@@ -1,7 +1,7 @@
 // The cluster's MQTT broker, its users, and the user's own broker.
 
 import { call } from "../call.js";
-import { addUser, switchBrokerOn } from "../connect/credentials.js";
+import { AloneChoice, addUser, switchBrokerOn } from "../connect/credentials.js";
 import { count } from "../format.js";
 import { confirm, FormDialog, openDialog, showOnce } from "../ui/dialogs.js";
 import { Field, linesOf, sentence } from "../ui/forms.js";
@@ -12,11 +12,27 @@ import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 /** @import { Proto } from "#api" */
 
+/** @param {string} title @param {string} submit @param {boolean} alone */
+const askAlone = (title, submit, alone) =>
+  openDialog(html`<${FormDialog} title=${title} submit=${submit} values=${{ alone }} onSubmit=${switchBrokerOn}>
+    <${AloneChoice} />
+  <//>`);
+
+/** @param {boolean} alone */
+function aloneRow(alone) {
+  const name = "Without a majority";
+  const about = alone ? "The last node acknowledges messages alone." : "No message is acknowledged.";
+  return html`<${Item} name=${name} about=${about}>
+    <${ChangeButton} aria-label="Change what happens without a majority"
+      onPress=${() => askAlone(name, "Save", alone)}>Change<//>
+  <//>`;
+}
+
 /** @param {Proto.GetBrokerResponse} broker */
 function brokerRow({ settings, node }) {
   if (!settings?.on)
     return html`<${Item} name="The cluster's broker" about="Off.">
-      <${ChangeButton} onPress=${() => switchBrokerOn().then(() => true)}>Switch on<//>
+      <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", true)}>Switch on<//>
     <//>`;
   const forgotten =
     settings.anonymous || settings.topics.length ? " Its options --anonymous and --topic are forgotten." : "";
@@ -75,6 +91,7 @@ export const BrokerSection = section(
   ([broker, { url }, { prefix }]) =>
     html`<ul class="items">
         ${brokerRow(broker)}
+        ${broker.settings?.on && aloneRow(broker.settings.acknowledge_alone)}
         ${broker.status?.serving && listRows(broker.status)}
         <${Item} name="Your own broker" about=${url ? `The cluster reads ${url}` : "None is set here."}>
           <a class="link-button" href="#/connect?with=mosquitto">${url ? "Change" : "Set up"}</a>

@@ -40,9 +40,10 @@ def connect(
     keepalive_s: int = 0,
     properties: bytes = b"",
     will: tuple[str, bytes] | None = None,
+    is_will_retained: bool = False,
     login: tuple[str, str] | None = None,
 ) -> bytes:
-    flags = 0x02 * is_clean | 0x04 * bool(will) | 0xC0 * bool(login)
+    flags = 0x02 * is_clean | 0x04 * bool(will) | 0x20 * is_will_retained | 0xC0 * bool(login)
     return packet(
         0x10,
         string("MQIsdp" if version == 3 else "MQTT"),

@@ -200,7 +200,7 @@ def test_a_committer_that_began_on_an_outdated_state_is_superseded() -> None:
     rig.commit(operation)
     assert rig.committer.is_superseded
     assert rig.committer.confirmed < ticket
-    assert rig.committer.abandon() == [row("s", 2.0)]
+    rig.committer.abandon()
     assert (rig.committer.counts.changes_dropped, rig.committer.due_ns) == (1, None)
 
 

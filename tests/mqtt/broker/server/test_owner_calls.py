@@ -27,6 +27,7 @@ from appliance.rpc.methods import (
 )
 from raftberry.internal.v1.peer_pb2 import Frame
 from tests.api.harness import Api, serving
+from tests.ingest.spool.memory import memory_spool
 from tests.memory_node import memory_cluster, until
 
 
@@ -39,7 +40,9 @@ async def follower_of_broker(
         servers, calls = [], []
         for node, other in (nodes, nodes[::-1]):
             me = node.core.me.member_id
-            servers.append(BrokerServer(node, [], LeftOut(), member_id=me, source_client_id=""))
+            servers.append(
+                BrokerServer(node.core, node, memory_spool(node.clock), [], LeftOut(), source_client_id="")
+            )
             links = Mock(frame=Frame, send=partial(node._send, is_bulk=True), peers=node.links.keys)
             calls.append(OwnerCalls(node, links, servers[-1].answer_owner))
             other.links[me].on_broker_call = calls[-1].on_frame

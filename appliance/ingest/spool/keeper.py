@@ -1,0 +1,130 @@
+"""Runs the spool in the process: opens its file, merges it through each serving phase, and writes it at the end.
+
+Invariant: the file is touched only after this process has had the lock of the data directory. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from appliance.errors import StorageFailed
+from appliance.ingest.left_out import MQTT, LeftOut, Losses
+from appliance.ingest.spool.merger import SpoolMerger
+from appliance.ingest.spool.spool import Spool, scan
+from appliance.limits import MIB, SPOOL_BYTES_MAX
+from appliance.node.core import NodeCore
+from appliance.node.runtime import Node
+from appliance.node.status.status import Problem
+from appliance.storage.spool_file import DiskSpoolFile
+from appliance.times.clock import system_clock
+from appliance.times.nanoseconds import SECOND_NS
+
+log = logging.getLogger(__name__)
+
+MERGE_S_MAX: Final = 1.0
+WRITE_S_MAX: Final = 10.0
+"""The times for which a node that stops waits for the merge, and then for its disk."""
+
+LOOK_EVERY_S: Final = 0.005
+
+
+class AsyncioSpoolLoop:
+    def later(self, delay_ns: int, action: Callable[[], None]) -> None:
+        asyncio.get_running_loop().call_later(max(delay_ns, 0) / SECOND_NS, action)
+
+    def in_thread(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        def run() -> Any:
+            try:
+                return job()
+            except StorageFailed as error:
+                return error
+
+        future = asyncio.get_running_loop().run_in_executor(None, run)
+        future.add_done_callback(lambda _: done(future.result()))
+
+
+class SpoolKeeper:
+    def __init__(self, data: Path) -> None:
+        self._file = DiskSpoolFile(data)
+        self._is_open = False
+        self.spool = Spool(self._file, AsyncioSpoolLoop(), system_clock, writer=secrets.randbits(64))
+
+    async def open(self) -> None:
+        """Read what an earlier process left. If that fails, the file stays as it is, and records stay in memory."""
+        if self._is_open:
+            return
+        try:
+            contents = await asyncio.to_thread(scan, self._file)
+        except StorageFailed as error:
+            log.error("the spool cannot be used: %s", error)
+            self.spool.failure = f"{error}; then restart this node"
+            return
+        if contents.file_bytes:
+            log.info("found a spool readings=%d retained=%d", contents.reading_count, len(contents.retained))
+        self._is_open = True
+        self.spool.failure = ""
+        self.spool.begin(contents)
+
+    async def close(self) -> None:
+        """Write the records that are in memory, because the process ends."""
+        spool = self.spool
+        spool.write_within(0)
+        if self._is_open:
+            await wait_until(
+                lambda: spool.durable_number == spool.last_number or bool(spool.failure), WRITE_S_MAX
+            )
+        if lost_count := spool.last_number - spool.durable_number:
+            log.warning(
+                "%d messages and samples are lost: the node ends before its spool has them", lost_count
+            )
+
+    @contextmanager
+    def merging(
+        self, core: NodeCore, node: Node, left_out: LeftOut, count_wired: Callable[[Losses], None]
+    ) -> Iterator[None]:
+        """Merge through this node while the body runs. count_wired: gets the wired readings that are refused."""
+        merger = SpoolMerger(core, self.spool, partial(left_out.add_losses, MQTT), count_wired)
+        node.other_problems.append(self.problems)
+        node.before_hand_over.append(
+            partial(wait_until, lambda: self.spool.is_empty or not node.has_quorum(), MERGE_S_MAX)
+        )
+        try:
+            yield
+        finally:
+            merger.stop()
+
+    def problems(self) -> list[Problem]:
+        spool = self.spool
+        contents = spool.contents
+        found = []
+        if contents.file_bytes and not spool.is_empty:
+            text = (
+                f"spool: {contents.reading_count:,} readings and {len(contents.retained):,} retained messages are "
+                f"only on this node's disk, until a majority takes them; {100 * spool.size_bytes // SPOOL_BYTES_MAX}% "
+                f"of {SPOOL_BYTES_MAX // MIB} MiB are used"
+            )
+            found.append(Problem("spool_waiting", text))
+        if spool.failure:
+            found.append(Problem("spool_failed", f"spool: its file cannot be used: {spool.failure}"))
+        if spool.is_full:
+            text = "spool: it is full, so new readings are lost and no message is acknowledged; start the other nodes"
+            found.append(Problem("spool_full", text))
+        if contents.damaged_bytes:
+            text = f"spool: {contents.damaged_bytes:,} bytes were damaged, and their messages are lost; check the card"
+            found.append(Problem("spool_damaged", text))
+        return found
+
+
+async def wait_until(is_ready: Callable[[], bool], timeout_s: float) -> None:
+    """Wait for a condition, but no longer than `timeout_s`."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while not is_ready():
+                await asyncio.sleep(LOOK_EVERY_S)

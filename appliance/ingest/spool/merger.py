@@ -1,0 +1,192 @@
+"""Makes operations of the log from the records of the spool, whichever node serves.
+
+Invariant: a record leaves the spool only when a majority has it, and the state's cursor lets it take effect once. Each
+operation is built from a state that is as new as the cluster's. No I/O; loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from appliance import features
+from appliance.errors import NotApplied, OutcomeUnknown
+from appliance.ingest.left_out import Losses
+from appliance.ingest.named_rows import NamedRows, RowBatch
+from appliance.ingest.series_lookup import NAMED_SERIES_MAX
+from appliance.ingest.spool.placement import ReadingPlacement
+from appliance.ingest.spool.spool import PATIENT_NS, Spool
+from appliance.limits import KIB
+from appliance.model import Verdict
+from appliance.node.core import NodeCore
+from appliance.node.writes.outcome import Outcome
+from appliance.state.broker.stamps import Stamp
+from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from appliance.tsdb.encoding.batch_codec import encode_batch
+from raftberry.internal.v1.broker_pb2 import SpoolSpan
+from raftberry.internal.v1.command_pb2 import ChangeBroker, Operation
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
+
+RECORD_READINGS_MAX: Final = NAMED_SERIES_MAX
+"""The most readings in a record, and in an operation. So many always fit one batch."""
+
+SPAN_BYTES_MAX: Final = 512 * KIB
+TRY_NS: Final = 4 * SECOND_NS
+RETRY_NS: Final = 250 * MILLISECOND_NS
+
+
+def stamp_here(core: NodeCore, cluster_id: int, stamp: Stamp) -> Stamp:
+    """Return a record's stamp for this cluster. The epochs of a cluster that the node has left say nothing in it."""
+    return stamp if cluster_id in (core.me.cluster_id, *core.me.superseded) else Stamp()
+
+
+class SpoolMerger:
+    """Merges from when it is made, until `stop`."""
+
+    def __init__(
+        self,
+        core: NodeCore,
+        spool: Spool,
+        count_mqtt: Callable[[Losses], None],
+        count_wired: Callable[[Losses], None],
+    ) -> None:
+        """Begin. The two callbacks get the readings that the cluster never takes."""
+        self._core = core
+        self._spool = spool
+        self._count_mqtt = count_mqtt
+        self._count_wired = count_wired
+        self._named_rows = NamedRows()
+        self._batch = RowBatch(self._named_rows)
+        self._placement = ReadingPlacement()
+        self._is_busy = False
+        self._is_stopped = False
+        spool.listeners.append(self._wake)
+        self._wake()
+
+    def stop(self) -> None:
+        self._is_stopped = True
+        self._spool.listeners.remove(self._wake)
+
+    def _wake(self) -> None:
+        if not self._is_busy and not self._spool.is_empty:
+            self._is_busy = True
+            self._later(0, self._await_state)
+
+    def _later(self, delay_ns: int, action: Callable[[], None]) -> None:
+        """Run an action outside the node's cycle."""
+        self._spool.loop.later(delay_ns, lambda: None if self._is_stopped else action())
+
+    def _await_state(self) -> None:
+        def done(error: Exception | None) -> None:
+            if error is None:
+                self._later(0, self._merge_oldest)
+            else:
+                self._later(RETRY_NS, self._await_state)
+
+        self._core.read_barrier(self._core.clock.monotonic_ns() + TRY_NS, done)
+
+    def _merge_oldest(self) -> None:
+        oldest = self._spool.oldest()
+        if not oldest:
+            self._is_busy = bool(self._spool.failure)
+            if self._is_busy:
+                self._rest(PATIENT_NS)
+            return
+        state = self._core.state
+        has_cursors = state.feature_level >= features.SPOOL
+        cursor = state.broker.cursors.of(oldest[0].writer) if has_cursors else 0
+        span = _first_span(oldest, cursor)
+        rows = self._placement.place(span, state, self._core.housekeeping.clocks.wall_ns())
+        if span[0].number <= cursor:
+            self._release(span)
+            return
+        batch = self._batch.build(state, rows)
+        if has_cursors:
+            change = self._change_of(span)
+            if batch is not None:
+                encode_batch(batch, change.readings)
+            operations = [Operation(change_broker=change)]
+        else:
+            # A repeated reading replaces itself. Such a cluster has no retained messages from spools.
+            steps = () if batch is None else state.write_steps(batch, has_sequence=False)
+            operations = [operation for operation in steps if operation is not None]
+        self._submit(span, operations)
+
+    def _change_of(self, span: list[SpoolRecord]) -> ChangeBroker:
+        first = span[0]
+        stamp = stamp_here(self._core, first.cluster_id, Stamp.of(first.stamp))
+        last_changes = self._spool.contents.last_changes
+        return ChangeBroker(
+            spool=SpoolSpan(
+                writer=first.writer,
+                first_number=first.number,
+                last_number=span[-1].number,
+                stamp=stamp.message(),
+            ),
+            changes=[change for record in span for change in last_changes(record).values()],
+        )
+
+    def _submit(self, span: list[SpoolRecord], operations: list[Operation]) -> None:
+        if not operations:
+            count = self._count_wired if span[0].source == SpoolRecord.WIRED else self._count_mqtt
+            count(self._batch.losses)
+            self._release(span)
+            return
+        finish = partial(self._finish, span, operations[1:])
+        try:
+            deadline_ns = self._core.clock.monotonic_ns() + TRY_NS
+            self._core.submit(
+                operations[0], deadline_ns, lambda outcome: self._later(0, partial(finish, outcome))
+            )
+        except NotApplied as error:
+            finish(error)
+
+    def _finish(self, span: list[SpoolRecord], rest: list[Operation], outcome: Outcome) -> None:
+        if isinstance(outcome, NotApplied | OutcomeUnknown):
+            self._batch.note_refusal(outcome)
+            self._rest(RETRY_NS)
+        elif outcome.verdict is Verdict.DUPLICATE:
+            # An earlier try, which may have had fewer records, has moved the cursor.
+            self._rest(0)
+        else:
+            self._submit(span, rest)
+
+    def _release(self, span: list[SpoolRecord]) -> None:
+        self._batch = RowBatch(self._named_rows)
+        self._placement.note_merged()
+        self._spool.release(span)
+        if self._spool.is_empty:
+            self._placement = ReadingPlacement()
+        self._rest(0)
+
+    def _rest(self, delay_ns: int) -> None:
+        def go_on() -> None:
+            self._is_busy = False
+            self._wake()
+
+        self._later(delay_ns, go_on)
+
+
+def _first_span(records: list[SpoolRecord], cursor: int) -> list[SpoolRecord]:
+    """Return the first records that fit one operation. The state has either all of them or none."""
+
+    def kind_of(record: SpoolRecord) -> tuple[object, ...]:
+        return (
+            record.writer,
+            record.cluster_id,
+            record.source,
+            Stamp.of(record.stamp),
+            record.number <= cursor,
+        )
+
+    first_kind = kind_of(records[0])
+    size_bytes = weight = 0
+    for count, record in enumerate(records):
+        size_bytes += record.ByteSize()
+        weight += len(record.readings) + len(record.changes)
+        if count and (
+            size_bytes > SPAN_BYTES_MAX or weight > RECORD_READINGS_MAX or kind_of(record) != first_kind
+        ):
+            return records[:count]
+    return records

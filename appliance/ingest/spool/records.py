@@ -1,0 +1,100 @@
+"""The records of the spool, and their frames in its file. DESIGN.md has the diagram; golden bytes are in the tests.
+
+Invariant: damage costs only the frames that it touches. A frame is valid only at its own offset, so the payload of a
+message cannot pass for one. Pure functions, any thread.
+"""
+
+from __future__ import annotations
+
+import struct
+import zlib
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from google.protobuf.message import DecodeError
+
+from appliance.ingest.readings import Row
+from appliance.limits import KIB
+from appliance.storage.spool_file import SpoolFile
+from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
+
+MARKER: Final = b"RBS\x01"
+SLICE_BYTES: Final = 256 * KIB
+
+_HEADER: Final = struct.Struct("<4sIII")
+FRAME_OVERHEAD_BYTES: Final = _HEADER.size
+
+
+@dataclass(slots=True)
+class FileSlice:
+    """Records that follow each other in the file."""
+
+    next_offset: int
+    records: list[SpoolRecord] = field(default_factory=list)
+    record_bytes: int = 0
+    """The size of their frames. The rest of the slice is damaged."""
+
+    end_offset: int = 0
+    """The end of the last record's frame."""
+
+
+def encode_frames(bodies: Iterable[bytes], offset: int) -> bytes:
+    """Return the frames of encoded records, for that offset of the file."""
+    parts: list[bytes] = []
+    for body in bodies:
+        parts += _HEADER.pack(MARKER, len(body), _length_checksum(offset, len(body)), zlib.crc32(body)), body
+        offset += _HEADER.size + len(body)
+    return b"".join(parts)
+
+
+def read_slice(file: SpoolFile, offset: int, end_offset: int) -> FileSlice:
+    """Return the intact records that begin within SLICE_BYTES of `offset`. Raises StorageFailed."""
+    data = file.read(offset, min(SLICE_BYTES + _HEADER.size, end_offset - offset))
+    found = FileSlice(min(offset + SLICE_BYTES, end_offset))
+    at = data.find(MARKER)
+    while 0 <= at < min(SLICE_BYTES, len(data) - _HEADER.size + 1):
+        _, length, length_checksum, checksum = _HEADER.unpack_from(data, at)
+        start = at + _HEADER.size
+        record = None
+        if length_checksum == _length_checksum(offset + at, length) and offset + start + length <= end_offset:
+            is_read = start + length <= len(data)
+            body = data[start : start + length] if is_read else file.read(offset + start, length)
+            record = _decoded(body, checksum)
+        if record is not None:
+            found.records.append(record)
+            found.record_bytes += _HEADER.size + length
+            found.end_offset = offset + start + length
+            found.next_offset = max(found.next_offset, found.end_offset)
+        at = data.find(MARKER, at + 1 if record is None else start + length)
+    return found
+
+
+def spooled_reading(row: Row, latest_ns: int = 0) -> SpooledReading:
+    (sensor, metric), time_ns, value = row
+    reading = SpooledReading(sensor=sensor, metric=metric, time_unix_nano=time_ns, latest_unix_nano=latest_ns)
+    if isinstance(value, float):
+        reading.number = value
+    elif isinstance(value, bytes):
+        reading.text = value
+    elif value < 0:
+        reading.negative = value
+    else:
+        reading.natural = value
+    return reading
+
+
+def row_of(reading: SpooledReading) -> Row:
+    value = getattr(reading, reading.WhichOneof("value") or "number")
+    return (reading.sensor, reading.metric), reading.time_unix_nano, value
+
+
+def _length_checksum(offset: int, length: int) -> int:
+    return zlib.crc32(struct.pack("<QI", offset, length))
+
+
+def _decoded(body: bytes, checksum: int) -> SpoolRecord | None:
+    try:
+        return SpoolRecord.FromString(body) if zlib.crc32(body) == checksum else None
+    except DecodeError:
+        return None

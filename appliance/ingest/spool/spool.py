@@ -1,0 +1,274 @@
+"""The queue of records that wait for a majority: the older ones in a file, the newest in memory.
+
+Invariant: records leave in the order in which they came. One that is merged before its time to be written never reaches
+the disk, and an empty spool has no file. One job at a time uses the file, in a thread. Loop thread only.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+from typing import Any, Final, NamedTuple, Protocol
+
+from appliance.errors import StorageFailed
+from appliance.ingest.spool.records import FRAME_OVERHEAD_BYTES, FileSlice, encode_frames, read_slice
+from appliance.limits import MIB, SPOOL_BYTES_MAX
+from appliance.state.broker.stamps import Stamp, retained_topic
+from appliance.storage.spool_file import SpoolFile
+from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
+from raftberry.internal.v1.broker_pb2 import BrokerChange
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
+
+log = logging.getLogger(__name__)
+
+PATIENT_NS: Final = 5 * SECOND_NS
+"""The time in memory for a record that a healthy cluster would take. Also the retry delay of a failed write."""
+
+UNWRITTEN_BYTES_MAX: Final = 8 * MIB
+"""The size of the records in memory at which the spool is full, because its disk fails or is too slow."""
+
+OLDEST_COUNT_MAX: Final = 1_000
+
+
+class SpoolLoop(Protocol):
+    """The timers and the thread of the process, or those of the simulator."""
+
+    def later(self, delay_ns: int, action: Callable[[], None]) -> None: ...
+
+    def in_thread(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        """Run a job beside the loop. Call `done` on the loop, with its result or its StorageFailed."""
+
+
+class SpooledRetained(NamedTuple):
+    """The last change of a topic's retained message, and the record that has it."""
+
+    change: BrokerChange
+    record_id: tuple[int, int]
+    cluster_id: int
+    stamp: Stamp
+
+
+@dataclass(slots=True)
+class SpoolContents:
+    """The summary of the records that are not merged yet."""
+
+    reading_count: int = 0
+    retained: dict[str, SpooledRetained] = field(default_factory=dict)
+    file_bytes: int = 0
+    damaged_bytes: int = 0
+
+    def add(self, record: SpoolRecord) -> None:
+        self.reading_count += len(record.readings)
+        for change in record.changes:
+            if (topic := retained_topic(change)) is not None:
+                stamp = Stamp.of(record.stamp)
+                self.retained[topic] = SpooledRetained(change, _id_of(record), record.cluster_id, stamp)
+
+    def last_changes(self, record: SpoolRecord) -> dict[str, BrokerChange]:
+        """Return the changes of a record that no later one replaces, by topic."""
+        changes = {retained_topic(change) or "": change for change in record.changes}
+        return {
+            topic: change
+            for topic, change in changes.items()
+            if topic in self.retained and self.retained[topic].record_id == _id_of(record)
+        }
+
+    def remove(self, record: SpoolRecord) -> None:
+        self.reading_count -= len(record.readings)
+        for topic in self.last_changes(record):
+            del self.retained[topic]
+
+
+def scan(file: SpoolFile) -> SpoolContents:
+    """Read the file that an earlier process left. Raises StorageFailed. Never called on the loop."""
+    contents = SpoolContents()
+    size_bytes = file.size_bytes()
+    offset = intact_bytes = 0
+    while offset < size_bytes:
+        found = read_slice(file, offset, size_bytes)
+        for record in found.records:
+            contents.add(record)
+        intact_bytes += found.record_bytes
+        contents.file_bytes = found.end_offset or contents.file_bytes
+        offset = found.next_offset
+    contents.damaged_bytes = contents.file_bytes - intact_bytes
+    if size_bytes > contents.file_bytes:
+        log.warning("the spool ends with an unfinished write bytes=%d", size_bytes - contents.file_bytes)
+        if not contents.file_bytes:
+            file.delete()
+    return contents
+
+
+class Spool:
+    """The spool of one process. It keeps its records in memory until `begin`."""
+
+    def __init__(
+        self, file: SpoolFile, loop: SpoolLoop, clock: Clock, *, writer: int, bytes_max: int = SPOOL_BYTES_MAX
+    ) -> None:
+        """Begin empty. writer: a random number of 64 bits."""
+        self.loop = loop
+        self._file = file
+        self._clock = clock
+        self._writer = writer
+        self._bytes_max = bytes_max
+        self._loaded: deque[SpoolRecord] = deque()
+        self._read_offset = 0
+        """The end of the part of the file that is loaded or merged."""
+
+        self._unwritten: deque[tuple[int, bytes]] = deque()
+        self._unwritten_bytes = 0
+        self._write_ns: int | None = None
+        self._merged_number = 0
+        self._is_file_busy = True
+        self.contents = SpoolContents()
+        self.last_number = 0
+        self.failure = ""
+        """The reason why the last job on the file failed. Empty after a success."""
+
+        self.listeners: list[Callable[[], None]] = []
+        """Callbacks for the moment after a record was added, written, loaded or merged."""
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self._unwritten or self._loaded or self._read_offset < self.contents.file_bytes)
+
+    @property
+    def size_bytes(self) -> int:
+        return self.contents.file_bytes + self._unwritten_bytes
+
+    @property
+    def is_full(self) -> bool:
+        """Whether callers must take no new input for it. `add` still takes what they hold already."""
+        return self.size_bytes >= self._bytes_max or self._unwritten_bytes >= UNWRITTEN_BYTES_MAX
+
+    @property
+    def durable_number(self) -> int:
+        """The number up to which this process's records are in the file, or merged."""
+        return self._unwritten[0][0] - 1 if self._unwritten else self.last_number
+
+    def begin(self, contents: SpoolContents) -> None:
+        """Use the file from now on. contents: the result of `scan`."""
+        for _, body in self._unwritten:
+            contents.add(SpoolRecord.FromString(body))
+        self.contents = contents
+        self._is_file_busy = False
+        self._go_on()
+
+    def add(self, record: SpoolRecord, *, write_within_ns: int) -> None:
+        """Give a record its writer and number, and add it."""
+        self.last_number += 1
+        record.writer = self._writer
+        record.number = self.last_number
+        body = record.SerializeToString()
+        self._unwritten.append((record.number, body))
+        self._unwritten_bytes += FRAME_OVERHEAD_BYTES + len(body)
+        self.contents.add(record)
+        self.write_within(write_within_ns)
+        self._tell()
+
+    def write_within(self, delay_ns: int) -> None:
+        """Write the records that are in memory after this time at the latest, unless they are merged by then."""
+        due_ns = self._clock.monotonic_ns() + (PATIENT_NS if self.failure else delay_ns)
+        if self._unwritten and (self._write_ns is None or due_ns < self._write_ns):
+            self._write_ns = due_ns
+            self.loop.later(due_ns - self._clock.monotonic_ns(), partial(self._write_now, due_ns))
+
+    def oldest(self) -> list[SpoolRecord]:
+        """Return some records from the beginning of the queue. None, while they are being loaded."""
+        if self._loaded:
+            return list(islice(self._loaded, OLDEST_COUNT_MAX))
+        if self._read_offset < self.contents.file_bytes:
+            self._start(
+                partial(read_slice, self._file, self._read_offset, self.contents.file_bytes), self._load
+            )
+            return []
+        return [SpoolRecord.FromString(body) for _, body in islice(self._unwritten, OLDEST_COUNT_MAX)]
+
+    def release(self, records: list[SpoolRecord]) -> None:
+        """Forget the first records that `oldest` returned, because they are merged."""
+        for record in records:
+            self.contents.remove(record)
+            if self._loaded and _id_of(self._loaded[0]) == _id_of(record):
+                self._loaded.popleft()
+            if record.writer == self._writer:
+                self._merged_number = record.number
+        self._forget_unwritten(self._merged_number)
+        if self.is_empty and not self._is_file_busy:
+            self.failure = ""
+        self._go_on()
+
+    def _write_now(self, due_ns: int) -> None:
+        if due_ns == self._write_ns:
+            self._write_ns = 0
+            self._go_on()
+
+    def _go_on(self) -> None:
+        """Begin the job that is due, and tell the listeners."""
+        offset = self.contents.file_bytes
+        if self._is_file_busy:
+            pass
+        elif offset and self._read_offset == offset and not self._loaded and not self.failure:
+            self._start(self._file.delete, self._note_deleted)
+        elif self._write_ns == 0:
+            self._write_ns = None
+            job = partial(_write, self._file, offset, [body for _, body in self._unwritten])
+            self._start(job, partial(self._note_written, self.last_number))
+        self._tell()
+
+    def _start(self, job: Callable[[], Any], then: Callable[[Any], None]) -> None:
+        def done(result: Any) -> None:
+            self._is_file_busy = False
+            if isinstance(result, StorageFailed):
+                if not self.failure:
+                    log.error("the spool has failed: %s", result)
+                self.failure = str(result)
+                self.write_within(PATIENT_NS)
+            else:
+                self.failure = ""
+                then(result)
+            self._go_on()
+
+        if not self._is_file_busy:
+            self._is_file_busy = True
+            self.loop.in_thread(job, done)
+
+    def _load(self, found: FileSlice) -> None:
+        self._read_offset = found.next_offset
+        # A record may have been merged from memory while it was being written.
+        self._loaded += [
+            record
+            for record in found.records
+            if record.writer != self._writer or record.number > self._merged_number
+        ]
+
+    def _note_written(self, number: int, size_bytes: int) -> None:
+        self.contents.file_bytes += size_bytes
+        self._forget_unwritten(number)
+
+    def _note_deleted(self, _: None) -> None:
+        self.contents.file_bytes = self._read_offset = 0
+
+    def _forget_unwritten(self, number: int) -> None:
+        while self._unwritten and self._unwritten[0][0] <= number:
+            self._unwritten_bytes -= FRAME_OVERHEAD_BYTES + len(self._unwritten.popleft()[1])
+        if not self._unwritten:
+            self._write_ns = None
+
+    def _tell(self) -> None:
+        for listener in tuple(self.listeners):
+            listener()
+
+
+def _write(file: SpoolFile, offset: int, bodies: list[bytes]) -> int:
+    data = encode_frames(bodies, offset)
+    file.write(offset, data)
+    return len(data)
+
+
+def _id_of(record: SpoolRecord) -> tuple[int, int]:
+    return record.writer, record.number

@@ -1,0 +1,108 @@
+"""The retained messages as this node knows them: the applied state, under its uncommitted log, under its spool.
+
+Invariant: the overlay only reads. Nothing of the uncommitted log is applied, checkpointed or proposed again, and it
+vanishes when that log is truncated. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from appliance.errors import NotApplied
+from appliance.ingest.spool.merger import stamp_here
+from appliance.ingest.spool.placement import SeriesAndKind
+from appliance.ingest.spool.spool import Spool
+from appliance.node.core import NodeCore
+from appliance.node.serving.uncommitted import uncommitted_operations
+from appliance.state.broker import records
+from appliance.state.broker.stamps import Stamp, retained_topic
+from appliance.tsdb.encoding.batch import KIND_BITS
+from appliance.tsdb.encoding.batch_codec import decode_batch
+from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
+from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttMessage
+from raftberry.internal.v1.command_pb2 import ChangeBroker
+
+
+class RetainedOverlay:
+    def __init__(self, core: NodeCore, spool: Spool, *, is_named: bool) -> None:
+        """Read the uncommitted log. A node that is named has applied all earlier operations of the broker."""
+        self._core = core
+        self._spool = spool
+        self._tail_end = core.log.last
+        self._tail: dict[str, tuple[BrokerChange, Stamp]] = {}
+        self._tail_times: dict[int | SeriesKey, int] = {}
+        """The latest reading of each series in the uncommitted log, by its id or, if it is new, by its key."""
+
+        self.stamp = Stamp(core.state.settings.epoch, core.state.broker.sequence)
+        """The last operation of the broker that this node knew when it began to serve."""
+
+        if not is_named:
+            self._read_tail()
+        spooled = spool.contents.retained.values()
+        self.stamp = max([self.stamp, *(stamp_here(core, each.cluster_id, each.stamp) for each in spooled)])
+
+    def version(self) -> object:
+        """Return a value that changes when a message does, unless this node's sessions have changed it."""
+        state = self._core.state
+        if self._tail and (
+            state.position.index >= self._tail_end.index or not self._core.log.holds(self._tail_end)
+        ):
+            self._tail = {}
+        return id(state.broker), state.broker.merged_retained_count, bool(self._tail)
+
+    def covered_topics(self) -> list[str]:
+        """Return the topics whose message may differ from that of the applied state."""
+        return [*self._tail, *self._spool.contents.retained]
+
+    def stored_topics(self) -> Iterator[str]:
+        """Yield the topics of the applied state. Take some in each turn."""
+        table = self._core.state.broker
+        for key in list(table.retained.sizes):
+            if record := table.records.values.get(key):
+                yield records.decode(MqttMessage, key, record).topic
+
+    def message(self, topic: str) -> MqttMessage | None:
+        """Return the message that a topic will have when log and spool are committed."""
+        table = self._core.state.broker
+        key = records.retained_key(topic)
+        change, stamp = self._tail.get(topic, (None, table.stamps.of(key)))
+        spooled = self._spool.contents.retained.get(topic)
+        if spooled is not None and stamp <= stamp_here(self._core, spooled.cluster_id, spooled.stamp):
+            change = spooled.change
+        if change is not None:
+            return change.set_retained if change.HasField("set_retained") else None
+        record = table.records.values.get(key)
+        return None if record is None else records.decode(MqttMessage, key, record)
+
+    def latest_uncommitted_ns(self, series: SeriesAndKind) -> int:
+        """Return the time of a series' latest reading in the uncommitted log, or 0."""
+        if not self._tail_times:
+            return 0
+        key = text_key(key_of(*series[0])) if series[1] else key_of(*series[0])
+        return max(self._tail_times.get(key, 0), self._tail_times.get(self._core.state.series_id(key), 0))
+
+    def _read_tail(self) -> None:
+        """Take the operations that the state would apply. Repeated ones and those of a past epoch are left out."""
+        epoch = self.stamp.epoch
+        for operation in uncommitted_operations(self._core.log, self._core.state.position.index):
+            change = operation.change_broker
+            if operation.change_settings.name_serving.epoch == epoch + 1:
+                epoch += 1
+            elif change.epoch >= max(epoch, 1) and change.sequence == self.stamp.sequence + 1:
+                epoch = change.epoch
+                self.stamp = Stamp(change.epoch, change.sequence)
+                self._take(change)
+
+    def _take(self, operation: ChangeBroker) -> None:
+        for change in operation.changes:
+            if (topic := retained_topic(change)) is not None:
+                self._tail[topic] = change, self.stamp
+        if not operation.HasField("readings"):
+            return
+        try:
+            batch = decode_batch(operation.readings).batch
+        except NotApplied:
+            return
+        for series_id, time_ns in zip(batch.series.tolist(), batch.times.tolist(), strict=True):
+            series = series_id if series_id > 0 else batch.names[~(series_id >> KIND_BITS)]
+            self._tail_times[series] = max(time_ns, self._tail_times.get(series, 0))

@@ -1,0 +1,243 @@
+"""The committer of a node that may lose its majority: it then gives readings and retained messages to the spool.
+
+Invariant: a will never reaches the spool, so only a node that still serves stores it. Without a majority, a ticket is
+confirmed only if the owner allows that, and when all messages up to it are in the spool's file. No I/O.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from enum import Enum, auto
+from typing import Final
+
+from appliance import features
+from appliance.ingest.left_out import LeftOut
+from appliance.ingest.readings import Row
+from appliance.ingest.spool.merger import RECORD_READINGS_MAX
+from appliance.ingest.spool.placement import SeriesAndKind, latest_stored_ns, series_of
+from appliance.ingest.spool.records import spooled_reading
+from appliance.ingest.spool.spool import PATIENT_NS, Spool
+from appliance.mqtt.broker.commits.backlog import BacklogItem, ItemKind
+from appliance.mqtt.broker.commits.committer import WAITING_BYTES_MAX, CommitCounts, Committer
+from appliance.mqtt.broker.commits.overlay import RetainedOverlay
+from appliance.mqtt.broker.commits.timing import GATHER_NS_MAX
+from appliance.node.core import NodeCore
+from appliance.state.broker.stamps import Stamp, retained_topic
+from appliance.times.nanoseconds import SECOND_NS
+from raftberry.internal.v1.broker_pb2 import BrokerChange
+from raftberry.internal.v1.command_pb2 import Operation
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
+
+ALONE_AFTER_NS: Final = 4 * SECOND_NS
+"""The time without a majority after which the spool is used. An election fits into it."""
+
+HUNG_NS: Final = 2 * SECOND_NS
+"""A node that did not run for this long begins that time anew. It may hear of its successor in a moment."""
+
+SERIES_REMEMBERED_MAX: Final = 20_000
+
+
+class Majority(Enum):
+    PRESENT = auto()
+    LOST = auto()
+    """Messages go to the spool. Their acknowledgements wait for a majority."""
+
+    WAIVED = auto()
+    """It is lost, and the owner lets this node acknowledge from its spool."""
+
+
+class SpoolingCommitter(Committer):
+    def __init__(
+        self,
+        core: NodeCore,
+        spool: Spool,
+        *,
+        epoch: int,
+        writer: int,
+        wake: Callable[[], None],
+        counts: CommitCounts | None = None,
+        left_out: LeftOut | None = None,
+        waiting_bytes_max: int = WAITING_BYTES_MAX,
+    ) -> None:
+        """Begin as a Committer does. `confirmed` may also rise whenever the spool calls its listeners."""
+        super().__init__(
+            lambda: core.state,
+            core.clock,
+            epoch=epoch,
+            writer=writer,
+            wake=wake,
+            counts=counts,
+            left_out=left_out,
+            waiting_bytes_max=waiting_bytes_max,
+        )
+        self._core = core
+        self._spool = spool
+        self.overlay = RetainedOverlay(core, spool, is_named=bool(epoch))
+        self.majority = Majority.PRESENT
+        self._source = SpoolRecord.NAMED if epoch else SpoolRecord.STAND_IN
+        self._stamp = self._confirmed_stamp = self.overlay.stamp
+        """The stamps of the last operation that was submitted, and of the last one that is known to be applied."""
+
+        self._spooled_tickets: deque[tuple[int, int]] = deque()
+        """The tickets that wait for the spool's file, each with the number of its last record."""
+
+        self._spooled_ticket = 0
+        self._waived_ticket = 0
+        """The last ticket that the spool has confirmed, and the last one that it may confirm."""
+
+        self._own_latest_ns: dict[SeriesAndKind, int] = {}
+        """The latest reading of each series that this committer has stored, or holds without spooling it."""
+
+        self._others_latest_ns = self._wall_ns()
+        """The time before which this node knew the readings of all other series."""
+
+        self._looked_ns = self._resumed_ns = core.clock.monotonic_ns()
+        self._resumed_ns -= 0 if epoch else ALONE_AFTER_NS
+        self.look()
+
+    @property
+    def confirmed(self) -> int:
+        tickets = self._spooled_tickets
+        while tickets and tickets[0][1] <= self._spool.durable_number:
+            self._spooled_ticket = tickets.popleft()[0]
+        by_majority = min(self.committed, tickets[0][0] - 1) if tickets else self.committed
+        return max(by_majority, self._spooled_ticket)
+
+    @property
+    def is_spool_full(self) -> bool:
+        return self.majority is not Majority.PRESENT and self._spool.is_full
+
+    @property
+    def acknowledges_alone(self) -> bool:
+        return self.majority is Majority.WAIVED
+
+    def look(self) -> None:
+        """Notice whether this node has a majority. Call it at least once per second."""
+        before, self.majority = self.majority, self._judge_majority()
+        if self.majority not in (before, Majority.PRESENT):
+            self._spool_waiting(lambda item: self._is_for_spool(item.kind), GATHER_NS_MAX)
+            if self.acknowledges_alone:
+                self._confirm_from_spool(self._backlog.last_ticket)
+
+    def add(
+        self,
+        changes: Iterable[BrokerChange],
+        readings: Sequence[Row] = (),
+        is_awaited: bool = False,
+        kind: ItemKind = ItemKind.AT_LEAST_ONCE,
+    ) -> int:
+        if self.majority is Majority.PRESENT or (self._spool.is_full and not is_awaited):
+            return super().add(changes, readings, is_awaited, kind)
+        if not self._is_for_spool(kind):
+            self._remember(readings)
+            return super().add(changes, readings, is_awaited, kind)
+        changes = list(changes)
+        self._add_records(changes, readings, self._stamp, GATHER_NS_MAX)
+        if is_awaited and not self.acknowledges_alone:
+            return super().add(changes, readings, is_awaited, ItemKind.SPOOLED)
+        self.counts.readings_stored += len(readings)
+        ticket = super().add(changes, (), False, ItemKind.SPOOLED)
+        if is_awaited:
+            self._confirm_from_spool(ticket)
+        return ticket
+
+    def take(self) -> Operation | None:
+        # An older value must not be committed with a later stamp than the newer one in the spool.
+        for item in self._group.items if self._group else ():
+            is_owed = item.is_awaited and item.ticket > self._waived_ticket
+            if item.kind in (ItemKind.SPOOLED, ItemKind.WILL) and not is_owed and not self._spool.is_empty:
+                self._backlog.blank_replaced(item)
+        operation = super().take()
+        if operation is not None:
+            self._stamp = max(self._stamp, Stamp(self._epoch, operation.change_broker.sequence))
+        return operation
+
+    def abandon(self) -> None:
+        """End for good. The spool gets the waiting messages that no client will send again."""
+        self._spool_waiting(lambda item: not item.is_awaited and item.kind is not ItemKind.WILL, PATIENT_NS)
+        super().abandon()
+
+    def _confirm(self, items: list[BacklogItem]) -> None:
+        super()._confirm(items)
+        self._confirmed_stamp = self._stamp
+        self._source = SpoolRecord.NAMED
+        for item in items:
+            self._remember(item.rows)
+
+    def _judge_majority(self) -> Majority:
+        core = self._core
+        now_ns = core.clock.monotonic_ns()
+        if now_ns - self._looked_ns > HUNG_NS and self.majority is Majority.PRESENT:
+            self._resumed_ns = now_ns
+        self._looked_ns = now_ns
+        heard_ns = core.engine.confirmed_ns()
+        alone_after_ns = max(ALONE_AFTER_NS, 2 * core.consensus_options.election_timeout_max_ns)
+        is_heard = heard_ns is not None and now_ns - heard_ns < alone_after_ns
+        if (
+            is_heard
+            or now_ns - self._resumed_ns < ALONE_AFTER_NS
+            or core.state.feature_level < features.SPOOL
+        ):
+            return Majority.PRESENT
+        return Majority.WAIVED if core.state.settings.broker.acknowledges_alone else Majority.LOST
+
+    def _is_for_spool(self, kind: ItemKind) -> bool:
+        """Return whether the spool takes an item. One with QoS 2 that its client sends again would count twice."""
+        return kind is ItemKind.AT_LEAST_ONCE or (kind is ItemKind.EXACTLY_ONCE and self.acknowledges_alone)
+
+    def _confirm_from_spool(self, ticket: int) -> None:
+        self._waived_ticket = ticket
+        self._spooled_tickets.append((ticket, self._spool.last_number))
+        self._spool.write_within(0)
+
+    def _spool_waiting(self, is_wanted: Callable[[BacklogItem], bool], write_within_ns: int) -> None:
+        """Copy items to the spool. If the committer also stores them, each reading replaces itself."""
+        submitted = self._group.items if self._group else []
+        for items, stamp in ((submitted, self._confirmed_stamp), (self._backlog.items.values(), self._stamp)):
+            for item in items:
+                if item.kind is ItemKind.SPOOLED:
+                    continue
+                if is_wanted(item):
+                    changes = [BrokerChange.FromString(change.body) for change in item.changes]
+                    self._add_records(changes, item.rows, stamp, write_within_ns)
+                    item.kind = ItemKind.SPOOLED
+                elif self.majority is not Majority.PRESENT:
+                    self._remember(item.rows)
+
+    def _add_records(
+        self, changes: list[BrokerChange], rows: Sequence[Row], stamp: Stamp, write_within_ns: int
+    ) -> None:
+        has_stamps = self._core.state.feature_level >= features.SPOOL
+        retained = [change for change in changes if has_stamps and retained_topic(change) is not None]
+        for start in range(0, len(rows) or bool(retained), RECORD_READINGS_MAX):
+            part = rows[start : start + RECORD_READINGS_MAX]
+            record = SpoolRecord(
+                cluster_id=self._core.me.cluster_id,
+                source=self._source,
+                stamp=stamp.message(),
+                time_unix_nano=self._wall_ns(),
+                changes=() if start else retained,
+                readings=[spooled_reading(row, self._latest_known_ns(series_of(row))) for row in part],
+            )
+            self._spool.add(record, write_within_ns=write_within_ns)
+
+    def _latest_known_ns(self, series: SeriesAndKind) -> int:
+        """Return the time of a series' latest reading, without those that a successor has stored."""
+        stored_ns = latest_stored_ns(self._core.state, series)
+        own_ns = self._own_latest_ns.get(series, 0)
+        if self.is_superseded:
+            stored_ns = min(stored_ns, own_ns or self._others_latest_ns)
+        return max(stored_ns, own_ns, self.overlay.latest_uncommitted_ns(series))
+
+    def _remember(self, rows: Sequence[Row]) -> None:
+        latest = self._own_latest_ns
+        if len(latest) > SERIES_REMEMBERED_MAX:
+            latest.clear()
+            self._others_latest_ns = self._wall_ns()
+        for row in rows:
+            series = series_of(row)
+            latest[series] = max(row[1], latest.get(series, 0))
+
+    def _wall_ns(self) -> int:
+        return self._core.housekeeping.clocks.wall_ns()

@@ -1,0 +1,106 @@
+"""The records by which the spools of nodes are merged: when each topic was last retained, and how far each spool is.
+
+Invariant: a topic's stamp never understates its last change, also if that deleted its message. Both kinds of record
+are bounded. Loop thread only.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from appliance.state.broker import records
+from appliance.state.broker.record_set import BoundedRecords, RecordSet
+from raftberry.internal.v1.broker_pb2 import BrokerChange, BrokerStamp
+
+TOMBSTONES_MAX: Final = 2_000
+"""The stamps beyond the number of retained messages. Above it, all topics without a message share their latest one."""
+
+SPOOL_WRITERS_MAX: Final = 1_000
+
+
+class Stamp(NamedTuple):
+    """A point in the order of the broker's operations."""
+
+    epoch: int = 0
+    sequence: int = 0
+
+    @classmethod
+    def of(cls, message: BrokerStamp) -> Stamp:
+        return cls(message.epoch, message.sequence)
+
+    def message(self) -> BrokerStamp:
+        return BrokerStamp(epoch=self.epoch, sequence=self.sequence)
+
+
+def retained_topic(change: BrokerChange) -> str | None:
+    """Return the topic whose retained message a change sets or deletes, or None for another kind of change."""
+    match change.WhichOneof("kind"):
+        case "set_retained":
+            return change.set_retained.topic
+        case "delete_retained":
+            return change.delete_retained
+    return None
+
+
+class RetainedStamps:
+    def __init__(self, record_set: RecordSet, retained: BoundedRecords) -> None:
+        self._records = record_set
+        self._retained = retained
+        self._keys: set[bytes] = set()
+        """The keys of the retained messages that have a stamp, deleted ones included."""
+
+    def of(self, key: bytes) -> Stamp:
+        """Return the stamp for the key of a retained message."""
+        if key in self._keys:
+            return self._read(records.stamp_key(key))
+        return Stamp() if key in self._retained.sizes else self._read(records.SHARED_STAMP)
+
+    def put(self, key: bytes, stamp: Stamp) -> None:
+        self._keys.add(key)
+        self._records.put(records.stamp_key(key), records.encode_pair(*stamp))
+
+    def trim(self) -> None:
+        """Replace the stamps of deleted messages by one, if they are too many."""
+        if len(self._keys) <= len(self._retained) + TOMBSTONES_MAX:
+            return
+        deleted = self._keys - self._retained.sizes.keys()
+        latest = max(self._read(records.SHARED_STAMP), *map(self.of, deleted))
+        self._records.put(records.SHARED_STAMP, records.encode_pair(*latest))
+        self._keys -= deleted
+        for key in sorted(deleted):
+            self._records.delete(records.stamp_key(key))
+
+    def load(self, key: bytes, record: bytes) -> None:
+        """Load a record. Raises CorruptData."""
+        records.decode_pair(key, record)
+        self._records.put(key, record)
+        if key != records.SHARED_STAMP:
+            self._keys.add(key.removesuffix(records.STAMP_SUFFIX))
+
+    def _read(self, key: bytes) -> Stamp:
+        record = self._records.values.get(key)
+        return Stamp() if record is None else Stamp(*records.decode_pair(key, record))
+
+
+class SpoolCursors:
+    """The number of the last record that was merged, for the writers that merged most recently."""
+
+    def __init__(self, record_set: RecordSet) -> None:
+        self._records = record_set
+        self._cursors: dict[int, tuple[int, int]] = {}
+        """The index of the log and the number of the record, by writer."""
+
+    def of(self, writer: int) -> int:
+        return self._cursors.get(writer, (0, 0))[1]
+
+    def put(self, writer: int, index: int, number: int) -> None:
+        self._cursors[writer] = index, number
+        self._records.put(records.cursor_key(writer), records.encode_pair(index, number))
+        if len(self._cursors) > SPOOL_WRITERS_MAX:
+            oldest = min(self._cursors, key=lambda each: (self._cursors[each], each))
+            del self._cursors[oldest]
+            self._records.delete(records.cursor_key(oldest))
+
+    def load(self, key: bytes, record: bytes) -> None:
+        """Load a record. Raises CorruptData."""
+        self.put(records.number_of(key), *records.decode_pair(key, record))

@@ -1,0 +1,64 @@
+"""The file of a node's spool. It lies beside journal and store, so `recover` and a rebuild leave it alone.
+
+Invariant: when `write` or `delete` returns, its effect survives a power cut. All methods raise StorageFailed, and are
+never called on the loop.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+from typing import Final, Protocol
+
+from appliance.errors import StorageFailed
+from appliance.limits import MIB
+from appliance.storage.files import file_errors, remove, sync_directory
+
+SPOOL_FILE: Final = "spool"
+
+DISK_FREE_BYTES_MIN: Final = 64 * MIB
+"""The space that the spool leaves to journal and store. A node ends when they cannot be written."""
+
+
+class SpoolFile(Protocol):
+    def size_bytes(self) -> int:
+        """Return the size, or 0 if there is no file."""
+
+    def read(self, offset: int, size_bytes: int) -> bytes: ...
+
+    def write(self, offset: int, data: bytes) -> None:
+        """Replace everything from `offset` on."""
+
+    def delete(self) -> None: ...
+
+
+class DiskSpoolFile:
+    def __init__(self, data: Path) -> None:
+        self._path = data / SPOOL_FILE
+
+    def size_bytes(self) -> int:
+        with file_errors(f"reading {self._path}"):
+            return self._path.stat().st_size if self._path.exists() else 0
+
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        with file_errors(f"reading {self._path}"), self._path.open("rb") as file:
+            file.seek(offset)
+            return file.read(size_bytes)
+
+    def write(self, offset: int, data: bytes) -> None:
+        with file_errors(f"writing {self._path}"):
+            free_bytes = shutil.disk_usage(self._path.parent).free
+            if free_bytes - len(data) < DISK_FREE_BYTES_MIN:
+                raise StorageFailed(f"the disk has only {free_bytes // MIB} MiB free; remove other files")
+            with open(os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600), "wb") as file:
+                file.truncate(offset)
+                file.seek(offset)
+                file.write(data)
+                file.flush()
+                os.fdatasync(file.fileno())
+        if not offset:
+            sync_directory(self._path.parent)
+
+    def delete(self) -> None:
+        remove(self._path)

@@ -1,0 +1,218 @@
+"""The spool's file and its merge, on a node in memory."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from appliance import features
+from appliance.errors import ConditionFailed
+from appliance.ingest.spool import spool as spool_module
+from appliance.ingest.spool.keeper import SpoolKeeper
+from appliance.ingest.spool.merger import SpoolMerger
+from appliance.ingest.spool.placement import latest_stored_ns
+from appliance.ingest.spool.records import SLICE_BYTES, encode_frames, row_of, spooled_reading
+from appliance.ingest.spool.spool import PATIENT_NS, Spool, scan
+from appliance.state.operations import delete_series
+from appliance.state.settings.operations import set_broker
+from appliance.state.settings.values import BrokerSwitches
+from appliance.storage.directory import DataDirectory, discard
+from appliance.times.nanoseconds import SECOND_NS
+from raftberry.internal.v1.spool_pb2 import SpoolRecord
+from tests.ingest.spool.memory import MemorySpoolFile, memory_spool
+from tests.memory_node import CLUSTER_ID, NOW_NS, MemoryNode, SettableClock, memory_node, until
+from tests.state.broker import changes as c
+from tests.state.broker.test_table import operation
+
+SERIES = ("door", "open")
+GOLDEN = (
+    "524253014f000000048ea2b81383c086090900000000000000100119ff0000000000000020012a04080210033100406c1a62cd8718"
+    "3a080a060a0174120131421e0a04646f6f7212046f70656e1900406c1a62cd871821000000000000f83f"
+)
+
+
+def record(value: float, time_ns: int = NOW_NS, known_ns: int = 0, **fields: object) -> SpoolRecord:
+    readings = [spooled_reading((SERIES, time_ns, value), known_ns)]
+    return SpoolRecord(
+        **{"cluster_id": CLUSTER_ID, "time_unix_nano": time_ns, "readings": readings, **fields}
+    )
+
+
+def file_of(*records: SpoolRecord) -> MemorySpoolFile:
+    for number, each in enumerate(records, 1):
+        each.writer, each.number = 9, number
+    file = MemorySpoolFile()
+    file.data = encode_frames([each.SerializeToString() for each in records], 0)
+    return file
+
+
+@contextmanager
+def merging(node: MemoryNode, file: MemorySpoolFile) -> Iterator[Spool]:
+    spool = memory_spool(node.clock, file)
+    merger = SpoolMerger(node.core, spool, lambda _: None, lambda _: None)
+    yield spool
+    merger.stop()
+
+
+async def merge(node: MemoryNode, file: MemorySpoolFile) -> None:
+    with merging(node, file):
+        await until(lambda: not file.data)
+
+
+def latest(node: MemoryNode) -> list[object]:
+    return [each.value for each in node.state.latest("", "")]
+
+
+def test_the_file_has_golden_bytes() -> None:
+    file = file_of(
+        record(
+            1.5, source=SpoolRecord.NAMED, stamp={"epoch": 2, "sequence": 3}, changes=[c.retain("t", b"1")]
+        )
+    )
+    assert file.data.hex() == GOLDEN
+    assert (scan(file).reading_count, list(scan(file).retained)) == (1, ["t"])
+
+
+@pytest.mark.parametrize("value", [1.5, 0.0, 0, -(2**63), 2**64 - 1, b"", b"on"])
+def test_a_value_keeps_its_type(value: float | bytes) -> None:
+    row = row_of(spooled_reading((SERIES, 1, value)))
+    assert (row, type(row[2])) == ((SERIES, 1, value), type(value))
+
+
+def test_a_flipped_bit_or_a_cut_costs_only_its_record() -> None:
+    data = file_of(record(1.0), record(2.0), record(3.0)).data
+    size = len(data) // 3
+    file = MemorySpoolFile()
+    for at in range(size, 2 * size):
+        file.data = data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :]
+        assert (scan(file).reading_count, scan(file).damaged_bytes) == (2, size)
+        file.data = data[:at]
+        assert (scan(file).reading_count, scan(file).file_bytes, scan(file).damaged_bytes) == (1, size, 0)
+
+
+def test_a_frame_in_the_payload_of_a_torn_record_is_no_record() -> None:
+    file = file_of(record(1.0, changes=[c.retain("t", file_of(record(2.0)).data)]))
+    file.data = file.data[:-1]
+    assert scan(file).reading_count == 0
+
+
+async def test_a_long_file_with_large_records_is_merged_once_although_it_is_found_again() -> None:
+    rng = random.Random(1)
+    sizes = [rng.choice((1, 1, 1, SLICE_BYTES // 3, SLICE_BYTES + 9)) for _ in range(20)]
+    file = file_of(
+        *(record(1.0, NOW_NS + n, changes=[c.retain("t", bytes(size))]) for n, size in enumerate(sizes))
+    )
+    data = file.data
+    async with memory_node() as node:
+        await merge(node, file)
+        assert (node.state.reading_count, node.state.broker.merged_retained_count) == (20, 1)
+        await node.commit(delete_series(*SERIES))
+        file.data = data
+        await merge(node, file)
+        assert node.state.reading_count == 0
+
+
+@pytest.mark.parametrize("level", [features.FIRST, features.SPOOL - 1, features.SPOOL])
+async def test_a_healthy_cluster_stores_readings_without_the_file(level: int) -> None:
+    file = MemorySpoolFile()
+    async with memory_node(level=level) as node:
+        with merging(node, file) as spool:
+            spool.add(record(2.0), write_within_ns=1_000 * PATIENT_NS)
+            await until(lambda: spool.is_empty)
+        assert (latest(node), file.write_count) == ([2.0], 0)
+        assert node.operations[-1].HasField("change_broker") == (level == features.SPOOL)
+
+
+async def test_acknowledging_alone_is_refused_until_all_nodes_are_upgraded() -> None:
+    switches = BrokerSwitches(is_on=True, acknowledges_alone=True)
+    async with memory_node(level=features.SPOOL - 1) as node:
+        with pytest.raises(ConditionFailed, match="acknowledging alone needs feature level 12"):
+            await node.commit(set_broker(switches))
+        await node.commit(set_broker(replace(switches, acknowledges_alone=False)))
+
+
+async def test_a_failing_disk_makes_nothing_durable_and_fills_the_spool(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(spool_module, "UNWRITTEN_BYTES_MAX", 10)
+    file = MemorySpoolFile()
+    file.is_failing = True
+    async with memory_node() as node:
+        spool = memory_spool(node.clock, file)
+        spool.add(record(2.0), write_within_ns=0)
+        await until(lambda: spool.failure)
+        assert (spool.durable_number, spool.is_full) == (0, True)
+        merger = SpoolMerger(node.core, spool, lambda _: None, lambda _: None)
+        await until(lambda: spool.is_empty)
+        merger.stop()
+        assert (latest(node), spool.durable_number, spool.failure) == ([2.0], 1, "")
+
+
+@pytest.mark.parametrize(
+    ("source", "later_s", "is_known", "is_latest"),
+    [
+        (SpoolRecord.NAMED, 3_600, True, True),
+        (SpoolRecord.NAMED, 3_600, False, False),
+        (SpoolRecord.STAND_IN, 60, False, False),
+        (SpoolRecord.STAND_IN, 61, False, True),
+        (SpoolRecord.STAND_IN, 100_000, False, False),
+        (SpoolRecord.STAND_IN, -3_600, True, True),
+        (SpoolRecord.WIRED, 1, False, True),
+    ],
+)
+async def test_a_reading_is_the_latest_by_what_its_node_knew(
+    source: int, later_s: int, is_known: bool, is_latest: bool
+) -> None:
+    stored_ns = NOW_NS - 86_400 * SECOND_NS
+    time_ns = stored_ns + later_s * SECOND_NS
+    # Each epoch makes an operation of its own.
+    records = [
+        record(float(n), time_ns - 1 + n, stored_ns * is_known, source=source, stamp={"epoch": n})
+        for n in (0, 1)
+    ]
+    async with memory_node() as node:
+        await node.store(*SERIES, {stored_ns: 7.0})
+        await merge(node, file_of(*records))
+        assert (latest(node), node.state.reading_count) == ([1.0 if is_latest else 7.0], 3)
+        assert latest_stored_ns(node.state, (SERIES, False)) >= stored_ns
+
+
+@pytest.mark.parametrize(("cluster_id", "payload"), [(CLUSTER_ID, b"spooled"), (1, b"stored")])
+async def test_the_stamps_of_another_cluster_count_as_the_earliest(cluster_id: int, payload: bytes) -> None:
+    async with memory_node() as node:
+        await node.commit(set_broker(BrokerSwitches(is_on=True)))
+        await until(lambda: node.serving.duty.epoch)
+        await node.commit(operation(1, c.retain("t", b"stored")))
+        spooled = record(1.0, cluster_id=cluster_id, stamp={"epoch": 5}, changes=[c.retain("t", b"spooled")])
+        await merge(node, file_of(spooled))
+        assert list(node.state.broker.contents()) == [c.retain("t", payload)]
+
+
+async def test_the_spool_outlives_its_process_and_the_data_of_its_node(tmp_path: Path) -> None:
+    def open_directory() -> None:
+        DataDirectory.open(
+            tmp_path, name="a", machine_id="m", founders=["a"], draw_member_id=lambda: 1
+        ).close()
+
+    open_directory()
+    keeper = SpoolKeeper(tmp_path)
+    keeper.spool.add(record(1.0), write_within_ns=1_000 * PATIENT_NS)
+    await keeper.open()
+    await keeper.close()
+    discard(tmp_path)
+    open_directory()
+    keeper = SpoolKeeper(tmp_path)
+    await keeper.open()
+    (problem,) = keeper.problems()
+    assert problem.text.startswith("spool: 1 readings and 0 retained messages are only on this node's disk")
+
+
+@pytest.mark.parametrize(("spare_bytes", "is_full"), [(1, False), (0, True), (-1, True)])
+async def test_the_spool_is_full_at_its_limit(spare_bytes: int, is_full: bool) -> None:
+    file = file_of(record(1.0))
+    assert memory_spool(SettableClock(), file, bytes_max=len(file.data) + spare_bytes).is_full == is_full

@@ -1,0 +1,141 @@
+"""A device's latest stored value and its retained value are the last that it sent and that was kept.
+
+This is checked after each entry, for devices that never send a message again. A will counts as the last message of its
+connection, and no spool may bring one. A message from a spool may only lose against an earlier one that its node did
+not know, because no node can tell which of the two came first.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+
+from appliance import features
+from appliance.state.broker import records
+from raftberry.internal.v1.broker_pb2 import MqttMessage
+from tests.simulation.failure import require
+from tests.simulation.node import Machine, Process
+from tests.simulation.schedule import SECOND_NS
+
+
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """A message. subscribers: those whose subscriptions were in the log when it was first sent."""
+
+    number: int
+    topic: str
+    qos: int
+    is_retained: bool
+    subscribers: tuple[str, ...]
+    connection: int
+    """It rises with each connection of a device. 0: the publisher may send the message again."""
+
+    is_will: bool
+
+    @property
+    def rank(self) -> tuple[int, bool, int]:
+        return self.connection, self.is_will, self.number
+
+
+@dataclass(slots=True)
+class _Fate:
+    machine: Machine
+    applied_index: int
+    time_ns: int
+    """The node that took the message, the entry that it had applied then, and the time that it gave the reading."""
+
+    index: int = 0
+    """The first entry that has its reading."""
+
+    is_committed: bool = False
+    """Whether the serving node stored it. Otherwise only a spool has."""
+
+
+def series_of(topic: str) -> tuple[str, str]:
+    return "mqtt", topic.replace("/", "_")
+
+
+def retained_number(process: Process, topic: str) -> int | None:
+    key = records.retained_key(topic)
+    record = process.core.state.broker.records.values.get(key)
+    return None if record is None else int(records.decode(MqttMessage, key, record).payload)
+
+
+def latest_number(process: Process, topic: str) -> int | None:
+    series = process.core.state.find_series(*series_of(topic))
+    return None if series is None else int(series.last_value)
+
+
+class DeviceOrder:
+    def __init__(self, sent: list[Sent], counts: Counter[str]) -> None:
+        self._sent = sent
+        self._counts = counts
+        self._fates: dict[int, _Fate] = {}
+        self._last_kept: dict[str, Sent] = {}
+        self._last_taken: dict[tuple[str, Machine], Sent] = {}
+        self._changed: set[str] = set()
+        self._is_time_true = True
+        """Whether no clock has jumped. After a jump, the times of the serving node's own readings are in disorder."""
+
+        self._has_spools = True
+
+    def note_taken(self, sent: Sent, process: Process, time_ns: int) -> None:
+        self._is_time_true &= abs(process.machine.clock.wall_offset_ns) <= SECOND_NS // 2
+        self._has_spools &= process.core.state.feature_level >= features.SPOOL
+        self._last_taken[sent.topic, process.machine] = sent
+        self._fates[sent.number] = _Fate(process.machine, process.core.state.position.index, time_ns)
+
+    def note_kept(self, sent: Sent, index: int, *, is_merge: bool) -> None:
+        if not sent.connection:
+            return
+        require(not (sent.is_will and is_merge), "broker_will", f"a spool has brought {sent}")
+        self._counts["stored_wills"] += sent.is_will
+        fate = self._fates[sent.number]
+        fate.index = fate.index or index
+        fate.is_committed |= not is_merge
+        self._last_kept[sent.topic] = max(
+            sent, self._last_kept.get(sent.topic, sent), key=lambda each: each.rank
+        )
+        self._changed.add(sent.topic)
+
+    def check(self, process: Process) -> None:
+        """Check the topics that an entry has changed."""
+        for topic in sorted(self._changed) if self._has_spools else ():
+            last = self._last_kept[topic]
+            self._counts["checked_order"] += 1
+            latest, retained = latest_number(process, topic), retained_number(process, topic)
+            if (
+                latest is not None
+                and self._is_time_true
+                and not self._was_overtaken(last, self._sent[latest])
+            ):
+                self._require_last(last, self._sent[latest], "broker_latest")
+            # A later value that is on its way may have taken the place of this one.
+            taken = self._last_taken[topic, self._fates[last.number].machine]
+            if retained is not None and taken.rank <= last.rank:
+                self._require_last(last, self._sent[retained], "broker_retained")
+        self._changed.clear()
+
+    def check_online(self, process: Process, connected: list[str]) -> None:
+        """Check that the devices of these topics, which are connected, are not offline."""
+        for topic in connected:
+            numbers = [retained_number(process, topic), *[latest_number(process, topic)] * self._is_time_true]
+            is_online = all(number is not None and not self._sent[number].is_will for number in numbers)
+            require(is_online, "broker_will", f"the device of {topic} is connected, but stored as {numbers}")
+            self._counts["checked_online"] += 1
+
+    def _was_overtaken(self, last: Sent, found: Sent) -> bool:
+        """Return whether a spool's reading came first by a faster clock, while the serving node gathered its own."""
+        own, other = self._fates[last.number], self._fates[found.number]
+        is_gathered = own.applied_index < other.index < own.index and not other.is_committed
+        return is_gathered and other.machine.clock.wall_offset_ns > own.machine.clock.wall_offset_ns + (
+            other.time_ns - own.time_ns
+        )
+
+    def _require_last(self, last: Sent, found: Sent, check: str) -> None:
+        if found.rank >= last.rank:
+            return
+        own, other = self._fates[last.number], self._fates[found.number]
+        was_known = other.machine is own.machine or 0 < other.index <= own.applied_index
+        self._counts["unknown_order"] += 1
+        require(not (own.is_committed or was_known), check, f"{found} counts, not {last}: {other} and {own}")
