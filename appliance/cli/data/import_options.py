@@ -106,6 +106,12 @@ _OPTIONS: Final = (
         help="Read this sheet of a workbook; repeatable.  [default: all]",
     ),
     click.option(
+        "--count-hours",
+        "counts_hours",
+        is_flag=True,
+        help="The column beside the dates counts the hours since midnight, 1 to 23, 24 or 25.",
+    ),
+    click.option(
         "--skip-bad", "skips_bad_cells", is_flag=True, help="Skip the data that cannot be read, and list it."
     ),
     click.option(

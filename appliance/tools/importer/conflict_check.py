@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from appliance.times.nanoseconds import DAY_NS
 from appliance.times.text import format_time
 from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.conflicts import EXAMPLES_MAX
@@ -27,7 +26,7 @@ def check_conflicts(collected: Collected, tables: Sequence[TablePlan], *, keeps_
     if not conflicts.total:
         return []
     examples = [describe_conflict(collected, index) for index in range(conflicts.earlier.size)]
-    remedies = "; ".join(_remedies(collected, tables))
+    remedies = "; ".join(_remedies(tables))
     are_few = conflicts.total <= max(EXAMPLES_MAX, CORRECTIONS_SHARE_MAX * collected.reading_count)
     if not keeps_last and not all(_takes_corrections(plan, are_few=are_few) for plan in tables):
         raise FileRefused(
@@ -56,14 +55,14 @@ def describe_conflict(collected: Collected, index: int) -> str:
     return f"{collected.series[earlier.series[index]].name} has {both} at {format_time(int(earlier.times[index]))}"
 
 
-def _remedies(collected: Collected, tables: Sequence[TablePlan]) -> Iterator[str]:
+def _remedies(tables: Sequence[TablePlan]) -> Iterator[str]:
     """Yield the options that may tell the rows of these tables apart."""
-    if any(
+    if dated := next((plan for plan in tables if plan.times.has_only_dates), None):
+        yield f"--time {quoted(dated.layout.names[dated.times.columns[0]] + '+HOUR')} if a column HOUR holds the hour"
+    elif any(
         plan.times.zone_source == "--timezone" and plan.times.zone.fixed_ns is not None for plan in tables
     ):
         yield "--timezone with a place, such as Europe/Rome, if the clock was put back in autumn"
-    if tables and not (collected.conflicts.earlier.times % DAY_NS).any():
-        yield "--time DATE+HOUR if another column holds the hour"
     if tables:
         yield "--sensor-column NAME if a column tells devices apart"
     if len(tables) > 1:

@@ -125,7 +125,8 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
 
     unit = f", as {_UNITS.get(times.unit, times.unit)}" if times.unit else ""
     zone = f", in {times.zone.name} ({times.zone_source})" if times.zone_source else ""
-    yield f"  time: {' + '.join(names(times.columns))}{unit}{zone}"
+    hours = ", in hours since midnight" if times.counts_hours else ""
+    yield f"  time: {' + '.join(names(times.columns))}{unit}{hours}{zone}"
     if columns.naming is Naming.INFLUX_1 and (
         tags := names(index for index in columns.keys if index > times.columns[0])
     ):
@@ -135,9 +136,12 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
     elif columns.left_out:
         pairs = zip_longest(names(columns.left_out), columns.reasons)
         yield f"  not read: {listed(f'{name} ({reason})' if reason else name for name, reason in pairs)}"
-    with_unit = [one.place for one in columns.values if one.unit_place is not None]
-    if len(with_unit) > 1:
-        yield f"  a column gives the unit of {listed(names(with_unit))}; leave it out with --leave-out if that is wrong"
+    for one in columns.unit_columns:
+        if not one.is_clear:
+            yield (
+                f"  {listed(names(one.readings))} get no unit, because column {one.name} may belong to any of them: "
+                "write units into the header, as in Power (W)"
+            )
     if columns.gap_number is not None:
         yield f"  {columns.gap_number:g} is a missing reading"
 

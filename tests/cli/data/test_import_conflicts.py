@@ -39,6 +39,15 @@ def test_two_values_for_one_time_need_an_option(
     assert "3 readings" in raftberry("import", file, "--dry-run", "--timezone", "Europe/Rome").out
 
 
+def test_the_refusals_lead_to_hours_that_count_from_midnight(raftberry: Raftberry, tmp_path: Path) -> None:
+    file = save(tmp_path, "Fecha,Hora,t\n2024-10-27,24,1\n2024-10-27,25,2\n")
+    command = ("import", file, "--dry-run", "--timezone", "Europe/Madrid")
+    assert "--time 'Fecha+HOUR'" in raftberry(*command).err
+    assert "--count-hours" in raftberry(*command, "--time", "Fecha+Hora").err
+    assert "--time DATE+HOUR" in raftberry(*command, "--count-hours").err
+    assert "to 2024-10-27T23:00:00Z" in raftberry(*command, "--time", "Fecha+Hora", "--count-hours").out
+
+
 def test_a_later_row_of_the_plain_form_counts_with_a_warning(raftberry: Raftberry, tmp_path: Path) -> None:
     result = raftberry("import", save(tmp_path, f"timestamp,value\n{ROWS}"), "--sensor", "s", "--metric", "m")
     assert (result.status, BOTH in result.err, "--timezone" in result.err) == (0, True, True)

@@ -31,6 +31,14 @@ def units(folder: Path, header: str, cells: str) -> dict[str, str]:
         ("t,unit,h,unit", "1,°C,2,%", {"t": "°C", "h": "%"}),
         ("unit,t,unit,h", "°C,1,%,2", {"t": "°C", "h": "%"}),
         ("low,high,unit", "1,2,°C", {"low": "°C", "high": "°C"}),
+        ("t1,t2,unit", "1,2,°C", {"t1": "°C", "t2": "°C"}),
+        ("Air,Humidity,Unit", "1,2,°C", {"Air": "", "Humidity": ""}),
+        ("Stage,Unit", "1,2", {"Stage": ""}),
+        ("Menge,Einheit,Preis,Einheit", "1,Wh,2,Euro", {"Menge": "Wh", "Preis": ""}),
+        ("Piste,Yksikkö,Määrä", "123456789012345678,kWh,1", {"Piste": "", "Määrä": "kWh"}),
+        ("Unité,Valeur,Nature", "W,1,B", {"Valeur": "W"}),
+        ("Wind,From", "1,W", {"Wind": ""}),
+        ("parameter,value", "lux,1", {"lux": ""}),
         ("rssi,unit,value,battery", "1,°C,2,3", {"rssi": "", "value": "°C", "battery": ""}),
     ],
 )
@@ -67,6 +75,8 @@ def test_a_phase_in_brackets_is_no_unit(tmp_path: Path, header: str, expected: d
         (",Hall,Attic\ntime,t,h", {"t": "", "h": ""}),
         (",Air,Humidity\ntime,°C,%", {"Air": "°C", "Humidity": "%"}),
         ("Date,Air,Count\ndate,(°C),", {"Air": "°C", "Count": ""}),
+        ("Data e ora,Resa,Carica\n[dd.MM.yyyy HH:mm],[Wh],[%]", {"Resa": "Wh", "Carica": "%"}),
+        ("time,Air,Humidity\nEurope/Rome,Out,In\n,°C,%", {"Air Out": "°C", "Humidity In": "%"}),
         (",Hall,Attic\ntime,°C,°C", {"Hall °C": "", "Attic °C": ""}),
     ],
 )

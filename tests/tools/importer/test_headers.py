@@ -172,9 +172,36 @@ def test_a_row_of_units_may_have_a_date_and_a_time_of_day(tmp_path: Path, header
 
 def test_a_time_of_day_apart_from_its_date_is_no_sensor(tmp_path: Path) -> None:
     content = "date,t,clock\n2026-01-05,1,10:00\n2026-01-05,2,11:00\n"
-    with pytest.raises(FileRefused, match=r"--time 'DATE\+clock'"):
+    with pytest.raises(FileRefused, match=r"--time 'date\+clock'"):
         read(tmp_path, content)
     assert len(read(tmp_path, content, time_column="DATE+clock")["logger", "t"]) == 2
+
+
+def test_the_end_of_a_period_is_blamed_last(tmp_path: Path) -> None:
+    content = f"time,until,kind,t\n{TEN},10:15,in,1\n{TEN},10:30,out,2\n"
+    with pytest.raises(FileRefused, match="--sensor-column 'kind'"):
+        read(tmp_path, content)
+
+
+@pytest.mark.parametrize(
+    ("header", "metrics"),
+    [
+        ("time,P [1],P [1]\nEurope/Athens (+03:00),Flow,Time to go\n,l/h,h", ["P (1) Flow", "P (1) Time to go"]),
+        ("time,Hall,Hall\nEurope/Athens,t,rh", ["Hall t", "Hall rh"]),
+        ("time,t,rh\nEurope/Athens,°C,%", ["t", "rh"]),
+    ],
+)  # fmt: skip
+def test_a_zone_below_the_name_of_the_times_counts(tmp_path: Path, header: str, metrics: list[str]) -> None:
+    found = read(tmp_path, f"{header}\n2026-01-05 12:00,21.5,21.5\n")
+    assert found == {("logger", metric): ONE for metric in metrics}
+
+
+def test_an_unknown_row_of_the_header_is_not_called_bad(tmp_path: Path) -> None:
+    with pytest.raises(FileRefused, match=r"line 2.* belongs to the header") as refusal:
+        read(tmp_path, f"time,Hall\nCEST,warmth\n{ROW}")
+    assert "--skip-bad" not in str(refusal.value)
+    with pytest.raises(FileRefused, match=r"line 3.*--skip-bad"):
+        read(tmp_path, f"time,Hall\n{ROW}sensor,failed\n")
 
 
 def test_numbered_columns_are_no_reading_in_the_unit_of_the_option(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -24,7 +25,13 @@ def table(name: str, cells: str, minutes: str) -> str:
 @pytest.mark.parametrize("name", ["DeviceRowID", "Sensor No.", "idx", "id", "channel"])
 @pytest.mark.parametrize(
     ("cells", "minutes"),
-    [("2 3 2 3", "0 0 5 5"), ("2 3 2 3", "0 1 5 6"), ("2 2 3 3", "0 5 1 6"), ("a b a b", "6 5 1 0")],
+    [
+        ("2 3 2 3", "0 0 5 5"),
+        ("2 3 2 3", "0 1 5 6"),
+        ("2 2 3 3", "0 5 1 6"),
+        ("a b a b", "6 5 1 0"),
+        ("1234567.25 7654321.5 " * 2, "0 1 5 6"),
+    ],
 )
 def test_devices_that_ran_at_the_same_time_need_an_option(
     tmp_path: Path, name: str, cells: str, minutes: str
@@ -88,12 +95,60 @@ def test_a_copy_of_a_row_is_no_second_pass(tmp_path: Path, rows: str, times: str
     ] == times.split()
 
 
-def test_rows_in_two_units_become_a_series_each(tmp_path: Path) -> None:
-    content = f"time,Volume,Unit\n{TEN},0.25,m³\n{TEN},2.81,kWh\n"
-    with pytest.raises(FileRefused, match="tells 'm³' from 'kWh': --sensor-column 'unit'"):
+@pytest.mark.parametrize("name", ["Unit", "Jednotka"])
+@pytest.mark.parametrize("second", [TEN, "2026-01-06 10:00:00"])
+def test_rows_in_two_units_become_a_series_each(tmp_path: Path, name: str, second: str) -> None:
+    content = f"time,Volume,{name}\n{TEN},0.25,m³\n{second},2.81,kWh\n"
+    with pytest.raises(FileRefused, match=f"tells 'm³' from 'kWh': --sensor-column '{name}'"):
         read(tmp_path, content)
-    found = read(tmp_path, content, sensor_columns=("unit",))
-    assert found == {("m³", "Volume"): [(TEN, 0.25)], ("kWh", "Volume"): [(TEN, 2.81)]}
+    found = read(tmp_path, content, sensor_columns=(name,))
+    assert found == {("m³", "Volume"): [(TEN, 0.25)], ("kWh", "Volume"): [(second, 2.81)]}
+
+
+def test_the_number_of_a_sensor_may_have_a_point(tmp_path: Path) -> None:
+    with pytest.raises(FileRefused, match="--sensor-column 'SensorId'"):
+        read(tmp_path, table("SensorId", "1.1 1.2 1.1 1.2", "0 1 5 6"))
+
+
+def hourly(*days: tuple[str, range]) -> str:
+    return "day,hour,t\n" + "".join(f"{day},{hour},1\n" for day, hours in days for hour in hours)
+
+
+@pytest.mark.parametrize(
+    ("content", "first"),
+    [
+        (hourly(("2024-10-27", range(1, 26)), ("2024-10-28", range(1, 25))), "2024-10-26 23:00"),
+        (hourly(("2024-03-31", range(1, 24)), ("2024-04-01", range(1, 25))), "2024-03-31 00:00"),
+    ],
+    ids=["autumn", "spring"],
+)
+def test_hours_that_count_from_midnight_need_their_option(tmp_path: Path, content: str, first: str) -> None:
+    with pytest.raises(FileRefused, match="Give --count-hours"):
+        read(tmp_path, content, time_column="day+hour", zone=ROME, skips_bad_cells=True)
+    found = read(tmp_path, content, time_column="day+hour", zone=ROME, counts_hours=True)
+    hours = range(content.count("\n") - 1)
+    assert found["logger", "t"] == [
+        (str(datetime.fromisoformat(first) + timedelta(hours=n)), 1) for n in hours
+    ]
+
+
+@pytest.mark.parametrize(("day", "hour"), [("2024-03-31", 24), ("2024-06-01", 25), ("2024-10-27", 26)])
+def test_a_counted_hour_lies_within_its_day(tmp_path: Path, day: str, hour: int) -> None:
+    with pytest.raises(FileRefused, match=f"{day} {hour}' is no whole hour of that day"):
+        read(
+            tmp_path, hourly((day, range(1, hour + 1))), time_column="day+hour", zone=ROME, counts_hours=True
+        )
+
+
+@pytest.mark.parametrize("hours", [range(24), range(1, 25)])
+def test_a_device_in_winter_time_is_told_the_offset_of_its_zone(tmp_path: Path, hours: range) -> None:
+    with pytest.raises(FileRefused, match="--timezone -05:00"):
+        read(
+            tmp_path,
+            hourly(("2024-03-10", hours)),
+            time_column="day+hour",
+            zone=parse_zone("America/New_York"),
+        )
 
 
 def test_a_row_may_lack_its_unit(tmp_path: Path) -> None:

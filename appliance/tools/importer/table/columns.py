@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from bisect import bisect
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
@@ -17,6 +16,7 @@ from appliance.tools.importer.table.influx_columns import Role, roles_of_version
 from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.time_plan import TimePlan, may_be_epoch
+from appliance.tools.importer.table.unit_columns import UNIT_NAMES, UnitColumn, find_unit_columns
 from appliance.tools.importer.table.written_times import time_shape
 from appliance.tools.importer.units_of_measure import split_units, without_square_brackets
 from appliance.util.spreadsheet_text import from_spreadsheet
@@ -33,11 +33,6 @@ _METRIC_NAMES_TEXT: Final = """
 """
 METRIC_NAMES: Final = frozenset(_METRIC_NAMES_TEXT.split())
 """Names of columns that hold the metric of each row."""
-
-UNIT_NAMES: Final = frozenset(("unit", "units", "unit_of_measurement"))
-
-PLAIN_VALUE: Final = "value"
-"""The name of a value column that adds nothing to the name of the metric, if another column holds metrics."""
 
 ROW_NUMBERS: Final = frozenset(
     ("", "#", "id", "entry_id", "table", "index", "no", "no.", "nr", "nr.", "row", "record")
@@ -101,8 +96,6 @@ class ValueColumn:
 
     is_boolean: bool = False
     holds: Holds = Holds.NUMBERS
-    unit_place: int | None = None
-    """The column that holds the unit of each reading, if there is one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,9 +113,7 @@ class ColumnPlan:
     gap_number: float | None = None
     """The number that stands for a missing reading."""
 
-    has_sensor_per_unit: bool = False
-    """Whether --sensor-column names a column of units."""
-
+    unit_columns: tuple[UnitColumn, ...] = ()
     reasons: tuple[str, ...] = field(default=(), compare=False)
     """Why each column in `left_out` is not read. Empty if an option says so."""
 
@@ -139,6 +130,7 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
     sensors = _named_columns(folded, options.sensor_columns)
     naming = _naming(layout, folded, options)
     free = [index for index in range(len(names)) if index not in times.columns and index not in ignored]
+    units: tuple[UnitColumn, ...] = ()
     if naming in (Naming.INFLUX_1, Naming.INFLUX_2):
         roles = (roles_of_version_1 if naming is Naming.INFLUX_1 else roles_of_version_2)(layout, table)
         keys = {index for index in free if index in sensors or roles[index] is Role.KEY}
@@ -150,15 +142,20 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
             values = _history_columns(layout, table, others, options)
         else:
             values = _value_columns(layout, _value_indexes(layout, table, others, options))
-        values = _with_unit_places(values, sorted(index for index in keys if folded[index] in UNIT_NAMES))
+        if layout.form is not TableForm.PLAIN:
+            readings = {one.place: "" if one.unit else one.name for one in values}
+            other_keys = KEY_NAMES - UNIT_NAMES
+            unread = [index for index in free if index not in readings and folded[index] not in other_keys]
+            units = find_unit_columns({index: names[index] for index in unread}, readings, table.columns)
+            keys -= {one.place for one in units} - sensors
     if not values and layout.form is not TableForm.INFLUX:
-        _refuse_without_values(names, table, times, keys)
+        _refuse_without_values(names, table, times, keys | {one.place for one in units})
     if options.metric and len(values) > 1:
         columns = listed(quoted(names[one.place]) for one in values)
         raise FileRefused(
             f"the columns {columns} hold numbers, and --metric names one: leave it out, or the others with --leave-out"
         )
-    used = {*times.columns, *keys, *(one.place for one in values)}
+    used = {*times.columns, *keys, *(one.place for one in values), *(one.place for one in units)}
     left_out = tuple(index for index in range(len(names)) if index not in used)
     key_names = names if naming in (Naming.INFLUX_1, Naming.INFLUX_2) else folded
     # InfluxDB's own columns need no reason.
@@ -176,7 +173,7 @@ def plan_columns(layout: Layout, table: TableStats, times: TimePlan, options: Im
         left_out,
         _decimal_of_values(layout, table, values, options),
         DWD_GAP if DWD_TIMES.intersection(folded) else None,
-        any(folded[index] in UNIT_NAMES for index in sensors),
+        units,
         reasons,
     )
 
@@ -371,26 +368,6 @@ def _value_columns(layout: Layout, indexes: Sequence[int]) -> tuple[ValueColumn,
         taken.add(unique)
         columns.append(ValueColumn(index, unique, unit))
     return tuple(columns)
-
-
-def _with_unit_places(values: Sequence[ValueColumn], places: Sequence[int]) -> tuple[ValueColumn, ...]:
-    """Tell each column of readings which of the columns of units at these places is its own.
-
-    A unit follows its readings, unless it stands before them all. A column `value` takes it alone. The unit in a
-    header stays.
-    """
-    if not places:
-        return tuple(values)
-    named = [one.place for one in values if one.name.casefold() == PLAIN_VALUE]
-
-    def unit_place(column: ValueColumn) -> int | None:
-        if len(named) == len(places) == 1:
-            return places[0] if column.place in named else None
-        if places[0] < values[0].place:
-            return places[bisect(places, column.place) - 1]
-        return places[after] if (after := bisect(places, column.place)) < len(places) else None
-
-    return tuple(one if one.unit else replace(one, unit_place=unit_place(one)) for one in values)
 
 
 def _decimal_of_values(

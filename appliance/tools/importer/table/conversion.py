@@ -14,10 +14,9 @@ from appliance.tools.importer.refusal import column_label
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import Holds
-from appliance.tools.importer.table.device_columns import DeviceGuard
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.mixed_cells import Guesses, mark_texts
-from appliance.tools.importer.table.mixing import MixingGuard
+from appliance.tools.importer.table.mixing import DeviceGuard, MixingGuard
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.row_sources import Origins, RowSources
 from appliance.tools.importer.table.row_times import RowTimes

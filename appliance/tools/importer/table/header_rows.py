@@ -1,15 +1,26 @@
-"""Headers of several rows: names above units, and names in two parts. Pure functions on stripped cells."""
+"""The names in a header: of times, above units, and in several parts. Pure functions on stripped cells."""
 
 from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Final
 
 from appliance.tools.importer.units_of_measure import known_unit
 
+_TIME_WORDS_TEXT: Final = """
+    time timestamp date datetime when created updated changed recorded measured epoch unixtime ts utc datum
+    zeit uhrzeit zeitstempel zeitpunkt datumzeit fecha hora heure horodatage tijd tijdstip tidspunkt aika
+    czas horodate yyyymmdd
+"""
+TIME_WORDS: Final = frozenset(_TIME_WORDS_TEXT.split())
+"""Words in column names that mark a column of times."""
+
+_WORDS: Final = re.compile(r"[^\W\d_]+")
+_CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
+_DATE_FORMAT: Final = re.compile(r"yyyy|mm[-./]yy", re.IGNORECASE)
 _UNIT_OF_TIMES: Final = re.compile(r"(?:UTC|GMT)(?: ?[-+][\d:]{1,5})?|(?i:local time)")
 _BRACKETED: Final = re.compile(r"\[[^\[\]]*\]|\([^()]*\)")
 
@@ -18,6 +29,16 @@ _ALSO_NAMES: Final = frozenset(("t", "h", "d", "m", "s", "in", "min", "pH", "UV"
 
 _KINDS_OF_CHANNELS: Final = frozenset(("Counter", "Analog", "Status"))
 """The words that SMA's inverters write between the names and the units."""
+
+
+def words_of(name: str) -> set[str]:
+    """Return the words of a name in lower case. A capital begins a word."""
+    return {word.lower() for part in _CAMEL.split(name) for word in _WORDS.findall(part)}
+
+
+def names_time(name: str) -> bool:
+    """Return whether the name of a column says that it holds times."""
+    return bool(TIME_WORDS & words_of(name))
 
 
 def holds_units(row: Sequence[str], header: Sequence[str]) -> bool:
@@ -33,18 +54,42 @@ def holds_units(row: Sequence[str], header: Sequence[str]) -> bool:
     return all(header) and 2 * sum(bool(known_unit(cell)) for cell in cells) >= max(len(cells) - 1, 1)
 
 
-def is_only_units(row: Sequence[str], names_time: Callable[[str], bool]) -> bool:
+def is_only_units(row: Sequence[str]) -> bool:
     """Return whether a row has the name or the format of the times in its first cell, and else only units."""
     if not any(map(str.isalpha, row[0])) or any(map(str.isdigit, row[0])):
         return False
     cells = [cell for cell in row[1:] if cell and not names_time(cell)]
-    units = [cell for cell in cells if known_unit(cell) or _BRACKETED.fullmatch(cell)]
-    return not set(units) <= _ALSO_NAMES and (units == cells or "yyyy" in row[0].casefold())
+    units = list(filter(_is_unit, cells))
+    return not set(units) <= _ALSO_NAMES and (units == cells or bool(_DATE_FORMAT.search(row[0])))
 
 
-def names_above_units(
-    above: Sequence[Sequence[str]], units: Sequence[str], names_time: Callable[[str], bool]
-) -> tuple[str, ...] | None:
+def is_header_of_units(row: Sequence[str], units: Sequence[str]) -> bool:
+    """Return whether a row names all columns of the row of units below it, also the first. Else it is a title."""
+    words = words_of(row[0])
+    if words and words <= TIME_WORDS:
+        return True
+    is_full = bool(words) and sum(map(bool, row)) >= sum(map(bool, units))
+    return is_full and bool(_DATE_FORMAT.search(units[0])) and not names_time(units[0])
+
+
+def _is_unit(cell: str) -> bool:
+    return bool(known_unit(cell) or _BRACKETED.fullmatch(cell))
+
+
+def _in_brackets(unit: str) -> str:
+    return f"[{unit.strip('[]()')}]" if unit else ""
+
+
+def stacked_names(rows: Sequence[Sequence[str]]) -> tuple[str, ...]:
+    """Return the names of which each of these rows has a part. The last row may hold the units."""
+    *upper, last = (row[1:] for row in rows)
+    units = list(filter(_is_unit, last))
+    if not set(units) <= _ALSO_NAMES and 2 * len(units) >= sum(map(bool, last)):
+        last = list(map(_in_brackets, last))
+    return rows[0][0], *(" ".join(filter(None, parts)) for parts in zip_longest(*upper, last))
+
+
+def names_above_units(above: Sequence[Sequence[str]], units: Sequence[str]) -> tuple[str, ...] | None:
     """Return names with their units. `above` are the rows that may name the columns, the nearest first.
 
     The nearest row gives the names. Further ones are put before them if they tell more columns apart.
@@ -52,10 +97,8 @@ def names_above_units(
     rows = [row for row in above if 2 * sum(cell in _KINDS_OF_CHANNELS for cell in row) < sum(map(bool, row))]
     if not rows or not all(any(map(str.isalpha, cell)) for cell in rows[0][1:] if cell):
         return None
-    suffixes = [
-        f" [{cell.strip('[]()')}]" if cell and not names_time(cell) else f" {cell}" for cell in units[1:]
-    ]
-    names = [f"{name}{suffix}".strip() for name, suffix in zip_longest(rows[0][1:], suffixes, fillvalue="")]
+    suffixes = [cell if names_time(cell) else _in_brackets(cell) for cell in units[1:]]
+    names = [f"{name} {suffix}".strip() for name, suffix in zip_longest(rows[0][1:], suffixes, fillvalue="")]
     for row in rows[1:]:
         longer = [f"{first} {name}".strip() for first, name in zip_longest(row[1:], names, fillvalue="")]
         if len(set(longer) - {""}) > len(set(names) - {""}):
@@ -63,9 +106,7 @@ def names_above_units(
     return rows[0][0] or units[0], *names
 
 
-def joined_names(
-    upper: Sequence[str], lower: Sequence[str], names_time: Callable[[str], bool]
-) -> tuple[str, ...] | None:
+def joined_names(upper: Sequence[str], lower: Sequence[str]) -> tuple[str, ...] | None:
     """Return the names that two rows give together. None if the rows are no two parts of names.
 
     They are if only one of them names the times, and if together they tell more columns apart than that one alone.

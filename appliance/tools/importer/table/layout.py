@@ -25,15 +25,20 @@ from appliance.tools.importer.table.above_header import (
 )
 from appliance.tools.importer.table.blocks import Row, read_rows
 from appliance.tools.importer.table.header_rows import (
+    TIME_WORDS,
     holds_units,
+    is_header_of_units,
     is_only_units,
     joined_names,
     names_above_units,
+    names_time,
+    stacked_names,
+    words_of,
 )
 from appliance.tools.importer.table.no_table import no_table
 from appliance.tools.importer.table.number_times import BY_SIZE, NUMBER_SHAPE, is_epoch, read_number_times
 from appliance.tools.importer.table.options import ImportOptions
-from appliance.tools.importer.table.stated_zone import StatedZone, find_stated_zone
+from appliance.tools.importer.table.stated_zone import PLACE, StatedZone, find_stated_zone
 from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
 
 COLUMNS_MAX: Final = 100_100
@@ -48,14 +53,6 @@ ROWS_BELOW_HEADER_MAX: Final = 3
 TITLES_MAX: Final = 50
 """The most rows below a header that are searched for one that is no title."""
 
-_TIME_WORDS_TEXT: Final = """
-    time timestamp date datetime when created updated changed recorded measured epoch unixtime ts utc datum
-    zeit uhrzeit zeitstempel zeitpunkt datumzeit fecha hora heure horodatage tijd tijdstip tidspunkt aika
-    czas horodate yyyymmdd
-"""
-TIME_WORDS: Final = frozenset(_TIME_WORDS_TEXT.split())
-"""Words in column names that mark a column of times."""
-
 LOOSE_TIME_WORDS: Final = frozenset(
     ("data", "ora", "dato", "tid", "start", "stop", "day", "tag", "jour", "dia", "día")
 )
@@ -64,9 +61,7 @@ LOOSE_TIME_WORDS: Final = frozenset(
 SHORT_TIME_NAMES: Final = frozenset(("", "t", "dt", "unix", "s", "sec", "seconds", "ms"))
 """Names that mark a first column as times only if its numbers can be times since 1970."""
 
-_WORDS: Final = re.compile(r"[^\W\d_]+")
 _NUMBERED_COLUMN: Final = re.compile(r"column ([1-9]\d{0,5})", re.ASCII | re.IGNORECASE)
-_CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
 class TableForm(Enum):
@@ -145,10 +140,14 @@ def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> 
         return Layout(separator, tuple(metrics), line, line, 0, tuple(sensors))
     filled = [(line, cells) for line, row in rows if any(cells := [cell.strip() for cell in row])]
     header = _find_header(filled, options.time_column)
-    layout = _with_units_below(filled, separator) or (
-        _without_header(filled, separator, options)
-        if header is None
-        else _with_header(filled, header, separator)
+    layout = (
+        _with_zone_below(filled, separator)
+        or _with_units_below(filled, separator)
+        or (
+            _without_header(filled, separator, options)
+            if header is None
+            else _with_header(filled, header, separator)
+        )
     )
     skipped = [row for row in filled if row[0] <= layout.skipped_lines and row[0] != layout.header_line]
     above = [row for row in skipped if not layout.header_line or row[0] < layout.header_line]
@@ -159,21 +158,12 @@ def find_layout(rows: Sequence[Row], separator: str, options: ImportOptions) -> 
     )
 
 
-def names_time(name: str) -> bool:
-    """Return whether the name of a column says that it holds times."""
-    return bool(TIME_WORDS & _words_of(name))
-
-
 def _is_wide_export(rows: Sequence[Row]) -> bool:
     """Return whether the first two rows name sensors and metrics, as `raftberry export --wide` writes them."""
     first = [row for _, row in rows if any(row)][:2]
     if len(first) < 2 or len(first[0]) != len(first[1]) or len(first[0]) < 2:
         return False
     return first[0][0] == "sensor" and first[1][0] == "time" and all(first[0]) and all(first[1])
-
-
-def _words_of(name: str) -> set[str]:
-    return {word.lower() for part in _CAMEL.split(name) for word in _WORDS.findall(part)}
 
 
 def _name(cell: str, index: int) -> str:
@@ -205,36 +195,53 @@ def _with_header(rows: Sequence[Row], header: int, separator: str) -> Layout:
     next_line, below = rows[header + 1]
     if holds_units(below, row):
         return Layout(separator, names, line, next_line, header + 1)
-    if header and (joined := joined_names(rows[header - 1][1], names, names_time)):
+    if header and (joined := joined_names(rows[header - 1][1], names)):
         return Layout(separator, _trimmed(joined), line, line, header - 1, repeated_names=names)
-    if joined := joined_names(names, below, names_time):
+    if joined := joined_names(names, below):
         return Layout(separator, _trimmed(joined), line, next_line, header, repeated_names=names)
     return Layout(separator, names, line, line, header)
 
 
+def _first_timed(rows: Sequence[Row]) -> int:
+    """Return the index of the first row that begins with a time. 0 if there is none."""
+    return next((index for index, (_, cells) in enumerate(rows) if has_time(cells[:1])), 0)
+
+
+def _with_zone_below(rows: Sequence[Row], separator: str) -> Layout | None:
+    """Return the layout if a zone stands below the name of the times, in a second row of the header."""
+    first = _first_timed(rows)
+    zone = next((index for index in range(first - 1, 0, -1) if rows[index][1][0]), 0)
+    if not zone or first - zone > ROWS_BELOW_HEADER_MAX:
+        return None
+    line, header = rows[zone - 1]
+    if not names_time(header[0]) or not PLACE.match(rows[zone][1][0]):
+        return None
+    names = _trimmed(stacked_names([cells for _, cells in rows[zone - 1 : first]]))
+    return Layout(separator, names, line, rows[first - 1][0], first - 1, repeated_names=_trimmed(header))
+
+
 def _with_units_below(rows: Sequence[Row], separator: str) -> Layout | None:
     """Return the layout if the row above the first reading has only units, and the rows above that the names."""
-    first = next((index for index, (_, cells) in enumerate(rows) if has_time(cells[:1])), 0)
-    if first < 2 or not is_only_units(rows[first - 1][1], names_time):
+    first = _first_timed(rows)
+    if first < 2 or not is_only_units(rows[first - 1][1]):
         return None
     (_, nearest), (line, units) = rows[first - 2 : first]
     above = list(takewhile(lambda cells: not cells[0], (cells for _, cells in rows[first - 2 :: -1])))
-    if not above and _words_of(nearest[0]) and _words_of(nearest[0]) <= TIME_WORDS:
+    if is_header_of_units(nearest, units):
         above = [nearest]
-    is_joined = len(above) == 1 and joined_names(nearest, units, names_time)
-    if is_joined or holds_units(units, nearest) or not (names := names_above_units(above, units, names_time)):
+    is_joined = len(above) == 1 and joined_names(nearest, units)
+    if is_joined or holds_units(units, nearest) or not (names := names_above_units(above, units)):
         return None
-    time_index = 0 if is_epoch(rows[first][1][0]) else None
-    layout = Layout(
+    return Layout(
         separator,
         _trimmed(names),
         line,
         line,
         first - 2,
-        time_index=time_index,
+        time_index=0 if is_epoch(rows[first][1][0]) else None,
         repeated_names=_trimmed(units),
+        note=f"line {line} holds units, and the names stand above it",
     )
-    return replace(layout, note=f"line {line} holds units, and the names stand above it")
 
 
 def _trimmed(names: Sequence[str]) -> tuple[str, ...]:
@@ -277,7 +284,7 @@ def _names_times_below(row: Sequence[str], below: Sequence[Sequence[str]], chose
 
 def _is_time_header(name: str, column: int, below: Sequence[Sequence[str]], chosen: set[str]) -> bool:
     """Return whether a header cell names a time and there are times below it."""
-    words = _words_of(name)
+    words = words_of(name)
     is_named = bool(words & TIME_WORDS) or name.casefold() in chosen
     if not is_named and not words & LOOSE_TIME_WORDS:
         return False
@@ -308,7 +315,7 @@ def _without_header(filled: Sequence[Row], separator: str, options: ImportOption
                 return _from_first_reading(filled, index, separator, place)
             if index > ROWS_BELOW_HEADER_MAX and NUMBER_SHAPE.fullmatch(shapes_of(cells)[0]):
                 break
-    raise no_table(filled, separator, names_time)
+    raise no_table(filled, separator)
 
 
 def _is_number_time(cell: str, unit: str) -> bool:

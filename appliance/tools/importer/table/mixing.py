@@ -1,24 +1,24 @@
-"""Refuses rows that have the same time and differ in a column that is left out: the column may name sensors.
-
-Each row is compared with those of its block, and with a sample of earlier rows, because a file may hold one sensor
-after the other. A hash of the time chooses the sample, so that it has the same times of every sensor.
-"""
+"""Refuses a table in which several sensors would share a series, and names the column that tells them apart."""
 
 from __future__ import annotations
 
-from typing import Final
+import re
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from appliance.tools.importer.cells import shapes_of
+from appliance.tools.importer.numbers import GAPS
 from appliance.tools.importer.refusal import FileRefused, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.columns import ROW_NUMBERS
 from appliance.tools.importer.table.layout import TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.survey import TablePlan
-from appliance.tools.importer.table.written_times import is_clock
+from appliance.tools.importer.table.written_times import is_clock, time_shape
 
 SAMPLE_ROWS: Final = 1_000
 PLAIN_REPEATS_SHARE: Final = 0.4
@@ -26,21 +26,57 @@ PLAIN_REPEATS_SHARE: Final = 0.4
 _HASH_FACTOR: Final = 0x61C8_8646_80B5_83EB
 """An odd number, so that different times keep different hashes."""
 
+_NAMES_DEVICES: Final = re.compile(
+    r"(?:dev|device|sensor|node|station|stations|meter|probe|logger|plug|inverter|channel|room|zone|ger[aä]e?te?|z[aä]e?hler)"
+    r"(?:row)?(?:id|idx|no|nr|num|number|nummer|name|serial|serialnumber|address|mac|eui)"
+    r"|serialno|serialnumber|seriennummer|macaddress|ean|eancode|mprn|stn|topic"
+)
+_MAY_NAME_DEVICES: Final = frozenset(("id", "idx", "channel", "kanal", "serial", "model"))
+"""Names that a column of measurements may have too."""
+
+_MEASURED: Final = re.compile(r"-?\d{1,6}[.,]0*[1-9]\d*")
+_NO_LETTERS: Final = re.compile(r"[\W_]")
+
+DEVICES_MAX: Final = 1_000
+"""A column with more values numbers the rows."""
+
+COUNTER_SHARE: Final = 0.9
+"""A column `id` or `idx` numbers the rows if it grows by one in more than this share of them. It may start again."""
+
+
+class _Difference(NamedTuple):
+    """The different cells of a column in two rows with one time."""
+
+    column: str
+    cells: list[str]
+    lines: str
+
+
+def _may_name_sensors(column: str, evidence: str) -> FileRefused:
+    name = quoted(column)
+    return FileRefused(
+        f"{evidence}: does it name sensors? --sensor-column {name} makes series of each, --leave-out {name} one of all"
+    )
+
 
 class MixingGuard:
-    """Checks the blocks of one table, in the order of the file."""
+    """Refuses rows that have the same time and differ in a column that is left out.
+
+    Each row is compared with those of its block, and with a sample of earlier rows, because a file may hold one sensor
+    after the other. A hash of the time chooses the sample, so that it has the same times of every sensor.
+    """
 
     def __init__(self, plan: TablePlan, options: ImportOptions) -> None:
         self._names = plan.layout.names
         self._is_plain = plan.layout.form is TableForm.PLAIN
-        chosen = {name.casefold() for name in options.left_out}
+        self._date_name = self._names[plan.times.columns[0]] if plan.times.has_only_dates else None
         self._sample = np.empty((3, 0), np.int64)
         """The sampled rows, each with its line number, its source and a hash of its time."""
 
         self._sample_cells = {
             index: np.empty(0, object)
             for index in plan.columns.left_out
-            if self._names[index].casefold() not in chosen
+            if not options.leaves_out(self._names[index])
         }
 
     def check(
@@ -62,6 +98,7 @@ class MixingGuard:
         # A second sensor repeats about half of all times. In the plain form, fewer repeats are corrections.
         if self._is_plain and len(repeated) < PLAIN_REPEATS_SHARE * rows.shape[1]:
             repeated = repeated[:0]
+        differences: list[_Difference] = []
         for index, sample in self._sample_cells.items():
             column = block.columns[index]
             if column.cells == [""] and not len(sample):
@@ -71,7 +108,26 @@ class MixingGuard:
             cells = np.concatenate((sample, np.array(column.cells, object)[column.rows[good]]))[order]
             self._sample_cells[index] = cells[:SAMPLE_ROWS].copy()
             if not _describes_rows(self._names[index], cells, len(repeated)):
-                _check_alike(self._names[index], cells, rows[0], repeated)
+                differences += _first_difference(self._names[index], cells, rows[0], repeated)
+        if differences:
+            raise self._refusal(differences)
+
+    def _refusal(self, differences: list[_Difference]) -> FileRefused:
+        """Blame the most likely column. Times, such as the ends of periods, rarely name sensors."""
+        clock = next((one for one in differences if all(map(is_clock, shapes_of(one.cells)))), None)
+        if clock and self._date_name is not None:
+            return FileRefused(
+                f"{clock.lines} differ in the time of day in column {quoted(clock.column)}: name it with the column of "
+                f"the dates, as in --time {quoted(f'{self._date_name}+{clock.column}')}, or --leave-out "
+                f"{quoted(clock.column)}"
+            )
+        found = min(
+            differences, key=lambda one: all(is_clock(s) or time_shape(s) for s in shapes_of(one.cells))
+        )
+        both = " and ".join(map(quoted, found.cells))
+        return _may_name_sensors(
+            found.column, f"{found.lines} have the same time, and {both} in column {quoted(found.column)}"
+        )
 
 
 def _describes_rows(name: str, cells: NDArray[np.object_], repeated_count: int) -> bool:
@@ -80,20 +136,82 @@ def _describes_rows(name: str, cells: NDArray[np.object_], repeated_count: int) 
     return is_varied and (name.casefold() in ROW_NUMBERS or 2 * repeated_count < len(cells))
 
 
-def _check_alike(
+def _first_difference(
     name: str, cells: NDArray[np.object_], lines: NDArray[np.int64], repeated: NDArray[np.intp]
-) -> None:
-    """Raise FileRefused if the cell at one of the places `repeated` differs from the next."""
+) -> list[_Difference]:
+    """Return the first filled cell at the places `repeated` that differs from the next, or nothing."""
     for row in repeated.tolist():
         first, second = (cell.strip() for cell in cells[row : row + 2])
-        if first != second and all(map(is_clock, shapes_of([first, second]))):
-            raise FileRefused(
-                f"lines {lines[row]} and {lines[row + 1]} differ in the time of day in column {quoted(name)}: name it "
-                f"with the column of the dates, as in --time {quoted(f'DATE+{name}')}, or --leave-out {quoted(name)}"
-            )
         if first and second and first != second:
-            raise FileRefused(
-                f"lines {lines[row]} and {lines[row + 1]} have the same time, and {quoted(first)} and "
-                f"{quoted(second)} in column {quoted(name)}: does it name sensors? "
-                f"--sensor-column {quoted(name)}, or --leave-out {quoted(name)}"
-            )
+            return [_Difference(name, [first, second], f"lines {lines[row]} and {lines[row + 1]}")]
+    return []
+
+
+@dataclass(slots=True)
+class _DeviceColumn:
+    """What the rows so far hold in one column."""
+
+    name: str
+    may_be_measured: bool
+    spans: dict[tuple[int, str], tuple[int, int]] = field(default_factory=dict)
+    """The first and the last time of each cell, by the source of its rows."""
+
+    step_count: int = 0
+    counting_steps: int = 0
+
+
+class DeviceGuard:
+    """Refuses a table in which two values of a column such as `DeviceRowID` are in use at the same time.
+
+    The name of the column must speak of devices. One value may follow another, as when a meter is replaced.
+    """
+
+    def __init__(self, plan: TablePlan, options: ImportOptions) -> None:
+        self._columns: dict[int, _DeviceColumn] = {}
+        # The other forms say themselves which columns name a series.
+        if plan.layout.form is not TableForm.OTHER or plan.layout.sensors:
+            return
+        for place in (*plan.columns.left_out, *(one.place for one in plan.columns.values)):
+            name = plan.layout.names[place]
+            word = _NO_LETTERS.sub("", name.casefold())
+            if (word in _MAY_NAME_DEVICES or _NAMES_DEVICES.fullmatch(word)) and not options.leaves_out(name):
+                self._columns[place] = _DeviceColumn(name, may_be_measured=word in _MAY_NAME_DEVICES)
+
+    def add(
+        self, block: Block, good: NDArray[np.intp], sources: NDArray[np.intp], times: NDArray[np.int64]
+    ) -> None:
+        """Take in the rows at the places `good`."""
+        for place, column in list(self._columns.items()):
+            cells = [cell.strip() for cell in block.columns[place].cells]
+            if len(cells) > DEVICES_MAX or (column.may_be_measured and any(map(_MEASURED.fullmatch, cells))):
+                del self._columns[place]
+                continue
+            rows = block.columns[place].rows[good]
+            numbers = np.array([float(cell) if cell.isdecimal() else np.nan for cell in cells])[rows]
+            column.step_count += max(len(rows) - 1, 0)
+            column.counting_steps += int((np.diff(numbers) == 1).sum())
+            keys = sources[good] * len(cells) + rows
+            order = np.lexsort((times[good], keys))
+            found, starts, counts = np.unique(keys[order], return_index=True, return_counts=True)
+            firsts, lasts = times[good][order[[starts, starts + counts - 1]]].tolist()
+            for key, first, last in zip(found.tolist(), firsts, lasts, strict=True):
+                source, index = divmod(key, len(cells))
+                if cells[index].lower() not in GAPS:
+                    known = column.spans.get((source, cells[index]), (first, last))
+                    column.spans[source, cells[index]] = min(known[0], first), max(known[1], last)
+            if len({cell for _, cell in column.spans}) > DEVICES_MAX:
+                del self._columns[place]
+
+    def finish(self) -> None:
+        """Raise FileRefused if two values of a column were in use at the same time."""
+        for column in self._columns.values():
+            if (
+                column.name.casefold() in ("id", "idx")
+                and column.counting_steps > COUNTER_SHARE * column.step_count
+            ):
+                continue
+            spans = sorted((source, *span, cell) for (source, cell), span in column.spans.items())
+            for (source, _, last, before), (next_source, first, _, after) in pairwise(spans):
+                if source == next_source and first < last:
+                    both = f"{quoted(before)} and {quoted(after)} during the same time"
+                    raise _may_name_sensors(column.name, f"column {quoted(column.name)} has {both}")

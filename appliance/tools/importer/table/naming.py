@@ -7,16 +7,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from appliance.names.from_tags import metric_name, sensor_name, series_name
-from appliance.tools.importer.table.columns import (
-    AGGREGATION,
-    METRIC_NAMES,
-    PLAIN_VALUE,
-    UNIT_NAMES,
-    ColumnPlan,
-    Naming,
-    ValueColumn,
-)
-from appliance.tools.importer.units_of_measure import known_unit
+from appliance.tools.importer.table.columns import AGGREGATION, METRIC_NAMES, ColumnPlan, Naming, ValueColumn
+from appliance.tools.importer.table.unit_columns import PLAIN_VALUE
 from appliance.util.spreadsheet_text import from_spreadsheet
 
 _BETWEEN_TAGS: Final = re.compile(r"(?<!\\),")
@@ -26,24 +18,19 @@ _ESCAPED: Final = re.compile(r"\\([,= ])")
 
 def name_series(
     plan: ColumnPlan, keys: tuple[str, ...], column: ValueColumn, file_sensor: str
-) -> tuple[str, str, str]:
-    """Return the sensor, metric and unit of a column's readings, in rows with these keys.
+) -> tuple[str, str]:
+    """Return the sensor and the metric of a column's readings, in rows with these keys.
 
     The sensor is empty if the row names none although other rows do.
     """
     if plan.naming is Naming.WIDE:
-        return column.sensor, column.name, column.unit
+        return column.sensor, column.name
     if plan.naming is Naming.EXPORTED and len(keys) == 2 and all(keys):
-        return from_spreadsheet(keys[0]), from_spreadsheet(keys[1]), column.unit
+        return from_spreadsheet(keys[0]), from_spreadsheet(keys[1])
     if plan.naming in (Naming.INFLUX_1, Naming.INFLUX_2):
-        return *_name_as_line(plan, keys, column.name), ""
+        return _name_as_line(plan, keys, column.name)
     cells = {name: from_spreadsheet(cell.strip()) for name, cell in zip(plan.key_names, keys, strict=True)}
-    unit = column.unit
-    if column.unit_place is not None:
-        cell = from_spreadsheet(keys[plan.keys.index(column.unit_place)].strip())
-        # A number is a flat or a device, and no unit of measure.
-        unit = "" if plan.has_sensor_per_unit and cell.isdecimal() else known_unit(cell) or cell
-    return *_name_by_columns(plan, cells, column, file_sensor), unit
+    return _name_by_columns(cells, column, file_sensor)
 
 
 def _name_as_line(plan: ColumnPlan, keys: tuple[str, ...], field: str) -> tuple[str, str]:
@@ -66,10 +53,8 @@ def _take(cells: list[tuple[str, str]], wanted: str) -> str:
     return "" if index is None else cells.pop(index)[1]
 
 
-def _name_by_columns(
-    plan: ColumnPlan, cells: Mapping[str, str], column: ValueColumn, file_sensor: str
-) -> tuple[str, str]:
-    known = METRIC_NAMES | {AGGREGATION} | (frozenset() if plan.has_sensor_per_unit else UNIT_NAMES)
+def _name_by_columns(cells: Mapping[str, str], column: ValueColumn, file_sensor: str) -> tuple[str, str]:
+    known = METRIC_NAMES | {AGGREGATION}
     sensors = [cell for name, cell in cells.items() if name not in known]
     metrics = [cell for name, cell in cells.items() if name in METRIC_NAMES]
     if not all(sensors) or not all(metrics):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
@@ -11,6 +11,7 @@ from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.refusal import NoTable, quoted
 from appliance.tools.importer.table.above_header import is_title
 from appliance.tools.importer.table.blocks import Row
+from appliance.tools.importer.table.header_rows import names_time
 from appliance.tools.importer.table.number_times import NUMBER_SHAPE, is_epoch
 from appliance.tools.importer.table.written_times import time_shape, words_hint
 
@@ -18,7 +19,7 @@ _OTHER_SEPARATOR: Final = re.compile(r"[ |]+")
 _NUMBER: Final = re.compile(r"-?\d[\d.,]*")
 
 
-def no_table(rows: Sequence[Row], separator: str, names_time: Callable[[str], bool]) -> NoTable:
+def no_table(rows: Sequence[Row], separator: str) -> NoTable:
     """Return the refusal of filled rows without a time. It quotes the row that is most likely the first reading."""
     if not rows:
         return NoTable("it holds no rows")

@@ -27,6 +27,9 @@ class ImportOptions:
     time_unit: str = ""
     """A key of number_times.UNITS."""
 
+    counts_hours: bool = False
+    """The column beside the dates counts the hours since midnight, also on days with 23 or 25 of them."""
+
     dates: str = ""
     """The order in dates: one of written_times.DATE_ORDERS."""
 
@@ -49,6 +52,10 @@ class ImportOptions:
 
     is_integer: bool = False
     """Refuse numbers with decimals."""
+
+    def leaves_out(self, name: str) -> bool:
+        """Return whether --leave-out names this column."""
+        return name.casefold() in map(str.casefold, self.left_out)
 
     def takes_plain_form(self, names: Sequence[str]) -> bool:
         """Return whether to read only the columns `timestamp` and `value`, into one series."""

@@ -12,17 +12,19 @@ from appliance.tools.importer.collected import Collected
 from appliance.tools.importer.refusal import FileRefused, Unreadable, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
-from appliance.tools.importer.table.columns import UNIT_NAMES, ColumnPlan, Holds, Naming
+from appliance.tools.importer.table.columns import ColumnPlan, Holds, Naming
 from appliance.tools.importer.table.naming import name_series
 from appliance.tools.importer.table.options import ImportOptions
+from appliance.tools.importer.table.unit_columns import UNIT_NAMES
 from appliance.tools.importer.units_of_measure import known_unit
+from appliance.util.spreadsheet_text import from_spreadsheet
 
 Origins = dict[int, dict[str, str]]
 """The values that distinguish the rows of each series from other rows of the file, by the number of the series."""
 
 
 class RowSources:
-    """Numbers the sources of rows. A source is a distinct combination of cells in the columns that name series.
+    """Numbers the sources of rows. A source is a distinct combination of cells in the columns of names and units.
 
     Invariant: readings of two sources never go into one series. The exception is the plain form, where one source may
     follow another, as when a device is replaced.
@@ -49,6 +51,9 @@ class RowSources:
         self._series_of: list[list[int]] = []
         """The series numbers of each source, one per value column. Empty if the source has no name."""
 
+        self._units: dict[tuple[int, int], str] = {}
+        """The first cell of each column of units, by the first series of its row and by its place."""
+
         self._origins = origins
         self._is_plain = is_plain
         self._sources: list[tuple[dict[str, str], int]] = []
@@ -59,10 +64,10 @@ class RowSources:
 
     def number(self, block: Block) -> NDArray[np.intp]:
         """Return the number of the source of each row."""
-        keys = [block.columns[index] for index in self._plan.keys]
+        places = (*self._plan.keys, *(one.place for one in self._plan.unit_columns))
+        keys = [block.columns[index] for index in places]
         if not keys:
-            if not self._series_of[self._number((), block.lines[0])]:
-                raise FileRefused("it names no sensor, and a pipe has no name: give --sensor")
+            self._number((), block.lines[0])
             return np.zeros(block.row_count, np.intp)
         if self._plan.naming is Naming.EXPORTED and _is_padded(block.columns[self._plan.values[0].place]):
             keys = [Distinct([cell.strip() for cell in key.cells], key.rows) for key in keys]
@@ -121,7 +126,10 @@ class RowSources:
         """Return the number of a source. Name its series if the source is new."""
         number = self._number_of.setdefault(keys, len(self._series_of))
         if number == len(self._series_of):
-            self._series_of.append(self._name(keys, line))
+            count = len(self._plan.keys)
+            self._series_of.append(series := self._name(keys[:count], line))
+            if series and not self._is_plain:
+                self._set_units(series, keys[count:], line)
         return number
 
     def _name(self, keys: tuple[str, ...], line: int) -> list[int]:
@@ -130,10 +138,12 @@ class RowSources:
         if self._is_plain:
             return [self._name_plain(cells, line)]
         named = [name_series(self._plan, keys, one, self._file_sensor) for one in self._plan.values]
-        if not all(sensor for sensor, _, _ in named):
+        if not all(sensor for sensor, _ in named):
+            if not keys:
+                raise FileRefused("it names no sensor, and a pipe has no name: give --sensor")
             return []
         found: dict[int, None] = {}
-        for (sensor, metric, unit), column in zip(named, self._plan.values, strict=True):
+        for (sensor, metric), column in zip(named, self._plan.values, strict=True):
             number = self._collected.number_of(
                 self._options.sensor or sensor,
                 self._options.metric or metric,
@@ -149,8 +159,7 @@ class RowSources:
                 origin = {"": f"{sensor} {metric}"}
             other = self._origins.setdefault(number, origin)
             if other is not origin and other != origin:
-                self._check_same(other, origin, line)
-            self._collected.set_unit(number, unit)
+                self._refuse_mixed(other, origin, line)
             found[number] = None
         return list(found)
 
@@ -160,22 +169,26 @@ class RowSources:
         units = [known_unit(cell) for name, cell in cells.items() if name in UNIT_NAMES]
         return self._collected.number_of(self._options.sensor, self._options.metric, next(iter(units), ""))
 
-    def _check_same(self, first: dict[str, str], second: dict[str, str], line: int) -> None:
-        """Refuse two sources of one series, unless they differ only in that one states no unit."""
-        unstated = {name for name in UNIT_NAMES if not first.get(name) or not second.get(name)}
-        first, second = ({name: one[name] for name in one if name not in unstated} for one in (first, second))
-        if first != second:
-            self._refuse_mixed(first, second, line)
+    def _set_units(self, series: list[int], cells: tuple[str, ...], line: int) -> None:
+        """Give the series of a source their units. `cells` are those of its columns of units."""
+        units: dict[int, str] = {}
+        for column, cell in zip(self._plan.unit_columns, cells, strict=True):
+            if not (text := known_unit(cell) or from_spreadsheet(cell.strip())):
+                continue
+            if (first := self._units.setdefault((series[0], column.place), text)) != text:
+                name = quoted(column.name)
+                raise Unreadable(
+                    f"line {line}: column {name} tells {quoted(first)} from {quoted(text)}: --sensor-column {name} "
+                    f"makes a series of each; --leave-out {name} only if the readings are all in one unit"
+                )
+            units |= dict.fromkeys(column.readings, column.unit_in(text))
+        for number, value in zip(series, self._plan.values, strict=True):
+            self._collected.set_unit(number, units.get(value.place, value.unit))
 
     def _refuse_mixed(self, first: dict[str, str], second: dict[str, str], line: int) -> None:
         """Refuse the file because two sources would share a series."""
         column = next(name for name, cell in first.items() if cell != second.get(name))
         both = f"{quoted(first[column])} from {quoted(second.get(column, ''))}"
-        if column in UNIT_NAMES and not self._plan.has_sensor_per_unit:
-            raise Unreadable(
-                f"line {line}: column {quoted(column)} tells {both}: --sensor-column {quoted(column)} makes a series "
-                f"of each, --leave-out {quoted(column)} one of both"
-            )
         option = "--sensor" if self._options.sensor else "--metric"
         if not column:
             raise FileRefused(

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import re
+from typing import Final
+
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.tools.importer.cells import distinct_cells, group_by_shape, shapes_of
-from appliance.tools.importer.refusal import FileRefused, quoted
+from appliance.tools.importer.refusal import FileRefused, Unreadable, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.number_times import NUMBER_SHAPE, WALL_UNITS, read_number_times
@@ -14,12 +18,22 @@ from appliance.tools.importer.table.time_plan import TimePlan
 from appliance.tools.importer.table.written_times import Times, read_times, time_shape
 from appliance.tools.importer.table.zones import WallClock
 
+_WHOLE_HOUR: Final = re.compile(r"(\d\d?)(?::00){0,2}", re.ASCII)
+_NO_HOUR: Final = -1
+
 
 def _joined(date: str, clock: str) -> str:
     """Return a date and a time of day as one cell. The date may be 20260131, and the time of day a whole hour."""
     if len(date) == 8 and date.isdecimal():
         date = f"{date[:4]}-{date[4:6]}-{date[6:]}"
     return f"{date} {clock}:00" if len(clock) <= 2 and clock.isdecimal() else f"{date} {clock}"
+
+
+def _whole_hours(block: Block, index: int) -> NDArray[np.int64]:
+    """Return the hour in each row of a column, or _NO_HOUR for a cell that is no whole hour."""
+    column = block.columns[index]
+    matches = (_WHOLE_HOUR.fullmatch(cell.strip()) for cell in column.cells)
+    return np.array([int(match[1]) if match else _NO_HOUR for match in matches], np.int64)[column.rows]
 
 
 class RowTimes:
@@ -37,7 +51,10 @@ class RowTimes:
         indexes = self._plan.columns
         cells = block.columns[indexes[0]]
         if len(indexes) == 2:
-            pairs = zip(cells.by_row(), block.columns[indexes[1]].by_row(), strict=True)
+            clocks = block.columns[indexes[1]].by_row()
+            if self._plan.counts_hours:
+                clocks = ["0"] * len(clocks)
+            pairs = zip(cells.by_row(), clocks, strict=True)
             cells = distinct_cells([_joined(date.strip(), clock.strip()) for date, clock in pairs])
         nano = np.zeros(len(cells.cells), np.int64)
         is_good = np.zeros(len(cells.cells), np.bool_)
@@ -48,10 +65,14 @@ class RowTimes:
                 nano[group.places] = found.nano
                 is_good[group.places] = found.is_good
                 is_wall[group.places] = names_no_zone
+        if len(indexes) == 2 and not self._plan.counts_hours and not is_good.all():
+            self._check_no_hour_25(block)
         self._bad.refuse_cells(~is_good, cells, block, self._where, self._complaint(cells.cells, is_good))
         times = nano[cells.rows]
         rows = np.flatnonzero((is_wall & is_good)[cells.rows])
-        if len(rows):
+        if self._plan.counts_hours:
+            times[rows] = self._add_hours(times[rows], rows, block)
+        elif len(rows):
             self._check_not_skipped(times[rows], rows, block)
             times[rows] = self._clock.to_utc(times[rows], sources[rows])
         return times, is_good[cells.rows]
@@ -81,15 +102,51 @@ class RowTimes:
             return f"is not a time that exists if dates are {self._plan.order}; --dates names another order"
         return "is not a time that exists between 1678 and 2261"
 
+    def _add_hours(self, dates: NDArray[np.int64], rows: NDArray[np.intp], block: Block) -> NDArray[np.int64]:
+        """Return the times that lie the hours of these rows after the beginning of their dates."""
+        hours = _whole_hours(block, self._plan.columns[1])[rows]
+        times = self._clock.first_utc(dates) + hours * HOUR_NS
+        is_outside = (hours == _NO_HOUR) | (times > self._clock.first_utc(dates + DAY_NS))
+        if is_outside.any():
+            raise Unreadable(
+                f"{self._cite(block, rows[is_outside][0])} is no whole hour of that day in {self._clock.zone.name}: "
+                "--count-hours needs the --timezone of the place, such as Europe/Madrid"
+            )
+        return times
+
+    def _check_no_hour_25(self, block: Block) -> None:
+        """Refuse an hour 25 even with --skip-bad, because the other hours of its day are no times of the clock."""
+        hours = _whole_hours(block, self._plan.columns[1])
+        if _NO_HOUR not in hours and 25 in hours:
+            raise self._counted_hours(block, int((hours == 25).argmax()))
+
     def _check_not_skipped(self, wall: NDArray[np.int64], rows: NDArray[np.intp], block: Block) -> None:
         """Refuse local times that do not exist in the zone."""
         if self._clock.zone.fixed_ns is not None:
             return
         skipped = np.flatnonzero(self._clock.skipped(wall))
-        if len(skipped):
-            row = int(rows[skipped[0]])
-            cell = " ".join(block.cell(row, index).strip() for index in self._plan.columns)
-            raise FileRefused(
-                f"line {block.lines[row]}: {quoted(cell)} does not exist in {self._clock.zone.name}, where clocks were "
-                "put forward; a device that keeps winter time needs a fixed offset, such as --timezone +01:00"
-            )
+        if not len(skipped):
+            return
+        row = int(rows[skipped[0]])
+        if len(self._plan.columns) == 2:
+            dates = block.columns[self._plan.columns[0]].rows
+            hours = _whole_hours(block, self._plan.columns[1])
+            of_day = hours[dates == dates[row]]
+            if hours.min() == 1 and 1 in of_day and 24 not in of_day:
+                raise self._counted_hours(block, row)
+        raise FileRefused(
+            f"{self._cite(block, row)} does not exist in {self._clock.zone.name}, where clocks were put forward. If "
+            "the device keeps winter time all year, and so has all 24 hours of that day, give --timezone "
+            f"{self._clock.offset_before(int(wall[skipped[0]]))}. Else correct the times of that day"
+        )
+
+    def _counted_hours(self, block: Block, row: int) -> FileRefused:
+        return FileRefused(
+            f"{self._cite(block, row)} is no time of the clock: the file counts the hours since midnight, and a day "
+            "may have 23 or 25. Give --count-hours, and the --timezone of the place, such as Europe/Madrid"
+        )
+
+    def _cite(self, block: Block, row: int) -> str:
+        """Return the line and the time of a row, for a message."""
+        cell = " ".join(block.cell(row, index).strip() for index in self._plan.columns)
+        return f"line {block.lines[row]}: {quoted(cell)}"

@@ -14,7 +14,8 @@ class ShortRows:
 
     def __init__(self, plan: TablePlan) -> None:
         self._width = len(plan.layout.names)
-        used = (*plan.times.columns, *plan.columns.keys, *(one.place for one in plan.columns.values))
+        places = [one.place for one in plan.columns.values] + [one.place for one in plan.columns.unit_columns]
+        used = (*plan.times.columns, *plan.columns.keys, *places)
         is_plain = plan.layout.form is TableForm.PLAIN
         self._needed = max(set(used) - set(plan.columns.keys if is_plain else ())) + 1
         self._time_index = max(plan.times.columns)

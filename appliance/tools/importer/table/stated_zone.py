@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from appliance.tools.importer.table.blocks import Row
-from appliance.tools.importer.table.zones import Zone, parse_zone
+from appliance.tools.importer.table.zones import Zone, offset_text, parse_zone
 
 PLACE: Final = re.compile(
     r"\b(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific)(?:/[A-Za-z_-]+){1,2}"
@@ -38,16 +38,14 @@ def find_stated_zone(above: Sequence[Row], units: Sequence[Row]) -> StatedZone |
         StatedZone(line, cell, _zone(cell))
         for line, cells in units
         for cell in cells
-        if re.fullmatch(_OFFSET, cell) or PLACE.fullmatch(cell)
+        if re.fullmatch(_OFFSET, cell) or PLACE.match(cell)
     ]
     for index, (line, cells) in enumerate(above):
         below = above[index + 1][1] if index + 1 < len(above) else []
         # Open-Meteo shifts all times by this offset, also across a change of the clocks in the zone that it names.
         seconds = dict(zip(cells, below, strict=False)).get("utc_offset_seconds", "")
         if _SECONDS.fullmatch(seconds):
-            hours, minutes = divmod(abs(int(seconds)) // 60, 60)
-            offset = f"{'-' if int(seconds) < 0 else '+'}{hours:02}:{minutes:02}"
-            return StatedZone(above[index + 1][0], seconds, _zone(offset))
+            return StatedZone(above[index + 1][0], seconds, _zone(offset_text(int(seconds))))
         found += _statements(line, cells, below)
     known = [one for one in found if one.zone]
     if len({one.zone.rule for one in known if one.zone}) > 1:

@@ -11,7 +11,8 @@ from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
 from appliance.tools.importer.table.columns import ColumnPlan, plan_columns, plan_wide_columns
 from appliance.tools.importer.table.date_order import DateEvidence
-from appliance.tools.importer.table.layout import Layout, TableForm, names_time
+from appliance.tools.importer.table.header_rows import names_time
+from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times

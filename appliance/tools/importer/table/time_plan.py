@@ -8,10 +8,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from appliance.tools.importer.numbers import Kind
 from appliance.tools.importer.refusal import FileRefused, Unreadable, column_label, listed, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, Example, TableStats
-from appliance.tools.importer.table.layout import Layout, TableForm, names_time
+from appliance.tools.importer.table.header_rows import names_time
+from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.number_times import (
     BY_SIZE,
     NUMBER_SHAPE,
@@ -63,6 +65,12 @@ class TimePlan:
     """The source of the zone: a column, a line or `--timezone`. Empty if each time names its zone or counts from
     1970."""
 
+    has_only_dates: bool = False
+    """Whether no row has a time of day."""
+
+    counts_hours: bool = False
+    """Whether the second of the columns counts the hours since midnight."""
+
 
 def is_no_reading(cell: str) -> bool:
     """Return whether this cell in the time column marks a row without a reading."""
@@ -98,7 +106,11 @@ def plan_times(
     numbers = [shape for shape in shapes if NUMBER_SHAPE.fullmatch(shape)]
     others = [shape for shape in shapes if not _is_written(shape) and not NUMBER_SHAPE.fullmatch(shape)]
     if others and not options.skips_bad_cells:
-        _refuse_cell(stats.shapes[others[0]], layout.names[indexes[0]])
+        _refuse_cell(stats.shapes[others[0]], layout.names[indexes[0]], table)
+    if options.counts_hours and len(indexes) != 2:
+        raise FileRefused(
+            "--count-hours needs a column of dates and one of hours: name them with --time DATE+HOUR"
+        )
     if not numbers:
         unit = ""
     elif options.time_unit:
@@ -111,7 +123,16 @@ def plan_times(
     zone, source = _zone_of(
         [layout.names[index] for index in indexes], layout.stated_zone, stats, unit, options
     )
-    return TimePlan(indexes, unit, order, layout.form is TableForm.PLAIN, zone, source)
+    return TimePlan(
+        indexes,
+        unit,
+        order,
+        layout.form is TableForm.PLAIN,
+        zone,
+        source,
+        has_only_dates=_has_only_dates(indexes, table.columns),
+        counts_hours=options.counts_hours,
+    )
 
 
 def time_cells(stats: ColumnStats) -> list[str]:
@@ -137,10 +158,14 @@ def _with_hour(
 ) -> tuple[int, ...]:
     """Add the column `HH` behind a column of dates, as the Dutch weather service writes it."""
     index = indexes[0]
-    has_dates = all(is_date(shape) or shape == "0" * 8 for shape in time_cells(columns[index]))
-    if len(indexes) == 1 and has_dates and tuple(names[index + 1 : index + 2]) == ("HH",):
+    if _has_only_dates(indexes, columns) and tuple(names[index + 1 : index + 2]) == ("HH",):
         return index, index + 1
     return indexes
+
+
+def _has_only_dates(indexes: tuple[int, ...], columns: Sequence[ColumnStats]) -> bool:
+    shapes = time_cells(columns[indexes[0]])
+    return len(indexes) == 1 and all(is_date(shape) or shape == "0" * 8 for shape in shapes)
 
 
 def _is_written(shape: str) -> bool:
@@ -233,11 +258,24 @@ def _preferred(names: Sequence[str], candidates: list[tuple[int, ...]]) -> tuple
     )
 
 
-def _refuse_cell(example: Example, name: str) -> None:
+def _refuse_cell(example: Example, name: str, table: TableStats) -> None:
+    remedy = f"--skip-bad leaves such rows out{words_hint(example.cell)}"
+    if _continues_header(example.line, table):
+        remedy = (
+            "if the line belongs to the header, make one line of names with their units, such as Power (W), and name "
+            "a zone with --timezone; else delete the line"
+        )
     raise Unreadable(
         f"line {example.line}, {column_label(name or 'of times')}: {quoted(example.cell)} is not a time like "
-        f"2026-01-31 12:00:00; --skip-bad leaves such rows out{words_hint(example.cell)}"
+        f"2026-01-31 12:00:00; {remedy}"
     )
+
+
+def _continues_header(line: int, table: TableStats) -> bool:
+    """Return whether a line has several texts, and lies above the first number of the table."""
+    texts = (one for stats in table.columns for one in stats.shapes_of_kind(Kind.TEXT).values())
+    numbers = (one for stats in table.columns for one in stats.shapes_of_kind(Kind.NUMBER).values())
+    return sum(one.line == line for one in texts) > 1 and all(one.line > line for one in numbers)
 
 
 def _zone_of(

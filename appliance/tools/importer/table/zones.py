@@ -58,6 +58,12 @@ def parse_zone(text: str) -> Zone:
     return Zone(zone.key, zone)
 
 
+def offset_text(seconds: int) -> str:
+    """Return an offset from UTC as `parse_zone` takes it."""
+    hours, minutes = divmod(abs(seconds) // 60, 60)
+    return f"{'-' if seconds < 0 else '+'}{hours:02}:{minutes:02}"
+
+
 @dataclass(slots=True)
 class _Wall:
     """The local time in the last row of a source."""
@@ -98,6 +104,14 @@ class WallClock:
         first, second = self._offsets_of(wall)
         return first < second
 
+    def first_utc(self, wall: NDArray[np.int64]) -> NDArray[np.int64]:
+        """Return the times since the epoch at which the clock first reaches these local times."""
+        return wall - self._offsets_of(wall)[0]
+
+    def offset_before(self, skipped_ns: int) -> str:
+        """Return the offset that the zone had before it skipped this local time, such as `+01:00`."""
+        return offset_text(self._pair(skipped_ns // GRID_NS)[0] // SECOND_NS)
+
     def to_utc(self, wall: NDArray[np.int64], sources: NDArray[np.intp]) -> NDArray[np.int64]:
         """Return the times since the epoch. The rows must follow those of the previous call.
 
@@ -109,9 +123,9 @@ class WallClock:
             if self.zone.fixed_ns is None and len(wall):
                 self._keep_last(wall, sources)
             return wall - first
-        turning = _turning(sources[is_repeated].tolist(), wall[is_repeated].tolist())
+        unsorted = _unsorted_days(sources[is_repeated].tolist(), wall[is_repeated].tolist())
         rows = zip(sources.tolist(), wall.tolist(), is_repeated.tolist(), strict=True)
-        is_second = np.fromiter((self._follow(*row, turning) for row in rows), np.bool_, len(wall))
+        is_second = np.fromiter((self._follow(*row, unsorted) for row in rows), np.bool_, len(wall))
         return wall - np.where(is_second, second, first)
 
     def _offsets_of(self, wall: NDArray[np.int64]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
@@ -141,7 +155,7 @@ class WallClock:
         for source, index in zip(found.tolist(), indexes.tolist(), strict=True):
             self._last[source] = _Wall(int(wall[len(wall) - 1 - index]))
 
-    def _follow(self, source: int, wall_ns: int, is_repeated: bool, turning: set[tuple[int, int]]) -> bool:
+    def _follow(self, source: int, wall_ns: int, is_repeated: bool, unsorted: set[tuple[int, int]]) -> bool:
         """Return whether this row is from the second time that the clock shows this local time."""
         last = self._last.get(source)
         step_ns = wall_ns - last.wall_ns if last else 0
@@ -154,12 +168,12 @@ class WallClock:
             # If the previous row is later, the rows go from the newest to the oldest.
             descends = step_ns < 0
             is_second = descends
-        elif step_ns == 0 and abs(last.step_ns) >= HOUR_NS and (source, wall_ns // DAY_NS) not in turning:
+        elif step_ns == 0 and abs(last.step_ns) >= HOUR_NS and (source, wall_ns // DAY_NS) not in unsorted:
             # With hourly readings, a repeated time means that the clock went back.
             is_second = not descends
             is_paired = True
         elif step_ns == 0:
-            is_sorted = not has_twins and (source, wall_ns // DAY_NS) not in turning
+            is_sorted = not has_twins and (source, wall_ns // DAY_NS) not in unsorted
             is_paired = last.is_paired or (is_sorted and last.is_second == descends)
             is_second = not descends if is_paired else last.is_second
             self.has_paired |= is_paired
@@ -175,7 +189,7 @@ class WallClock:
         return is_second
 
 
-def _turning(sources: list[int], wall: list[int]) -> set[tuple[int, int]]:
+def _unsorted_days(sources: list[int], wall: list[int]) -> set[tuple[int, int]]:
     """Return the source and the day of repeated hours whose rows go both forwards and backwards in time."""
     times: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
     for source, wall_ns in zip(sources, wall, strict=True):

@@ -1,0 +1,94 @@
+"""Finds the columns that hold units, and the readings to which each belongs. Pure functions."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from appliance.tools.importer.numbers import Kind
+from appliance.tools.importer.table.column_stats import ColumnStats
+from appliance.tools.importer.table.header_rows import words_of
+from appliance.tools.importer.table.time_plan import NO_READINGS
+from appliance.tools.importer.units_of_measure import known_unit
+
+UNIT_NAMES: Final = frozenset(("unit", "units", "unit_of_measurement"))
+"""Names of columns in which any text is a unit."""
+
+PLAIN_VALUE: Final = "value"
+"""The name of the column of readings, if other columns say what they are."""
+
+_ALSO_CODES: Final = re.compile(r"[A-Za-z]|in|min|UV|uv|pH")
+"""Units that may as well be a phase, a direction, a status or a quantity."""
+
+_SAYS_UNIT: Final = re.compile(r"uni[td]|e[ie]?nhe[itd]", re.IGNORECASE)
+_SERIAL_NUMBER: Final = re.compile(r"0{10,}")
+_AGGREGATES: Final = NO_READINGS | {"low", "high", "median", "last", "value"}
+
+
+class UnitColumn(NamedTuple):
+    """A column of units. Its cell must not change within a series."""
+
+    place: int
+    name: str
+    readings: tuple[int, ...]
+    """The columns of readings to which it may belong."""
+
+    is_clear: bool
+    """Whether these hold one quantity. Else none of them gets the unit."""
+
+    def unit_in(self, cell: str) -> str:
+        """Return the unit that a cell gives to the readings, or an empty text. A number is a flat or a device."""
+        is_unit = known_unit(cell) or (self.name.casefold() in UNIT_NAMES and not cell.isdecimal())
+        return cell if is_unit and self.is_clear else ""
+
+
+def find_unit_columns(
+    names: Mapping[int, str], readings: Mapping[int, str], columns: Sequence[ColumnStats]
+) -> tuple[UnitColumn, ...]:
+    """Return the columns of units among `names`. A name in `readings` is empty if the header gives its unit."""
+    named = {one for one, name in names.items() if name.casefold() in UNIT_NAMES and any(columns[one].shapes)}
+    places = [one for one, name in names.items() if one in named or _shows_units(name, columns[one])]
+    beside = _readings_beside(places, readings, columns)
+    found = []
+    for place in places:
+        group = tuple(one for one in beside.get(place, ()) if readings[one])
+        # `t1` and `t2` are one quantity, and so are `min` and `max`.
+        quantities = {frozenset(words_of(readings[one]) - _AGGREGATES) for one in group}
+        if group or place in named:
+            found.append(UnitColumn(place, names[place], group, len(quantities) <= 1))
+    return tuple(found)
+
+
+def _shows_units(name: str, stats: ColumnStats) -> bool:
+    """Return whether at least half of the texts in a column are units. Single letters need a name that says so."""
+    texts = [one.cell for one in stats.shapes_of_kind(Kind.TEXT).values()]
+    units = list(filter(known_unit, texts))
+    if not units or 2 * len(units) < len(texts):
+        return False
+    return bool(_SAYS_UNIT.match(name)) or not all(map(_ALSO_CODES.fullmatch, units))
+
+
+def _readings_beside(
+    places: Sequence[int], names: Mapping[int, str], columns: Sequence[ColumnStats]
+) -> dict[int, list[int]]:
+    """Return the columns of readings to which each column of units may belong. `names` has all of them, in order.
+
+    A unit follows its readings, unless it stands before them all. A column `value` takes it alone.
+    """
+    readings = [one for one in names if not all(map(_SERIAL_NUMBER.fullmatch, columns[one].shapes))] or list(
+        names
+    )
+    if not places or not readings:
+        return {}
+    plain = [one for one in names if names[one].casefold() == PLAIN_VALUE]
+    if len(plain) == len(places) == 1:
+        return {places[0]: plain}
+    shift = 1 if places[0] < readings[0] else 0
+    groups: defaultdict[int, list[int]] = defaultdict(list)
+    for reading in readings:
+        if (index := bisect(places, reading) - shift) < len(places):
+            groups[places[index]].append(reading)
+    return dict(groups)
