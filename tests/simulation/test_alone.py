@@ -30,6 +30,11 @@ class Door(Device):
     def _after(self, delay_ms: int, action: Callable[[], None]) -> None:
         pass
 
+    def time_out(self) -> None:
+        """Let the broker lose the connection, and publish the will."""
+        assert self._wire is not None
+        self._wire._lose()
+
 
 class House:
     """Three nodes without a shared address, of which `first` serves, and a door that is connected to it."""
@@ -114,7 +119,7 @@ def cable_is_pulled() -> None:
         it.wait(2_000)
         it.send()
         it.wait(50)
-        it.door._wire._lose()
+        it.door.time_out()
         it.connect(it.named(it.others))
         last = it.send()
         it.wait(1_500)
@@ -197,7 +202,7 @@ def last_node_acknowledges_and_is_killed() -> None:
         assert served == {TOPIC: last}
 
 
-PLANTED = {
+PLANTED: dict[Callable[[], None], dict[planted.Plant, str]] = {
     cable_is_pulled: {
         planted.wills_of_a_replaced_node: "broker_will",
         planted.spool_replaces_the_successors_retained: "broker_retained",
@@ -264,7 +269,9 @@ def test_the_overlay_vanishes_with_the_log_that_is_truncated() -> None:
         it.mend()
         assert it.stored() == (before, before)
         assert alone.committer.overlay.version() != version
-        assert alone.committer.overlay.message(TOPIC).payload == b"%d" % before
+        message = alone.committer.overlay.message(TOPIC)
+        assert message is not None
+        assert int(message.payload) == before
 
 
 def test_a_node_that_still_serves_stores_the_will_of_a_device_that_died_meanwhile() -> None:
@@ -275,7 +282,7 @@ def test_a_node_that_still_serves_stores_the_will_of_a_device_that_died_meanwhil
         it.wait(2_500)
         it.send()
         it.wait(50)
-        it.door._wire._lose()
+        it.door.time_out()
         it.door.closed()
         it.wait(1_500)
         # Only the node with the longest log can lead these two.
@@ -283,6 +290,7 @@ def test_a_node_that_still_serves_stores_the_will_of_a_device_that_died_meanwhil
         it.wait(3_000)
         assert it.named().process.machine is it.first
         latest, retained = it.stored()
+        assert latest is not None
         assert latest == retained
         assert it.world.broker._sent[latest].is_will
 

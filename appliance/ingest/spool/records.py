@@ -1,4 +1,4 @@
-"""The records of the spool, and their frames in its file. DESIGN.md has the diagram; golden bytes are in the tests.
+"""The records of the spool, and their frames in its file. tsdb/format/README.md has the diagram.
 
 Invariant: damage costs only the frames that it touches. A frame is valid only at its own offset, so the payload of a
 message cannot pass for one. Pure functions, any thread.
@@ -22,8 +22,8 @@ from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 MARKER: Final = b"RBS\x01"
 SLICE_BYTES: Final = 256 * KIB
 
-_HEADER: Final = struct.Struct("<4sIII")
-FRAME_OVERHEAD_BYTES: Final = _HEADER.size
+_HEADER: Final = struct.Struct("<III")
+FRAME_OVERHEAD_BYTES: Final = len(MARKER) + _HEADER.size
 
 
 @dataclass(slots=True)
@@ -43,19 +43,19 @@ def encode_frames(bodies: Iterable[bytes], offset: int) -> bytes:
     """Return the frames of encoded records, for that offset of the file."""
     parts: list[bytes] = []
     for body in bodies:
-        parts += _HEADER.pack(MARKER, len(body), _length_checksum(offset, len(body)), zlib.crc32(body)), body
-        offset += _HEADER.size + len(body)
+        parts += MARKER, _HEADER.pack(len(body), _length_checksum(offset, len(body)), zlib.crc32(body)), body
+        offset += FRAME_OVERHEAD_BYTES + len(body)
     return b"".join(parts)
 
 
 def read_slice(file: SpoolFile, offset: int, end_offset: int) -> FileSlice:
     """Return the intact records that begin within SLICE_BYTES of `offset`. Raises StorageFailed."""
-    data = file.read(offset, min(SLICE_BYTES + _HEADER.size, end_offset - offset))
+    data = file.read(offset, min(SLICE_BYTES + FRAME_OVERHEAD_BYTES, end_offset - offset))
     found = FileSlice(min(offset + SLICE_BYTES, end_offset))
     at = data.find(MARKER)
-    while 0 <= at < min(SLICE_BYTES, len(data) - _HEADER.size + 1):
-        _, length, length_checksum, checksum = _HEADER.unpack_from(data, at)
-        start = at + _HEADER.size
+    while 0 <= at < min(SLICE_BYTES, len(data) - FRAME_OVERHEAD_BYTES + 1):
+        length, length_checksum, checksum = _HEADER.unpack_from(data, at + len(MARKER))
+        start = at + FRAME_OVERHEAD_BYTES
         record = None
         if length_checksum == _length_checksum(offset + at, length) and offset + start + length <= end_offset:
             is_read = start + length <= len(data)
@@ -63,7 +63,7 @@ def read_slice(file: SpoolFile, offset: int, end_offset: int) -> FileSlice:
             record = _decoded(body, checksum)
         if record is not None:
             found.records.append(record)
-            found.record_bytes += _HEADER.size + length
+            found.record_bytes += FRAME_OVERHEAD_BYTES + length
             found.end_offset = offset + start + length
             found.next_offset = max(found.next_offset, found.end_offset)
         at = data.find(MARKER, at + 1 if record is None else start + length)

@@ -12,7 +12,8 @@ from functools import partial
 from typing import Final
 
 from tests.mqtt.broker.codec import client_packets as packets
-from tests.simulation.checkers.broker import BrokerChecker, Sent
+from tests.simulation.checkers.broker import BrokerChecker
+from tests.simulation.checkers.device_order import Sent
 from tests.simulation.mqtt.lan import Wire
 from tests.simulation.mqtt.serving import Period
 from tests.simulation.schedule import MILLISECOND_NS, SECOND_NS, Schedule

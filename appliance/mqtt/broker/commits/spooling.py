@@ -6,6 +6,7 @@ confirmed only if the owner allows that, and when all messages up to it are in t
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
@@ -28,6 +29,8 @@ from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
+
+log = logging.getLogger(__name__)
 
 ALONE_AFTER_NS: Final = 4 * SECOND_NS
 """The time without a majority after which the spool is used. An election fits into it."""
@@ -155,6 +158,14 @@ class SpoolingCommitter(Committer):
 
     def abandon(self) -> None:
         """End for good. The spool gets the waiting messages that no client will send again."""
+        waiting = [*(self._group.items if self._group else ()), *self._backlog.items.values()]
+        spooled = (change for item in waiting if item.kind is ItemKind.SPOOLED for change in item.changes)
+        # Among the changes of a message, only its places in queues add weight.
+        queued_count = sum(change.weight - 1 for change in spooled if change.ticket <= self._waived_ticket)
+        if queued_count:
+            log.warning(
+                "absent clients miss messages that this node acknowledged alone count=%d", queued_count
+            )
         self._spool_waiting(lambda item: not item.is_awaited and item.kind is not ItemKind.WILL, PATIENT_NS)
         super().abandon()
 
