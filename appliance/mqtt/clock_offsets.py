@@ -1,8 +1,4 @@
-"""Finds the senders that state their local time as if it were UTC, so that their live readings lie hours back.
-
-A sender that is ahead does no harm: its time is not plausible, and its readings get that of their arrival. Loop thread
-only.
-"""
+"""Finds the senders that state their local time as if it were UTC. Loop thread only."""
 
 from __future__ import annotations
 
@@ -45,10 +41,10 @@ class ClockOffsets:
         self._lags: dict[str, _SteadyLag] = {}
 
     def hear(self, sensor: str, own_ns: int, arrival_ns: int) -> None:
-        """Take a message that states its time."""
+        """Take a message that states its time. The lag of a sender that is ahead is negative."""
         lag_ns = arrival_ns - own_ns
         steady = self._lags.pop(sensor, None)
-        if not LAG_NS_MIN <= lag_ns <= LAG_NS_MAX or (lag_ns + SKEW_NS) % ZONE_STEP_NS > 2 * SKEW_NS:
+        if not LAG_NS_MIN <= abs(lag_ns) <= LAG_NS_MAX or (lag_ns + SKEW_NS) % ZONE_STEP_NS > 2 * SKEW_NS:
             return
         if steady is None or abs(lag_ns - steady.lag_ns) > JITTER_NS + (arrival_ns - steady.since_ns) // 100:
             steady = _SteadyLag(lag_ns, arrival_ns)
@@ -63,13 +59,19 @@ class ClockOffsets:
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
         parts = [
-            (sensor, f"by {round(steady.lag_ns / ZONE_STEP_NS) / 4:g} h")
+            (sensor, _lag_text(steady.lag_ns))
             for sensor, steady in sorted(self._lags.items())
             if steady.reported_s is not None and self._monotonic_s() - steady.reported_s < SHOWN_S
         ]
         if not parts:
             return ""
         return (
-            "mqtt: live readings are stored in the past, because their sender's time is always behind: "
-            f"{first_few(parts)}. Let the device send UTC, a time with its zone, or no time"
+            f"mqtt: the time of a sender is always off by the same hours: {first_few(parts)}. A time that is behind "
+            "files live readings in the past, and one that is ahead is not used. Let the device send UTC, a time with "
+            "its zone, or no time"
         )
+
+
+def _lag_text(lag_ns: int) -> str:
+    hours = round(abs(lag_ns) / ZONE_STEP_NS) / 4
+    return f"is {hours:g} h {'behind' if lag_ns > 0 else 'ahead'}"

@@ -35,14 +35,9 @@ from appliance.mqtt.discovery.keeper import Discovery
 from appliance.mqtt.feeds import Feeds
 from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.forms import PayloadForms
-from appliance.mqtt.messages.reader import (
-    VALUE,
-    MessageReader,
-    MessageRefused,
-    ParsedMessage,
-    series_at,
-)
-from appliance.mqtt.messages.reader import Value as Parsed
+from appliance.mqtt.messages.parsed import MessageRefused, ParsedMessage
+from appliance.mqtt.messages.parsed import Value as Parsed
+from appliance.mqtt.messages.reader import VALUE, MessageReader, series_at
 from appliance.mqtt.messages.text_rules import why_no_number
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.problems import (
@@ -64,7 +59,6 @@ from appliance.tsdb.encoding.series_keys import SeriesKey, is_text_key, key_of, 
 from appliance.tsdb.encoding.text_ids import text_id
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.tsdb.series.limit import family_key
-from appliance.tsdb.series.row import Series as StoredSeries
 
 RETRY_S: Final = 0.25
 CLOCK_WAIT_NS: Final = 5_000_000_000
@@ -156,7 +150,7 @@ class MessageConverter:
             Problem("text_not_stored", self.stale.describe()),
             Problem("sensors_mixed", self.mixed.describe()),
             Problem("probes_moved", self.mixed.describe_moved()),
-            Problem("sender_time_behind", self.offsets.describe()),
+            Problem("sender_time_off", self.offsets.describe()),
             Problem("series_protected", self.protected.describe()),
         )
         return [problem for problem in found if problem.text]
@@ -267,6 +261,9 @@ class MessageConverter:
             self._why_empty = "it is a command, metadata or an identifier"
         if reader.found.values and reader.found.identifiers:
             self.mixed.hear(reader.found.values[0].series[0], reader.found.identifiers)
+        if reader.found.ahead_ns is not None:
+            sensor = reader.found.values[0].series[0] if reader.found.values else series_at(topic, ())[0]
+            self.offsets.hear(sensor, reader.found.ahead_ns, arrival_ns)
         values = yield from self._feeds.allowed(reader.found, message)
         if reader.found.values and not values:
             self._why_empty = "its series are outside the user's filters"
@@ -348,13 +345,7 @@ class MessageConverter:
         return self._has(_key(kept_name(self._node.state.keeps_spelling, *spelled), is_text=is_text))
 
     def _has(self, key: SeriesKey) -> bool:
-        if key in self._unstored.newest or key in self._marked.newest:
-            return True
-        # `series_id` is quicker, but does not know a series without readings.
-        return bool(self._node.state.series_id(key)) or self._stored(key) is not None
-
-    def _stored(self, key: SeriesKey) -> StoredSeries | None:
-        return self._node.state.find_series(*names_of(key), is_text=is_text_key(key))
+        return self._node.state.has_series(key) or key in self._unstored.newest or key in self._marked.newest
 
     def _has_space_for(self, key: SeriesKey) -> bool:
         """Return whether the series exists or may be created. Count its value if not."""
@@ -382,7 +373,7 @@ class MessageConverter:
 
     def _newest(self, key: SeriesKey) -> TimedNumber | None:
         candidates = [each.newest[key] for each in (self._unstored, self._marked) if key in each.newest]
-        stored = self._stored(key)
+        stored = self._node.state.series_by_key(key)
         if stored is not None and stored.reading_count:
             candidates.append(TimedNumber(stored.last_time, stored.last_value))
         return max(candidates, default=None)
@@ -391,7 +382,7 @@ class MessageConverter:
         for each in (self._unstored, self._marked):
             if (number := each.numbers.get(key, {}).get(time_ns)) is not None:
                 return number
-        stored = self._stored(key)
+        stored = self._node.state.series_by_key(key)
         if stored is None or not stored.first_time <= time_ns <= stored.last_time:
             return None
         query: asyncio.Task[float | None] = self._start(_stored_number(self._node, key, time_ns))

@@ -57,7 +57,9 @@ from appliance.model import (
 )
 from appliance.mqtt.broker.codec.reasons import PacketError
 from appliance.mqtt.discovery.configs import UnreadableConfig
-from appliance.mqtt.messages.reader import VALUES_MAX, MessageRefused, read_message
+from appliance.mqtt.messages.large_messages import VALUES_MAX
+from appliance.mqtt.messages.parsed import MessageRefused
+from appliance.mqtt.messages.reader import read_message
 from appliance.names.globs import matcher
 from appliance.names.origins import FieldType, Origin, encode_origin
 from appliance.node.alarms.interfaces import Message

@@ -11,14 +11,10 @@ from contextlib import suppress
 
 import pytest
 
-from appliance.mqtt.messages.reader import (
-    PATH_CHARACTERS_MAX,
-    PAYLOAD_BYTES_MAX,
-    VALUES_MAX,
-    MessageReader,
-    MessageRefused,
-    read_message,
-)
+from appliance.mqtt.messages.large_messages import SMALL_VALUES_MAX, VALUES_MAX
+from appliance.mqtt.messages.leaves import PATH_CHARACTERS_MAX
+from appliance.mqtt.messages.parsed import MessageRefused
+from appliance.mqtt.messages.reader import PAYLOAD_BYTES_MAX, MessageReader, read_message
 from appliance.mqtt.messages.topics import Filters
 from tests.ingest.fake_node import NOW_NS
 
@@ -38,6 +34,9 @@ PAYLOADS: dict[str, Callable[[int], str]] = {
     "a long key and a long list": lambda size: json.dumps({"k" * (size // 2): [1] * (size // 6)}),
     "a long key and much text": lambda size: json.dumps({"k" * (size // 20): ["x"] * (size // 6)}),
     "a key that needs escapes": lambda size: json.dumps({"*" * (size // 20): [1] * VALUES_MAX}),
+    "a long key of digits": lambda size: json.dumps(
+        {"1" * (size // 20): dict.fromkeys(range(VALUES_MAX), 1)}
+    ),
     "deep objects": lambda size: '{"a":' * (size // 6) + "1" + "}" * (size // 6),
     "deep lists": lambda size: "[" * (size // 2) + "]" * (size // 2),
     "many deep lists": lambda size: "[" + ("[" * 300 + "]" * 300 + ",") * (size // 601) + "1]",
@@ -85,7 +84,7 @@ SHAPES = {
 
 def step_costs(topic: str, payload: str) -> list[float]:
     """Return the CPU time of each step in seconds."""
-    reader = MessageReader(topic, payload.encode(), NOW_NS, Filters(["#"]), lambda _: False)
+    reader = MessageReader(topic, payload.encode(), NOW_NS, Filters(["#"]), lambda *_: False)
     costs = []
     gc.disable()
     try:
@@ -123,7 +122,7 @@ def test_a_message_takes_little_memory(shape: str) -> None:
     ("make", "limit"),
     [
         (lambda count: ("a/b", "1".rjust(count)), PAYLOAD_BYTES_MAX),
-        (lambda count: ("a/b", json.dumps([1] * count)), VALUES_MAX),
+        (lambda count: ("a/b", json.dumps([1] * count)), SMALL_VALUES_MAX),
         (lambda count: ("a/b", "{" + fields(count, '"{}":1') + "}"), VALUES_MAX),
         (lambda count: ("a/b", "a " + fields(count)), VALUES_MAX),
         (lambda count: ("a/b", "a b=1\n" * count), VALUES_MAX),

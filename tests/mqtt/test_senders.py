@@ -6,7 +6,9 @@ import pytest
 
 from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.clock_offsets import STEADY_COUNT, ClockOffsets
-from appliance.mqtt.messages.reader import TEXTS_MAX, MessageRefused, read_message
+from appliance.mqtt.messages.large_messages import SMALL_VALUES_MAX
+from appliance.mqtt.messages.parsed import MessageRefused
+from appliance.mqtt.messages.reader import read_message
 from appliance.mqtt.problems import SHOWN_S
 from tests.ingest.fake_node import NOW_NS
 from tests.mqtt.recording import FakeNode, recorder_for
@@ -54,13 +56,13 @@ async def test_the_inputs_of_one_shelly_are_no_mixed_devices() -> None:
 
 @pytest.mark.parametrize("extra", [0, 1])
 def test_the_events_of_a_message_share_one_limit(extra: int) -> None:
-    values = dict.fromkeys(map(str, range(TEXTS_MAX // 2 - 1)), 1.0)
+    values = dict.fromkeys(map(str, range(SMALL_VALUES_MAX // 2 - 1)), 1.0)
     sent = events(blu("a", **values), blu("b", **values, **{"more": 1} if extra else {}))
     if extra:
         with pytest.raises(MessageRefused):
             read_message(sent.topic, sent.payload, NOW_NS)
     else:
-        assert len(read_message(sent.topic, sent.payload, NOW_NS).values) == TEXTS_MAX
+        assert len(read_message(sent.topic, sent.payload, NOW_NS).values) == SMALL_VALUES_MAX
 
 
 @pytest.mark.parametrize(
@@ -88,20 +90,23 @@ async def test_the_status_names_probes_that_move_into_another_series(
     assert ("'tele/tank/SENSOR'" in problems.get("probes_moved", "")) is is_reported
 
 
-@pytest.mark.parametrize("payload", ['{"timestamp":%d,"t":4}', "t,sensor=shed value=4 %d"])
-async def test_the_status_names_a_sender_whose_time_is_hours_behind(payload: str) -> None:
-    now_s = NOW_NS // SECOND_NS
-    sent = [
-        earlier(message("shed", payload % (now_s - 5 * HOUR_S - age)), age) for age in range(601, 0, -100)
-    ]
-    assert "'shed' by 5 h" in (await problems_after(FakeNode(), *sent))["sender_time_behind"]
+@pytest.mark.parametrize(("hours", "expected"), [(-5, "is 5 h behind"), (2, "is 2 h ahead")])
+@pytest.mark.parametrize(
+    ("topic", "payload"),
+    [("shed", '{"timestamp":%d,"t":4}'), ("lines", "t,sensor=shed value=4 %d"), ("shed/t", "%d:4")],
+)
+async def test_the_status_names_a_sender_whose_time_is_hours_off(topic, payload, hours, expected) -> None:
+    own_s = NOW_NS // SECOND_NS + hours * HOUR_S
+    sent = [earlier(message(topic, payload % (own_s - age)), age) for age in range(601, 0, -100)]
+    assert f"'shed' {expected}" in (await problems_after(FakeNode(), *sent))["sender_time_off"]
 
 
 @pytest.mark.parametrize(
     ("own_s", "every_s", "expected"),
     [
-        (lambda now: now - 5 * HOUR_S - now % 3, 1, "by 5 h"),
-        (lambda now: now - 3.5 * HOUR_S + 40, 600, "by 3.5 h"),
+        (lambda now: now - 5 * HOUR_S - now % 3, 1, "is 5 h behind"),
+        (lambda now: now - 3.5 * HOUR_S + 40, 600, "is 3.5 h behind"),
+        (lambda now: now + 5.75 * HOUR_S, 60, "is 5.75 h ahead"),
         (lambda now: now - 2, 1, ""),
         (lambda now: now - 5 * HOUR_S - 400, 1, ""),
         (lambda now: now - 24 * HOUR_S, 1, ""),
@@ -109,7 +114,17 @@ async def test_the_status_names_a_sender_whose_time_is_hours_behind(payload: str
         (lambda now: 2 * now - 5 * HOUR_S, 1, ""),
         (lambda now: now - now % HOUR_S - HOUR_S, HOUR_S, ""),
     ],
-    ids=["local", "half hours", "right", "no zone", "yesterday", "stopped", "backlog", "hourly sums"],
+    ids=[
+        "local",
+        "half hours",
+        "ahead",
+        "right",
+        "no zone",
+        "yesterday",
+        "stopped",
+        "backlog",
+        "hourly sums",
+    ],
 )
 def test_only_a_steady_lag_of_a_time_zone_is_reported(own_s, every_s: int, expected: str) -> None:
     offsets = ClockOffsets()

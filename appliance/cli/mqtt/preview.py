@@ -19,7 +19,8 @@ from appliance.cli.questions import ask_password
 from appliance.config.load import load
 from appliance.errors import ConfigurationError, NotApplied, RaftberryError
 from appliance.mqtt.message import Publication
-from appliance.mqtt.messages.reader import MessageRefused, read_message
+from appliance.mqtt.messages.parsed import MessageRefused
+from appliance.mqtt.messages.reader import read_message
 from appliance.mqtt.messages.topics import Filters
 from appliance.mqtt.source.connection import SourceConnection
 from appliance.rpc.methods import GET_MQTT_SOURCE

@@ -22,7 +22,8 @@ from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import PREFIX, TEXT_CHARACTERS_MAX, ConfigObject
 from appliance.mqtt.discovery.state_words import Words, words_of_lookup, words_of_options, words_of_switch
 from appliance.mqtt.discovery.templates import ShownValue, shown_by
-from appliance.mqtt.messages.reader import number_of, series_at
+from appliance.mqtt.messages.leaves import number_of
+from appliance.mqtt.messages.reader import series_at
 from appliance.names.from_tags import sensor_name
 from appliance.state.descriptions.layer import with_words
 

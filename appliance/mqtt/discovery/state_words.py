@@ -10,7 +10,7 @@ from typing import Final
 
 from appliance.mqtt.discovery.configs import ConfigObject
 from appliance.mqtt.discovery.lookups import Lookup
-from appliance.mqtt.messages.reader import number_of
+from appliance.mqtt.messages.leaves import number_of
 
 OPTIONS_MAX: Final = 256
 """The number of a select's options that are examined."""

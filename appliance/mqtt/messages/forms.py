@@ -14,8 +14,9 @@ from typing import Final
 
 from appliance.ingest.readings import Series
 from appliance.limits import KIB, MIB
+from appliance.mqtt.messages.parsed import MessageRefused, Naming, Value
 from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
-from appliance.mqtt.messages.reader import Exists, MessageReader, MessageRefused, Naming, Value
+from appliance.mqtt.messages.reader import Exists, MessageReader
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.from_tags import sensor_name
 from appliance.times.nanoseconds import SECOND_NS

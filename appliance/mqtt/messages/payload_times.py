@@ -38,11 +38,14 @@ class OwnTime(NamedTuple):
     time_ns: int | None
     keys: list[str]
     unusable: dict[str, str]
+    ahead_ns: int | None
+    """The first time that is not used because it is ahead, if no time is plausible."""
 
 
 def own_time(content: Mapping[str, object], now_ns: int) -> OwnTime:
     plausible: dict[str, int] = {}
     unusable: dict[str, str] = {}
+    ahead_ns = None
     for key in TIME_KEYS:
         value = content.get(key)
         if value is None:
@@ -52,7 +55,11 @@ def own_time(content: Mapping[str, object], now_ns: int) -> OwnTime:
             plausible[key] = time_ns
         elif reason := _why_unusable(key, value, time_ns):
             unusable[key] = reason
-    return OwnTime(next(iter(plausible.values()), None), list(plausible), unusable)
+            if ahead_ns is None and time_ns is not None and time_ns > now_ns:
+                ahead_ns = time_ns
+    return OwnTime(
+        next(iter(plausible.values()), None), list(plausible), unusable, None if plausible else ahead_ns
+    )
 
 
 def _why_unusable(key: str, value: object, time_ns: int | None) -> str:

@@ -7,20 +7,14 @@ takes a few milliseconds at most.
 
 from __future__ import annotations
 
-import math
 import re
-from collections import Counter
-from collections.abc import Callable, Generator, Iterator, Sequence
-from dataclasses import dataclass, field
-from enum import Enum, auto
-from typing import Final, NamedTuple
-
-from msgspec import Struct
+from collections.abc import Callable, Generator, Sequence
+from functools import partial
+from typing import Final
 
 from appliance.ingest import left_out
 from appliance.ingest.influx.reader import LineReader
 from appliance.ingest.influx.vocabulary import Vocabulary
-from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX
 from appliance.ingest.readings import STRING, TYPE_MASK, Series
 from appliance.mqtt.messages import lenient_json
 from appliance.mqtt.messages.devices import (
@@ -33,6 +27,21 @@ from appliance.mqtt.messages.devices import (
     sender_of,
     shelly_events,
 )
+from appliance.mqtt.messages.large_messages import (
+    SMALL_VALUES_MAX,
+    TOO_MANY_VALUES,
+    VALUES_MAX,
+    MessageNumbers,
+)
+from appliance.mqtt.messages.leaves import (
+    NUMBER,
+    PATH_CHARACTERS_MAX,
+    Leaf,
+    leaf_number,
+    leaves_of,
+    switch_of,
+)
+from appliance.mqtt.messages.parsed import MessageRefused, Naming, ParsedMessage, Value
 from appliance.mqtt.messages.payload_times import TIME_KEYS, is_plausible, own_time, unit_ns
 from appliance.mqtt.messages.text_rules import (
     TOO_LONG,
@@ -44,20 +53,13 @@ from appliance.mqtt.messages.text_rules import (
     why_unfit,
 )
 from appliance.mqtt.messages.topics import COMMAND, REQUEST, Filters, is_log
-from appliance.names.from_tags import metric_name, sensor_name, switch_value
-
-VALUES_MAX: Final = 1_000
-"""The most numbers in a message. A roof of 100 solar panels has some 900."""
+from appliance.names.from_tags import metric_name, sensor_name
 
 TEXTS_MAX: Final = 200
 """The most texts that are stored beside the numbers."""
 
 PAYLOAD_BYTES_MAX: Final = 64 << 10
-PATH_CHARACTERS_MAX: Final = 4_096
-"""The longest topic, and the longest path of keys."""
 
-EXAMPLES_MAX: Final = 200
-PARTS_PER_STEP: Final = 128
 VALUES_PER_STEP: Final = 8
 STEP_BYTES: Final = 1_024
 
@@ -69,18 +71,11 @@ IDENTIFIERS_MAX: Final = 32
 EVENTS_MAX: Final = 32
 
 _TOO_MANY_TEXTS: Final = f"not stored: the message has more than {TEXTS_MAX} texts"
-_TOO_MANY_VALUES: Final = f"it has more than {VALUES_MAX} values"
-
-_NESTED: Final = (tuple, list)
-
-_CLOSE: Final = "close"
-"""The word of the first Shellys for `closed`."""
 
 _CODE: Final = re.compile(r"0\d++|\d++[eE]\d++", re.ASCII)
 """Text that reads as a number, but is more likely hexadecimal or base64."""
 
 # No group is possessive: Python 3.11.2 matches such groups wrongly.
-_NUMBER: Final = re.compile(r"[+-]?(?:\d++(?:\.\d*+)?|\.\d++)(?:[eE][+-]?\d++)?", re.ASCII)
 _COLLECTD: Final = re.compile(r"(\d{10})(?:\.(\d{1,9}))?((?::[^:\s]++)+)", re.ASCII)
 """The format of collectd: TIME:VALUE. Further values follow, each after a colon."""
 
@@ -97,73 +92,6 @@ IsDiscovered = Callable[[Series], bool]
 """Tells whether a discovery message names a series as a state."""
 
 
-class MessageRefused(ValueError):
-    """A message that is set aside as a whole. The text says why."""
-
-
-class Naming(Enum):
-    """The source of the names of a message's series."""
-
-    TOPIC = auto()
-    DEVICE = auto()
-    """The payload names a device, which becomes further levels of a topic that others may use too."""
-
-    LINE = auto()
-    """The payload is line protocol, which can name any series."""
-
-
-class Value(NamedTuple):
-    """A reading. `time_ns` is None if the message names no usable time."""
-
-    series: Series
-    content: float | str
-    time_ns: int | None
-
-
-class Omission(NamedTuple):
-    """Parts of a message that are not stored, shown by the first. `reason` is one of ingest/left_out.py."""
-
-    reason: str
-    path: str
-    text: str
-    remark: str
-    part_count: int
-
-
-@dataclass(slots=True)
-class ParsedMessage:
-    """The values of a message, the number of its other parts by reason, and the first EXAMPLES_MAX of these."""
-
-    values: list[Value] = field(default_factory=list)
-    counts: Counter[str] = field(default_factory=Counter)
-    omissions: list[Omission] = field(default_factory=list)
-    identifiers: list[tuple[str, str]] = field(default_factory=list)
-    """Paths and values that name the sender, and are no part of the sensor's name."""
-
-    naming: Naming = Naming.TOPIC
-    why_cut: str = ""
-    """The reason why only the numbers that discovery names are kept, or an empty text."""
-
-    def leave_out(self, reason: str, path: str, value: object, remark: str, count: int = 1) -> None:
-        self.counts[reason] += count
-        if len(self.omissions) < EXAMPLES_MAX:
-            text = repr(value).removesuffix(".0") if isinstance(value, float) else str(value)
-            self.omissions.append(Omission(reason, _example(path), _example(text), remark, count))
-
-
-class _Leaf(Struct):
-    """A value that is no list or object. `key` is the last key of its path.
-
-    `is_optional` says that it lies in a list of more than numbers. `number` is set once the value is read as one.
-    """
-
-    path: str
-    key: str
-    value: object
-    is_optional: bool
-    number: float = math.nan
-
-
 def read_message(topic: str, payload: bytes, now_ns: int, filters: Filters | None = None) -> ParsedMessage:
     """Parse a message at once, as if no series existed. Raise MessageRefused if it is set aside."""
     reader = MessageReader(topic, payload, now_ns, filters or Filters(), lambda *_: False)
@@ -178,12 +106,6 @@ def series_at(topic: str, path: Sequence[str | int]) -> Series:
         return sensor_name(topic), metric_name(".".join(map(str, path)) or VALUE)
     sensor, metric = _split(topic)
     return sensor_name(sensor), metric_name(".".join([metric, *map(str, path)]))
-
-
-def number_of(value: object) -> float | None:
-    """Return the number that is stored for a value of JSON, or None if none is."""
-    is_small_integer = type(value) is int and abs(value) < 1 << 63
-    return _number(_Leaf("", "", float(str(value)) if is_small_integer else value, is_optional=False))
 
 
 class MessageReader:
@@ -210,8 +132,8 @@ class MessageReader:
         self._other_content = ""
         self._is_json = False
         self._unusable_times: dict[str, str] = {}
-        self._texts: list[_Leaf] = []
-        self._optional_texts: list[_Leaf] = []
+        self._texts: list[Leaf] = []
+        self._optional_texts: list[Leaf] = []
         self.found = ParsedMessage()
 
     def read(self) -> Steps:
@@ -277,6 +199,7 @@ class MessageReader:
         time_ns = int(match[1]) * 1_000_000_000 + int((match[2] or "0").ljust(9, "0"))
         if not is_plausible(time_ns, self._now_ns):
             self.found.leave_out(left_out.TEXT, "", match[0], "not stored: its time is not plausible")
+            self.found.ahead_ns = time_ns if time_ns > self._now_ns else None
             return
         parts = match[3][1:].split(":")
         yield from self._read_plain(parts[0] if len(parts) == 1 else parts, time_ns)
@@ -295,7 +218,7 @@ class MessageReader:
     def _read_object(self, members: lenient_json.Members) -> Steps:
         self._is_object = True
         content = dict(members)
-        time_ns, time_keys, self._unusable_times = own_time(content, self._now_ns)
+        time_ns, time_keys, self._unusable_times, ahead_ns = own_time(content, self._now_ns)
         device = device_of(self._topic, content)
         if is_domoticz(self._topic, content):
             if content.get("command", "udevice") != "udevice":
@@ -313,6 +236,7 @@ class MessageReader:
             self.found = ParsedMessage(naming=Naming.TOPIC if is_gateway(self._topic) else Naming.DEVICE)
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
         yield from self._take(sensor, leaves, time_ns)
+        self.found.ahead_ns = ahead_ns
         self._check_count()
 
     def _read_relayed(self, sensor: str, events: list[object], time_ns: int | None) -> Steps:
@@ -323,7 +247,7 @@ class MessageReader:
         for index, event in enumerate(events[:EVENTS_MAX]):
             if relayed := relayed_device(event):
                 address, values = relayed
-                shared = [_Leaf(f"params.events.0.data.{key}", key, None, False) for key, _ in values]
+                shared = [Leaf(f"params.events.0.data.{key}", key, None, False) for key, _ in values]
                 if not (yield from self._any_exists(sensor, shared)):
                     own = sensor_name(f"{self._topic}/{address}")
                     yield from self._take(own, (yield from self._numbers(own, "", values)), time_ns)
@@ -333,15 +257,15 @@ class MessageReader:
                     events[index] = None
 
     def _check_count(self) -> None:
-        """Hold the devices of one message to the limits together. The lower limit is plenty for them."""
-        if self._has_relayed and len(self.found.values) > TEXTS_MAX:
-            raise MessageRefused(f"its events have more than {TEXTS_MAX} values")
+        """Hold the devices of one message to a limit together."""
+        if self._has_relayed and len(self.found.values) > SMALL_VALUES_MAX:
+            raise MessageRefused(f"its events have more than {SMALL_VALUES_MAX} values")
 
     def _without_series(self, sensor: str, keys: list[str]) -> set[str]:
         """Return the keys for which the sensor has no series."""
         return {key for key in keys if not self._exists((sensor, key))}
 
-    def _any_exists(self, sensor: str, leaves: list[_Leaf]) -> Generator[None, None, bool]:
+    def _any_exists(self, sensor: str, leaves: list[Leaf]) -> Generator[None, None, bool]:
         for leaf in leaves:
             if self._exists((sensor, metric_name(leaf.path or VALUE))):
                 return True
@@ -350,20 +274,14 @@ class MessageReader:
 
     def _numbers(
         self, sensor: str, path: str, content: object, unwanted: set[str] | None = None
-    ) -> Generator[None, None, list[_Leaf]]:
-        """Return the leaves that hold numbers, and keep the others. Skip the paths that are `unwanted`.
-
-        Optional numbers never make a message too large: they are all left out if they do not all fit. Numbers that
-        discovery names are kept in any case.
-        """
-        required: list[_Leaf] = []
-        optional: list[_Leaf] = []
-        discovered: list[_Leaf] = []
-        counts = {False: 0, True: 0}
+    ) -> Generator[None, None, list[Leaf]]:
+        """Return the leaves that hold numbers, and keep the others. Skip the paths that are `unwanted`."""
+        numbers = MessageNumbers()
+        required, optional = numbers.required, numbers.optional
         self._texts = []
         self._optional_texts = []
         self._listed_senders = []
-        for leaf in _leaves(path, content):
+        for leaf in leaves_of(path, content):
             if leaf is None:
                 yield
                 continue
@@ -371,58 +289,40 @@ class MessageReader:
                 continue
             if not is_ordinary_key(leaf.key):
                 self._note_sender(leaf)
-            number = _number(leaf)
+            number = leaf_number(leaf)
             if number is None:
                 self._note_text(leaf)
                 continue
             leaf.number = number
-            counts[leaf.is_optional] += 1
-            if counts[leaf.is_optional] <= VALUES_MAX:
-                (optional if leaf.is_optional else required).append(leaf)
-            elif len(discovered) < VALUES_MAX:
-                discovered += yield from self._discovered(sensor, [leaf])
+            kept = optional if leaf.is_optional else required
+            if len(kept) <= VALUES_MAX:
+                kept.append(leaf)
+            else:
+                numbers.add_excess(leaf, is_named=self._is_named(sensor, leaf))
+                yield
         if self._listed_senders and all(leaf.key in TIME_KEYS for leaf in required):
             # Beside other numbers, a list names something else than the sender, such as its gateways.
             self.found.identifiers += self._listed_senders
-        count = counts[False] + counts[True]
-        if count <= VALUES_MAX:
+        if len(required) + len(optional) <= SMALL_VALUES_MAX:
             return required + optional
-        discovered = (yield from self._discovered(sensor, optional)) + discovered
-        if counts[False] + len(discovered) <= VALUES_MAX:
-            kept, first = required + discovered, optional[0]
-            remark = f"lists are not stored if the message then has more than {VALUES_MAX} values"
-        else:
-            kept, first = ((yield from self._discovered(sensor, required)) + discovered)[:VALUES_MAX], None
-            if not kept:
-                raise MessageRefused(_TOO_MANY_VALUES)
-            remark = f"{_TOO_MANY_VALUES}, so only those that discovery names are stored"
-            self.found.why_cut = "" if self._other_content else remark
-        self.found.leave_out(
-            left_out.REFUSED,
-            first.path if first else "",
-            first.value if first else "",
-            remark,
-            count - len(kept),
-        )
+        texts = self._texts + self._optional_texts
+        kept = yield from numbers.choose(texts, partial(self._is_named, sensor), self.found)
+        if self._other_content:
+            self.found.why_cut = ""
         return kept
 
-    def _discovered(self, sensor: str, leaves: list[_Leaf]) -> Generator[None, None, list[_Leaf]]:
-        """Return the leaves that discovery names."""
-        found = []
-        for leaf in leaves:
-            if self._is_discovered((sensor, metric_name(leaf.path or VALUE))):
-                found.append(leaf)
-            yield
-        return found
+    def _is_named(self, sensor: str, leaf: Leaf) -> bool:
+        """Return whether discovery names a leaf."""
+        return self._is_discovered((sensor, metric_name(leaf.path or VALUE)))
 
-    def _note_sender(self, leaf: _Leaf) -> None:
+    def _note_sender(self, leaf: Leaf) -> None:
         """Keep a leaf that names the sender. The id of a Shelly's event is only the number of an input."""
         kept = self._listed_senders if leaf.is_optional else self.found.identifiers
         is_input = leaf.is_optional and leaf.key == "id" and self._topic.endswith(SHELLY_EVENTS)
         if len(kept) < IDENTIFIERS_MAX and not is_input and (sender := sender_of(leaf.key, leaf.value)):
             kept.append((leaf.path, sender))
 
-    def _note_text(self, leaf: _Leaf) -> None:
+    def _note_text(self, leaf: Leaf) -> None:
         """Keep a leaf that may be stored as text. Texts never make a message too large."""
         kept = self._optional_texts if leaf.is_optional else self._texts
         if len(kept) < TEXTS_MAX:
@@ -430,18 +330,20 @@ class MessageReader:
         else:
             self.found.leave_out(left_out.TEXT, leaf.path, leaf.value, _TOO_MANY_TEXTS)
 
-    def _time_remark(self, leaf: _Leaf) -> str:
+    def _time_remark(self, leaf: Leaf) -> str:
         reason = self._unusable_times.get(leaf.path)
         return f"the time is not used, {reason}" if reason else ""
 
-    def _take(self, sensor: str, leaves: list[_Leaf], time_ns: int | None) -> Steps:
+    def _take(self, sensor: str, leaves: list[Leaf], time_ns: int | None) -> Steps:
         """Make values of the leaves that hold numbers, and of the texts."""
         numbers: dict[Series, Value] = {}
-        are_readings = not self._other_content and not self._unusable_times
+        are_readings, unusable_times = not self._other_content, self._unusable_times
         for count, leaf in enumerate(leaves, start=1):
             series = sensor, metric_name(leaf.path or VALUE)
             is_ordinary = type(leaf.value) is float and leaf.path != VALUE and is_ordinary_key(leaf.key)
-            if (are_readings and is_ordinary) or self._is_reading(series, leaf):
+            if (are_readings and is_ordinary and leaf.path not in unusable_times) or self._is_reading(
+                series, leaf
+            ):
                 is_code = (
                     self._is_json and isinstance(leaf.value, str) and _CODE.fullmatch(leaf.value.strip())
                 )
@@ -462,14 +364,14 @@ class MessageReader:
             yield
         self.found.values += [*numbers.values(), *texts.values()]
 
-    def _keep(self, taken: dict[Series, Value], leaf: _Leaf, value: Value) -> None:
+    def _keep(self, taken: dict[Series, Value], leaf: Leaf, value: Value) -> None:
         """Of two values with one name, keep the last."""
         if earlier := taken.get(value.series):
             remark = "not stored: a later value has the same name"
             self.found.leave_out(left_out.REFUSED, leaf.path, earlier.content, remark)
         taken[value.series] = value
 
-    def _is_reading(self, series: Series, leaf: _Leaf) -> bool:
+    def _is_reading(self, series: Series, leaf: Leaf) -> bool:
         """Return whether a leaf that reads as a number is stored, and count it if not."""
         remark, other_content = self._time_remark(leaf), self._other_content
         # A request names the wanted keys with a text, as in {"state": "ON"}.
@@ -483,7 +385,7 @@ class MessageReader:
             return False
         return self._is_wanted(series, leaf.value, other_content)
 
-    def _why_no_text(self, series: Series, leaf: _Leaf) -> str:
+    def _why_no_text(self, series: Series, leaf: Leaf) -> str:
         """Return why a leaf that is no number is not stored as text, or an empty text if it is."""
         text = leaf.value
         if not isinstance(text, str) or is_not_finite(text):
@@ -504,15 +406,15 @@ class MessageReader:
             )
         return other_content and f"{other_content} is not stored, unless its series exists"
 
-    def _identifier(self, leaf: _Leaf) -> str:
+    def _identifier(self, leaf: Leaf) -> str:
         """Return IDENTIFIER if the leaf is one that no filter asks for, else an empty text."""
         value = leaf.value
-        if isinstance(value, bool) or (isinstance(value, str) and _switch(value) is not None):
+        if isinstance(value, bool) or (isinstance(value, str) and switch_of(value) is not None):
             return ""
         key = self._key_of(leaf) if leaf.key else ""
         return IDENTIFIER if is_identifier(key, value) and not self._is_asked_for(key) else ""
 
-    def _key_of(self, leaf: _Leaf) -> str:
+    def _key_of(self, leaf: Leaf) -> str:
         """Return the key that says what a leaf is. An item of a list has the key of its list."""
         if leaf.path == VALUE:
             # Victron names the value in the topic, and sends {"value": ...}.
@@ -549,12 +451,14 @@ class MessageReader:
         self.found.naming = Naming.LINE
         is_text = readings.fields & TYPE_MASK == STRING
         if len(readings) - is_text.sum() > VALUES_MAX:
-            raise MessageRefused(_TOO_MANY_VALUES)
+            raise MessageRefused(TOO_MANY_VALUES)
         is_extra = is_text & (is_text.cumsum() > TEXTS_MAX)
         for series, time_ns, value in readings.select(~is_extra).rows():
             content = value.decode() if isinstance(value, bytes) else value
             if self._is_wanted(series, content, self._other_content, is_text=isinstance(content, str)):
                 own_ns = time_ns if is_plausible(time_ns, self._now_ns) else None
+                if own_ns is None and time_ns > self._now_ns and not self.found.values:
+                    self.found.ahead_ns = time_ns
                 self.found.values.append(Value(series, content, own_ns))
             yield
         if is_extra.any():
@@ -595,68 +499,12 @@ def _decoded(payload: bytes) -> str:
 def _are_words(items: list[object]) -> bool:
     """Return whether a list without quotes is only words in brackets, as `[Unknown]` is."""
     return bool(items) and all(
-        isinstance(item, str) and not _NUMBER.fullmatch(item) and not is_not_finite(item)
+        isinstance(item, str) and not NUMBER.fullmatch(item) and not is_not_finite(item)
         for item in items[:VALUES_MAX]
     )
-
-
-def _example(text: str) -> str:
-    """Return the beginning of a text, without the lone surrogates that JSON allows and UTF-8 does not."""
-    return text[:EXAMPLE_CHARACTERS_MAX].encode(errors="backslashreplace").decode()
 
 
 def _with_domoticz_values(key: str, value: object) -> tuple[str, object]:
     """Return a member of Domoticz's object, with `20.4;48;1` as a list."""
     is_list = key == "svalue" and isinstance(value, str) and ";" in value
     return key, str(value).split(";") if is_list else value
-
-
-def _leaves(path: str, content: object) -> Iterator[_Leaf | None]:
-    """Yield the leaves of parsed content in their order, and None after each step."""
-    pending = [iter([_Leaf(path, path, content, is_optional=False)])]
-    count = 0
-    while pending:
-        part = next(pending[-1], None)
-        if part is None:
-            pending.pop()
-        elif len(part.path) > PATH_CHARACTERS_MAX:
-            raise MessageRefused(f"a path of keys has more than {PATH_CHARACTERS_MAX} characters")
-        elif isinstance(part.value, _NESTED):
-            pending.append(_children(part, part.value))
-        else:
-            yield part
-        count += 1
-        if count % PARTS_PER_STEP == 0:
-            yield None
-
-
-def _children(parent: _Leaf, content: lenient_json.Members | list[object]) -> Iterator[_Leaf]:
-    """Yield the members of an object, or the items of a list, which count from 0 and have no key."""
-    prefix = f"{parent.path}." if parent.path else ""
-    if isinstance(content, tuple):
-        for key, inner in content:
-            yield _Leaf(prefix + key, key, inner, parent.is_optional)
-    else:
-        is_optional = parent.is_optional or not set(map(type, content)) <= {float, type(None)}
-        for index, inner in enumerate(content):
-            yield _Leaf(f"{prefix}{index}", "", inner, is_optional)
-
-
-def _number(leaf: _Leaf) -> float | None:
-    """Return the value as a number. None if it is text, or no finite number.
-
-    Words for on and off stay text in a list, where they are names or choices.
-    """
-    value = leaf.value
-    if isinstance(value, bool):
-        return float(value)
-    if isinstance(value, str):
-        text = value.strip()
-        if not _NUMBER.fullmatch(text):
-            return None if leaf.is_optional and not leaf.key else _switch(text)
-        value = float(text)
-    return value if isinstance(value, float) and math.isfinite(value) else None
-
-
-def _switch(text: str) -> float | None:
-    return 0.0 if text.strip().lower() == _CLOSE else switch_value(text)

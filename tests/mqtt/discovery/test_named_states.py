@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.mqtt.messages.reader import VALUES_MAX
+from appliance.mqtt.messages.large_messages import VALUES_MAX
 from tests.mqtt.discovery.test_discovered_descriptions import CONFIG, Reader
 
 

@@ -1,0 +1,124 @@
+"""Chooses the numbers that are stored of a large message.
+
+A roof of solar panels is stored whole. A forecast is as large, but its numbers are no readings, and would make hundreds
+of series. Invariant: the numbers that discovery names are kept, and lists of objects never displace other numbers.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Generator, Iterable
+from typing import Final
+
+from appliance.ingest import left_out
+from appliance.mqtt.messages.leaves import PARTS_PER_STEP, Leaf
+from appliance.mqtt.messages.parsed import MessageRefused, ParsedMessage
+
+VALUES_MAX: Final = 1_000
+"""The most numbers in a message. A roof of 100 solar panels has some 900."""
+
+SMALL_VALUES_MAX: Final = 200
+"""The most numbers in a message that is stored whole, whatever it holds."""
+
+DEVICES_MAX: Final = 64
+"""The length of the longest list that is taken for one of devices. A day has 96 quarters of an hour."""
+
+ROUND_TIMES_MIN: Final = 3
+"""The number of different days or quarters of an hour that show a forecast. Devices report at odd times."""
+
+TOO_MANY_VALUES: Final = f"it has more than {VALUES_MAX} values"
+_LARGE_FORECAST: Final = f"it has more than {SMALL_VALUES_MAX} values, with a forecast or a long list"
+
+_QUARTER_S: Final = 900
+_UNIX_S: Final = range(1_710_000_000, 4_000_000_000, _QUARTER_S)
+"""The quarters of an hour from 2024 to 2096."""
+
+_ROUND_TIME: Final = re.compile(
+    r"\d{4}-\d\d-\d\d(?:\Z|(?=\.)|[T ]\d\d:(?:00|15|30|45)(?::00|(?!:)))", re.ASCII
+)
+_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
+
+
+class MessageNumbers:
+    """The leaves of a message that hold numbers. Past the limit, it keeps only those that discovery names."""
+
+    __slots__ = ("_excess", "_excess_count", "optional", "required")
+
+    def __init__(self) -> None:
+        self.required: list[Leaf] = []
+        self.optional: list[Leaf] = []
+        """Each of the two takes one leaf more than VALUES_MAX, which shows that it is past the limit."""
+
+        self._excess: list[Leaf] = []
+        self._excess_count = 0
+
+    def add_excess(self, leaf: Leaf, *, is_named: bool) -> None:
+        """Take a leaf whose list is full."""
+        self._excess_count += 1
+        if is_named and len(self._excess) < VALUES_MAX:
+            self._excess.append(leaf)
+
+    def choose(
+        self, texts: list[Leaf], is_named: Callable[[Leaf], bool], found: ParsedMessage
+    ) -> Generator[None, None, list[Leaf]]:
+        """Return the leaves to store of a large message, and count the others. Raises MessageRefused."""
+        required, every = self.required, self.required + self.optional
+        is_forecast = yield from _is_forecast(every + texts)
+        if not is_forecast and len(every) <= VALUES_MAX:
+            return every
+        is_too_large = len(required) > VALUES_MAX
+        drops_tables = is_forecast and len(required) > SMALL_VALUES_MAX
+        named: list[Leaf] = []
+        plain: list[Leaf] = []
+        dropped: list[Leaf] = []
+        for leaf in every:
+            if is_named(leaf):
+                named.append(leaf)
+            elif is_too_large or leaf.is_optional or (drops_tables and _is_in_table(leaf)):
+                dropped.append(leaf)
+            else:
+                plain.append(leaf)
+            yield
+        kept = (named + self._excess + plain)[:VALUES_MAX]
+        reason = TOO_MANY_VALUES if is_too_large or not is_forecast else _LARGE_FORECAST
+        if required and not kept:
+            raise MessageRefused(reason)
+        if is_too_large:
+            remark = found.why_cut = f"{reason}, so only those that discovery names are stored"
+        else:
+            remark = f"the lists of the message are not stored: {reason}"
+        if count := len(every) + self._excess_count - len(kept):
+            first = dropped[0] if dropped else every[-1]
+            found.leave_out(left_out.REFUSED, first.path, first.value, remark, count)
+        return kept
+
+
+def _is_in_table(leaf: Leaf) -> bool:
+    """Return whether a leaf lies in a list, or in an object whose keys are times."""
+    return bool(leaf.list_length or _DATE.search(leaf.path))
+
+
+def _is_forecast(leaves: Iterable[Leaf]) -> Generator[None, None, bool]:
+    """Return whether a list is too long for one of devices, or lists or keys hold several round times."""
+    times: set[object] = set()
+    for count, leaf in enumerate(leaves, start=1):
+        if leaf.list_length > DEVICES_MAX:
+            return True
+        if match := _ROUND_TIME.search(leaf.path):
+            times.add(match[0])
+        elif leaf.list_length and _is_round_time(leaf.value):
+            times.add(leaf.value)
+        if len(times) >= ROUND_TIMES_MIN:
+            return True
+        if count % PARTS_PER_STEP == 0:
+            yield
+    return False
+
+
+def _is_round_time(value: object) -> bool:
+    """Return whether a value is a day or a quarter of an hour: as text, or in seconds or milliseconds since 1970."""
+    if isinstance(value, float):
+        return value.is_integer() and (
+            int(value) in _UNIX_S or (value % 1_000 == 0 and int(value) // 1_000 in _UNIX_S)
+        )
+    return isinstance(value, str) and _ROUND_TIME.match(value) is not None

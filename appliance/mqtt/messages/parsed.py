@@ -1,0 +1,75 @@
+"""The result of parsing an MQTT message: its values, and the parts that are left out."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from appliance.ingest.left_out import EXAMPLE_CHARACTERS_MAX
+from appliance.ingest.readings import Series
+
+EXAMPLES_MAX: Final = 200
+
+
+class MessageRefused(ValueError):
+    """A message that is set aside as a whole. The text says why."""
+
+
+class Naming(Enum):
+    """The source of the names of a message's series."""
+
+    TOPIC = auto()
+    DEVICE = auto()
+    """The payload names a device, which becomes further levels of a topic that others may use too."""
+
+    LINE = auto()
+    """The payload is line protocol, which can name any series."""
+
+
+class Value(NamedTuple):
+    """A reading. `time_ns` is None if the message names no usable time."""
+
+    series: Series
+    content: float | str
+    time_ns: int | None
+
+
+class Omission(NamedTuple):
+    """Parts of a message that are not stored, shown by the first. `reason` is one of ingest/left_out.py."""
+
+    reason: str
+    path: str
+    text: str
+    remark: str
+    part_count: int
+
+
+@dataclass(slots=True)
+class ParsedMessage:
+    """The values of a message, the number of its other parts by reason, and the first EXAMPLES_MAX of these."""
+
+    values: list[Value] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)
+    omissions: list[Omission] = field(default_factory=list)
+    identifiers: list[tuple[str, str]] = field(default_factory=list)
+    """Paths and values that name the sender, and are no part of the sensor's name."""
+
+    ahead_ns: int | None = None
+    """The time that the message names, if that is not used because it is ahead."""
+
+    naming: Naming = Naming.TOPIC
+    why_cut: str = ""
+    """The reason why only the numbers that discovery names are kept, or an empty text."""
+
+    def leave_out(self, reason: str, path: str, value: object, remark: str, count: int = 1) -> None:
+        self.counts[reason] += count
+        if len(self.omissions) < EXAMPLES_MAX:
+            text = repr(value).removesuffix(".0") if isinstance(value, float) else str(value)
+            self.omissions.append(Omission(reason, _example(path), _example(text), remark, count))
+
+
+def _example(text: str) -> str:
+    """Return the beginning of a text, without the lone surrogates that JSON allows and UTF-8 does not."""
+    return text[:EXAMPLE_CHARACTERS_MAX].encode(errors="backslashreplace").decode()
