@@ -8,6 +8,7 @@ the cluster. Loop thread only.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import lru_cache
 from itertools import takewhile
 from typing import Final
 
@@ -15,7 +16,8 @@ from appliance import features, limits
 from appliance.ingest.readings import Row, Series
 from appliance.mqtt.feed_store import FeedStore
 from appliance.mqtt.message import Publication, Steps
-from appliance.mqtt.messages.reader import VALUES_PER_STEP, Naming, ParsedMessage, Value, series_at
+from appliance.mqtt.messages.parsed import Naming, ParsedMessage, Value
+from appliance.mqtt.messages.reader import VALUES_PER_STEP, series_at
 from appliance.mqtt.messages.scope import PublishScope, Refuse, scope_of
 from appliance.names.spelling import kept_name
 from appliance.node.runtime import Node
@@ -25,6 +27,8 @@ from appliance.state.descriptions.layer import EMPTY
 FOREIGN: Final = "is fed from outside the user's filters"
 FULL: Final = "would be new, and the record of the topics that feed series is full"
 
+AGES_REMEMBERED_MAX: Final = 10_000
+
 
 class Feeds:
     def __init__(self, node: Node, exists: Callable[[Series], bool], refuse: Refuse) -> None:
@@ -33,19 +37,30 @@ class Feeds:
         self._exists = exists
         self._refuse = refuse
         self._store = FeedStore(node, exists)
+        self._was_old = lru_cache(AGES_REMEMBERED_MAX)(self._is_old)
+        """`_is_old` for each value of a topic. An answer that is out of date costs only a needless feed."""
+
         self.planned: dict[Series, str] = {}
         """The feeds that the series of the present message get, if their values are stored."""
 
     def allowed(self, found: ParsedMessage, message: Publication) -> Steps[list[Value]]:
         """Return the values that the publisher may write, and plan the feeds of their series."""
         state, topic, naming = self._node.state, message.topic, found.naming
-        if naming is Naming.TOPIC and self._store.is_empty and not state.descriptions.feeds.first_ref:
+        is_topic, has_old = naming is Naming.TOPIC, bool(state.descriptions.feeds.first_ref)
+        if is_topic and not has_old and self._store.is_empty:
             return found.values
         scope = scope_of(state, message.limited_user)
         allowed = []
         for count, value in enumerate(found.values, start=1):
             series = kept_name(state.keeps_spelling, *value.series)
-            if scope and (reason := self._refusal(series, topic, naming, scope)):
+            feed = self._store.feed_of(series)
+            if feed:
+                is_settled = feed == topic and "@" not in series[1]
+            else:
+                is_settled = is_topic and not (has_old and self._was_old(series))
+            if is_settled:
+                allowed.append(value)
+            elif scope and (reason := self._refusal(series, topic, naming, scope)):
                 self._refuse(scope.user, "/".join(series), reason)
             else:
                 allowed.append(value)
@@ -71,7 +86,7 @@ class Feeds:
         if not self._exists(series):
             return "" if self._store.fits(series, topic, limits.FEEDS_BYTES_MAX) else FULL
         feed = self._store.feed_of(series)
-        is_allowed = scope.covers(feed) if feed else self._may_adopt(series, naming, scope.user)
+        is_allowed = scope.covers(feed) if feed else self._may_adopt(series, naming)
         return "" if is_allowed else FOREIGN
 
     def _next_feed(self, series: Series, topic: str, naming: Naming, scope: PublishScope | None) -> str:
@@ -84,33 +99,26 @@ class Feeds:
             # A user's own topics need no common filter, which might be wider than each of the user's.
             wider = feed if scope and scope.covers(feed) else common_filter(feed, topic)
             return "" if wider == feed else wider
-        if feed:
-            is_needed = True
-        elif naming is Naming.TOPIC:
-            # A line could adopt an old series whose name does not look like a topic.
-            is_needed = not _is_like_topic(series) and self._is_old(series)
+        if naming is Naming.TOPIC:
+            # Without a feed, a line could adopt an old series.
+            is_needed = self._is_old(series)
         else:
-            is_needed = not self._exists(series) or self._may_adopt(
-                series, naming, scope.user if scope else ""
-            )
+            is_needed = not self._exists(series) or self._may_adopt(series, naming)
         # Limited users cannot write without feeds, so the others leave them half of the table.
-        bytes_max = limits.FEEDS_BYTES_MAX // (1 if scope or feed else 2)
-        is_recorded = is_needed and (bool(feed) or self._store.fits(series, topic, bytes_max))
+        bytes_max = limits.FEEDS_BYTES_MAX // (1 if scope and naming is not Naming.TOPIC else 2)
+        is_recorded = feed or (is_needed and self._store.fits(series, topic, bytes_max))
         return common_filter(topic, topic) if is_recorded else ""
 
     def _is_old(self, series: Series) -> bool:
-        """Return whether a series is older than the table of feeds, and no line by HTTP has written to it."""
+        """Return whether a series is older than the table of feeds."""
         state = self._node.state
-        first_ref = state.descriptions.feeds.first_ref
-        if not first_ref:
-            return False
         found = [each for is_text in (False, True) if (each := state.find_series(*series, is_text=is_text))]
-        return bool(found) and all(each.series_ref < first_ref and not each.packed_origins for each in found)
+        return bool(found) and all(each.series_ref < state.descriptions.feeds.first_ref for each in found)
 
-    def _may_adopt(self, series: Series, naming: Naming, user: str) -> bool:
+    def _may_adopt(self, series: Series, naming: Naming) -> bool:
         """Return whether a series without a feed may be the sender's own from before the upgrade.
 
-        Nothing says who fed it, so the first sender gets it, unless there is a sign that it is named after a topic.
+        Nothing says who fed it, so the first sender gets it, unless a retained or a discovery message shows its topic.
         """
         state = self._node.state
         topics = series[0], "/".join(series)
@@ -118,18 +126,7 @@ class Feeds:
             retained_key(each) in state.broker.retained.sizes for each in topics
         ):
             return False
-        if naming is Naming.DEVICE:
-            return True
-        if _is_like_topic(series) or state.descriptions.discovery.of_series(series) is not EMPTY:
-            return False
-        own_level = f"{series[0].partition('/')[0]}/"
-        others = [
-            each
-            for other in state.settings.users.values()
-            for each in other.publish
-            if other.name != user and f"{each}/".startswith(own_level)
-        ]
-        return not user or not PublishScope("", others).covers_name(series)
+        return naming is Naming.DEVICE or state.descriptions.discovery.of_series(series) is EMPTY
 
 
 def common_filter(one: str, other: str) -> str:
@@ -142,8 +139,3 @@ def common_filter(one: str, other: str) -> str:
     if len(joined) > limits.FEED_FILTER_BYTES_MAX:
         joined = joined[: joined.rfind(b"/", 0, limits.FEED_FILTER_BYTES_MAX - 1) + 1] + b"#"
     return joined.decode()
-
-
-def _is_like_topic(series: Series) -> bool:
-    """Return whether the sensor has levels, and no tags of a line."""
-    return "/" in series[0] and "=" not in series[0]

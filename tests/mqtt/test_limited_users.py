@@ -20,6 +20,7 @@ from appliance.state.descriptions.feeds import feed_bytes
 from appliance.state.operations import delete_series, raise_feature_level
 from appliance.state.settings.operations import delete_user, put_users
 from appliance.state.settings.values import MqttUser
+from tests.ingest.influx.server import Server
 from tests.memory_node import memory_node, until
 from tests.mqtt.broker.codec import client_packets as wire
 from tests.mqtt.broker.sessions.rig import Will, connect_packet
@@ -94,8 +95,7 @@ async def test_a_line_changes_no_series_of_another_topic(when: str, fed, forged,
         assert await house.send("", *fed)
     if when == "after the upgrade":
         house.upgrade()
-        if fed != FREEZER:
-            assert await house.send("", *fed)
+        assert await house.send("", *fed)
     elif when == "after a move":
         house.move()
     before = list(house.node.state.latest("", "", include_text=True))
@@ -121,6 +121,8 @@ async def test_a_payload_that_names_a_device_changes_no_series_of_another_topic(
         ("telegraf", "telegraf/pi/cpu", CPU),
         ("telegraf", "telegraf/pi/disk", "disk,host=pi,path=/boot/firmware free=3"),
         ("wall", "wall/log", "t,sensor=wall/inside value=3"),
+        ("wall", "wall/log", "t,sensor=garden/bed value=3"),
+        ("wall", "wall/log", "t,sensor=telegraf/bed value=3"),
         ("radio", "rtl_433/pi/events", {"model": "Nexus", "id": 42, "t": 3}),
         ("radio", "meters", {"meter": "izar", "id": "2124244d", "total": 3}),
     ],
@@ -155,17 +157,35 @@ async def test_a_user_loses_a_series_once_another_topic_feeds_it(fed: tuple[str,
     assert not await house.send("wall", "wall/log", "t,sensor=shed value=7")
 
 
-@pytest.mark.parametrize("sign", ["none", "a filter", "discovery", "a retained message"])
-async def test_an_old_series_is_adopted_unless_something_names_its_topic(sign: str) -> None:
+@pytest.mark.parametrize("sign", ["none", "discovery", "a retained message"])
+async def test_an_old_series_is_adopted_unless_a_message_shows_its_topic(sign: str) -> None:
     house = House(features.SERIES_FEEDS - 1)
-    sensor = "meters" if sign == "a filter" else "shed"
-    await house.send("", f"{sensor}/gas", "4")
+    await house.send("", "shed/gas", "4")
     if sign == "discovery":
         await house.send("", OTHER, {"stat_t": "shed/gas"})
     elif sign == "a retained message":
         house.node.state.broker.retained.put(retained_key("shed/gas"), b"4", 1)
     house.upgrade()
-    assert await house.send("wall", "wall/log", f"gas,sensor={sensor} value=7") is (sign == "none")
+    assert await house.send("wall", "wall/log", "gas,sensor=shed value=7") is (sign == "none")
+
+
+async def test_a_user_loses_an_adopted_series_once_its_topic_sends() -> None:
+    house = House(features.SERIES_FEEDS - 1)
+    forged = "wall", "wall/log", "t,sensor=zigbee2mqtt/Freezer value=7"
+    await house.send("", *FREEZER)
+    house.upgrade()
+    assert await house.send(*forged)
+    assert await house.send("", *FREEZER)
+    assert not await house.send(*forged)
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+async def test_a_user_goes_on_with_a_series_of_http_only_if_that_is_old(is_old: bool) -> None:
+    house = House(features.SERIES_FEEDS - is_old)
+    await Server(house.node).write(CPU)
+    assert house.node.state.find_series("pi", "cpu.usage").packed_origins
+    house.upgrade()
+    assert await house.send("telegraf", "telegraf/pi/cpu", CPU) is is_old
 
 
 async def test_below_its_level_a_line_writes_anywhere_and_no_feed_is_stored() -> None:
