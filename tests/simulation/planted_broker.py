@@ -97,6 +97,5 @@ BROKER_BUGS: Final[dict[Plant, str]] = {
     packet_ids_not_stored: "broker_once",
     repeated_operation_applied: "broker_once",
     wills_of_a_replaced_node: "broker_will",
-    no_overlay: "broker_retained",
-    lone_retained_dropped: "broker_retained",
 }
+"""The bugs that a few seeds find. The others need a longer outage, which the scripts of test_alone.py make."""

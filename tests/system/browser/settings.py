@@ -108,7 +108,7 @@ def credentials(tour: Tour) -> None:
         page.get_by_label("Keep working with one node left").uncheck()
         press(page, "Save")
         expect(part(page, "MQTT")).to_contain_text("No message is acknowledged.")
-        press(page, "Set the discovery prefix")
+        page.get_by_role("button", name="Set the discovery prefix").tap()
         page.get_by_label("Another prefix").fill("home/ha")
         tour.shoot(page, "settings-discovery-phone")
         press(page, "Save")
