@@ -42,6 +42,6 @@ def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, plant: Plant) -
 
 
 def test_a_node_without_a_majority_does_not_repeat_a_completed_message_of_qos_2() -> None:
-    """In seed 12156 such a node serves from an outdated state, in which the message is still in flight."""
+    """In seed 12156 such a node serves from an outdated state, with packet ids that are stale."""
     for _, summary in run_swarm([Plan(12156, has_broker=True)], jobs=1):
         assert not summary.failures, summary.failures

@@ -272,6 +272,7 @@ class World:
         self.faults.end()
         for copy in self.copies:
             copy.crash()
+            copy.is_gone = True
         for client in self.clients:
             client.is_stopped = True
         if self.alarms is not None:

@@ -32,7 +32,7 @@ class BrokerChecker(Checker):
         self._sent: list[Sent] = []
         self._acknowledged: list[Sent] = []
         self._acknowledged_alone: list[tuple[Sent, Machine]] = []
-        self._takers: dict[int, list[Callable[[], bool]]] = {}
+        self._takers: dict[int, list[tuple[Machine, Callable[[], bool]]]] = {}
         self._merged_at: dict[int, list[int]] = {}
         self._stored_at: dict[int, list[int]] = {}
         self._retained_at: dict[int, list[int]] = {}
@@ -104,11 +104,11 @@ class BrokerChecker(Checker):
 
     def taken(self, number: int, process: Process, time_ns: int, has_waived: Callable[[], bool]) -> None:
         """Note that a broker has made a reading of a message. has_waived: whether it has acknowledged alone."""
-        self._takers.setdefault(number, []).append(has_waived)
+        self._takers.setdefault(number, []).append((process.machine, has_waived))
         self.order.note_taken(self._sent[number], process, time_ns)
 
     def _is_taken_alone(self, number: int) -> bool:
-        return any(has_waived() for has_waived in self._takers.get(number, ()))
+        return any(has_waived() for _, has_waived in self._takers.get(number, ()))
 
     def retained_in_log(self, process: Process) -> dict[str, set[int | None]]:
         """Return for each topic the values that a committed entry in the log of a node has replaced."""
@@ -157,9 +157,11 @@ class BrokerChecker(Checker):
 
     def acknowledged(self, sent: Sent, process: Process, *, is_alone: bool) -> None:
         """Note an acknowledgement. One of a node that acknowledges alone promises no queue, and needs that node."""
-        if is_alone:
+        machine, has_waived = self._takers.get(sent.number, [(process.machine, bool)])[-1]
+        # With QoS 2, the next node only confirms that the one before has taken the message.
+        if is_alone or has_waived():
             self.counts["acknowledged_alone"] += sent.number not in self._stored_at
-            self._acknowledged_alone.append((sent, process.machine))
+            self._acknowledged_alone.append((sent, machine))
             return
         self.counts[f"acknowledged_qos_{sent.qos}"] += 1
         self._acknowledged.append(sent)

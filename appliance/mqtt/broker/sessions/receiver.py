@@ -53,6 +53,8 @@ class PublishReceiver:
         self._unanswered_count = 0
         self._is_withholding = False
         self.alias_bytes = 0
+        # Between two connections, the client may have sent their messages to a node that has stored the ids.
+        session.volatile_ids.clear()
         self.replay = BridgeReplay(connect, parts.retained, parts.clock)
 
     @property
@@ -73,7 +75,9 @@ class PublishReceiver:
         parts.counts.received += 1
         is_new = not (packet.retain and self.replay.repeats(message))
         if qos == 2 and packet.packet_id in session.held_ids:
-            self._answer_when_durable(encode.pubrec(self._version, packet.packet_id))
+            # A stored id may be stale. Only a commit proves that this is a repeat, and not a new message.
+            kind = ItemKind.PACKET_ID if session.number else ItemKind.AT_LEAST_ONCE
+            self._answer_when_durable(encode.pubrec(self._version, packet.packet_id), kind=kind)
         elif not session.rights.may_publish(topic):
             self._refuse(packet, topic, Refusal.NOT_AUTHORIZED, ReasonCode.NOT_AUTHORIZED)
         elif not qos:
@@ -89,7 +93,11 @@ class PublishReceiver:
                 parts.router.route(message, session, has_readings=False)
         else:
             self._unanswered_count += 1
-            changes = parts.registry.hold_id(session, packet.packet_id) if qos == 2 else ()
+            changes = (
+                parts.registry.hold_id(session, packet.packet_id, is_first_try=not packet.dup)
+                if qos == 2
+                else ()
+            )
             on_durable = partial(self._acknowledge, qos, packet.packet_id)
             parts.router.route(message, session, changes=changes, has_readings=is_new, on_durable=on_durable)
 

@@ -127,13 +127,15 @@ class SessionRegistry:
     def can_hold_id(self) -> bool:
         return self._held_count < self._bounds.held_ids_max
 
-    def hold_id(self, session: ClientSession, packet_id: int) -> list[BrokerChange]:
+    def hold_id(
+        self, session: ClientSession, packet_id: int, *, is_first_try: bool = False
+    ) -> list[BrokerChange]:
         """Note a new message with QoS 2 from a client. Return the change, if the session is persistent."""
         session.held_ids.add(packet_id)
         self._held_count += 1
         if not session.number:
             return []
-        if self._commits.acknowledges_alone:
+        if is_first_try and self._commits.acknowledges_alone:
             session.volatile_ids.add(packet_id)
             return []
         return [BrokerChange(hold_id=MqttPacketId(session=session.number, packet_id=packet_id))]

@@ -120,7 +120,7 @@ class ClientSession:
 
         self.volatile_bytes = 0
         self.volatile_ids: set[int] = set()
-        """The packet ids that are held since the node acknowledged alone. The durable state does not have them."""
+        """The packet ids of this connection that were taken alone, at their first try. No other node has them."""
 
         self.held_ids: set[int] = set()
         """The packet ids of the client's messages with QoS 2 that wait for their PUBREL."""
