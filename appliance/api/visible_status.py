@@ -15,7 +15,9 @@ from raftberry.v1 import cluster_pb2
 
 PUBLIC_PROBLEMS: Final = frozenset(
     {
+        "backup",
         "broker_alone",
+        "broker_port_closed",
         "clock_not_set",
         "clock_off",
         "devices_port_closed",
@@ -33,6 +35,8 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "retention_held",
         "shared_address",
         "snapshot_failed",
+        "source_not_on_leader",
+        "source_settings_differ",
         "spool_damaged",
         "spool_failed",
         "spool_full",
@@ -41,7 +45,7 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "two_clusters",
     }
 )
-"""The codes of the problems whose texts name only nodes, their addresses and their figures."""
+"""The codes of the problems whose texts name only nodes, and their addresses, files and figures."""
 
 PUBLIC_TEXT_FIELDS: Final = frozenset(
     {

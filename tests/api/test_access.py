@@ -279,6 +279,13 @@ async def test_a_problem_that_is_not_listed_shows_a_limited_token_only_its_code(
     assert ("cellar" in str(whole)) is sees_names
 
 
+async def test_a_limited_token_can_monitor_backups_and_ports(secured: Api) -> None:
+    problems = [Problem("backup", "no fresh backup"), Problem("broker_port_closed", "port 1883 is in use")]
+    with patch.object(secured.node, "status", return_value=with_problems(secured.node.status(), problems)):
+        status = await secured.using("writer").call(GET_STATUS)
+    assert status.alarms == [one.text for one in problems]
+
+
 async def test_a_field_of_the_status_that_is_not_listed_is_hidden_from_a_limited_token(secured: Api) -> None:
     with patch.object(visible_status, "PUBLIC_TEXT_FIELDS", visible_status.PUBLIC_TEXT_FIELDS - {"leader"}):
         limited, whole = [await secured.using(token).call(GET_STATUS) for token in ("writer", "wall")]
