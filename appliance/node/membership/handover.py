@@ -46,9 +46,9 @@ class Handover:
         """Refuse a transfer that waiting would not help, or that would stop all writes. Raises ConditionFailed."""
         node = self._node
         voters = {member.name: member.member_id for member in node.members.values() if member.is_voter}
-        if len(voters) == 1:
+        if len(node.members) == 1 and target not in voters:
             raise ConditionFailed(
-                f"{next(iter(voters))} is the only node that can lead: nothing was changed; "
+                f"{node.me.name} is the only node that can lead: nothing was changed; "
                 "`sudo raftberry invite` adds another"
             )
         leader = node.engine.leader

@@ -50,6 +50,19 @@ def test_a_leader_with_a_full_disk_hands_over_to_the_majority_with_space() -> No
         submit(made, made.leader, write([1], [1.0]))
 
 
+def test_the_leader_stays_while_all_disks_are_full() -> None:
+    with cluster() as made:
+        leader = made.elect()
+        made.run_for(15_000)
+        for machine in (leader, *made.followers):
+            machine.core.housekeeping.disk_has(0)
+        # Reports of space that are older than the full disks may still move the leadership.
+        made.run_for(25_000)
+        term = made.leader.core.engine.term
+        made.run_for(45_000)
+        assert made.leader.core.engine.term == term
+
+
 def test_a_full_follower_is_no_target_of_a_transfer() -> None:
     with cluster() as made:
         leader = made.elect()
