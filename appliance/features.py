@@ -82,6 +82,9 @@ IGNORE_RULES: Final = 12
 BOUNDED_SUMS: Final = 12
 """Origins, labels, the globs of tokens and time zones have a limit on their total."""
 
+COUNTED_DELETES: Final = 12
+"""A delete of a span is refused after another that it has not seen: see tsdb/series/delete_counts.py."""
+
 PAGE_KEYS: Final = 12
 """A login may need a secret of the page beside its cookie: see state/logins.py."""
 

@@ -1,9 +1,8 @@
 """Deletes readings in a span of time: reads which readings of each series remain, then builds the operation.
 
 The state machine cannot look that up when it applies the operation: see tsdb/series/span_deletes.py. Invariant: a
-series' readings are counted before the remaining ones are read. So after a write in between, the operation is refused
-and built again. Another delete in between changes no count, so the ends that an operation has set are read again
-afterwards, and corrected if they are gone.
+series' readings and deletes are counted before the remaining readings are read. So after a write or another delete in
+between, the operation is refused and built again.
 """
 
 from __future__ import annotations
@@ -15,6 +14,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
+from appliance import features
 from appliance.api.slices import in_slices, unchanged
 from appliance.errors import ConditionFailed
 from appliance.model import TEXT_TYPE, Position
@@ -90,44 +90,12 @@ async def _spans(node: AnyNode, sensor: str, metric: str, span: Span) -> list[tu
 
 async def _delete(node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None) -> int:
     """Delete the readings and return their number."""
-    count, kept = await _commit(node, info, span, deadline_ns=deadline_ns)
-    while kept is not None and (empty := await _deleted_end(node, info, kept)):
-        _, kept = await _commit(node, info, empty, deadline_ns=deadline_ns, is_correction=True)
-    return count
-
-
-async def _deleted_end(node: AnyNode, info: SeriesInfo, kept: command_pb2.ReadingEnds) -> Span | None:
-    """Return an empty span around an end of the series that came from `kept`, but whose reading is gone."""
-    found = _current(node, info)
-    if found is None:
-        return None
-    for end, kept_end, span in (
-        (found.last_time, kept.last_unix_nano, Span(kept.last_unix_nano, TIME_MAX)),
-        (found.first_time, kept.first_unix_nano, Span(kept.first_unix_nano, kept.first_unix_nano)),
-    ):
-        if end == kept_end and not await _count(node, info, span):
-            return span
-    return None
-
-
-def _current(node: AnyNode, info: SeriesInfo) -> SeriesInfo | None:
-    is_text = info.value_type is TEXT_TYPE
-    of_name = node.state.series(info.sensor, info.metric, include_text=is_text)
-    return next((one for one in of_name if (one.value_type is TEXT_TYPE) == is_text), None)
-
-
-async def _commit(
-    node: AnyNode, info: SeriesInfo, span: Span, *, deadline_ns: int | None, is_correction: bool = False
-) -> tuple[int, command_pb2.ReadingEnds | None]:
-    """Commit the delete. Return the number of its readings, and the ends that it has set, if any.
-
-    A correction only sets the ends, so it is left out if the span has readings.
-    """
     is_text = info.value_type is TEXT_TYPE
     for tries_left in reversed(range(TRIES_MAX)):
-        found = _current(node, info)
+        of_name = node.state.series(info.sensor, info.metric, include_text=is_text)
+        found = next((one for one in of_name if (one.value_type is TEXT_TYPE) == is_text), None)
         if found is None or found.first_time is None or found.last_time is None:
-            return 0, None
+            return 0
         operation = command_pb2.DeleteReadings(
             sensor=info.sensor,
             metric=info.metric,
@@ -136,9 +104,11 @@ async def _commit(
             reading_count=found.reading_count,
             is_text=is_text,
         )
+        if node.state.feature_level >= features.COUNTED_DELETES:
+            operation.delete_count = node.state.delete_count(info.sensor, info.metric)
         count = await _count(node, info, span)
-        if bool(count) == is_correction:
-            return 0, None
+        if not count:
+            return 0
         before = await _end(node, info, None, span.first, descending=False) if span.first > TIME_MIN else None
         after = await _end(node, info, span.last + 1, None, descending=True) if span.last < TIME_MAX else None
         first = before or (await _end(node, info, span.last + 1, None, descending=False) if after else None)
@@ -156,7 +126,7 @@ async def _commit(
             if not tries_left:
                 raise
         else:
-            return count, operation.kept if operation.HasField("kept") else None
+            return count
     raise AssertionError("the last try returns or raises")
 
 

@@ -18,15 +18,18 @@ from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.records import stored_instance
 from appliance.state.configuration import CONFIGURATION_KEY, decode_record, encode_record
 from appliance.state.layouts import (
+    DELETES_KEY,
     FEATURES_KEY,
     STATE_KEY,
     Meta,
+    decode_deletes,
     decode_features,
     decode_key,
     decode_member,
     decode_meta,
     decode_outcome,
     decode_producer,
+    encode_deletes,
     encode_features,
     encode_key,
     encode_member,
@@ -176,6 +179,8 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
     deletes.extend(("settings", key) for key in setting_deletes)
     if tables.feature_level > features.FIRST:
         puts.append(("meta", FEATURES_KEY, encode_features(tables.feature_level)))
+    if counters := series.delete_counts.stored():
+        puts.append(("meta", DELETES_KEY, encode_deletes(counters)))
     policy_puts, policy_deletes = tables.retention.policies.take_changes()
     puts.extend(("policies", key, record) for key, record in policy_puts)
     deletes.extend(("policies", key) for key in policy_deletes)
@@ -236,6 +241,8 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     tables.producers.uses = meta.producer_uses
     if (record := reader.get("meta", FEATURES_KEY)) is not None:
         tables.feature_level = decode_features(record)
+    if (record := reader.get("meta", DELETES_KEY)) is not None:
+        tables.series.delete_counts.counters = decode_deletes(record)
     members = tuple(decode_member(key, value) for key, value in reader.scan("members"))
     tables.configuration = decode_record(reader.get("meta", CONFIGURATION_KEY), members)
     for key, value in reader.scan("keys"):

@@ -118,6 +118,7 @@ def begin_hash(tables: Tables, reader: StoreReader) -> PreparedHash:
             tables.elapsed_ns,
             tables.series.next_ref,
             tables.producers.uses,
+            *tables.series.delete_counts.stored(),
             len(tables.configuration.members),
             len(tables.keys.records),
             len(tables.producers.records),

@@ -6,6 +6,7 @@ Big-endian, without padding; the first byte of each value is its format, 1 but w
     meta       'state'                        >QQQQ revision, elapsed ns, next series ref, producer uses; format 2:
                                               series stats stand in `facts`, see tsdb/format/stats.py
                'features'                     >H feature level; no record: 1
+               'deletes'                      32 >Q counters of deleted spans; no record: all 0
     members    >Q member id                   >QB number, 1 voter or 2 promotable or 0; text name, address
     producers  producer id                    >QQHB highest, used, details, has results; 129 bytes of bits;
                                               details indexes >Q, then fingerprints >I, then results >Q
@@ -33,9 +34,11 @@ from appliance.state.producers import DETAILS_MAX, Producer
 from appliance.state.results import EntryOutcome, KeyChange, KeyRecord
 from appliance.tsdb.encoding.fields import FORMAT, Cursor, check_countable, decode, encode_text
 from appliance.tsdb.format.ids import decode_id
+from appliance.tsdb.series.delete_counts import COUNTERS
 
 STATE_KEY: Final = b"state"
 FEATURES_KEY: Final = b"features"
+DELETES_KEY: Final = b"deletes"
 
 _FORMAT: Final = bytes([FORMAT])
 _META: Final = struct.Struct(">QQQQ")
@@ -47,6 +50,7 @@ _CHANGE: Final = struct.Struct(">IIQQQ")
 _META_WITH_STATS: Final = 2
 _PRODUCER_WITH_SUBJECTS: Final = 2
 _LEVEL: Final = struct.Struct(">H")
+_DELETES: Final = struct.Struct(f">{COUNTERS}Q")
 _ORDINAL: Final = struct.Struct(">I")
 
 _BITS_BYTES: Final = limits.PRODUCER_WINDOW // 8 + 1
@@ -85,6 +89,19 @@ def encode_features(level: int) -> bytes:
 
 def decode_features(record: bytes) -> int:
     return decode("meta", FEATURES_KEY, record, lambda cursor: cursor.unpack(_LEVEL)[0])
+
+
+def encode_deletes(counters: tuple[int, ...]) -> bytes:
+    return _FORMAT + _DELETES.pack(*counters)
+
+
+def decode_deletes(record: bytes) -> list[int]:
+    def read(cursor: Cursor) -> list[int]:
+        counters = list(cursor.unpack(_DELETES))
+        check_countable(*counters)
+        return counters
+
+    return decode("meta", DELETES_KEY, record, read)
 
 
 def encode_member(member: Member) -> bytes:

@@ -85,6 +85,10 @@ class StateReads:
         """A value that changes whenever a series is created or deleted: the number of series and the next ref."""
         return self._tables.series.count, self._tables.series.next_ref
 
+    def delete_count(self, sensor: str, metric: str) -> int:
+        """Return a number that rises whenever a span of this series is deleted."""
+        return self._tables.series.delete_counts.count_of(sensor, metric)
+
     @property
     def reading_count(self) -> int:
         return self._tables.series.reading_count

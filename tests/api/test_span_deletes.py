@@ -6,12 +6,13 @@ import asyncio
 
 import pytest
 
+from appliance import features
 from appliance.api.span_deletes import TRIES_MAX, delete_span
 from appliance.errors import ConditionFailed
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets
 from appliance.tsdb.encoding.chunks import Span
-from tests.memory_node import MemoryNode
+from tests.memory_node import MemoryNode, memory_node
 from tests.state.fakes import write
 
 HOUR = 3_600_000_000_000
@@ -92,6 +93,16 @@ async def test_deletes_at_once_leave_the_ends_of_the_readings_that_stay(
     assert ends == ([(left[0], left[-1])] if left else [])
     latest = node.state.latest("s", "m", include_text=True)
     assert [one.value for one in latest] == [readings[at] for at in left[-1:]]
+
+
+@pytest.mark.parametrize(
+    ("level", "count"), [(features.COUNTED_DELETES - 1, 0), (features.COUNTED_DELETES, 1)]
+)
+async def test_deletes_are_counted_only_from_their_level(level: int, count: int) -> None:
+    async with memory_node(level=level) as node:
+        await node.commit(write([1, 5, 9], [1.0, 5.0, 9.0]))
+        await delete_span(node, "s", "m", Span(9, 9), deadline_ns=None)
+        assert (await times(node, "m"), node.state.delete_count("s", "m")) == ([1, 5], count)
 
 
 async def test_all_series_are_listed_once_however_many_match(

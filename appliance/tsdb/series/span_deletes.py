@@ -1,8 +1,8 @@
 """Deletes of a series' readings in a span of time.
 
 `apply` sees memory only, so it cannot look up what stays. The member that forms the operation reads that, and says how
-many readings the series had then. Invariant: if the span has the first or the last reading and the series was written
-to meanwhile, nothing is deleted, on every node. Loop thread only.
+many readings and deletes the series had then. Invariant: if the span has the first or the last reading and one of these
+counts has changed meanwhile, nothing is deleted, on every node. Loop thread only.
 """
 
 from __future__ import annotations
@@ -33,17 +33,27 @@ def delete_readings(table: SeriesTable, delete: command_pb2.DeleteReadings) -> N
     if series is None or series.value_type is None or not span.meets(series.first_time, series.last_time):
         return
     ends = Ends(series.first_time, series.last_time, series.stats.last_bits[series.row])
+    is_counted = delete.HasField("delete_count")
+    is_left_empty = False
     if any(span.first <= end <= span.last for end in ends[:2]):
         if series.reading_count != delete.reading_count:
             raise ConditionFailed(
                 f"series {series.name} was written to meanwhile: nothing was deleted; delete again"
             )
-        if not delete.HasField("kept"):
-            table.delete(series)
-            return
-        kept = delete.kept
-        ends = Ends(kept.first_unix_nano, kept.last_unix_nano, _last_bits(table, series, kept))
-    table.drop_span(series, span, ends)
+        if is_counted and delete.delete_count != table.delete_counts.count_of(delete.sensor, delete.metric):
+            raise ConditionFailed(
+                f"another delete came before that of series {series.name}: nothing was deleted; delete again"
+            )
+        is_left_empty = not delete.HasField("kept")
+        if not is_left_empty:
+            kept = delete.kept
+            ends = Ends(kept.first_unix_nano, kept.last_unix_nano, _last_bits(table, series, kept))
+    if is_counted:
+        table.delete_counts.add(delete.sensor, delete.metric)
+    if is_left_empty:
+        table.delete(series)
+    else:
+        table.drop_span(series, span, ends)
 
 
 def _last_bits(table: SeriesTable, series: Series, kept: command_pb2.ReadingEnds) -> int:

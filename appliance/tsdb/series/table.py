@@ -26,6 +26,7 @@ from appliance.tsdb.head import CHUNK_READINGS_MIN, Bits, bits_of
 from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.capture import Found, FoundSeries, SeriesCapture
+from appliance.tsdb.series.delete_counts import DeleteCounts
 from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.name_index import NameIndex
 from appliance.tsdb.series.present_readings import PresentReadings
@@ -96,6 +97,7 @@ class SeriesTable:
         """An object that is replaced whenever a series is deleted. Until then, series ids stay valid."""
 
         self.present = PresentReadings(self.stats)
+        self.delete_counts = DeleteCounts()
         self.next_ref = 1
         self.reading_count = 0
         self.stored = Stored()

@@ -8,6 +8,7 @@ import pytest
 from appliance import features
 from appliance.errors import ConditionFailed, InvalidArgument
 from appliance.model import Verdict
+from appliance.state.layouts import DELETES_KEY
 from appliance.state.operations import raise_feature_level
 from appliance.tsdb.query.spec import QuerySpec
 from raftberry.internal.v1 import command_pb2
@@ -54,6 +55,18 @@ def test_a_span_is_deleted_and_readings_written_into_it_later_stay(node: Cluster
     assert readings(node) == {10: 1.0, 20: 9.0, 40: 4.0}
     node.restart()
     assert readings(node) == {10: 1.0, 20: 9.0, 40: 4.0}
+
+
+def test_a_delete_that_missed_another_is_refused_also_after_a_restart(node: Cluster) -> None:
+    middle, last = delete(30, 30), delete(40, 40, count=4, kept=(10, 30, 3.0))
+    middle.delete_readings.delete_count = last.delete_readings.delete_count = 0
+    node.apply(middle)
+    node.checkpoint()
+    node.restart()
+    node.apply(last)
+    assert readings(node) == {10: 1.0, 20: 2.0, 40: 4.0}
+    golden = b"\x01" + bytes(159) + b"\x01" + bytes(96)
+    assert node.store.reader().get("meta", DELETES_KEY) == golden
 
 
 def test_the_latest_reading_is_the_last_that_stays(node: Cluster) -> None:
