@@ -6,7 +6,7 @@ taken a whole tick, so that a missing majority stops no more than the topics wit
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterator
 
 from appliance.mqtt.broker.sessions.session import DeliveryPhase, QueuePlace
@@ -24,7 +24,7 @@ class SendOrder:
         self._lines: dict[str, deque[QueuePlace]] = {}
         """The places that wait: in one line with an empty key, or in a line for each topic."""
 
-        self._due: set[str] = set()
+        self._due: OrderedDict[str, None] = OrderedDict()
         """The keys of the lines whose first place may be free to go."""
 
         self._is_by_topic = False
@@ -46,18 +46,18 @@ class SendOrder:
     def note_change(self, place: QueuePlace) -> None:
         """Note that a place may not have to wait any longer."""
         if (key := self._key_of(place)) in self._lines:
-            self._due.add(key)
+            self._due[key] = None
 
     def take(self) -> QueuePlace | None:
         """Return the next place that may be sent now."""
         while self._due:
-            key = self._due.pop()
+            key, _ = self._due.popitem(last=False)
             line = self._lines[key]
             if line[0].phase is DeliveryPhase.DONE or not must_wait(line[0]):
                 place = line.popleft()
                 self.count -= 1
                 if line:
-                    self._due.add(key)
+                    self._due[key] = None
                 else:
                     del self._lines[key]
                 if not self.count:
@@ -78,7 +78,7 @@ class SendOrder:
         self._lines = {}
         for place in line:
             self._lines.setdefault(place.message.topic, deque()).append(place)
-        self._due = set(self._lines)
+        self._due = OrderedDict.fromkeys(self._lines)
         return True
 
     def _key_of(self, place: QueuePlace) -> str:
