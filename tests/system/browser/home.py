@@ -169,7 +169,6 @@ def series_form(tour: Tour) -> None:
         save(page)
         expect(card_of(page, "cistern").locator(".num")).to_have_text("Full")
         tour.command("write", "cistern", "pulses", "255")
-        press(page, "All of cistern")
         press(page, "Edit Pulses")
         sheet(page).get_by_label("Words for other numbers").fill("255 = overflowing")
         save(page)
