@@ -169,7 +169,7 @@ def test_time_without_a_majority_makes_no_sensor_silent(
     cluster.start()
     time.sleep(sensors_back_s)
     sensors.go_on(silent_s, [20], "greenhouse")
-    assert receiver.messages == []
+    assert receiver.alarms == []
 
 
 def test_a_receiver_that_fails_at_first_gets_every_alarm(
