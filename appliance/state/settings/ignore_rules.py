@@ -27,9 +27,8 @@ class IgnoreRule:
     def of(cls, message: settings_pb2.MqttIgnoreRule) -> Self:
         if not message.filter:
             raise InvalidArgument("filter", "it is empty; nothing was changed")
-        return cls(
-            *checked_filters("filter", [message.filter]), checked_filters("exceptions", message.exceptions)
-        )
+        (topic_filter,) = checked_filters("filter", [message.filter])
+        return cls(topic_filter, checked_filters("exceptions", message.exceptions))
 
     def message(self) -> settings_pb2.MqttIgnoreRule:
         return settings_pb2.MqttIgnoreRule(filter=self.filter, exceptions=self.exceptions)

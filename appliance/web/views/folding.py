@@ -81,7 +81,10 @@ class Folding:
         if state.series_count + state.text_series_count <= AWAITED_SERIES_MAX:
             made = await self._make()
             return made, made.is_behind
-        kept = self._kept or await asyncio.shield(self._renew())
+        kept = self._kept
+        if kept is None:
+            kept = await asyncio.shield(self._renew())
+        assert kept is not None
         age_s = time.monotonic() - self._made_s
         is_behind = (
             kept.is_behind or kept.stored_version != Descriptions(state).stored_version or age_s > STALE_S
