@@ -1,0 +1,191 @@
+"""A week of a noisy street on a real node, and the owner's clean-up on a phone. Run by script/check street."""
+
+from __future__ import annotations
+
+import argparse
+import random
+import re
+import shutil
+import statistics
+import subprocess
+import time
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final
+
+import httpx
+from playwright.sync_api import Page, expect, sync_playwright
+
+from appliance.limits import SERIES_MAX
+from tests.process.support.mqtt import Device, answer_to_connect
+from tests.system.browser.cluster import Dev, dev_cluster, raftberry, wait_for
+from tests.system.browser.pages import Tour, launch
+from tests.system.browser.readings import card_of
+from tests.system.browser.settings import answer_of, part, press
+from tests.system.browser.street_traffic import (
+    BLUETOOTH,
+    ROOMS,
+    THERMOMETERS,
+    Gateway,
+    forget_sessions,
+    house,
+    passer,
+)
+
+HOURS: Final = 7 * 24
+MEMORY_MB_MAX: Final = 300
+SLOW_MS: Final = 600_000
+"""The longest wait for a step that goes through all series."""
+
+FOLDED: Final = re.compile("heard once or long ago")
+LEAK: Final = "zigbee2mqtt/Cellar"
+
+
+def get(dev: Dev, path: str) -> Any:
+    return httpx.get(f"{dev.web(1)}/api/v1/{path}", timeout=SLOW_MS / 1_000).raise_for_status().json()
+
+
+def memory_mb(dev: Dev, field: str) -> int:
+    """Return a figure of the node's process: `VmHWM` is its peak with mapped files, `RssAnon` its own memory now."""
+    status = Path(f"/proc/{dev.pid('node-1')}/status").read_text()
+    return int(re.findall(rf"{field}:\s+(\d+)", status)[0]) * 1_024 // 10**6
+
+
+def send_week(dev: Dev, port: int, device_count: int, session_count: int) -> None:
+    """Send hour after hour, and ask for Home once a day."""
+    rng = random.Random(1)
+    begin_s = time.time() - HOURS * 3_600
+    waits_s = []
+    with closing(Gateway(port)) as gateway:
+        for hour in range(HOURS):
+            count = device_count * (hour + 1) // HOURS - device_count * hour // HOURS
+            times_s = [round(begin_s + 3_600 * (hour + number / count)) for number in range(count)]
+            passing = [message for time_s in times_s for message in passer(rng, time_s)]
+            gateway.send([*passing, *house(round(begin_s + 3_600 * (hour + 1)))])
+            forget_sessions(port, range(session_count * hour // HOURS, session_count * (hour + 1) // HOURS))
+            if hour % 24 == 23:
+                asked_s = time.monotonic()
+                get(dev, "home")
+                waits_s.append(time.monotonic() - asked_s)
+    print(f"Home answered in {statistics.median(waits_s):.2f} s, at most in {max(waits_s):.2f} s")
+
+
+def check_new_sensor(dev: Dev, port: int) -> None:
+    with Device(f"127.0.0.1:{port}", "zigbee2mqtt", is_persistent=True) as zigbee:
+        zigbee.publish(LEAK, '{"water_leak": true}')
+    assert get(dev, f"readings?sensor={LEAK}&metric=water_leak&format=json"), "the new sensor is not stored"
+    status = subprocess.run(
+        raftberry("status", "-e", dev.endpoints), capture_output=True, text=True, check=False
+    )
+    print(status.stderr, end="")
+    if get(dev, "cluster")["status"]["series_count"] >= SERIES_MAX * 0.8:
+        assert f"{BLUETOOTH}/#" in status.stderr, "the status does not name the largest family"
+
+
+def ignore_families(tour: Tour, page: Page) -> None:
+    """Ignore the devices like the first folded one, until none is left."""
+    while count := get(tour.dev, "home")["folded_count"]:
+        page.get_by_role("link", name=FOLDED).tap()
+        expect(page.get_by_role("heading", name="Heard once or long ago")).to_be_visible()
+        page.get_by_role("button", name="All of").first.tap()
+        page.get_by_role("button", name="Ignore devices like this").tap()
+        page.get_by_label(re.compile("Delete these")).check(timeout=SLOW_MS)
+        topic_filter = page.get_by_label("Topics").input_value()
+        tour.shoot(page, f"ignore-{topic_filter.split('/')[0]}")
+        page.get_by_role("button", name="Ignore and delete").tap()
+        expect(page.get_by_text("This device has no series any more.")).to_be_visible(timeout=SLOW_MS)
+        press(page, "Close")
+        wait_for("Home to lose these devices", lambda: get(tour.dev, "home")["folded_count"] < count)
+        print(f"ignored {topic_filter}", flush=True)
+        page.get_by_role("link", name="Back to Home").tap()
+
+
+def delete_matching(page: Page, button: str, afterwards: str) -> None:
+    """Delete what an open list of the broker shows, and close it."""
+    pressed = page.get_by_role("button", name=re.compile(button))
+    print(pressed.inner_text(), flush=True)
+    pressed.tap()
+    press(page, "Delete")
+    expect(page.locator(".matched p")).to_have_text(re.compile(afterwards), timeout=SLOW_MS)
+    press(page, "Close")
+
+
+def clean_up(tour: Tour) -> None:
+    with tour.owner_page("#/home", "phone") as page:
+        for name in ("Cellar", *ROOMS):
+            expect(card_of(page, name)).to_be_visible(timeout=SLOW_MS)
+        expect(page.get_by_role("link", name=FOLDED)).to_be_visible(timeout=SLOW_MS)
+        print(page.get_by_role("link", name=FOLDED).inner_text(), flush=True)
+        tour.shoot(page, "home")
+        ignore_families(tour, page)
+        page.get_by_role("link", name="Settings").tap()
+        expect(part(page, "Ignored topics")).to_contain_text(THERMOMETERS[0])
+        page.get_by_role("button", name="Show clients").tap()
+        expect(page.get_by_role("dialog")).to_contain_text("script_")
+        with page.expect_response(lambda answer: "script_" in (answer.request.post_data or "")):
+            page.get_by_label("Search").fill("script_")
+        delete_matching(page, "^Delete the .* away", "^0 clients")
+        page.get_by_role("button", name="Show retained messages").tap()
+        page.get_by_label("Search").fill("homeassistant/#")
+        delete_matching(page, "^Delete these", "^0 messages")
+        expect(part(page, "MQTT")).to_contain_text("Persistent sessions: 1.")
+        tour.shoot(page, "settings", full=True)
+        assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+    assert tour.troubles == []
+
+
+def check_quiet(dev: Dev, port: int) -> None:
+    """Only the house is left. The street is still delivered, and makes no series."""
+    rng = random.Random(2)
+    with Device(f"127.0.0.1:{port}") as listener, closing(Gateway(port)) as gateway:
+        listener.subscribe("#", 0)
+        passing = [message for _ in range(100) for message in passer(rng, round(time.time()))]
+        gateway.send(passing)
+        expected = {topic for topic, _, _ in passing}
+        while expected:
+            expected.discard(listener.receive()[0])
+    series: Any = answer_of("series", "list", "-e", dev.endpoints)
+    assert {each["sensor"] for each in series} == {LEAK, *(topic for topic, _, _ in house(0))}
+    assert [each["code"] for each in get(dev, "cluster")["status"]["problems"]] == ["no_copy"]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--devices", type=int, default=200_000)
+    parser.add_argument("--sessions", type=int, default=5_000)
+    options = parser.parse_args()
+    shutil.rmtree(options.folder / "data", ignore_errors=True)
+    (options.folder / "dev.log").unlink(missing_ok=True)
+    with (
+        dev_cluster(options.folder, series=(), own_sensors=False, node_count=1) as dev,
+        sync_playwright() as playwright,
+        launch(playwright) as browser,
+    ):
+        tour = Tour(browser, dev, options.folder)
+        # The link to log in expires after ten minutes, which the week may outlast.
+        with tour.owner_page("#/home"):
+            pass
+        answer_of("mqtt", "broker", "on", "-e", dev.endpoints)
+        port = int(re.findall(r"mqtt 127\.0\.0\.1:(\d+)", dev.log.read_text())[0])
+        wait_for("the broker", lambda: bool(answer_to_connect(f"127.0.0.1:{port}")))
+        begun_s = time.monotonic()
+        send_week(dev, port, options.devices, options.sessions)
+        print(
+            f"sent in {time.monotonic() - begun_s:.0f} s; the node has {memory_mb(dev, 'RssAnon')} MB",
+            flush=True,
+        )
+        check_new_sensor(dev, port)
+        begun_s = time.monotonic()
+        clean_up(tour)
+        peak_mb = memory_mb(dev, "VmHWM")
+        print(
+            f"cleaned up in {time.monotonic() - begun_s:.0f} s; the node's peak was {peak_mb} MB with mapped files"
+        )
+        check_quiet(dev, port)
+        assert peak_mb < MEMORY_MB_MAX
+    print("ok")
+
+
+if __name__ == "__main__":
+    main()
