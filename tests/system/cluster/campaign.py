@@ -129,11 +129,18 @@ def settle(fleet: Fleet) -> int:
     """Wait until all nodes are at one index with one hash. Return the index."""
     fleet.wait_equal_state(timeout_s=PATIENCE_S)
     status = wait_for("a status", lambda: fleet.nodes[0].status(timeout_s=5), timeout_s=PATIENCE_S)
+    # Followers need no link to each other for an equal state, and connect again only after their retry delay.
+    end_s = time.monotonic() + PATIENCE_S
     for node in fleet.nodes:
-        said = wait_for("a status", lambda node=node: node.status(timeout_s=5), timeout_s=PATIENCE_S).alarms
-        alarms = [alarm for alarm in said if not alarm.startswith("insecure:")]
-        assert not alarms, f"{node.name} has alarms: {alarms}"
+        while problems := _problems_of(node):
+            assert time.monotonic() < end_s, f"{node.name} has problems: {problems}"
+            time.sleep(0.2)
     return int(status.applied_index)
+
+
+def _problems_of(node: Node) -> list[str]:
+    said = wait_for("a status", lambda: node.status(timeout_s=5), timeout_s=PATIENCE_S).alarms
+    return [text for text in said if not text.startswith("insecure:")]
 
 
 def _write_the_end(fleet: Fleet, recorder: Recorder) -> None:
