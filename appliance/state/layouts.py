@@ -50,7 +50,7 @@ _CHANGE: Final = struct.Struct(">IIQQQ")
 _META_WITH_STATS: Final = 2
 _PRODUCER_WITH_SUBJECTS: Final = 2
 _LEVEL: Final = struct.Struct(">H")
-_DELETES: Final = struct.Struct(f">{COUNTERS}Q")
+_DELETE_COUNT: Final = struct.Struct(">Q")
 _ORDINAL: Final = struct.Struct(">I")
 
 _BITS_BYTES: Final = limits.PRODUCER_WINDOW // 8 + 1
@@ -92,12 +92,12 @@ def decode_features(record: bytes) -> int:
 
 
 def encode_deletes(counters: tuple[int, ...]) -> bytes:
-    return _FORMAT + _DELETES.pack(*counters)
+    return _FORMAT + b"".join(map(_DELETE_COUNT.pack, counters))
 
 
 def decode_deletes(record: bytes) -> list[int]:
     def read(cursor: Cursor) -> list[int]:
-        counters = list(cursor.unpack(_DELETES))
+        counters = [cursor.unpack(_DELETE_COUNT)[0] for _ in range(COUNTERS)]
         check_countable(*counters)
         return counters
 

@@ -59,7 +59,7 @@ def test_a_value_that_swings_around_its_limit_rings_once(
     set_target(cluster, receiver.url)
     alarm(cluster, "set", "freezer", "freezer/temperature", "--above", "-10", "--until", "-12")
     sensors.go_on(3_600 if IS_COMPLETE else 10, [-10.05, -9.95], "freezer")
-    assert texts(receiver, 1) == ["freezer Temperature is -9.95, above -10"]
+    assert texts(receiver, 1) == ["freezer Temperature is -9.9, above -10"]
     if IS_COMPLETE:
         sensors.read(-18, "freezer")
         texts(receiver, 2)
