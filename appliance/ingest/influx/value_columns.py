@@ -47,6 +47,9 @@ _IN_FLOATS: Final = values.NUMERIC + b"\n"
 _AS_FLOATS: Final = bytes(byte if byte in _IN_FLOATS else ord("x") for byte in range(256))
 """A table that spoils what Python takes for a float and InfluxDB does not, such as `1_0` and `nan`."""
 
+_BAD_FLOATS_MAX: Final = 500
+"""Each bad word costs an exception. The lines after these are read alone, in short steps."""
+
 _JSON_FLOATS: Final = msgspec.json.Decoder(list[float])
 _AUTO_UNITS_NS: Final = np.array(values.AUTO_UNITS_NS)
 _AUTO_ENDS: Final = values.AUTO_END_NS // _AUTO_UNITS_NS[:-1]
@@ -92,15 +95,17 @@ def _floats(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Mask]:
 
 
 def _any_floats(words: list[bytes]) -> list[float]:
-    """Return the floats, with NaN for each word that is none."""
+    """Return the floats, with NaN for each word that is none, and for all words after too many of those."""
     found: list[float] = []
     rest = map(float, words)
-    while len(found) < len(words):
+    for _ in range(_BAD_FLOATS_MAX):
         try:
             found.extend(rest)
         except ValueError:
             found.append(nan)
-    return found
+        else:
+            break
+    return found + [nan] * (len(words) - len(found))
 
 
 def _integers(data: Bytes, begins: Column, ends: Column) -> tuple[Column, Mask]:
