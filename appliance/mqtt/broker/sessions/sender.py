@@ -2,7 +2,7 @@
 
 Invariant: for a persistent session, the packet id of QoS 2 is durable before its PUBLISH is sent, and the client's
 PUBREC before PUBREL. The messages of a topic are sent in the order of the queue. A full window holds up no other
-topic's message with QoS 0.
+topic's message with QoS 0, and a message that is not durable yet takes no space in the window.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ PLACES_PER_STEP: Final = 50
 
 class PublishSender:
     __slots__ = (
-        "_behind_window", "_large", "_order", "_output", "_packet_bytes_max", "_parts", "_proceeding", "_session",
-        "_topics_behind", "_version", "_window", "_window_max",
+        "_behind_window", "_deferred", "_large", "_order", "_output", "_packet_bytes_max", "_parts", "_proceeding",
+        "_session", "_topics_behind", "_version", "_window", "_window_max",
     )  # fmt: skip
 
     def __init__(
@@ -51,7 +51,12 @@ class PublishSender:
         """The places that wait for space in the window. Those of the last connection come first."""
 
         self._topics_behind = Counter([place.message.topic for place in self._behind_window])
+        self._deferred = SendOrder()
+        """The places whose message is not durable yet, and those behind them. They go to the window afterwards."""
+
         self._order = SendOrder()
+        """The places whose packet id is not durable yet, and those behind them."""
+
         self._proceeding: deque[QueuePlace] = deque()
         """The places in the window whose PUBREL is due."""
 
@@ -77,25 +82,29 @@ class PublishSender:
                 len(self._window) < self._window_max or not self._behind_window[0].qos
             ):
                 self._enter_window(self._behind_window.popleft())
+            elif self._deferred.count and (place := self._deferred.take()):
+                self._approach_window(place)
             elif not queue:
                 return False
             elif not isinstance(first := queue[0], Replay):
                 self._begin(queue.popleft())
-            elif self._behind_window or self._order.count >= WINDOW_MAX:
+            elif self._behind_window or self._order.count + self._deferred.count >= WINDOW_MAX:
                 return False
             elif not self._replay(first):
                 return True
         return True
 
     def proceed(self, place: QueuePlace) -> None:
-        if place.phase is not DeliveryPhase.RELEASED:
+        if place.phase is DeliveryPhase.QUEUED:
+            self._deferred.note_change(place)
+        elif place.phase is not DeliveryPhase.RELEASED:
             self._order.note_change(place)
         elif place.packet_id in self._window:
             self._proceeding.append(place)
 
     def tick(self) -> bool:
         """Note that time has passed. Return whether messages may go that have waited for a commit of other topics."""
-        return self._order.tick()
+        return self._order.tick() | self._deferred.tick()
 
     def acknowledge(self, packet: AckPacket) -> None:
         """Take a PUBACK, PUBREC or PUBCOMP. Raises PacketError."""
@@ -119,9 +128,8 @@ class PublishSender:
     def close(self) -> None:
         """Give the places that were not sent back to the session."""
         self._let_go()
-        unsent = [
-            place for place in (*self._order, *self._behind_window) if place.phase is DeliveryPhase.QUEUED
-        ]
+        waiting = (*self._order, *self._behind_window, *self._deferred)
+        unsent = [place for place in waiting if place.phase is DeliveryPhase.QUEUED]
         self._session.queue.extendleft(reversed(unsent))
 
     def _replay(self, replay: Replay) -> bool:
@@ -139,6 +147,10 @@ class PublishSender:
         return place is not None
 
     def _begin(self, place: QueuePlace) -> None:
+        if not self._deferred.holds(place):
+            self._approach_window(place)
+
+    def _approach_window(self, place: QueuePlace) -> None:
         if place.qos or place.message.topic in self._topics_behind:
             self._behind_window.append(place)
             self._topics_behind[place.message.topic] += 1

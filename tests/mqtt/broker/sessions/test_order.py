@@ -76,3 +76,35 @@ def test_a_client_that_leaves_while_messages_wait_for_their_turn_leaves_none_beh
     rig.has_majority = True
     rig.wait(1)
     assert (rig.broker.figures().queued_messages, rig.broker.figures().queued_bytes) == (0, 0)
+
+
+@pytest.mark.parametrize("expiry_s", [0, NEVER])
+@pytest.mark.parametrize("granted", [1, 2])
+def test_messages_that_wait_for_a_majority_take_no_space_in_the_window(granted: int, expiry_s: int) -> None:
+    rig = Rig()
+    client = rig.subscriber("#", options=granted, client_id="c", expiry_s=expiry_s, properties=b"\x21\0\1")
+    rig.has_majority = False
+    for topic, payload, qos in (
+        ("lamp", b"ON", 2),
+        ("lamp", b"OFF", 1),
+        ("fan", b"2", 2),
+        ("bell", b"ring", 1),
+    ):
+        rig.connect().publish(topic, payload, qos=qos)
+    assert received(rig, client) == [b"ring"]
+    rig.has_majority = True
+    assert [each for each in received(rig, client) if each != b"2"] == [b"ON", b"OFF"]
+    assert rig.broker.figures().queued_messages == 0
+
+
+def test_messages_that_wait_for_a_majority_keep_their_order_through_a_reconnect() -> None:
+    rig = Rig()
+    options = {"expiry_s": NEVER, "properties": b"\x21\0\1"}
+    rig.subscriber("a", options=1, client_id="c", **options)
+    rig.has_majority = False
+    for number, qos in enumerate((1, 1, 2, 1)):
+        rig.connect().publish("a", b"m%d" % number, qos=qos)
+    client = rig.connect("c", **options)
+    assert received(rig, client) == [b"m0", b"m1"]
+    rig.has_majority = True
+    assert received(rig, client) == [b"m2", b"m3"]
