@@ -45,10 +45,10 @@ def problem_of(connect: Connect) -> tuple[ReasonCode, str] | None:
     return None
 
 
-def refusal_of(
+def make_space(
     parts: BrokerParts, connect: Connect, rights: Rights, assigned_id: str | None, *, has_space: bool
 ) -> Refusal | None:
-    """Make space for a client, or return why it is refused.
+    """Send wills early and end a session so that a client fits. Or change nothing, and return why it is refused.
 
     has_space: whether one more connection fits, or this one replaces another.
     """
@@ -59,10 +59,12 @@ def refusal_of(
         return Refusal.CLIENT_PACKET_SIZE
     if not has_space:
         return Refusal.CONNECTIONS
+    if expiry_of(connect) and not parts.eviction.can_have_session(key):
+        return Refusal.SESSIONS
     if connect.will is not None and not parts.wills.make_space(key, connect.will):
         return Refusal.WILLS
-    if expiry_of(connect) and not parts.eviction.make_space_for_session(key):
-        return Refusal.SESSIONS
+    if expiry_of(connect):
+        parts.eviction.make_space_for_session(key)
     return None
 
 

@@ -246,7 +246,7 @@ class MqttConnection:
             previous.when_closed(self._resume)
             return False
         has_space = previous is not None or not connections.is_full
-        if refusal := admission.refusal_of(parts, connect, rights, assigned_id, has_space=has_space):
+        if refusal := admission.make_space(parts, connect, rights, assigned_id, has_space=has_space):
             self._close(DisconnectKind.LOST, admission.refuse(parts, connect, refusal, sender))
             return False
         if previous is not None:

@@ -77,7 +77,7 @@ _TEXTS: Final = {
     Refusal.CLIENT_PACKET_SIZE: "a packet is larger than its client accepts",
     Refusal.EXPIRED: "a message expired before its subscriber took it",
     Refusal.NOT_STORED: "a message could not be stored, and was not acknowledged",
-    Refusal.SESSION_EVICTED: "the session that was away longest was ended, with its queue, to make space",
+    Refusal.SESSION_EVICTED: "the session of an absent client was ended, with its queue, to make space",
     Refusal.WILL_SENT_EARLY: "the will of an absent client was published before its time, to make space",
     Refusal.SHARED_CLIENT_ID: "connections with one client id throw each other out",
 }

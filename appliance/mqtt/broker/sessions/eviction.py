@@ -1,21 +1,32 @@
 """Ends the sessions of absent clients when a limit is reached, so that forgotten ones lock nobody out.
 
-Invariant: of the sessions that use at least an even share of what is short, the one that was away longest ends. A
-smaller one would free next to nothing. A session ends whole, so its client learns of the loss from its next CONNACK.
+Invariant: only a session that uses at least an even share of what is short ends. A smaller one would free next to
+nothing. Unless it is forgotten, it must also be among those that cause the shortage. A session ends whole, so its
+client learns of the loss from its next CONNACK.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
+from itertools import accumulate
+from typing import Final
 
 from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
 from appliance.mqtt.broker.sessions.queues import Queues
 from appliance.mqtt.broker.sessions.registry import SessionRegistry
-from appliance.mqtt.broker.sessions.session import ClientSession, QueuePlace
+from appliance.mqtt.broker.sessions.session import ClientSession, FilterLimit, QueuePlace
 from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
 from appliance.mqtt.message import Publication
 from appliance.state.broker.bounds import BrokerBounds
+from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
+
+FORGOTTEN_NS: Final = 86_400 * SECOND_NS
+"""The absence after which a session gives way, whoever causes the shortage."""
+
+SPARED_SHARE: Final = 4
+"""Until then, the smallest absent sessions stay, as far as they use less than a quarter of the limit together."""
 
 
 class Eviction:
@@ -25,24 +36,29 @@ class Eviction:
         registry: SessionRegistry,
         subscriptions: Subscriptions,
         queues: Queues,
+        clock: Clock,
         counts: BrokerCounts,
     ) -> None:
         self._bounds = bounds
         self._registry = registry
         self._subscriptions = subscriptions
         self._queues = queues
+        self._clock = clock
         self._counts = counts
 
-    def make_space_for_session(self, key: str) -> bool:
-        """Return whether a client may have a persistent session. Users with few sessions lose theirs last."""
+    def can_have_session(self, key: str) -> bool:
+        """Return whether a client may have a persistent session, if need be in the place of an absent one."""
+        return self._registry.fits(key) or bool(self._registry.absent)
+
+    def make_space_for_session(self, key: str) -> None:
+        """End a session if that of a client does not fit. Users with few sessions lose theirs last."""
         registry = self._registry
         if registry.fits(key):
-            return True
+            return
         by_user = Counter([session.rights.user for session in registry.absent])
         share = len(registry.absent) // max(len(by_user), 1)
         if session := _longest_away(each for each in registry.absent if by_user[each.rights.user] >= share):
             self._end(session, "persistent sessions")
-        return session is not None
 
     def make_space_for_places(
         self, message: Publication, targets: list[tuple[ClientSession, QueuePlace]]
@@ -59,8 +75,10 @@ class Eviction:
 
     def end_one_for_filter(self, topic_filter: str) -> ClientSession | None:
         """End a session for a filter that does not fit, and return it. Its subscriptions go in later steps."""
-        kind, limit = self._subscriptions.limit_met_by(topic_filter)
-        if session := self._choose(lambda each: each.filter_usage[kind], limit):
+        kind = self._subscriptions.limit_met_by(topic_filter)
+        if kind is None:
+            kind = FilterLimit.LEVELS
+        if session := self._choose(lambda each: each.filter_usage[kind], self._subscriptions.limits[kind]):
             self._end(session, "subscriptions")
         return session
 
@@ -74,11 +92,30 @@ class Eviction:
 
     def _choose(self, usage_of: Callable[[ClientSession], int], limit: int) -> ClientSession | None:
         share = max(limit // self._bounds.sessions_max, 1)
-        return _longest_away(each for each in self._registry.absent if usage_of(each) >= share)
+        usages = {each: usage for each in self._registry.absent if (usage := usage_of(each)) >= share}
+        oldest = _longest_away(usages)
+        if oldest is None or self._clock.monotonic_ns() - oldest.left_ns >= FORGOTTEN_NS:
+            return oldest
+        return _longest_away(_causing_shortage(usages, limit))
 
     def _end(self, session: ClientSession, limit_name: str) -> None:
         self._counts.refuse(Refusal.SESSION_EVICTED, session.client_id, f"at the limit of {limit_name}")
         self._registry.end(session)
+
+
+def _causing_shortage(usages: dict[ClientSession, int], limit: int) -> list[ClientSession]:
+    """Return the sessions that are not spared, of the user whose such sessions use most."""
+    sizes = sorted(usages.values())
+    sums = zip(sizes, accumulate(sizes), strict=True)
+    least = next((size for size, total in sums if total * SPARED_SHARE >= limit), None)
+    if least is None:
+        return []
+    large = [session for session, usage in usages.items() if usage >= least]
+    by_user: Counter[str] = Counter()
+    for session in large:
+        by_user[session.rights.user] += usages[session]
+    most = max(by_user.values())
+    return [session for session in large if by_user[session.rights.user] == most]
 
 
 def _longest_away(sessions: Iterable[ClientSession]) -> ClientSession | None:

@@ -50,7 +50,7 @@ class BrokerParts:
         self.registry = SessionRegistry(
             bounds, numbers, self.subscriptions, self.queues, self.commits, self.scheduler, clock
         )
-        self.eviction = Eviction(bounds, self.registry, self.subscriptions, self.queues, counts)
+        self.eviction = Eviction(bounds, self.registry, self.subscriptions, self.queues, clock, counts)
         self.router = Router(
             self.subscriptions, self.retained, self.queues, self.eviction, self.commits, counts
         )

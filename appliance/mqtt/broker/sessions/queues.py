@@ -53,14 +53,17 @@ class Queues:
 
     def takes(self, session: ClientSession) -> bool:
         """Return whether the queue of a session may have one more stored place."""
-        return session.place_count < self._bounds.queued_max and not session.is_ended
+        has_space = session.place_count < self._bounds.queued_max
+        return has_space and not session.is_ended and not self._stays_volatile(session)
 
     def fits(self, message: Publication, targets: Iterable[tuple[ClientSession, QueuePlace]]) -> bool:
         """Return whether the limit of all queues has space for the stored places of a new message."""
         sizes = [
             place_bytes(len(place.subscription_ids)) for session, place in targets if self.takes(session)
         ]
-        return self.stored_bytes + message.size_bytes + sum(sizes) <= self._bounds.queued_bytes_max
+        return (
+            not sizes or self.stored_bytes + message.size_bytes + sum(sizes) <= self._bounds.queued_bytes_max
+        )
 
     def store(
         self, message: Publication, targets: Iterable[tuple[ClientSession, QueuePlace]]
@@ -71,7 +74,7 @@ class Queues:
         change = BrokerChange()
         add = change.enqueue.places.add
         for session, place in targets:
-            if not self.takes(session) or self._stays_volatile(session):
+            if not self.takes(session):
                 continue
             if self.stored_bytes + _stored_bytes(place) > self._bounds.queued_bytes_max:
                 self._counts.refuse(Refusal.QUEUE_MEMORY, session.client_id, message.topic)

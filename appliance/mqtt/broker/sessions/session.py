@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from enum import Enum, auto
+from enum import Enum, IntEnum, auto
 from typing import Protocol
 
 from msgspec import Struct
@@ -60,6 +60,17 @@ class Subscription(Struct, gc=False):
     """Its subscription identifier, if it has one."""
 
 
+class FilterLimit(IntEnum):
+    """The limits on subscriptions, as indexes of a usage."""
+
+    COUNT = 0
+    BYTES = 1
+    WILDCARDS = 2
+    SHARED = 3
+    LEVELS = 4
+    """The tree checks this one, because it counts a common beginning once."""
+
+
 class Client(Protocol):
     """The connection of a session."""
 
@@ -106,7 +117,7 @@ class ClientSession:
         self.was_resumed = False
         self.is_ended = False
         self.subscriptions: dict[str, Subscription] = {}
-        self.filter_usage = [0] * 5
+        self.filter_usage = [0] * len(FilterLimit)
         """Its part of each limit on subscriptions."""
 
         self.queue: deque[QueuePlace] = deque()

@@ -8,7 +8,7 @@ from appliance.limits import WILDCARD_LEVELS_MAX
 from appliance.mqtt.broker.codec.packets import NO_LOCAL, QOS_BITS, RETAIN_AS_PUBLISHED
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.scheduler import Task
-from appliance.mqtt.broker.sessions.session import ClientSession, QueuePlace, Subscription
+from appliance.mqtt.broker.sessions.session import ClientSession, FilterLimit, QueuePlace, Subscription
 from appliance.mqtt.broker.topics import SHARED_PREFIX, SubscriptionTree, has_wildcard
 from appliance.mqtt.message import Publication
 from appliance.state.broker.bounds import BrokerBounds
@@ -23,21 +23,30 @@ SHARED_MAX: Final = 2_000
 BUSY_PLACES: Final = 100
 """A member of a share for which so many messages wait gets more only if no other is free."""
 
-_LEVELS: Final = 4
-"""The place of the levels in a usage. The tree checks their limit, because it counts a common beginning once."""
-
 
 class Subscriptions:
     def __init__(self, bounds: BrokerBounds, commits: CommitQueue) -> None:
         self._bounds = bounds
         self._commits = commits
         self._tree: SubscriptionTree[ClientSession, Subscription] = SubscriptionTree()
-        self._usage = [0] * 5
+        self._usage = [0] * len(FilterLimit)
         """The sums of `_usage_of` for all subscriptions."""
 
     @property
     def count(self) -> int:
-        return self._usage[0]
+        return self._usage[FilterLimit.COUNT]
+
+    @property
+    def limits(self) -> tuple[int, int, int, int, int]:
+        """The value of each FilterLimit."""
+        bounds = self._bounds
+        return (
+            bounds.subscriptions_max,
+            bounds.subscription_bytes_max,
+            WILDCARD_MAX,
+            SHARED_MAX,
+            WILDCARD_LEVELS_MAX,
+        )
 
     def subscribe(self, session: ClientSession, topic_filter: str, subscription: Subscription) -> bool:
         """Add or replace a subscription. Return False, and change nothing, at a limit."""
@@ -57,7 +66,7 @@ class Subscriptions:
     def put(self, session: ClientSession, topic_filter: str, subscription: Subscription) -> bool:
         """Like `subscribe`, but in memory only."""
         is_new = topic_filter not in session.subscriptions
-        if (is_new and self.limit_met_by(topic_filter)[0] != _LEVELS) or not self._tree.add(
+        if (is_new and self.limit_met_by(topic_filter) is not None) or not self._tree.add(
             topic_filter, session, subscription
         ):
             return False
@@ -107,14 +116,12 @@ class Subscriptions:
                         places[session] = _place(message, subscription)
         return [*places.items(), *shared]
 
-    def limit_met_by(self, topic_filter: str) -> tuple[int, int]:
-        """Return the place in a usage, and the limit there, that a new filter exceeds. If none, those of the levels."""
-        bounds = self._bounds
-        limits = (bounds.subscriptions_max, bounds.subscription_bytes_max, WILDCARD_MAX, SHARED_MAX)
-        for kind, (more, limit) in enumerate(zip(_usage_of(topic_filter), limits, strict=False)):
-            if self._usage[kind] + more > limit:
-                return kind, limit
-        return _LEVELS, WILDCARD_LEVELS_MAX
+    def limit_met_by(self, topic_filter: str) -> FilterLimit | None:
+        """Return the limit that a new filter exceeds, but for that of the levels."""
+        for kind, more, limit in zip(FilterLimit, _usage_of(topic_filter), self.limits, strict=True):
+            if kind is not FilterLimit.LEVELS and self._usage[kind] + more > limit:
+                return kind
+        return None
 
     def _count(self, session: ClientSession, topic_filter: str, step: int) -> None:
         for kind, more in enumerate(_usage_of(topic_filter)):

@@ -9,6 +9,7 @@ from appliance.mqtt.broker.sessions import subscriptions
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.state.broker.bounds import PLACE_BYTES
+from appliance.times.nanoseconds import SECOND_NS
 from tests.mqtt.broker.sessions.rig import NEVER, PUBREC, Rig, Will
 
 PLACE_WITH_KIB = PLACE_BYTES + len("a") + KIB
@@ -91,6 +92,57 @@ def test_forgotten_queues_make_space_for_a_client_that_is_away_for_a_moment() ->
     assert not rig.connect("older", expiry_s=NEVER).connack.is_session_present
 
 
+def rig_with_slow_client() -> Rig:
+    """Return a broker whose queues are full: one place is of the client `away`, and the rest of `slow`."""
+    rig = Rig(queued_bytes_max=20 * PLACE_WITH_KIB)
+    rig.subscriber("a", options=1, client_id="slow", expiry_s=NEVER)
+    forget(rig, "away", "h")
+    publisher = rig.connect()
+    for topic in "h" + "a" * 19:
+        publisher.publish(topic, bytes(KIB), qos=1)
+    return rig
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+def test_a_slow_client_does_not_end_a_small_session_that_has_just_left(is_moved: bool) -> None:
+    rig = rig_with_slow_client()
+    if is_moved:
+        rig.move()
+    rig.connect().publish("a", bytes(KIB), qos=1)
+    assert rig.counts.refusals == {Refusal.QUEUE_MEMORY: 1}
+    assert rig.connect("away", expiry_s=NEVER).payloads() == [bytes(KIB)]
+
+
+def test_a_small_session_gives_way_after_a_day() -> None:
+    rig = rig_with_slow_client()
+    rig.now_ns += 86_400 * SECOND_NS
+    rig.connect().publish("a", bytes(KIB), qos=1)
+    assert (stored_ids(rig), rig.counts.refusals) == ({"slow"}, {Refusal.SESSION_EVICTED: 1})
+
+
+def test_the_filters_of_one_user_do_not_end_the_session_of_another() -> None:
+    rig = Rig(subscriptions_max=20)
+    rig.users["wall"] = Rights("wall")
+    forget(rig, "automation", "a", "b")
+    greedy = rig.connect("greedy", user="wall")
+    assert greedy.subscribe(*map(str, range(19))) == bytes(18) + b"\x97"
+    greedy.disconnect()
+    for number in range(20):
+        forget(rig, str(number), "w", user="wall")
+    assert stored_ids(rig) == {"automation", *map(str, range(2, 20))}
+
+
+def test_no_session_ends_for_a_place_that_a_lone_node_does_not_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    rig = Rig(queued_bytes_max=20 * PLACE_WITH_KIB)
+    forget(rig, "absent", "a")
+    client = rig.subscriber("b", options=1, client_id="here", expiry_s=NEVER)
+    for _ in range(20):
+        rig.connect().publish("a", bytes(KIB), qos=1)
+    monkeypatch.setattr(type(rig.committer), "acknowledges_alone", True)
+    rig.connect().publish("b", b"on", qos=1)
+    assert (client.payloads(), stored_ids(rig)) == ([b"on"], {"absent", "here"})
+
+
 def test_a_session_does_not_end_for_a_message_that_only_it_would_get() -> None:
     rig = Rig(queued_bytes_max=3 * PLACE_WITH_KIB)
     forget(rig, "absent", "a")
@@ -153,6 +205,16 @@ def test_no_will_is_sent_early_for_one_that_cannot_fit() -> None:
     rig.connect("a", expiry_s=NEVER, will=Will(delay_s=9_999)).vanish()
     assert rig.connect("b", will=Will(payload=bytes(7))).is_closed
     assert rig.counts.refusals == {Refusal.WILLS: 1}
+
+
+def test_no_will_is_sent_early_for_a_client_that_gets_no_session() -> None:
+    rig = Rig(wills_max=1, sessions_max=1)
+    rig.connect("a", will=Will())
+    rig.wait(1)
+    rig.move()
+    rig.connect("b", expiry_s=NEVER)
+    assert rig.connect("c", expiry_s=NEVER, will=Will("other")).is_closed
+    assert rig.counts.refusals == {Refusal.SESSIONS: 1}
 
 
 def test_a_delayed_will_is_sent_when_its_session_gives_way() -> None:
