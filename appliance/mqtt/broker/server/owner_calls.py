@@ -59,7 +59,8 @@ class OwnerCalls:
         if frame.HasField("broker_call"):
             call = frame.broker_call
             reply = partial(self._reply, member, call.request)
-            if not self._start(PAGE_METHODS[call.method].request.FromString(call.message), reply):
+            method = PAGE_METHODS.get(call.method)
+            if method is None or not self._start(method.request.FromString(call.message), reply):
                 reply(None)
         else:
             replied = frame.broker_call_reply

@@ -95,3 +95,9 @@ async def test_a_cluster_with_an_older_node_refuses() -> None:
 async def test_a_wrong_call_is_refused(method: Method, fields: dict[str, Any], words: str) -> None:
     async with memory_cluster(1) as (node,), serving(node) as api:
         assert words in (await api.refusal(method, **fields)).details()
+
+
+def test_a_call_of_a_later_version_is_answered_as_not_served() -> None:
+    links = Mock(frame=Frame)
+    OwnerCalls(Mock(), links, Mock()).on_frame(2, Frame(broker_call={"request": 7, "method": "Later"}))
+    links.send.assert_called_once_with(2, Frame(broker_call_reply={"request": 7}))
