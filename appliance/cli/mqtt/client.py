@@ -68,7 +68,8 @@ def list_clients(endpoints: tuple[str, ...], timeout: Duration, output: str, **s
 def delete(yes: bool, endpoints: tuple[str, ...], timeout: Duration, output: str, **selected: Any) -> None:
     """Delete sessions, with their subscriptions and queued messages.
 
-    A connected client is deleted only by its ID, and loses its connection. Without an ID, the command asks first.
+    A connected client is deleted only by its ID, and loses its connection. The command asks first, unless the ID
+    names just one session.
 
     \b
     Examples:
@@ -79,15 +80,25 @@ def delete(yes: bool, endpoints: tuple[str, ...], timeout: Duration, output: str
     if not selection.ListFields():
         raise click.UsageError("Give an ID, --search, --user or --away. `--away 0s` means all that are away.")
     with connect(endpoints, timeout) as connection:
-        if not yes and not selection.client_id:
-            listing = mqtt_pb2.ListMqttClientsRequest(selection=selection, page_size=1)
-            if count := connection.call(LIST_MQTT_CLIENTS, listing).away_count:
-                confirm(f"Delete the sessions of absent clients ({count:,}), with their queued messages?")
+        if not yes:
+            _confirm_delete(connection, selection)
         request = mqtt_pb2.DeleteMqttClientsRequest(selection=selection)
         deleted_count = connection.call(DELETE_MQTT_CLIENTS, request, is_repeatable=False).deleted_count
     emit_one({"deleted_count": deleted_count}, output)
     if not deleted_count and selection.client_id:
         raise NotFound(f"no client {selection.client_id!r} matches; --search takes a part of an id")
+
+
+def _confirm_delete(connection: Connection, selection: mqtt_pb2.MqttClientSelection) -> None:
+    found = connection.call(
+        LIST_MQTT_CLIENTS, mqtt_pb2.ListMqttClientsRequest(selection=selection, page_size=1)
+    )
+    if selection.client_id and found.matched_count > 1:
+        confirm(
+            f"{found.matched_count:,} users have this client id; --user picks one. Delete all their sessions?"
+        )
+    elif not selection.client_id and found.away_count:
+        confirm(f"Delete the sessions of absent clients ({found.away_count:,}), with their queued messages?")
 
 
 def _selection(

@@ -70,7 +70,8 @@ def delete(
 ) -> None:
     """Delete the retained messages whose topics match FILTER. If that has + or #, the command asks first.
 
-    Subscribers get an empty message at each topic, as when a client deletes it. Stored readings stay.
+    Subscribers get an empty message at each topic, as when a client deletes it. Deleting a discovery message also
+    deletes the names, units and rooms that it gave to series. Stored readings stay.
 
     \b
     Examples:
@@ -85,7 +86,10 @@ def delete(
         if not yes and ("+" in topic_filter or "#" in topic_filter):
             listing = mqtt_pb2.ListRetainedRequest(selection=selection, page_size=1)
             if count := connection.call(LIST_RETAINED, listing).matched_count:
-                confirm(f"Delete the retained messages that match ({count:,})?")
+                confirm(
+                    "Series lose the names, units and rooms that a deleted discovery message gave them.\n"
+                    f"Delete the retained messages that match ({count:,})?"
+                )
         while True:
             request = mqtt_pb2.DeleteRetainedRequest(selection=selection)
             response = connection.call(DELETE_RETAINED, request, is_repeatable=False)

@@ -117,7 +117,8 @@ async function deleteRetained(selection) {
 }
 
 const RETAINED_TEXT =
-  "Subscribers get an empty message, so Home Assistant forgets a device whose discovery is deleted. Readings stay.";
+  "Subscribers get an empty message. If it was a discovery message, Home Assistant forgets the device, " +
+  "and its series here lose the names, units and rooms that it gave them. Readings stay.";
 
 /** @param {Proto.RetainedMessage} message */
 const retainedRow = ({ topic, payload_start }) =>
