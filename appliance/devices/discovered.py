@@ -50,7 +50,7 @@ def without_ignored(state: StateMachine, described: Described) -> Described:
     return {
         names: layer
         for names, layer in described.items()
-        if not any(rule.matches_series(*names) for rule in rules)
+        if not any(rule.ignores_series(*names) for rule in rules)
         or state.has_series(key_of(*names))
         or state.has_series(text_key(key_of(*names)))
     }

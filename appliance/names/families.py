@@ -14,6 +14,9 @@ from typing import Final
 MANY_NAMES: Final = 200
 """The number of different words in one level above which they count as ids. A house has fewer named devices."""
 
+MANY_IDS: Final = 50
+"""The number of devices above which a family with ids is a *crowd*. One without ids needs MANY_NAMES."""
+
 MANY_KEYS: Final = 10
 """The number of different ids in the keys of one sensor from which its filter names only these keys."""
 

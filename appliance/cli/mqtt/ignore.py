@@ -71,10 +71,14 @@ def add(
         _note_matches(found)
         if not dry_run:
             if delete_series and found.series_count and not yes:
-                confirm(f"Delete these {found.series_count:,} series with all their readings?")
+                confirm(
+                    f"Delete these {found.series_count:,} series with all their readings, "
+                    "even if they were imported or written by a program?"
+                )
             connection.call(ADD_IGNORE_RULE, pb.AddIgnoreRuleRequest(rule=rule))
             deleted_count = _delete_series(connection, topic_filter) if delete_series else 0
-    emit_one(_row(found.rule) | {"series_count": found.series_count, "deleted_count": deleted_count}, output)
+    counts = {"series_count": found.series_count, "doubtful_count": found.doubtful_count}
+    emit_one(_row(found.rule) | counts | {"deleted_count": deleted_count}, output)
     if dry_run:
         note("nothing was changed")
     elif found.series_count and not delete_series:
@@ -117,6 +121,11 @@ def _note_matches(found: pb.PreviewIgnoreRuleResponse) -> None:
         examples = ", ".join(map(repr, found.sensors))
         note(
             f"it matches {found.series_count:,} series of {found.sensor_count:,} sensors, such as {examples}"
+        )
+    if found.doubtful_count:
+        note(
+            f"{found.doubtful_count:,} series may come from topics that are not ignored, and stay in any case; "
+            "`raftberry series delete` deletes series by name"
         )
     if found.regular_count:
         examples = ", ".join(map(repr, found.regular_sensors[:REGULARS_SHOWN_MAX]))

@@ -1,17 +1,20 @@
 """The rules by which MQTT messages, or some of their values, are not stored. Pure functions.
 
 A filter matches the topic of a message. It also matches the parts of a series' name that come from the payload, as if
-they were further levels: the device in a message of rtl_433, and keys of JSON. `apply` never matches a filter, so these
-rules need no feature level.
+they were further levels: the device in a message of rtl_433, and keys of JSON. `apply` never matches a filter, so a
+change of the matching needs no feature level.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
+from itertools import zip_longest
 from typing import Self
 
 from appliance.errors import InvalidArgument
+from appliance.names.from_tags import sensor_name
+from appliance.names.spelling import composed
 from appliance.state.settings.values import checked_filters
 from raftberry.internal.v1 import settings_pb2
 
@@ -50,21 +53,74 @@ class IgnoreRule:
             return False
         return not self._excepts(sensor, metric, topic)
 
-    def matches_series(self, sensor: str, metric: str) -> bool:
-        """Return whether ignored messages may have written a series. Its topic is its sensor, or its whole name."""
-        return _matches_series(self.filter, sensor, metric) and not self._excepts(sensor, metric)
+    def may_ignore_series(self, sensor: str, metric: str, feed: str = "") -> bool:
+        """Return whether ignored messages may have written a series. feed: the filter of its topics, if known."""
+        if not (_matches_series(self.filter, sensor, metric) or (feed and _overlap(self.filter, feed))):
+            return False
+        # The topic may end at any level of the name: before a device, a key or the index of a list.
+        names = f"{sensor}/{metric}", _key_path(sensor, metric)
+        likely = [each for word, each in self._with_all_below if word in names[0]]
+        is_excepted = any(_matches(each, name) for each in likely for name in names)
+        return not is_excepted and not (feed and _any_overlaps(self.exceptions, feed))
+
+    def ignores_series(self, sensor: str, metric: str, feed: str = "") -> bool:
+        """Return whether a series is ignored, whichever topic writes it: its feed, its sensor or its whole name."""
+        if not self.may_ignore_series(sensor, metric, feed):
+            return False
+        return (
+            bool(feed and _covers(self.filter, feed))
+            or _matches_key(self.filter, sensor, metric)
+            or (_matches(self.filter, sensor) and _matches(self.filter, f"{sensor}/{metric}"))
+        )
+
+    @cached_property
+    def names_a_level(self) -> bool:
+        """Whether the filter is more than wildcards. These match also all series that MQTT has never written."""
+        return bool(self.filter.strip("/+#"))
+
+    @cached_property
+    def _with_all_below(self) -> list[tuple[str, str]]:
+        """The exceptions as names spell them, each with all further levels, and with its last word."""
+        stems = [each.removesuffix("/#") for each in self.exceptions]
+        escaped = list(map(sensor_name, stems))
+        spelled = {*stems, *escaped, *map(composed, escaped)}
+        return [(_last_word(stem), stem if stem == "#" else f"{stem}/#") for stem in spelled]
 
     @cached_property
     def _by_last_word(self) -> list[tuple[str, str]]:
         """The exceptions, each with the last level that it spells out. That is mostly a device's id."""
-        return [(each.rstrip("/+#").rpartition("/")[2], each) for each in self.exceptions]
+        return [(_last_word(each), each) for each in self.exceptions]
 
-    def _excepts(self, sensor: str, metric: str, topic: str = "") -> bool:
+    def _excepts(self, sensor: str, metric: str, topic: str) -> bool:
         names = f"{topic}/{sensor}/{metric}"
         likely = [each for word, each in self._by_last_word if word in names]
-        return any(
-            _matches_series(each, sensor, metric) or (topic and _matches(each, topic)) for each in likely
-        )
+        return any(_matches_series(each, sensor, metric) or _matches(each, topic) for each in likely)
+
+
+def _last_word(topic_filter: str) -> str:
+    return topic_filter.rstrip("/+#").rpartition("/")[2]
+
+
+def _covers(topic_filter: str, feed: str) -> bool:
+    """Return whether a filter matches all topics of a feed."""
+    if feed.endswith("#") and not (topic_filter.endswith("#") and topic_filter.count("/") <= feed.count("/")):
+        return False
+    return _matches(topic_filter, feed)
+
+
+def _overlap(one: str, other: str) -> bool:
+    """Return whether some topic matches both filters."""
+    for level, twin in zip_longest(one.split("/"), other.split("/")):
+        if "#" in (level, twin):
+            return True
+        if None in (level, twin) or (level != twin and "+" not in (level, twin)):
+            return False
+    return True
+
+
+@lru_cache(maxsize=256)
+def _any_overlaps(filters: tuple[str, ...], feed: str) -> bool:
+    return any(_overlap(each, feed) for each in filters)
 
 
 def _matches_series(topic_filter: str, sensor: str, metric: str) -> bool:

@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from appliance.devices.descriptions import Descriptions
 from appliance.devices.regulars import BRIEF_NS, GONE_NS, is_described_by_owner
-from appliance.names.families import MANY_NAMES, family_of, has_ids
+from appliance.names.families import MANY_IDS, MANY_NAMES, family_of, has_ids
 from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
@@ -30,9 +30,6 @@ from appliance.web.views.sliced import slices
 LONG_AGO_NS: Final = 30 * DAY_NS
 PASSED_NS: Final = 900 * SECOND_NS
 """The silence after which a device of a crowd has passed."""
-
-MANY_IDS: Final = 50
-"""The number of briefly heard devices above which a family is a *crowd*. One without ids needs MANY_NAMES."""
 
 AWAITED_SERIES_MAX: Final = 10_000
 """The most series for which a request waits for current lists."""

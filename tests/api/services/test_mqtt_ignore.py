@@ -18,7 +18,11 @@ from appliance.rpc.methods import (
     GET_IGNORE_PROPOSAL,
     LIST_IGNORE_RULES,
     PREVIEW_IGNORE_RULE,
+    SET_DEVICE,
 )
+from appliance.state.alarms.operations import set_alarm
+from appliance.state.alarms.rules import Condition, Rule
+from raftberry.internal.v1.command_pb2 import Operation
 from tests.api.harness import Api, serving
 from tests.memory_node import NOW_NS, memory_node
 
@@ -73,3 +77,86 @@ async def test_a_cluster_with_an_earlier_version_refuses_rules() -> None:
         refusal = await api.refusal(ADD_IGNORE_RULE, rule={"filter": "a/#"})
         assert "ignoring topics needs feature level 12" in refusal.details()
         assert not (await api.call(LIST_IGNORE_RULES)).rules
+
+
+@pytest.mark.parametrize(
+    ("filters", "name", "feed", "outcome"),
+    [
+        ("z/+/+", "z/Hall temperature", "", "doubtful"),
+        ("shellies/+", "shellies/x temperature", "", "doubtful"),
+        ("home/kitchen", "home/kitchen t", "", "doubtful"),
+        ("# z/#", "imported t", "", "doubtful"),
+        ("+/+/#", "a/b t", "", "doubtful"),
+        ("z/+/linkquality", "z/Hall linkquality", "", "deleted"),
+        ("z/#", "z/Hall t", "", "deleted"),
+        ("wired/#", "wired/28-0316a2794bff temperature", "", "unmatched"),
+        ("pi/# telegraf/#", "pi cpu.idle", "telegraf/pi/cpu", "unmatched"),
+        ("pi/# telegraf/pi/cpu", "pi cpu.idle", "telegraf/+/cpu", "unmatched"),
+        ("telegraf/#", "pi cpu.idle", "telegraf/+/cpu", "deleted"),
+        ("telegraf/+", "pi cpu.idle", "telegraf/#", "doubtful"),
+        ("rtl/events", "rtl/events/Toyota/f1 kPa", "rtl/events", "deleted"),
+        ("z/# z/Hall[1]/#", "z/Hall%5B1] t", "", "unmatched"),
+        ("z/# z/Hall/rgb", "z/Hall rgb.0", "", "unmatched"),
+        ("home/# home/gw/BTtoMQTT", "home/gw/BTtoMQTT/7A01 rssi", "", "unmatched"),
+    ],
+)
+async def test_only_series_that_are_surely_ignored_are_deleted(
+    api: Api, filters: str, name: str, feed: str, outcome: str
+) -> None:
+    sensor, metric = name.split()
+    await api.node.store(sensor, metric, {NOW_NS: 1.0})
+    feeds = [{"sensor": sensor, "metric": metric, "topics": feed}]
+    await api.node.commit(Operation(set_feeds={"feeds": feeds}))
+    topic_filter, *exceptions = filters.split()
+    rule = {"filter": topic_filter, "exceptions": exceptions}
+    found = await api.call(PREVIEW_IGNORE_RULE, rule=rule)
+    await api.call(ADD_IGNORE_RULE, rule=rule)
+    await api.call(DELETE_IGNORED_SERIES, filter=topic_filter)
+    assert api.node.state.series_count == (outcome != "deleted")
+    assert (found.series_count, found.doubtful_count) == (outcome == "deleted", outcome == "doubtful")
+
+
+async def store_sensors(api: Api, sensors: list[str], *, are_regular: bool = False) -> None:
+    for sensor in sensors:
+        await api.node.store(sensor, "m", {NOW_NS - BRIEF_NS * are_regular: 1.0, NOW_NS: 1.0})
+
+
+@pytest.mark.parametrize(
+    ("sensors", "are_regular", "proposed"),
+    [
+        (["z/0x00158d0001a2b3c4", "z/Cellar"], False, "z/0x00158d0001a2b3c4/#"),
+        (["tele/plug1/SENSOR", "tele/plug2/SENSOR"], True, "tele/plug1/SENSOR/#"),
+        ([f"tele/plug{number}/SENSOR" for number in range(60)], True, "tele/plug0/SENSOR/#"),
+        ([f"evcc/site/forecast/solar/{slot}" for slot in range(60)], True, "evcc/site/forecast/solar/#"),
+    ],
+)
+async def test_a_proposal_does_not_cover_the_house(
+    api: Api, sensors: list[str], are_regular: bool, proposed: str
+) -> None:
+    await store_sensors(api, sensors, are_regular=are_regular)
+    rule = (await api.call(GET_IGNORE_PROPOSAL, sensor=sensors[0])).rule
+    assert (rule.filter, rule.exceptions) == (proposed, [])
+
+
+async def test_a_proposal_excepts_named_and_watched_devices_first(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "MQTT_FILTERS_MAX", 3)
+    node = api.node
+    await store_sensors(api, ["ble/r1", "ble/r2", "ble/r3", "ble/r4"], are_regular=True)
+    await node.store("ble/r4", "m", {NOW_NS - 1: 1.0})
+    await store_sensors(api, [f"ble/{number}" for number in range(20)])
+    topics = [("config", {("ble/7", "m"): Layer(device="tag")})]
+    for operation in discovery_operations(node.state.descriptions, topics):
+        await node.commit(operation)
+    await api.call(SET_DEVICE, device="tag", room="Shed")
+    await node.commit(set_alarm(Rule("leak", "ble/8", "m", Condition.ABOVE, 5.0, 5.0)))
+    rule = (await api.call(GET_IGNORE_PROPOSAL, sensor="ble/0")).rule
+    assert (rule.filter, sorted(rule.exceptions)) == ("ble/#", ["ble/7/#", "ble/8/#", "ble/r4/#"])
+
+
+async def test_no_rule_is_proposed_for_what_mqtt_does_not_write(api: Api) -> None:
+    await api.node.store("wired/28-0316a2794bff", "m", {NOW_NS: 1.0})
+    await api.node.store("pi", "m", {NOW_NS: 1.0}, Origin("m", (), "f", FieldType.FLOAT))
+    for sensor in ("wired/28-0316a2794bff", "pi"):
+        assert "by MQTT" in (await api.refusal(GET_IGNORE_PROPOSAL, sensor=sensor)).details()

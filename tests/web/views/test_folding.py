@@ -9,8 +9,8 @@ import httpx
 import pytest
 
 from appliance.devices.description import Layer
+from appliance.names.families import MANY_IDS
 from appliance.web.views import catalog, folding, names
-from appliance.web.views.folding import MANY_IDS
 from appliance.web.views.sliced import AT_ONCE
 from tests.memory_node import NOW_NS, MemoryNode
 from tests.state.descriptions.changes import own_device

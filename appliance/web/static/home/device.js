@@ -75,6 +75,6 @@ function Shelves({ answer: { series, series_count, heard_ms, now_ms }, onEdit })
     </div>
     ${shelves}
     ${rest > 0 && html`<p><a href=${restLink}>${format.count(rest)} more on Sensors</a></p>`}
-    ${isOwner() && html`<div class="actions">${ignore}</div>`}
+    ${isOwner() && !sensor.startsWith("wired/") && html`<div class="actions">${ignore}</div>`}
     ${!isOwner() && html`<${OwnerNotice} purpose="rename, hide or move this" />`}`;
 }

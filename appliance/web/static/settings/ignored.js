@@ -22,8 +22,11 @@ const NAMED_MAX = 3;
  * @param {string} sensor
  */
 export async function ignoreLike(sensor) {
-  const { rule } = await call("MqttIgnoreService/GetIgnoreProposal", { sensor });
-  return askForRule("Ignore devices like this", rule);
+  const proposal = await call("MqttIgnoreService/GetIgnoreProposal", { sensor }).catch((error) => {
+    toast(error.message, "bad");
+    return null;
+  });
+  return proposal ? askForRule("Ignore devices like this", proposal.rule) : false;
 }
 
 /** @param {string} title @param {Rule} [rule] */
@@ -53,7 +56,7 @@ function IgnoreForm({ title, first }) {
   // The owner agrees to delete what is shown, so another rule asks again.
   const askAgain = () => form.set({ deletes: false });
   const outcome = isCurrent ? found && matches(found) : "Looking for series …";
-  const offer = `Delete these ${format.count(found?.series_count)} series and their readings`;
+  const offer = `Delete these ${format.count(found?.series_count)} series and their readings, even imported ones`;
   return html`<${FormDialog} title=${title} form=${form} onSubmit=${save}
       submit=${deletes ? "Ignore and delete" : "Ignore"} look=${deletes ? "danger" : "primary"}>
     <${Field} name="filter" label="Topics" required onChange=${askAgain}
@@ -68,16 +71,18 @@ function IgnoreForm({ title, first }) {
 }
 
 /** @param {Proto.PreviewIgnoreRuleResponse} found */
-function matches({ series_count, sensor_count, sensors, regular_count, regular_sensors }) {
-  if (!series_count) return "No stored series matches.";
+function matches({ series_count, sensor_count, sensors, regular_count, regular_sensors, doubtful_count }) {
+  if (!series_count && !doubtful_count) return "No stored series matches.";
   const names = (/** @type {string[]} */ all) =>
     all.slice(0, NAMED_MAX).map((name) => html`<p class="hint">${breakable(name)}</p>`);
   const regulars = html`<${Warning}>
-    <p>${format.count(regular_count)} of them may be your own. Add those that you need under Except.</p>
+    <p>${format.count(regular_count)} of the sensors may be your own. Add those that you need under Except.</p>
     ${names(regular_sensors)}
   <//>`;
   const lead = `It matches ${format.counted(sensor_count, "sensor")}${sensor_count > NAMED_MAX ? ", such as" : ""}:`;
-  return html`<div><p>${lead}</p>${names(sensors)}</div>${regular_count > 0 && regulars}`;
+  const doubtful = `${format.count(doubtful_count)} series may come from topics that are not ignored, and stay.`;
+  return html`${series_count > 0 && html`<div><p>${lead}</p>${names(sensors)}</div>`}
+    ${doubtful_count > 0 && html`<p>${doubtful}</p>`} ${regular_count > 0 && regulars}`;
 }
 
 /** @param {Rule} rule */

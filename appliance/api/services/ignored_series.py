@@ -1,0 +1,176 @@
+"""Finds the stored series of an ignore rule, and proposes a rule for a sensor.
+
+Invariant: a search gives the loop back every few milliseconds. Loop thread.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, suppress
+from dataclasses import dataclass, field
+from heapq import nlargest
+from itertools import islice
+from typing import Final
+
+from appliance import limits
+from appliance.devices.descriptions import Descriptions
+from appliance.devices.regulars import BRIEF_NS, GONE_NS, is_described_by_owner
+from appliance.errors import InvalidArgument, NotApplied
+from appliance.host.wired.finding import PREFIX as WIRED_PREFIX
+from appliance.names.families import MANY_IDS, family_of, filter_like
+from appliance.names.roll_ups import rolled_from
+from appliance.node.budget import Budget
+from appliance.node.standby import AnyNode
+from appliance.state import StateMachine
+from appliance.state.descriptions.layer import EMPTY
+from appliance.state.settings.ignore_rules import IgnoreRule
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey, encoded_names_of, names_of
+from appliance.tsdb.series.row import Series
+
+KEYS_AT_ONCE: Final = 100
+EXAMPLES_MAX: Final = 5
+FAMILY_SAMPLE_MAX: Final = 1_000
+"""The number of series of a family from which a filter is proposed."""
+
+
+@dataclass(slots=True)
+class Matches:
+    """What a rule matches. The doubtful series count neither as series nor for the sensors."""
+
+    series_count: int = 0
+    doubtful_count: int = 0
+    sensor_count: int = 0
+    examples: list[str] = field(default_factory=list)
+    families: set[bytes] = field(default_factory=set)
+    owned: set[str] = field(default_factory=set)
+    """The sensors that the owner has described, or watches with an alarm."""
+
+    regular: Counter[str] = field(default_factory=Counter)
+    """These and the sensors that send regularly, with their numbers of readings."""
+
+    def likeliest(self, count: int) -> list[str]:
+        """Return the regular sensors that most likely belong to the house."""
+        return nlargest(count, self.regular, key=lambda each: (each in self.owned, self.regular[each]))
+
+
+async def key_slices(node: AnyNode) -> AsyncGenerator[list[SeriesKey], None]:
+    keys = node.state.series_keys(include_text=True)
+    with Budget() as budget:
+        while some := list(islice(keys, KEYS_AT_ONCE)):
+            yield some
+            await budget.pause()
+
+
+def matching(state: StateMachine, rule: IgnoreRule, keys: list[SeriesKey]) -> Iterator[tuple[Series, bool]]:
+    """Yield the series that a rule may ignore and their roll-ups, each with whether it may be deleted."""
+    for key in keys:
+        sensor, metric = names_of(key)
+        source = sensor, rolled_from(metric)[0]
+        feed = state.descriptions.feeds.topics.get(source, "")
+        if (
+            rule.may_ignore_series(*source, feed)
+            and (series := state.series_by_key(key))
+            and _may_be_mqtt(sensor, series if source[1] == metric else state.find_series(*source))
+        ):
+            yield series, rule.names_a_level and rule.ignores_series(*source, feed)
+
+
+def _may_be_mqtt(sensor: str, series: Series | None) -> bool:
+    """Return whether MQTT may have written a series. It gives none an origin."""
+    return not sensor.startswith(WIRED_PREFIX) and not (series and series.packed_origins)
+
+
+async def find_matches(node: AnyNode, rule: IgnoreRule) -> Matches:
+    found = Matches()
+    recent_ns = 0
+    with suppress(NotApplied):  # The clock is not set.
+        recent_ns = node.wall_ns() - GONE_NS
+    watched = _watched_sensors(node.state)
+    seen: set[int] = set()
+    previous = device = ""
+    async for keys in key_slices(node):
+        table = node.state.descriptions
+        for series, is_sure in matching(node.state, rule, keys):
+            sensor, _ = names = series.names
+            found.series_count += is_sure
+            found.doubtful_count += not is_sure
+            if is_sure and hash(sensor) not in seen:
+                seen.add(hash(sensor))
+                found.families.add(family_of(sensor.encode(), b""))
+                if len(found.examples) < EXAMPLES_MAX:
+                    found.examples.append(sensor)
+            # To describe each series of a sensor would take several times as long as the search.
+            if sensor != previous or table.discovery.of_series(names) is not EMPTY:
+                previous, device = sensor, Descriptions(node.state).describe(*names).device
+            if sensor in watched or is_described_by_owner(table, device, names):
+                found.owned.add(sensor)
+            last_ns = series.last_time
+            if sensor in found.owned or (last_ns > recent_ns and last_ns - series.first_time >= BRIEF_NS):
+                found.regular[sensor] += series.reading_count
+    found.sensor_count = len(seen)
+    return found
+
+
+def _watched_sensors(state: StateMachine) -> set[str]:
+    """Return the sensors that alarms watch. An alarm on a whole crowd singles out none."""
+    counts = Counter(alarm for alarm, _, _ in state.alarms.instances)
+    return {sensor for alarm, sensor, _ in state.alarms.instances if counts[alarm] <= MANY_IDS}
+
+
+async def propose_rule(node: AnyNode, sensor: str, rules: dict[str, IgnoreRule]) -> IgnoreRule:
+    """Return a rule for a sensor and those like it, or for it alone if the others seem to belong to the house."""
+    family = await _family_of(node, sensor)
+    own = [node.state.find_series(*names) for names in family if names[0] == sensor]
+    if not any(_may_be_mqtt(sensor, series) for series in own or [None]):
+        raise InvalidArgument("sensor", "its readings do not come by MQTT, so no topic can be ignored")
+    alone = f"{sensor}/#"
+    topic_filter = filter_like(sensor, family)
+    rule = rules.get(topic_filter, IgnoreRule(topic_filter))
+    found = await find_matches(node, rule)
+    if not topic_filter.startswith(f"{sensor}/"):
+        if _are_slots(sensor, topic_filter, found):
+            found.regular = Counter(found.owned)
+        if _covers_house(sensor, rule, found, len({name for name, _ in family})):
+            if _as_filter(sensor) != alone:
+                raise InvalidArgument("sensor", "no filter matches it alone, because its name has + or #")
+            rule = rules.get(alone, IgnoreRule(alone))
+            found = await find_matches(node, rule)
+    del found.regular[sensor]
+    kept = found.likeliest(limits.MQTT_FILTERS_MAX - len(rule.exceptions))
+    return IgnoreRule(rule.filter, tuple(map(_as_filter, kept))).with_exceptions_of(rule)
+
+
+def _are_slots(sensor: str, topic_filter: str, found: Matches) -> bool:
+    """Return whether the regular sensors are the items of one long list, as the slots of a forecast are."""
+    parent = sensor.rpartition("/")[0]
+    return (
+        topic_filter == f"{parent}/#"
+        and len(found.regular) > MANY_IDS
+        and all(f"{parent}/{slot}" in found.regular for slot in range(1, len(found.regular)))
+    )
+
+
+def _covers_house(sensor: str, rule: IgnoreRule, found: Matches, family_size: int) -> bool:
+    """Return whether most matches are regular, the owner's are too many to except, or a few ids stand among names."""
+    return (
+        2 * (len(found.regular) - (sensor in found.regular)) >= max(found.sensor_count, 1)
+        or len(found.owned) + len(rule.exceptions) > limits.MQTT_FILTERS_MAX
+        or (family_size <= MANY_IDS and len(found.families) > 1)
+    )
+
+
+def _as_filter(sensor: str) -> str:
+    return "/".join([*("+" if "+" in level or "#" in level else level for level in sensor.split("/")), "#"])
+
+
+async def _family_of(node: AnyNode, sensor: str) -> list[Names]:
+    """Return the names of some series of a sensor, and of sensors like it."""
+    wanted = family_of(sensor.encode(), b"")
+    found: list[Names] = []
+    async with aclosing(key_slices(node)) as slices:
+        async for keys in slices:
+            found += [names_of(key) for key in keys if family_of(encoded_names_of(key)[0], b"") == wanted]
+            if len(found) >= FAMILY_SAMPLE_MAX:
+                break
+    return found
