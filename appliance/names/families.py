@@ -22,6 +22,7 @@ MANY_KEYS: Final = 10
 
 _DIGIT: Final = re.compile(rb"\d")
 _LEVEL_WITH_DIGIT: Final = re.compile(rb"/[^/\d]*+\d[^/]*+")
+_MODEL_BEFORE_ID: Final = re.compile(rb"/(?![A-Fa-f]*+-)([A-Z][A-Za-z]{2,}+)-[^/\d]*+\d[^/]*+(?=/\D*+\d)")
 _NUMBERED: Final = re.compile(rb"\d{3}")
 _ID: Final = re.compile(r"(?=[a-f:-]{0,5}\d)[0-9a-f:-]{6}", re.IGNORECASE)
 _NUMBERED_KEY: Final = re.compile(r"\.(\d+)(?:\.|\Z)")
@@ -32,6 +33,7 @@ def family_of(sensor: bytes, metric: bytes) -> bytes:
 
     It is the sensor without its last level and without each level that has a digit, so `home/gw/BTtoMQTT/7A01` gives
     `home/gw/BTtoMQTT/+`. A sensor without ids is a family of its own for its metrics with ids, such as process ids.
+    A model before an id keeps its maker, so `Schrader-EG53MA4/7` and `Fineoffset-WH55/7` differ.
     """
     shape = _shape_of(sensor)
     return sensor + b"\n" if not has_ids(shape) and _NUMBERED.search(metric) else shape
@@ -50,7 +52,7 @@ def _shape_of(sensor: bytes) -> bytes:
         first = first[: digit.start()].rstrip(b"abcdefABCDEF:-") + b"+"
     if not slash:
         return first
-    rest = _LEVEL_WITH_DIGIT.sub(b"/+", slash + rest)
+    rest = _LEVEL_WITH_DIGIT.sub(b"/+", _MODEL_BEFORE_ID.sub(rb"/\1+", slash + rest))
     return first + (rest if rest.endswith(b"/+") else rest.rpartition(b"/")[0] + b"/*")
 
 

@@ -55,3 +55,25 @@ def test_a_filter_leaves_open_only_what_varies(sensors: list[str], proposed: str
 def test_a_filter_names_the_key_under_which_ids_are(count: int, proposed: str) -> None:
     names = [("frigate/stats", f"cpu_usages.{pid}.mem") for pid in range(count)]
     assert filter_like("frigate/stats", [*names, ("frigate/stats", "service.uptime")]) == proposed
+
+
+@pytest.mark.parametrize(
+    ("name", "golden"),
+    [
+        ("home/OMG_ESP32/BTtoMQTT/7A01 rssi", b"home/+/BTtoMQTT/+"),
+        ("rtl_433/pi/events/Schrader-EG53MA4/f1a2 kPa", b"rtl_+/pi/events/Schrader+/+"),
+        ("rtl_433/pi/events/Fineoffset-WH55/77 leak", b"rtl_+/pi/events/Fineoffset+/+"),
+        ("rtl_433/devices/Acurite-5n1/A/12 wind", b"rtl_+/devices/Acurite+/A/+"),
+        ("rtl_433/events/Nexus-TH/4/1 C", b"rtl_+/events/Nexus-TH/+/+"),
+        ("ble/Abc-12/7 rssi", b"ble/+/+"),
+        ("ble/Phone-12/hall rssi", b"ble/+/*"),
+        ("zigbee2mqtt/Hall t", b"zig+/*"),
+        ("mac=AA:BB:1C rssi", b"mac=+"),
+        ("frigate/stats cpu_usages.733.mem", b"frigate/stats\n"),
+        ("frigate/stats cpu_usages.73.mem", b"frigate/*"),
+        ("ble/1 m.733", b"ble/+"),
+        ("attic t", b"attic"),
+    ],
+)
+def test_families_stay_as_apply_knows_them(name: str, golden: bytes) -> None:
+    assert family(name) == golden

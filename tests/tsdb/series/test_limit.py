@@ -132,3 +132,9 @@ def test_the_size_of_a_family_is_estimated_closely_under_the_real_limit() -> Non
     assert limit.family_sizes == {family_key(keys[0]): pytest.approx(len(keys), rel=0.1)}
     limit.remove(keys)
     assert not limit.family_sizes
+
+
+def test_the_sample_of_a_family_stays_as_apply_knows_it() -> None:
+    limit = SeriesLimit(limits.SERIES_MAX)
+    limit.add([key_of(f"ble/{number}", "rssi") for number in range(1_003)])
+    assert limit.family_sizes == {b"\nble/+": 880}
