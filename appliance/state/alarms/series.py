@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import filterfalse
 
 from appliance import limits
 from appliance.errors import (
@@ -12,7 +11,7 @@ from appliance.errors import (
 from appliance.names.globs import matcher
 from appliance.state.alarms.instances import NEVER, AlarmInstance, InstanceKey, Now
 from appliance.state.alarms.rules import Rule
-from appliance.tsdb.encoding.series_keys import Names, SeriesKey, is_text_key, key_of, names_of, text_key
+from appliance.tsdb.encoding.series_keys import Names, SeriesKey, key_of, names_of, text_key
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 
@@ -101,7 +100,9 @@ def sensors_heard(table: SeriesTable, silences: list[AlarmInstance], means: Mean
     heard: set[InstanceKey] = set()
     if not by_sensor:
         return heard
-    for sensor, metric in map(names_of, filterfalse(is_text_key, table.rows)):
+    # To decode all names would hold up consensus. A key begins with a tag, a length and its sensor.
+    beginnings = {key[: key[1] + 2] for sensor in by_sensor if (key := key_of(sensor, ""))}
+    for sensor, metric in [names_of(key) for key in table.rows if key[: key[1] + 2] in beginnings]:
         for instance in by_sensor.get(sensor, ()):
             if matcher(instance.rule.metric)(metric) and means(instance.rule, sensor, metric):
                 heard.add(instance.key)

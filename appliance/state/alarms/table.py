@@ -207,7 +207,9 @@ class AlarmTable:
     def series_deleted(self, sensors: Collection[str], now: Now) -> None:
         """End the alarms of deleted series. sensors: their names, or one glob."""
         is_sensor = matcher(next(iter(sensors))) if len(sensors) == 1 else sensors.__contains__
-        instances = [instance for key, instance in sorted(self.instances.items()) if is_sensor(key[1])]
+        instances = [
+            self.instances[key] for key in sorted(key for key in self.instances if is_sensor(key[1]))
+        ]
         heard = sensors_heard(
             self._series, [instance for instance in instances if instance.rule.is_silence], self.means
         )

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from appliance import errors, limits
+from appliance.state.alarms import series as alarm_series
+from appliance.state.alarms.operations import set_alarm
+from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_listed_series
 from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.operations import add_ignore_rule, delete_ignore_rule
@@ -65,3 +70,18 @@ def test_a_list_of_series_is_deleted_up_to_its_limit() -> None:
     too_many, fitting = node.apply(delete_listed_series([*keys, b""]), delete_listed_series(keys)).results
     assert (type(too_many.error), fitting.series_count) == (errors.InvalidArgument, 1)
     assert list(node.state.series_names()) == [("b", "m")]
+
+
+@pytest.mark.parametrize("size", [3, 127, 128, limits.NAME_BYTES_MAX])
+def test_a_clean_up_under_a_silence_decodes_no_names_of_other_sensors(
+    size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = Cluster()
+    gone, kept, other = (letter * size for letter in "abc")
+    node.apply(*(write([1], [1.0], sensor) for sensor in (gone, kept, other)), write([1], [1.0], kept, "n"))
+    node.apply(set_alarm(Rule("silent", "*", "*", Condition.SILENT, for_ns=60 * 10**9)))
+    decode = Mock(wraps=alarm_series.names_of)
+    monkeypatch.setattr(alarm_series, "names_of", decode)
+    node.apply(delete_listed_series([key_of(gone, "m"), key_of(kept, "m")]))
+    assert sorted(sensor for _, sensor, _ in node.state.alarms.instances) == [kept, other]
+    decode.assert_called_once_with(key_of(kept, "n"))
