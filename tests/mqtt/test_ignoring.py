@@ -97,3 +97,15 @@ async def test_a_large_family_does_not_take_the_last_descriptions(monkeypatch: p
             await announce(discovery, sensor)
         assert discovery.describes(("cellar", "rssi"))
         assert node.state.descriptions.discovery.series_count == 7
+
+
+async def test_an_ignored_discovery_message_erases_no_description() -> None:
+    async with memory_node() as node:
+        discovery = Discovery(node, LeftOut(), Mock())
+        await announce(discovery, "hall")
+        await node.commit(add_ignore_rule(IgnoreRule("homeassistant/#")))
+        await announce(discovery, "hall")
+        assert discovery.describes(("hall", "rssi"))
+        discovery.hear("homeassistant/sensor/hall/config", b"")
+        await discovery.store_waiting()
+        assert not discovery.describes(("hall", "rssi"))

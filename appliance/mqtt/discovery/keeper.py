@@ -178,8 +178,9 @@ class Discovery:
                 self.early = EarlySeries()
 
     def _hear_config(self, topic: str, payload: bytes) -> None:
-        if any(rule.ignores_message(topic) for rule in self._node.state.settings.ignore_rules.values()):
-            payload = b""
+        rules = self._node.state.settings.ignore_rules.values()
+        if payload and any(rule.ignores_message(topic) for rule in rules):
+            return
         try:
             named = self._publishers.state_topics(topic, DiscoveryConfig(payload).state_topics())
         except UnreadableConfig as error:
