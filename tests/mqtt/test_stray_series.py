@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from appliance import features
 from appliance.ingest.left_out import LeftOut
 from appliance.ingest.named_rows import NamedRows
+from appliance.node.status import series_problems
 from appliance.state.operations import delete_series
 from tests.memory_node import NOW_NS, MemoryNode, memory_node
 from tests.mqtt.recording import received, recorder_for
@@ -62,3 +65,23 @@ async def test_the_status_warns_earlier_if_one_family_has_most_series() -> None:
         assert not warning(node)
         await write(node, "cellar")
         assert "there are 160, the limit is 200; at the limit" in warning(node)
+
+
+async def test_the_status_names_no_filter_that_matches_one_sensor_of_many() -> None:
+    async with memory_node(series_max=LIMIT) as node:
+        await write(node, *(f"sensor-{number}" for number in range(LIMIT)))
+        assert "about 200 are like the sensor 'sensor-199', and no filter" in warning(node)
+
+
+async def test_the_status_does_not_sample_again_for_each_new_series(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(series_problems, "SAMPLINGS_PER_LIMIT", 10)
+    monkeypatch.setattr(series_problems, "filter_like", proposed := Mock(return_value="home/#"))
+    async with memory_node(series_max=LIMIT) as node:
+        problems = series_problems.SeriesProblems()
+        for count in (160, 161, 180):
+            await write(node, *map(PHONE.format, range(count)))
+            assert (
+                f"there are {count}, the limit is 200; about {count} are"
+                in problems.problems(node.state)[0].text
+            )
+        assert proposed.call_count == 2
