@@ -49,6 +49,7 @@ from appliance.mqtt.problems import (
     StaleSeries,
 )
 from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, TimedNumber
+from appliance.names.families import has_ids
 from appliance.names.spelling import kept_name
 from appliance.node.runtime import Node
 from appliance.node.status.arrivals import Reason
@@ -360,7 +361,11 @@ class MessageConverter:
             family_size += each.new_family_sizes[family]
         tenth = self._series_max // RESERVED_SHARE
         left = self._series_max - count
-        if left > tenth or (limit.reserve and family_size < left + min(limit.reserve, tenth) // 2):
+        share = min(limit.reserve, tenth) // 2
+        if not has_ids(family) and family_size < share // 2:
+            # The named devices of a house may take what many stray families have left.
+            family_size = 0
+        if left > tenth or (limit.reserve and family_size < left + share):
             self._unstored.new_series_counts[is_text] += 1
             self._unstored.new_family_sizes[family] += 1
             return True

@@ -85,3 +85,13 @@ async def test_the_status_does_not_sample_again_for_each_new_series(monkeypatch:
                 in problems.problems(node.state)[0].text
             )
         assert proposed.call_count == 2
+
+
+async def test_many_stray_families_do_not_lock_out_named_devices() -> None:
+    async with memory_node(series_max=1_000) as node:
+        await write(node, *map(PHONE.format, range(880)), *(f"z/{'x' * size}" for size in range(1, 21)))
+        recorder = recorder_for(node, LeftOut(), ["#"], series_max=1_000)
+        topics = [*(f"{model}/{number}" for model in "abc" for number in range(80)), "z/Cellar"]
+        await recorder.record([received(0, 0, topic, b'{"a": 1}') for topic in topics])
+        assert not await node.readings("c/79", "a")
+        assert await node.readings("z/Cellar", "a")
