@@ -5,6 +5,7 @@
     journal/   LMDB environment of the log
     CURRENT    names the store in use
     store.N/   LMDB environment of the store
+    spool      present while messages wait for a majority (spool_file.py)
     QUARANTINED  present once peers or damage have put this node in doubt; holds the reason
     REMOVED    present once this node was removed from its cluster, or the cluster was superseded; holds the reason
     CREATING   present until the first start is finished; what an unfinished one left is deleted

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from appliance.errors import StorageFailed
+from appliance.errors import StorageFailed, WrittenByNewer
 from appliance.ingest.left_out import MQTT, LeftOut, Losses
 from appliance.ingest.spool.merger import SpoolMerger
 from appliance.ingest.spool.spool import Spool, scan
@@ -62,7 +62,7 @@ class SpoolKeeper:
             return
         try:
             contents = await asyncio.to_thread(scan, self._file)
-        except StorageFailed as error:
+        except (StorageFailed, WrittenByNewer) as error:
             log.error("the spool cannot be used: %s", error)
             self.spool.failure = f"{error}; then restart this node"
             return
@@ -118,6 +118,9 @@ class SpoolKeeper:
             found.append(Problem("spool_full", text))
         if contents.damaged_bytes:
             text = f"spool: {contents.damaged_bytes:,} bytes were damaged, and their messages are lost; check the card"
+            found.append(Problem("spool_damaged", text))
+        elif contents.cut_bytes:
+            text = f"spool: its last write is unfinished, so the messages in {contents.cut_bytes:,} bytes may be lost"
             found.append(Problem("spool_damaged", text))
         return found
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from appliance import features
 from appliance.errors import NotApplied, OutcomeUnknown
-from appliance.ingest.left_out import Losses
+from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.series_lookup import NAMED_SERIES_MAX
 from appliance.ingest.spool.placement import ReadingPlacement
@@ -130,6 +130,10 @@ class SpoolMerger:
     def _submit(self, span: list[SpoolRecord], operations: list[Operation]) -> None:
         if not operations:
             count = self._count_wired if span[0].source == SpoolRecord.WIRED else self._count_mqtt
+            unknown_count = sum(not each.HasField("value") for record in span for each in record.readings)
+            self._batch.losses.add(
+                UNREADABLE, unknown_count, "a later version has spooled this kind of value"
+            )
             count(self._batch.losses)
             self._release(span)
             return

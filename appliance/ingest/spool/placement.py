@@ -54,9 +54,10 @@ class ReadingPlacement:
     def place(self, records: list[SpoolRecord], state: StateMachine, now_ns: int) -> list[Row]:
         """Return the readings of the next records. state: has all that the cluster has stored."""
         spooled = [
-            (record, row_of(reading), reading.latest_unix_nano)
+            (record, row, reading.latest_unix_nano)
             for record in records
             for reading in record.readings
+            if (row := row_of(reading)) is not None
         ]
         # The node's own committer may have stored some of them.
         own_times = {(series_of(row), row[1]) for _, row, _ in spooled}

@@ -14,15 +14,17 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from appliance.errors import WrittenByNewer
 from appliance.ingest.readings import Row
 from appliance.limits import KIB
 from appliance.storage.spool_file import SpoolFile
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 
-MARKER: Final = b"RBS\x01"
+MARKER: Final = b"RBS"
+FORMAT: Final = 1
 SLICE_BYTES: Final = 256 * KIB
 
-_HEADER: Final = struct.Struct("<III")
+_HEADER: Final = struct.Struct("<BIII")
 FRAME_OVERHEAD_BYTES: Final = len(MARKER) + _HEADER.size
 
 
@@ -43,21 +45,30 @@ def encode_frames(bodies: Iterable[bytes], offset: int) -> bytes:
     """Return the frames of encoded records, for that offset of the file."""
     parts: list[bytes] = []
     for body in bodies:
-        parts += MARKER, _HEADER.pack(len(body), _length_checksum(offset, len(body)), zlib.crc32(body)), body
+        header = _HEADER.pack(
+            FORMAT, len(body), _header_checksum(offset, FORMAT, len(body)), zlib.crc32(body)
+        )
+        parts += MARKER, header, body
         offset += FRAME_OVERHEAD_BYTES + len(body)
     return b"".join(parts)
 
 
 def read_slice(file: SpoolFile, offset: int, end_offset: int) -> FileSlice:
-    """Return the intact records that begin within SLICE_BYTES of `offset`. Raises StorageFailed."""
+    """Return the intact records that begin within SLICE_BYTES of `offset`. Raises StorageFailed, WrittenByNewer."""
     data = file.read(offset, min(SLICE_BYTES + FRAME_OVERHEAD_BYTES, end_offset - offset))
     found = FileSlice(min(offset + SLICE_BYTES, end_offset))
     at = data.find(MARKER)
     while 0 <= at < min(SLICE_BYTES, len(data) - FRAME_OVERHEAD_BYTES + 1):
-        length, length_checksum, checksum = _HEADER.unpack_from(data, at + len(MARKER))
+        frame_format, length, header_checksum, checksum = _HEADER.unpack_from(data, at + len(MARKER))
         start = at + FRAME_OVERHEAD_BYTES
         record = None
-        if length_checksum == _length_checksum(offset + at, length) and offset + start + length <= end_offset:
+        is_frame = header_checksum == _header_checksum(offset + at, frame_format, length)
+        if is_frame and frame_format > FORMAT:
+            raise WrittenByNewer(
+                f"its format {frame_format} is newer than this version knows ({FORMAT}); "
+                "install the version that wrote it, or a later one"
+            )
+        if is_frame and offset + start + length <= end_offset:
             is_read = start + length <= len(data)
             body = data[start : start + length] if is_read else file.read(offset + start, length)
             record = _decoded(body, checksum)
@@ -68,6 +79,16 @@ def read_slice(file: SpoolFile, offset: int, end_offset: int) -> FileSlice:
             found.next_offset = max(found.next_offset, found.end_offset)
         at = data.find(MARKER, at + 1 if record is None else start + length)
     return found
+
+
+def is_cut_frame(file: SpoolFile, offset: int, end_offset: int) -> bool:
+    """Return whether the file ends within a frame that begins at `offset`. Raises StorageFailed."""
+    if end_offset - offset < FRAME_OVERHEAD_BYTES:
+        return True
+    header = file.read(offset + len(MARKER), _HEADER.size)
+    frame_format, length, header_checksum, _ = _HEADER.unpack(header)
+    is_frame = header_checksum == _header_checksum(offset, frame_format, length)
+    return is_frame and bool(offset + FRAME_OVERHEAD_BYTES + length > end_offset)
 
 
 def spooled_reading(row: Row, latest_ns: int = 0) -> SpooledReading:
@@ -84,13 +105,16 @@ def spooled_reading(row: Row, latest_ns: int = 0) -> SpooledReading:
     return reading
 
 
-def row_of(reading: SpooledReading) -> Row:
-    value = getattr(reading, reading.WhichOneof("value") or "number")
-    return (reading.sensor, reading.metric), reading.time_unix_nano, value
+def row_of(reading: SpooledReading) -> Row | None:
+    """Return a reading's row, or None if only a later version knows its kind of value."""
+    kind = reading.WhichOneof("value")
+    if kind is None:
+        return None
+    return (reading.sensor, reading.metric), reading.time_unix_nano, getattr(reading, kind)
 
 
-def _length_checksum(offset: int, length: int) -> int:
-    return zlib.crc32(struct.pack("<QI", offset, length))
+def _header_checksum(offset: int, frame_format: int, length: int) -> int:
+    return zlib.crc32(struct.pack("<QBI", offset, frame_format, length))
 
 
 def _decoded(body: bytes, checksum: int) -> SpoolRecord | None:

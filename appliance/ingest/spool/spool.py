@@ -15,7 +15,13 @@ from itertools import islice
 from typing import Any, Final, NamedTuple, Protocol
 
 from appliance.errors import StorageFailed
-from appliance.ingest.spool.records import FRAME_OVERHEAD_BYTES, FileSlice, encode_frames, read_slice
+from appliance.ingest.spool.records import (
+    FRAME_OVERHEAD_BYTES,
+    FileSlice,
+    encode_frames,
+    is_cut_frame,
+    read_slice,
+)
 from appliance.limits import MIB, SPOOL_BYTES_MAX
 from appliance.state.broker.stamps import Stamp, retained_topic
 from appliance.storage.spool_file import SpoolFile
@@ -61,6 +67,8 @@ class SpoolContents:
     retained: dict[str, SpooledRetained] = field(default_factory=dict)
     file_bytes: int = 0
     damaged_bytes: int = 0
+    cut_bytes: int = 0
+    """The size of an unfinished frame at the end, as a power cut leaves it."""
 
     def add(self, record: SpoolRecord) -> None:
         self.reading_count += len(record.readings)
@@ -85,7 +93,7 @@ class SpoolContents:
 
 
 def scan(file: SpoolFile) -> SpoolContents:
-    """Read the file that an earlier process left. Raises StorageFailed. Never called on the loop."""
+    """Read the file that an earlier process left. Raises StorageFailed, WrittenByNewer. Never called on the loop."""
     contents = SpoolContents()
     size_bytes = file.size_bytes()
     offset = intact_bytes = 0
@@ -96,10 +104,14 @@ def scan(file: SpoolFile) -> SpoolContents:
         intact_bytes += found.record_bytes
         contents.file_bytes = found.end_offset or contents.file_bytes
         offset = found.next_offset
-    contents.damaged_bytes = contents.file_bytes - intact_bytes
-    if size_bytes > contents.file_bytes:
-        log.warning("the spool ends with an unfinished write bytes=%d", size_bytes - contents.file_bytes)
-        if not contents.file_bytes:
+    if is_cut_frame(file, contents.file_bytes, size_bytes):
+        contents.cut_bytes = size_bytes - contents.file_bytes
+    contents.damaged_bytes = size_bytes - intact_bytes - contents.cut_bytes
+    if size_bytes > intact_bytes:
+        log.warning(
+            "the spool is not whole damaged_bytes=%d cut_bytes=%d", contents.damaged_bytes, contents.cut_bytes
+        )
+        if not intact_bytes:
             file.delete()
     return contents
 
@@ -179,7 +191,7 @@ class Spool:
             self.loop.later(due_ns - self._clock.monotonic_ns(), partial(self._write_now, due_ns))
 
     def oldest(self) -> list[SpoolRecord]:
-        """Return some records from the beginning of the queue. None, while they are being loaded."""
+        """Return some records from the beginning of the queue. The list is empty while they are being loaded."""
         if self._loaded:
             return list(islice(self._loaded, OLDEST_COUNT_MAX))
         if self._read_offset < self.contents.file_bytes:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+import struct
+import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -12,6 +14,7 @@ import pytest
 
 from appliance import features
 from appliance.errors import ConditionFailed
+from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.spool import spool as spool_module
 from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.spool.merger import SpoolMerger
@@ -31,7 +34,7 @@ from tests.state.broker.test_table import operation
 
 SERIES = ("door", "open")
 GOLDEN = (
-    "524253014f000000048ea2b81383c086090900000000000000100119ff0000000000000020012a04080210033100406c1a62cd8718"
+    "524253014f000000592763f11383c086090900000000000000100119ff0000000000000020012a04080210033100406c1a62cd8718"
     "3a080a060a0174120131421e0a04646f6f7212046f70656e1900406c1a62cd871821000000000000f83f"
 )
 
@@ -81,6 +84,7 @@ def test_the_file_has_golden_bytes() -> None:
 @pytest.mark.parametrize("value", [1.5, 0.0, 0, -(2**63), 2**64 - 1, b"", b"on"])
 def test_a_value_keeps_its_type(value: float | bytes) -> None:
     row = row_of(spooled_reading((SERIES, 1, value)))
+    assert row is not None
     assert (row, type(row[2])) == ((SERIES, 1, value), type(value))
 
 
@@ -93,6 +97,44 @@ def test_a_flipped_bit_or_a_cut_costs_only_its_record() -> None:
         assert (scan(file).reading_count, scan(file).damaged_bytes) == (2, size)
         file.data = data[:at]
         assert (scan(file).reading_count, scan(file).file_bytes, scan(file).damaged_bytes) == (1, size, 0)
+
+
+@pytest.mark.parametrize("intact_count", [0, 1])
+@pytest.mark.parametrize(("is_cut", "words"), [(False, "were damaged"), (True, "may be lost")])
+async def test_a_damaged_or_cut_end_is_reported(
+    tmp_path: Path, intact_count: int, is_cut: bool, words: str
+) -> None:
+    data = file_of(*(record(1.0) for _ in range(intact_count + 1))).data
+    (tmp_path / "spool").write_bytes(data[:-1] if is_cut else data[:-1] + b"!")
+    keeper = SpoolKeeper(tmp_path)
+    await keeper.open()
+    assert keeper.spool.contents.reading_count == intact_count
+    assert words in keeper.problems()[-1].text
+
+
+@pytest.mark.parametrize("known_count", [0, 1])
+async def test_a_file_with_a_later_format_stays_as_it_is(tmp_path: Path, known_count: int) -> None:
+    data = file_of(*(record(1.0) for _ in range(known_count))).data
+    checksum = zlib.crc32(struct.pack("<QBI", len(data), 2, 3))
+    data += b"RBS\x02" + struct.pack("<III", 3, checksum, 0) + b"new"
+    (tmp_path / "spool").write_bytes(data)
+    keeper = SpoolKeeper(tmp_path)
+    await keeper.open()
+    keeper.spool.add(record(2.0), write_within_ns=0)
+    await keeper.close()
+    assert "format 2 is newer" in keeper.problems()[0].text
+    assert (tmp_path / "spool").read_bytes() == data
+
+
+async def test_a_reading_with_an_unknown_kind_of_value_is_counted_and_not_stored() -> None:
+    unknown = record(1.0, NOW_NS + 1)
+    unknown.readings[0].ClearField("value")
+    file, losses = file_of(record(2.0), unknown), Losses()
+    async with memory_node() as node:
+        merger = SpoolMerger(node.core, memory_spool(node.clock, file), losses.add_all, losses.add_all)
+        await until(lambda: not file.data)
+        merger.stop()
+        assert (latest(node), losses.counts) == ([2.0], {UNREADABLE: 1})
 
 
 def test_a_frame_in_the_payload_of_a_torn_record_is_no_record() -> None:
