@@ -13,9 +13,12 @@ from appliance.state.broker.record_set import BoundedRecords, RecordSet
 from raftberry.internal.v1.broker_pb2 import BrokerChange, BrokerStamp
 
 TOMBSTONES_MAX: Final = 2_000
-"""The stamps beyond the number of retained messages. Above it, all topics without a message share their latest one."""
+"""The stamps beyond the number of retained messages. Above it, the older half becomes one shared stamp.
+
+It decides the result of `apply`, so a change needs a feature level."""
 
 SPOOL_WRITERS_MAX: Final = 1_000
+"""The number of cursors. A change needs a feature level too."""
 
 
 class Stamp(NamedTuple):
@@ -60,14 +63,18 @@ class RetainedStamps:
         self._records.put(records.stamp_key(key), records.encode_pair(*stamp))
 
     def trim(self) -> None:
-        """Replace the stamps of deleted messages by one, if they are too many."""
+        """Replace the older stamps of deleted messages by one, if they are too many.
+
+        That one also counts for topics that never had a message. While it is old, it refuses no recent spool.
+        """
         if len(self._keys) <= len(self._retained) + TOMBSTONES_MAX:
             return
-        deleted = self._keys - self._retained.sizes.keys()
-        latest = max(self._read(records.SHARED_STAMP), *map(self.of, deleted))
+        deleted = sorted((self.of(key), key) for key in self._keys - self._retained.sizes.keys())
+        older = deleted[: len(deleted) - TOMBSTONES_MAX // 2]
+        latest = max(self._read(records.SHARED_STAMP), older[-1][0])
         self._records.put(records.SHARED_STAMP, records.encode_pair(*latest))
-        self._keys -= deleted
-        for key in sorted(deleted):
+        for _, key in older:
+            self._keys.remove(key)
             self._records.delete(records.stamp_key(key))
 
     def load(self, key: bytes, record: bytes) -> None:

@@ -66,11 +66,20 @@ def test_stamps_and_cursors_have_golden_bytes_and_outlive_a_restart() -> None:
 def test_deleted_topics_are_bounded_and_stay_deleted(count: int) -> None:
     node = serving()
     apply_next(node, *(c.clear(f"t{number}") for number in range(count)))
-    assert len(node.state.broker.records.values) == 1 + (count if count <= stamps.TOMBSTONES_MAX else 1)
+    kept_count = count if count <= stamps.TOMBSTONES_MAX else 1 + stamps.TOMBSTONES_MAX // 2
+    assert len(node.state.broker.records.values) == 1 + kept_count
     node.checkpoint()
     node.restart()
-    merge(node, (1, 0), c.retain("t0", b"1"))
+    merge(node, (1, 0), *(c.retain(f"t{number}", b"1") for number in range(count)))
     assert contents(node) == []
+
+
+def test_a_trim_does_not_refuse_a_topic_that_the_cluster_never_had() -> None:
+    node = serving()
+    apply_next(node, *(c.clear(f"t{number}") for number in range(stamps.TOMBSTONES_MAX)))
+    apply_next(node, c.clear("later"))
+    merge(node, (1, 1), c.retain("new", b"1"), c.retain("later", b"1"))
+    assert contents(node) == [c.retain("new", b"1")]
 
 
 def test_the_oldest_cursor_gives_way(monkeypatch: pytest.MonkeyPatch) -> None:
