@@ -152,12 +152,9 @@ class Backlog:
     def has_change_of(self, key: bytes) -> bool:
         return key in self._latest
 
-    def blank_replaced(self, item: BacklogItem) -> None:
-        """Take the retained values out of an item that was taken, if later changes replace them."""
-        for change in item.changes:
-            is_value = change.key.startswith(records.RETAINED) and not change.is_delete
-            if is_value and self._latest.get(change.key) is not change:
-                change.body = b""
+    def is_replaced_retained(self, change: Change) -> bool:
+        """Return whether a change is of a retained message that a later change sets or deletes."""
+        return change.key.startswith(records.RETAINED) and self._latest.get(change.key) is not change
 
     def first_frees(self) -> list[Change]:
         """Return the oldest changes that only remove something, as many as fit one operation."""

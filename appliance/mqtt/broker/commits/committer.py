@@ -248,9 +248,7 @@ class Committer:
             self._in_flight = self._frees
             return self._operation(self._frees)
         self._in_flight = group
-        operation = self._operation(
-            [change for item in group.items for change in item.changes if change.body]
-        )
+        operation = self._operation([change for item in group.items for change in self._changes_of(item)])
         if (batch := group.batch.build(self._state(), group.rows)) is not None:
             encode_batch(batch, operation.change_broker.readings)
         return operation
@@ -283,6 +281,10 @@ class Committer:
         self.counts.changes_dropped += sum(len(item.changes) for item in items if not item.is_awaited)
         self._backlog.items.clear()
         self._epoch = 0
+
+    def _changes_of(self, item: BacklogItem) -> Iterable[Change]:
+        """Return the changes of an item that this try submits."""
+        return item.changes
 
     def _needs_stamp(self, key: bytes) -> bool:
         """Return whether a retained message that the state has may still be replaced by an older one.

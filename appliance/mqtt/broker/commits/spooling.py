@@ -19,7 +19,7 @@ from appliance.ingest.spool.merger import RECORD_READINGS_MAX
 from appliance.ingest.spool.placement import SeriesAndKind, latest_stored_ns, series_of
 from appliance.ingest.spool.records import spooled_reading
 from appliance.ingest.spool.spool import PATIENT_NS, Spool
-from appliance.mqtt.broker.commits.backlog import BacklogItem, ItemKind
+from appliance.mqtt.broker.commits.backlog import BacklogItem, Change, ItemKind
 from appliance.mqtt.broker.commits.committer import WAITING_BYTES_MAX, CommitCounts, Committer
 from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.commits.timing import GATHER_NS_MAX
@@ -86,8 +86,13 @@ class SpoolingCommitter(Committer):
         """The tickets that wait for the spool's file, each with the number of its last record."""
 
         self._spooled_ticket = 0
+        """The last ticket that the spool has confirmed."""
+
         self._waived_ticket = 0
-        """The last ticket that the spool has confirmed, and the last one that it may confirm."""
+        """The last ticket that the spool may confirm."""
+
+        self._alone_ticket = 0
+        """The last ticket before the majority returned."""
 
         self._own_latest_ns: dict[SeriesAndKind, int] = {}
         """The latest reading of each series that this committer has stored, or holds without spooling it."""
@@ -118,6 +123,8 @@ class SpoolingCommitter(Committer):
     def look(self) -> None:
         """Notice whether this node has a majority. Call it at least once per second."""
         before, self.majority = self.majority, self._judge_majority()
+        if before is not Majority.PRESENT:
+            self._alone_ticket = self._backlog.last_ticket
         if self.majority not in (before, Majority.PRESENT):
             self._spool_waiting(lambda item: self._is_for_spool(item.kind), GATHER_NS_MAX)
             if self.acknowledges_alone:
@@ -146,11 +153,6 @@ class SpoolingCommitter(Committer):
         return ticket
 
     def take(self) -> Operation | None:
-        # An older value must not be committed with a later stamp than the newer one in the spool.
-        for item in self._group.items if self._group else ():
-            is_owed = item.is_awaited and item.ticket > self._waived_ticket
-            if item.kind in (ItemKind.SPOOLED, ItemKind.WILL) and not is_owed and not self._spool.is_empty:
-                self._backlog.blank_replaced(item)
         operation = super().take()
         if operation is not None:
             self._stamp = max(self._stamp, Stamp(self._epoch, operation.change_broker.sequence))
@@ -168,6 +170,14 @@ class SpoolingCommitter(Committer):
             )
         self._spool_waiting(lambda item: not item.is_awaited and item.kind is not ItemKind.WILL, PATIENT_NS)
         super().abandon()
+
+    def _changes_of(self, item: BacklogItem) -> Iterable[Change]:
+        """Leave out retained changes that would undo a newer one from the spool, before or after its merge."""
+        is_owed = item.is_awaited and item.ticket > self._waived_ticket
+        may_precede_spooled = self.majority is not Majority.PRESENT or item.ticket <= self._alone_ticket
+        if is_owed or not may_precede_spooled or item.kind not in (ItemKind.SPOOLED, ItemKind.WILL):
+            return item.changes
+        return [change for change in item.changes if not self._backlog.is_replaced_retained(change)]
 
     def _confirm(self, items: list[BacklogItem]) -> None:
         super()._confirm(items)

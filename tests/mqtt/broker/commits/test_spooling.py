@@ -1,0 +1,84 @@
+"""The committer that loses its majority and gets it back, on a node in memory."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+
+import pytest
+
+from appliance.errors import NoLeader
+from appliance.ingest.spool.merger import SpoolMerger
+from appliance.mqtt.broker.commits.backlog import GROUP_BYTES_MAX
+from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
+from appliance.state.settings.operations import set_broker
+from appliance.state.settings.values import BrokerSwitches
+from appliance.times.nanoseconds import SECOND_NS
+from tests.ingest.spool.memory import memory_spool
+from tests.memory_node import MemoryNode, memory_cluster, until
+from tests.state.broker import changes as c
+
+ON, OFF = c.retain("lamp", b"ON"), c.retain("lamp", b"OFF")
+GROUP_FILLER = c.retain("filler", bytes(GROUP_BYTES_MAX))
+
+
+class Rig:
+    def __init__(self, node: MemoryNode) -> None:
+        self.node = node
+        self.spool = memory_spool(node.clock)
+        self.committer = SpoolingCommitter(
+            node.core, self.spool, epoch=node.state.settings.epoch, writer=5, wake=lambda: None
+        )
+        self.committer.hurry()
+
+    @contextmanager
+    def alone(self) -> Iterator[None]:
+        with self.node.without_majority():
+            while not self.committer.acknowledges_alone:
+                self.node.clock.skipped_ns += SECOND_NS
+                self.committer.look()
+            yield
+        self.committer.look()
+
+    async def commit_group(self) -> None:
+        operation = self.committer.take()
+        assert operation is not None
+        self.committer.finish(await self.node.commit(operation))
+
+    async def merge(self) -> None:
+        merger = SpoolMerger(self.node.core, self.spool, lambda _: None, lambda _: None)
+        await until(lambda: self.spool.is_empty)
+        merger.stop()
+
+    def lamp(self) -> list[object]:
+        return [each for each in self.node.state.broker.contents() if each.set_retained.topic == "lamp"]
+
+
+@asynccontextmanager
+async def serving(size: int = 1) -> AsyncIterator[Rig]:
+    async with memory_cluster(size) as (node, *_):
+        await node.commit(set_broker(BrokerSwitches(is_on=True, acknowledges_alone=True)))
+        await until(lambda: node.state.settings.epoch)
+        yield Rig(node)
+
+
+@pytest.mark.parametrize("older", [ON, c.clear("lamp")])
+@pytest.mark.parametrize("was_tried", [False, True])
+@pytest.mark.parametrize("is_merged_first", [False, True])
+async def test_an_older_change_does_not_replace_a_value_that_was_acknowledged_alone(
+    older, was_tried: bool, is_merged_first: bool
+) -> None:
+    async with serving() as rig:
+        rig.committer.add([older], is_awaited=True)
+        if was_tried:
+            assert rig.committer.take()
+            rig.committer.finish(NoLeader("no leader is known"))
+        with rig.alone():
+            rig.committer.add([GROUP_FILLER])
+            rig.committer.add([OFF], is_awaited=True)
+        if is_merged_first:
+            await rig.merge()
+        await rig.commit_group()
+        # The node dies before the group with OFF.
+        await rig.merge()
+        assert rig.lamp() == [OFF]
