@@ -6,7 +6,9 @@ operation is built from a state that is as new as the cluster's. No I/O; loop th
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
+from dataclasses import astuple, dataclass
 from functools import partial
 from typing import Final
 
@@ -21,12 +23,15 @@ from appliance.limits import KIB
 from appliance.model import Verdict
 from appliance.node.core import NodeCore
 from appliance.node.writes.outcome import Outcome
-from appliance.state.broker.stamps import Stamp
+from appliance.state.broker.records import retained_key
+from appliance.state.broker.stamps import Stamp, retained_topic
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.encoding.batch_codec import encode_batch
 from raftberry.internal.v1.broker_pb2 import SpoolSpan
 from raftberry.internal.v1.command_pb2 import ChangeBroker, Operation
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
+
+log = logging.getLogger(__name__)
 
 RECORD_READINGS_MAX: Final = NAMED_SERIES_MAX
 """The most readings in a record, and in an operation. So many always fit one batch."""
@@ -39,6 +44,15 @@ RETRY_NS: Final = 250 * MILLISECOND_NS
 def stamp_here(core: NodeCore, cluster_id: int, stamp: Stamp) -> Stamp:
     """Return a record's stamp for this cluster. The epochs of a cluster that the node has left say nothing in it."""
     return stamp if cluster_id in (core.me.cluster_id, *core.me.superseded) else Stamp()
+
+
+@dataclass(slots=True)
+class _Altered:
+    """The numbers of what a merge has not stored as it came."""
+
+    moved_readings: int = 0
+    outdated_retained: int = 0
+    retained_beyond_limit: int = 0
 
 
 class SpoolMerger:
@@ -61,6 +75,7 @@ class SpoolMerger:
         self._placement = ReadingPlacement()
         self._is_busy = False
         self._is_stopped = False
+        self._altered = _Altered()
         spool.listeners.append(self._wake)
         self._wake()
 
@@ -131,6 +146,7 @@ class SpoolMerger:
         if not operations:
             count = self._count_wired if span[0].source == SpoolRecord.WIRED else self._count_mqtt
             unknown_count = sum(not each.HasField("value") for record in span for each in record.readings)
+            self._note_altered(span)
             self._batch.losses.add(
                 UNREADABLE, unknown_count, "a later version has spooled this kind of value"
             )
@@ -154,14 +170,27 @@ class SpoolMerger:
             # An earlier try, which may have had fewer records, has moved the cursor.
             self._rest(0)
         else:
+            self._altered.retained_beyond_limit += outcome.skipped_count
             self._submit(span, rest)
+
+    def _note_altered(self, span: list[SpoolRecord]) -> None:
+        self._altered.moved_readings += self._placement.moved_count
+        change, stamps = self._change_of(span), self._core.state.broker.stamps
+        keys = (retained_key(retained_topic(each) or "") for each in change.changes)
+        self._altered.outdated_retained += sum(stamps.of(key) > Stamp.of(change.spool.stamp) for key in keys)
 
     def _release(self, span: list[SpoolRecord]) -> None:
         self._batch = RowBatch(self._named_rows)
         self._placement.note_merged()
         self._spool.release(span)
         if self._spool.is_empty:
-            self._placement = ReadingPlacement()
+            self._placement.note_empty()
+            if any(counts := astuple(self._altered)):
+                log.warning(
+                    "merged the spool moved_readings=%d outdated_retained=%d retained_beyond_limit=%d",
+                    *counts,
+                )
+            self._altered = _Altered()
         self._rest(0)
 
     def _rest(self, delay_ns: int) -> None:

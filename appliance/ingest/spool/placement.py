@@ -22,6 +22,9 @@ LEAD_NS: Final = 10 * MILLISECOND_NS
 ARRIVAL_OFFSETS_NS: Final = range(-10 * SECOND_NS, AGREEMENT_NS + 1)
 """The distance of a time of arrival from its node's clock. Other times are the device's own, and stay."""
 
+MOVABLE_OFFSETS_NS: Final = range(-300 * SECOND_NS, AGREEMENT_NS + 1)
+"""The same for a reading that may have waited in the committer before its record began."""
+
 SeriesAndKind = tuple[Series, bool]
 """A series, and whether it holds text."""
 
@@ -50,6 +53,11 @@ class ReadingPlacement:
     def __init__(self) -> None:
         self._merged: dict[SeriesAndKind, _Merged] = {}
         self._placed: dict[SeriesAndKind, _Merged] = {}
+        self._taken_ns = 0
+        """The part of LEAD_NS that earlier merges have used. They may have met the same successor's reading."""
+
+        self.moved_count = 0
+        """The number of readings that the last `place` has put before a successor's."""
 
     def place(self, records: list[SpoolRecord], state: StateMachine, now_ns: int) -> list[Row]:
         """Return the readings of the next records. state: has all that the cluster has stored."""
@@ -62,6 +70,7 @@ class ReadingPlacement:
         # The node's own committer may have stored some of them.
         own_times = {(series_of(row), row[1]) for _, row, _ in spooled}
         self._placed = {}
+        self.moved_count = 0
         rows: list[Row] = []
         for record, row, known_ns in spooled:
             series, time_ns = series_of(row), row[1]
@@ -78,7 +87,8 @@ class ReadingPlacement:
                 before = [each for each in (known_ns, own.latest_ns) if each <= now_ns + AGREEMENT_NS]
                 time_ns = max([time_ns, *(each + 1 for each in before)])
             if is_successors and time_ns > latest_ns and _may_be_older(record, time_ns, latest_ns, now_ns):
-                time_ns = latest_ns - LEAD_NS + own.count
+                time_ns = latest_ns - LEAD_NS + self._taken_ns + own.count
+                self.moved_count += 1
             else:
                 own.latest_ns = max(own.latest_ns, time_ns)
             own.count += 1
@@ -89,9 +99,17 @@ class ReadingPlacement:
         """Note that the cluster has the records that were placed last."""
         self._merged |= self._placed
 
+    def note_empty(self) -> None:
+        """Note that the cluster has all records. The next one begins a new merge."""
+        used_ns = max((each.count for each in self._merged.values()), default=0)
+        self._taken_ns = (self._taken_ns + used_ns) % (LEAD_NS // 2)
+        self._merged = {}
+
 
 def _may_be_older(record: SpoolRecord, time_ns: int, latest_ns: int, now_ns: int) -> bool:
     """Return whether a reading may be older than one that its node did not know, although its time is later."""
+    if time_ns - record.time_unix_nano not in MOVABLE_OFFSETS_NS:
+        return False
     if record.source == SpoolRecord.STAND_IN:
         # The other reading may be from weeks in which this node was off. The times are the only evidence.
         return time_ns - latest_ns <= AGREEMENT_NS or time_ns > now_ns

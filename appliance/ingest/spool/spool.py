@@ -22,7 +22,7 @@ from appliance.ingest.spool.records import (
     is_cut_frame,
     read_slice,
 )
-from appliance.limits import MIB, SPOOL_BYTES_MAX
+from appliance.limits import MIB, RETAINED_MESSAGES_MAX, SPOOL_BYTES_MAX
 from appliance.state.broker.stamps import Stamp, retained_topic
 from appliance.storage.spool_file import SpoolFile
 from appliance.times.clock import Clock
@@ -37,6 +37,9 @@ PATIENT_NS: Final = 5 * SECOND_NS
 
 UNWRITTEN_BYTES_MAX: Final = 8 * MIB
 """The size of the records in memory at which the spool is full, because its disk fails or is too slow."""
+
+RETAINED_TOPICS_MAX: Final = 3 * RETAINED_MESSAGES_MAX
+"""The number of topics, deleted ones included, at which the spool is full. Their last changes stay in memory."""
 
 OLDEST_COUNT_MAX: Final = 1_000
 
@@ -75,7 +78,9 @@ class SpoolContents:
         for change in record.changes:
             if (topic := retained_topic(change)) is not None:
                 stamp = Stamp.of(record.stamp)
-                self.retained[topic] = SpooledRetained(change, _id_of(record), record.cluster_id, stamp)
+                # A part of the record would keep all of it in memory.
+                copy = BrokerChange.FromString(change.SerializeToString())
+                self.retained[topic] = SpooledRetained(copy, _id_of(record), record.cluster_id, stamp)
 
     def last_changes(self, record: SpoolRecord) -> dict[str, BrokerChange]:
         """Return the changes of a record that no later one replaces, by topic."""
@@ -156,7 +161,11 @@ class Spool:
     @property
     def is_full(self) -> bool:
         """Whether callers must take no new input for it. `add` still takes what they hold already."""
-        return self.size_bytes >= self._bytes_max or self._unwritten_bytes >= UNWRITTEN_BYTES_MAX
+        return (
+            self.size_bytes >= self._bytes_max
+            or self._unwritten_bytes >= UNWRITTEN_BYTES_MAX
+            or len(self.contents.retained) >= RETAINED_TOPICS_MAX
+        )
 
     @property
     def durable_number(self) -> int:

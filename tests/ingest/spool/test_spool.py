@@ -18,9 +18,11 @@ from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.spool import spool as spool_module
 from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.spool.merger import SpoolMerger
-from appliance.ingest.spool.placement import latest_stored_ns
+from appliance.ingest.spool.placement import LEAD_NS
 from appliance.ingest.spool.records import SLICE_BYTES, encode_frames, row_of, spooled_reading
 from appliance.ingest.spool.spool import PATIENT_NS, Spool, scan
+from appliance.state.broker.bounds import BrokerBounds
+from appliance.state.broker.table import BrokerTable
 from appliance.state.operations import delete_series
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
@@ -221,7 +223,48 @@ async def test_a_reading_is_the_latest_by_what_its_node_knew(
         await node.store(*SERIES, {stored_ns: 7.0})
         await merge(node, file_of(*records))
         assert (latest(node), node.state.reading_count) == ([1.0 if is_latest else 7.0], 3)
-        assert latest_stored_ns(node.state, (SERIES, False)) >= stored_ns
+        if not is_latest:
+            assert list(await node.readings(*SERIES)) == [
+                stored_ns - LEAD_NS,
+                stored_ns - LEAD_NS + 1,
+                stored_ns,
+            ]
+
+
+@pytest.mark.parametrize("clock_s", [-3_600, 3_600])
+async def test_the_time_that_a_device_gave_stays(clock_s: int) -> None:
+    spooled = record(1.0, NOW_NS - 1, source=SpoolRecord.NAMED, time_unix_nano=NOW_NS + clock_s * SECOND_NS)
+    async with memory_node() as node:
+        await node.store(*SERIES, {NOW_NS - 2: 7.0})
+        await merge(node, file_of(spooled))
+        assert await node.readings(*SERIES) == {NOW_NS - 2: 7.0, NOW_NS - 1: 1.0}
+
+
+async def test_a_second_merge_does_not_overwrite_moved_readings(caplog: pytest.LogCaptureFixture) -> None:
+    async with memory_node() as node:
+        await node.store(*SERIES, {NOW_NS - 1: 7.0})
+        with merging(node, MemorySpoolFile()) as spool:
+            for value in (1.0, 2.0):
+                spool.add(record(value, source=SpoolRecord.NAMED), write_within_ns=PATIENT_NS)
+                await until(lambda: spool.is_empty)
+        assert list((await node.readings(*SERIES)).values()) == [1.0, 2.0, 7.0]
+    assert caplog.text.count("moved_readings=1 ") == 2
+
+
+async def test_a_merge_names_the_retained_messages_that_it_drops(caplog: pytest.LogCaptureFixture) -> None:
+    async with memory_node() as node:
+        node.state._tables.broker = BrokerTable(BrokerBounds(retained_max=1))
+        await node.commit(set_broker(BrokerSwitches(is_on=True)))
+        await until(lambda: node.serving.duty.epoch)
+        await node.commit(operation(1, c.retain("a", b"stored")))
+        await merge(node, file_of(record(1.0, changes=[c.retain(topic, b"1") for topic in "abc"])))
+    assert "outdated_retained=1 retained_beyond_limit=2" in caplog.text
+
+
+async def test_many_retained_topics_fill_the_spool(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(spool_module, "RETAINED_TOPICS_MAX", 2, raising=False)
+    files = [file_of(record(1.0, changes=list(map(c.clear, topics)))) for topics in ("aa", "ab")]
+    assert [memory_spool(SettableClock(), file).is_full for file in files] == [False, True]
 
 
 @pytest.mark.parametrize(("cluster_id", "payload"), [(CLUSTER_ID, b"spooled"), (1, b"stored")])

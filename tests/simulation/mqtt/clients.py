@@ -267,7 +267,7 @@ class Subscriber(_Client):
             packet_id = int.from_bytes(rest[:2]) if qos else 0
             rest = rest[2:] if qos else rest
             payload = rest[1 + rest[0] :] if self._version == 5 else rest
-            if qos < 2 or packet_id not in self._held_ids:
+            if payload and (qos < 2 or packet_id not in self._held_ids):
                 self._around.checker.received(self.name, int(payload), qos, is_retained=bool(first & 1))
             if qos == 2:
                 self._held_ids.add(packet_id)

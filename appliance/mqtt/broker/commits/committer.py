@@ -154,6 +154,10 @@ class Committer:
         return self._backlog.size_bytes >= self._waiting_bytes_max or self.is_spool_full
 
     @property
+    def is_half_full(self) -> bool:
+        return self._backlog.size_bytes >= self._waiting_bytes_max // 2
+
+    @property
     def feature_level(self) -> int:
         return self._state().feature_level
 

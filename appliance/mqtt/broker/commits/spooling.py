@@ -38,6 +38,9 @@ ALONE_AFTER_NS: Final = 4 * SECOND_NS
 HUNG_NS: Final = 2 * SECOND_NS
 """A node that did not run for this long begins that time anew. It may hear of its successor in a moment."""
 
+NAMED_FOR_NS: Final = 300 * SECOND_NS
+"""The time alone after which a named node spools as a stand-in. A successor may have come and gone since."""
+
 SERIES_REMEMBERED_MAX: Final = 20_000
 
 
@@ -82,6 +85,10 @@ class SpoolingCommitter(Committer):
         self._stamp = self._confirmed_stamp = self.overlay.stamp
         """The stamps of the last operation that was submitted, and of the last one that is known to be applied."""
 
+        self._connected = core.engine.connected_members
+        self._stand_in_stamp = self._stamp
+        """The latest stamp that a member can have known when it went out of contact, and perhaps stood in."""
+
         self._spooled_tickets: deque[tuple[int, int]] = deque()
         """The tickets that wait for the spool's file, each with the number of its last record."""
 
@@ -101,6 +108,7 @@ class SpoolingCommitter(Committer):
         """The time before which this node knew the readings of all other series."""
 
         self._looked_ns = self._resumed_ns = core.clock.monotonic_ns()
+        self._present_ns = self._looked_ns
         self._resumed_ns -= 0 if epoch else ALONE_AFTER_NS
         self.look()
 
@@ -125,6 +133,14 @@ class SpoolingCommitter(Committer):
         before, self.majority = self.majority, self._judge_majority()
         if before is not Majority.PRESENT:
             self._alone_ticket = self._backlog.last_ticket
+        if Majority.PRESENT in (before, self.majority):
+            self._present_ns = self._looked_ns
+        elif self._looked_ns - self._present_ns > NAMED_FOR_NS:
+            self._source = SpoolRecord.STAND_IN
+        connected = self._core.engine.connected_members
+        if self._connected - connected:
+            self._stand_in_stamp = self._stamp
+        self._connected = connected
         if self.majority not in (before, Majority.PRESENT):
             self._spool_waiting(lambda item: self._is_for_spool(item.kind), GATHER_NS_MAX)
             if self.acknowledges_alone:
@@ -142,7 +158,7 @@ class SpoolingCommitter(Committer):
         if not self._is_for_spool(kind):
             self._remember(readings)
             return super().add(changes, readings, is_awaited, kind)
-        changes = list(changes)
+        changes = [change for change in changes if not self._deletes_nothing(change)]
         self._add_records(changes, readings, self._stamp, GATHER_NS_MAX)
         if is_awaited and not self.acknowledges_alone:
             return super().add(changes, readings, is_awaited, ItemKind.SPOOLED)
@@ -179,6 +195,14 @@ class SpoolingCommitter(Committer):
             return item.changes
         return [change for change in item.changes if not self._backlog.is_replaced_retained(change)]
 
+    def _needs_stamp(self, key: bytes) -> bool:
+        """Return True also for a message that the spool of a stand-in in this epoch may replace."""
+        state = self._core.state
+        is_stale = (
+            state.feature_level >= features.SPOOL and state.broker.stamps.of(key) <= self._stand_in_stamp
+        )
+        return (is_stale and self.waiting_bytes < self._waiting_bytes_max) or super()._needs_stamp(key)
+
     def _confirm(self, items: list[BacklogItem]) -> None:
         super()._confirm(items)
         self._confirmed_stamp = self._stamp
@@ -206,6 +230,11 @@ class SpoolingCommitter(Committer):
     def _is_for_spool(self, kind: ItemKind) -> bool:
         """Return whether the spool takes an item. One with QoS 2 that its client sends again would count twice."""
         return kind is ItemKind.AT_LEAST_ONCE or (kind is ItemKind.EXACTLY_ONCE and self.acknowledges_alone)
+
+    def _deletes_nothing(self, change: BrokerChange) -> bool:
+        """Return whether a change deletes a retained message that this node does not know."""
+        topic = change.delete_retained
+        return bool(topic) and not self.has_retained(topic) and self.overlay.message(topic) is None
 
     def _confirm_from_spool(self, ticket: int) -> None:
         self._waived_ticket = ticket

@@ -49,6 +49,7 @@ LEFT_BY_CLIENTS: Final = frozenset(
         Refusal.WILL_SENT_EARLY,
         Refusal.QUEUE,
         Refusal.QUEUE_MEMORY,
+        Refusal.QUEUE_ALONE,
         Refusal.SUBSCRIPTIONS,
     )
 )

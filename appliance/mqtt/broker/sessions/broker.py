@@ -254,7 +254,10 @@ class Broker:
         if overlay is not None and overlay.version() != self._overlay_version:
             self._overlay_version = overlay.version()
             yield from retained.follow(
-                overlay, chain(retained.topics(), overlay.stored_topics()), self._on_restored
+                overlay,
+                chain(retained.topics(), overlay.stored_topics()),
+                self._on_restored,
+                self._parts.router.announce,
             )
 
     def _expire_messages(self) -> Task:

@@ -92,6 +92,11 @@ class CommitQueue:
     def acknowledges_alone(self) -> bool:
         return self._committer.acknowledges_alone
 
+    @property
+    def refuses_places(self) -> bool:
+        """Whether further queued messages would fill the memory of a lone node, and so end its acknowledgements."""
+        return self.acknowledges_alone and self._committer.is_half_full
+
     def has_retained(self, topic: str) -> bool:
         """Return whether a change of a topic's retained message is not stored yet."""
         return self._committer.has_retained(topic) or any(

@@ -34,6 +34,7 @@ class Refusal(StrEnum):
     PACKET_IDS = auto()
     QUEUE = auto()
     QUEUE_MEMORY = auto()
+    QUEUE_ALONE = auto()
     SLOW_SUBSCRIBER = auto()
     CLIENT_PACKET_SIZE = auto()
     EXPIRED = auto()
@@ -73,6 +74,7 @@ _TEXTS: Final = {
     Refusal.QUEUE_MEMORY: (
         f"{limits.QUEUED_BYTES_MAX // limits.MIB} MiB of messages wait in persistent sessions, so no more are kept"
     ),
+    Refusal.QUEUE_ALONE: "without a majority, no more messages are kept for absent clients",
     Refusal.SLOW_SUBSCRIBER: "the messages for a slow subscriber filled the broker's memory",
     Refusal.CLIENT_PACKET_SIZE: "a packet is larger than its client accepts",
     Refusal.EXPIRED: "a message expired before its subscriber took it",

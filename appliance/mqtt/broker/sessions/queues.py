@@ -76,6 +76,9 @@ class Queues:
         for session, place in targets:
             if not self.takes(session):
                 continue
+            if self._commits.refuses_places:
+                self._counts.refuse(Refusal.QUEUE_ALONE, session.client_id, message.topic)
+                continue
             if self.stored_bytes + _stored_bytes(place) > self._bounds.queued_bytes_max:
                 self._counts.refuse(Refusal.QUEUE_MEMORY, session.client_id, message.topic)
                 continue

@@ -130,18 +130,28 @@ class Retained:
             yield [slot.message for slot in slots if slot.message is not None]
 
     def follow(
-        self, overlay: RetainedOverlay, topics: Iterable[str], hear: Callable[[str, bytes, str], None]
+        self,
+        overlay: RetainedOverlay,
+        topics: Iterable[str],
+        hear: Callable[[str, bytes, str], None],
+        announce: Callable[[Publication], None] = lambda _: None,
     ) -> Task:
-        """Take the messages of these topics from the overlay, unless a change of the sessions is on its way."""
+        """Take the messages of these topics from the overlay, unless a change of the sessions is on its way.
+
+        announce: gets each message that differs from the one before, and an empty one for a delete.
+        """
         for topic in topics:
             stored, own = overlay.message(topic), self._message_of(topic)
             message = None if stored is None else restored_message(stored, self._clock)
             if _content(message) != _content(own) and not self._commits.has_retained(topic):
                 if message is None or not self.fits(message):
                     self.delete(topic)
+                    if own is not None:
+                        announce(message or Publication(topic, b""))
                 else:
                     self.put(message)
                     hear(topic, message.payload, message.limited_user)
+                    announce(message)
             yield
 
     def topics(self) -> list[str]:

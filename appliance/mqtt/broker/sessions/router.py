@@ -6,6 +6,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from msgspec import structs
+
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
 from appliance.mqtt.broker.sessions.counts import BrokerCounts, Refusal
 from appliance.mqtt.broker.sessions.eviction import Eviction
@@ -75,6 +77,12 @@ class Router:
             self._queues.append(session, place)
         if changes or has_readings or callback:
             self._commits.add(*changes, message=message if has_readings else None, on_durable=callback)
+
+    def announce(self, retained: Publication) -> None:
+        """Send connected subscribers a retained message that came from no client. It has QoS 0, and stores nothing."""
+        message = structs.replace(retained, qos=0, retain=True, stored_count=0, volatile_count=0)
+        for session, place in self._subscriptions.targets(message, None):
+            self._queues.append(session, place)
 
     def _retain(self, message: Publication, publisher: ClientSession | None) -> BrokerChange:
         if self._retained.fits(message):

@@ -9,13 +9,15 @@ import pytest
 
 from appliance.errors import NoLeader
 from appliance.ingest.spool.merger import SpoolMerger
+from appliance.model import MemberId
 from appliance.mqtt.broker.commits.backlog import GROUP_BYTES_MAX
 from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from appliance.times.nanoseconds import SECOND_NS
 from tests.ingest.spool.memory import memory_spool
-from tests.memory_node import MemoryNode, memory_cluster, until
+from tests.ingest.spool.test_spool import SERIES, file_of, merge, record
+from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, until
 from tests.state.broker import changes as c
 
 ON, OFF = c.retain("lamp", b"ON"), c.retain("lamp", b"OFF")
@@ -82,3 +84,51 @@ async def test_an_older_change_does_not_replace_a_value_that_was_acknowledged_al
         # The node dies before the group with OFF.
         await rig.merge()
         assert rig.lamp() == [OFF]
+
+
+async def test_days_of_readings_keep_their_times_although_a_successor_stored_one() -> None:
+    async with serving() as rig:
+        node = rig.node
+        successors_ns = NOW_NS + SECOND_NS
+        times = []
+        with rig.alone():
+            for pause_s in (2, 3_600, 86_400):
+                node.clock.now_ns += pause_s * SECOND_NS
+                node.clock.skipped_ns += pause_s * SECOND_NS
+                rig.committer.look()
+                times.append(node.clock.now_ns)
+                rig.committer.add([], [(SERIES, times[-1], 1.0)])
+        await node.store(*SERIES, {successors_ns: 7.0})
+        await rig.merge()
+        moved_ns, *others = await node.readings(*SERIES)
+        assert (moved_ns < successors_ns, others) == (True, [successors_ns, *times[1:]])
+
+
+async def test_a_repeated_value_beats_the_spool_of_a_member_that_was_out_of_contact() -> None:
+    async with serving(3) as rig:
+        node, committer = rig.node, rig.committer
+        committer.add([ON])
+        await rig.commit_group()
+        committer.add([ON])
+        assert committer.is_idle
+        node.core.engine.peer_down(MemberId(3))
+        committer.look()
+        for _ in range(2):
+            committer.add([ON])
+            if not committer.is_idle:
+                await rig.commit_group()
+        stamp = {"epoch": committer.epoch, "sequence": 1}
+        await merge(node, file_of(record(1.0, stamp=stamp, changes=[OFF])))
+        assert (rig.lamp(), committer.counts.operations) == ([ON], 2)
+
+
+async def test_a_lone_node_keeps_no_delete_of_a_topic_without_a_message() -> None:
+    async with serving() as rig:
+        rig.committer.add([ON])
+        await rig.commit_group()
+        with rig.alone():
+            rig.committer.add([c.clear("phone")])
+            assert (rig.spool.is_empty, rig.committer.is_idle) == (True, True)
+            rig.committer.add([c.clear("lamp")])
+        await rig.merge()
+        assert rig.lamp() == []

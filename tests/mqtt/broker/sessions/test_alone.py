@@ -1,0 +1,59 @@
+"""What subscribers get from a node that acknowledges alone, and when a spool is merged."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+import pytest
+
+from appliance import features
+from appliance.mqtt.broker.commits.committer import Committer
+from appliance.mqtt.broker.commits.overlay import RetainedOverlay
+from appliance.mqtt.broker.sessions.broker import Broker
+from appliance.mqtt.broker.sessions.counts import Refusal
+from appliance.mqtt.message import Publication
+from appliance.state.operations import raise_feature_level
+from tests.ingest.spool.memory import memory_spool
+from tests.mqtt.broker.sessions.rig import Rig
+from tests.state.broker import changes as c
+from tests.state.broker.test_stamps import merge
+
+
+@pytest.mark.parametrize(("change", "payload"), [(c.retain("lamp", b"OFF"), b"OFF"), (c.clear("lamp"), b"")])
+def test_a_subscriber_gets_the_retained_value_that_a_merge_brings(change, payload: bytes) -> None:
+    rig = Rig()
+    rig.node.apply(raise_feature_level(features.SPOOL))
+    merge(rig.node, (1, 0), c.retain("lamp", b"ON"), c.retain("door", b"open"), writer=8)
+    rig.broker = Broker(
+        rig,
+        rig.committer,
+        stored=rig.stored,
+        convert=rig._convert,
+        wake=rig._wake,
+        counts=rig.counts,
+        overlay=RetainedOverlay(Mock(state=rig.node.state), memory_spool(rig), is_named=True),
+    )
+    rig.run()
+    hub = rig.connect("hub", expiry_s=60)
+    hub.subscribe("#")
+    assert sorted(hub.payloads()) == [b"ON", b"open"]
+    merge(rig.node, (1, 0), change)
+    entry_count = rig.entry_count
+    rig.broker.tick()
+    rig.run()
+    assert [(each.topic, each.payload, each.retain) for each in hub.take()] == [("lamp", payload, False)]
+    assert (rig.entry_count, rig.committer.is_idle) == (entry_count, True)
+
+
+def test_the_queue_of_an_absent_client_does_not_fill_a_lone_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    rig = Rig(waiting_bytes_max=100_000)
+    sleeper = rig.connect("sleeper", expiry_s=600)
+    sleeper.subscribe("t", options=1)
+    sleeper.disconnect()
+    rig.has_majority = False
+    monkeypatch.setattr(Committer, "acknowledges_alone", True)
+    for _ in range(30):
+        rig.broker._parts.router.route(Publication("t", bytes(4_000), 1), has_readings=False)
+        rig.run()
+    assert not rig.committer.is_full
+    assert rig.counts.refusals[Refusal.QUEUE_ALONE] == 30 - rig.broker.figures().queued_messages < 30
