@@ -6,13 +6,14 @@ never called on the loop.
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from pathlib import Path
-from typing import Final, Protocol
+from typing import BinaryIO, Final, Protocol
 
 from appliance.errors import StorageFailed
-from appliance.limits import MIB
+from appliance.limits import KIB, MIB
 from appliance.storage.files import file_errors, remove, sync_directory
 
 SPOOL_FILE: Final = "spool"
@@ -20,12 +21,18 @@ SPOOL_FILE: Final = "spool"
 DISK_FREE_BYTES_MIN: Final = 64 * MIB
 """The space that the spool leaves to journal and store. A node ends when they cannot be written."""
 
+BLOCK_BYTES: Final = 4 * KIB
+READ_TRIES: Final = 3
+BAD_BLOCKS_MAX: Final = 16
+"""The unreadable blocks that one read skips. With more, the card or its contact has failed, and may work again."""
+
 
 class SpoolFile(Protocol):
     def size_bytes(self) -> int:
         """Return the size, or 0 if there is no file."""
 
-    def read(self, offset: int, size_bytes: int) -> bytes: ...
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        """Return a part of the file. A block that the card cannot read has zeros, and so counts as damaged."""
 
     def write(self, offset: int, data: bytes) -> None:
         """Replace everything from `offset` on."""
@@ -43,8 +50,9 @@ class DiskSpoolFile:
 
     def read(self, offset: int, size_bytes: int) -> bytes:
         with file_errors(f"reading {self._path}"), self._path.open("rb") as file:
-            file.seek(offset)
-            return file.read(size_bytes)
+            if (data := _try_to_read(file, offset, size_bytes)) is not None:
+                return data
+            return _read_by_blocks(file, offset, offset + size_bytes)
 
     def write(self, offset: int, data: bytes) -> None:
         with file_errors(f"writing {self._path}"):
@@ -62,3 +70,29 @@ class DiskSpoolFile:
 
     def delete(self) -> None:
         remove(self._path)
+
+
+def _try_to_read(file: BinaryIO, offset: int, size_bytes: int) -> bytes | None:
+    """Return the bytes, or None if the card reports damage at each try. Raises OSError."""
+    for _ in range(READ_TRIES):
+        try:
+            file.seek(offset)
+            return file.read(size_bytes)
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+    return None
+
+
+def _read_by_blocks(file: BinaryIO, offset: int, end_offset: int) -> bytes:
+    parts = []
+    bad_count = 0
+    while offset < end_offset:
+        size_bytes = min(BLOCK_BYTES - offset % BLOCK_BYTES, end_offset - offset)
+        part = _try_to_read(file, offset, size_bytes)
+        bad_count += part is None
+        if bad_count > BAD_BLOCKS_MAX:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        parts.append(bytes(size_bytes) if part is None else part)
+        offset += size_bytes
+    return b"".join(parts)

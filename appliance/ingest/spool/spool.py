@@ -137,10 +137,17 @@ class Spool:
         self._read_offset = 0
         """The end of the part of the file that is loaded or merged."""
 
+        self._skipped_bytes = 0
+        """The damage that loading has met. It may have come after `scan`."""
+
         self._unwritten: deque[tuple[int, bytes]] = deque()
         self._unwritten_bytes = 0
         self._write_ns: int | None = None
-        self._merged_number = 0
+        """The monotonic time of the next write. 0: as soon as the file is free. None: no write is due."""
+
+        self.merged_number = 0
+        """The number up to which a majority has this process's records."""
+
         self._is_file_busy = True
         self.contents = SpoolContents()
         self.last_number = 0
@@ -217,8 +224,8 @@ class Spool:
             if self._loaded and _id_of(self._loaded[0]) == _id_of(record):
                 self._loaded.popleft()
             if record.writer == self._writer:
-                self._merged_number = record.number
-        self._forget_unwritten(self._merged_number)
+                self.merged_number = record.number
+        self._forget_unwritten(self.merged_number)
         if self.is_empty and not self._is_file_busy:
             self.failure = ""
         self._go_on()
@@ -230,6 +237,10 @@ class Spool:
 
     def _go_on(self) -> None:
         """Begin the job that is due, and tell the listeners."""
+        if self._skipped_bytes and self.is_empty:
+            # The summary may still have records that were damaged after it was made.
+            self.contents.reading_count = 0
+            self.contents.retained.clear()
         offset = self.contents.file_bytes
         if self._is_file_busy:
             pass
@@ -259,12 +270,14 @@ class Spool:
             self.loop.in_thread(job, done)
 
     def _load(self, found: FileSlice) -> None:
+        self._skipped_bytes += found.next_offset - self._read_offset - found.record_bytes
+        self.contents.damaged_bytes = max(self.contents.damaged_bytes, self._skipped_bytes)
         self._read_offset = found.next_offset
         # A record may have been merged from memory while it was being written.
         self._loaded += [
             record
             for record in found.records
-            if record.writer != self._writer or record.number > self._merged_number
+            if record.writer != self._writer or record.number > self.merged_number
         ]
 
     def _note_written(self, number: int, size_bytes: int) -> None:

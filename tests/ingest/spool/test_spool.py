@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import io
 import random
 import struct
 import zlib
@@ -13,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from appliance import features
-from appliance.errors import ConditionFailed
+from appliance.errors import ConditionFailed, StorageFailed
 from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.spool import spool as spool_module
 from appliance.ingest.spool.keeper import SpoolKeeper
@@ -27,6 +29,7 @@ from appliance.state.operations import delete_series
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from appliance.storage.directory import DataDirectory, discard
+from appliance.storage.spool_file import DiskSpoolFile
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
 from tests.ingest.spool.memory import MemorySpoolFile, memory_spool
@@ -301,3 +304,44 @@ async def test_the_spool_outlives_its_process_and_the_data_of_its_node(tmp_path:
 async def test_the_spool_is_full_at_its_limit(spare_bytes: int, is_full: bool) -> None:
     file = file_of(record(1.0))
     assert memory_spool(SettableClock(), file, bytes_max=len(file.data) + spare_bytes).is_full == is_full
+
+
+def unreadable(monkeypatch: pytest.MonkeyPatch, data: bytes, bad: range) -> None:
+    """Let every file have this content, on a card that cannot read these offsets."""
+
+    class Card(io.BytesIO):
+        def read(self, size: int = -1) -> bytes:
+            if self.tell() < bad.stop and self.tell() + size > bad.start:
+                raise OSError(errno.EIO, "Input/output error")
+            return super().read(size)
+
+    monkeypatch.setattr(Path, "open", lambda *_, **__: Card(data))
+
+
+@pytest.mark.parametrize("is_found_at_the_start", [False, True])
+async def test_an_unreadable_sector_costs_only_the_records_of_its_block(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_found_at_the_start: bool
+) -> None:
+    records = [record(1.0, NOW_NS + n, changes=[c.retain(f"t{n}", bytes(5_000))]) for n in range(3)]
+    data = file_of(*records).data
+    (tmp_path / "spool").write_bytes(data)
+    keeper = SpoolKeeper(tmp_path)
+    async with memory_node() as node:
+        if not is_found_at_the_start:
+            await keeper.open()
+        unreadable(monkeypatch, data, range(512))
+        await keeper.open()
+        merger = SpoolMerger(node.core, keeper.spool, lambda _: None, lambda _: None)
+        await until(lambda: keeper.spool.is_empty or keeper.spool.failure)
+        merger.stop()
+        contents = keeper.spool.contents
+        assert (node.state.reading_count, contents.damaged_bytes) == (2, len(data) // 3)
+        assert (contents.reading_count, contents.retained) == (0, {})
+
+
+def test_a_card_that_reads_nothing_does_not_pass_for_damage(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unreadable(monkeypatch, bytes(SLICE_BYTES), range(SLICE_BYTES))
+    with pytest.raises(StorageFailed):
+        DiskSpoolFile(tmp_path).read(0, SLICE_BYTES)

@@ -92,6 +92,9 @@ class SpoolingCommitter(Committer):
         self._spooled_tickets: deque[tuple[int, int]] = deque()
         """The tickets that wait for the spool's file, each with the number of its last record."""
 
+        self._merging_tickets: deque[tuple[int, int]] = deque()
+        """The same for tickets whose readings only the merge stores. They wait for it, besides their commit."""
+
         self._spooled_ticket = 0
         """The last ticket that the spool has confirmed."""
 
@@ -117,7 +120,10 @@ class SpoolingCommitter(Committer):
         tickets = self._spooled_tickets
         while tickets and tickets[0][1] <= self._spool.durable_number:
             self._spooled_ticket = tickets.popleft()[0]
-        by_majority = min(self.committed, tickets[0][0] - 1) if tickets else self.committed
+        merging = self._merging_tickets
+        while merging and merging[0][1] <= self._spool.merged_number:
+            merging.popleft()
+        by_majority = min([self.committed, *(waiting[0][0] - 1 for waiting in (tickets, merging) if waiting)])
         return max(by_majority, self._spooled_ticket)
 
     @property
@@ -160,11 +166,13 @@ class SpoolingCommitter(Committer):
             return super().add(changes, readings, is_awaited, kind)
         changes = [change for change in changes if not self._deletes_nothing(change)]
         self._add_records(changes, readings, self._stamp, GATHER_NS_MAX)
-        if is_awaited and not self.acknowledges_alone:
+        if is_awaited and not self.acknowledges_alone and not self._is_clock_behind(readings):
             return super().add(changes, readings, is_awaited, ItemKind.SPOOLED)
         self.counts.readings_stored += len(readings)
-        ticket = super().add(changes, (), False, ItemKind.SPOOLED)
-        if is_awaited:
+        ticket = super().add(changes, (), is_awaited and not self.acknowledges_alone, ItemKind.SPOOLED)
+        if is_awaited and not self.acknowledges_alone:
+            self._merging_tickets.append((ticket, self._spool.last_number))
+        elif is_awaited:
             self._confirm_from_spool(ticket)
         return ticket
 
@@ -230,6 +238,11 @@ class SpoolingCommitter(Committer):
     def _is_for_spool(self, kind: ItemKind) -> bool:
         """Return whether the spool takes an item. One with QoS 2 that its client sends again would count twice."""
         return kind is ItemKind.AT_LEAST_ONCE or (kind is ItemKind.EXACTLY_ONCE and self.acknowledges_alone)
+
+    def _is_clock_behind(self, rows: Sequence[Row]) -> bool:
+        """Return whether the merge may give a reading a later time, at which it would not replace itself."""
+        is_stand_in = self._source == SpoolRecord.STAND_IN
+        return is_stand_in and any(row[1] <= self._latest_known_ns(series_of(row)) for row in rows)
 
     def _deletes_nothing(self, change: BrokerChange) -> bool:
         """Return whether a change deletes a retained message that this node does not know."""

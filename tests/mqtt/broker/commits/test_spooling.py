@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from unittest.mock import patch
 
 import pytest
 
@@ -57,9 +58,9 @@ class Rig:
 
 
 @asynccontextmanager
-async def serving(size: int = 1) -> AsyncIterator[Rig]:
+async def serving(size: int = 1, *, acknowledges_alone: bool = True) -> AsyncIterator[Rig]:
     async with memory_cluster(size) as (node, *_):
-        await node.commit(set_broker(BrokerSwitches(is_on=True, acknowledges_alone=True)))
+        await node.commit(set_broker(BrokerSwitches(is_on=True, acknowledges_alone=acknowledges_alone)))
         await until(lambda: node.state.settings.epoch)
         yield Rig(node)
 
@@ -132,3 +133,19 @@ async def test_a_lone_node_keeps_no_delete_of_a_topic_without_a_message() -> Non
             rig.committer.add([c.clear("lamp")])
         await rig.merge()
         assert rig.lamp() == []
+
+
+async def test_a_stand_in_with_an_old_clock_stores_an_awaited_reading_once() -> None:
+    async with serving(acknowledges_alone=False) as rig:
+        node = rig.node
+        await node.store(*SERIES, {NOW_NS - 1: 7.0})
+        with node.without_majority(), patch.object(node.core.housekeeping.clocks, "wall_ns", lambda: 9):
+            rig.committer = SpoolingCommitter(node.core, rig.spool, epoch=0, writer=6, wake=lambda: None)
+            ticket = rig.committer.add([], [(SERIES, 9, 1.0)], is_awaited=True)
+        rig.committer.epoch = node.state.settings.epoch
+        rig.committer.hurry()
+        await rig.commit_group()
+        confirmed_before = rig.committer.confirmed
+        await rig.merge()
+        assert await node.readings(*SERIES) == {NOW_NS - 1: 7.0, NOW_NS: 1.0}
+        assert confirmed_before < ticket == rig.committer.confirmed
