@@ -22,6 +22,7 @@ from appliance.node.recovery.restoring import NewNode, restore
 from appliance.peers.founding import derive_cluster_id
 from appliance.rpc.methods import BACKUP
 from appliance.state.alarms.urls import shown
+from appliance.storage.spool_file import SPOOL_FILE
 from appliance.times.clock import system_random
 from appliance.times.text import Instant
 from appliance.util.units import Duration
@@ -117,6 +118,8 @@ def restore_command(
         restored = restore(reader, config.data, node, set_aside=aside)
     if aside is not None and aside.exists():
         note(f"the directory that was there is now {aside}; remove it when nothing in it is missed")
+        if (spool := aside / SPOOL_FILE).exists():
+            note(f"{spool} has unstored messages; to keep them, move it into {config.data} before the start")
     emit_one(
         {
             "data": str(config.data),

@@ -75,7 +75,6 @@ class Levels:
         elif kind == "change_settings" and operation.change_settings.HasField("set_discovery_prefix"):
             kind = "a prefix of discovery topics"
             needed = features.DISCOVERY_PREFIX
-
         elif kind == "change_broker" and operation.change_broker.HasField("spool"):
             needed = features.SPOOL
         elif kind == "change_settings" and operation.change_settings.set_broker.acknowledges_alone:

@@ -27,7 +27,6 @@ class BrokerSwitches:
 
     @classmethod
     def of(cls, message: settings_pb2.BrokerSwitches) -> Self:
-
         topics = checked_filters("topics", message.topics)
         return cls(message.is_on, message.is_anonymous, topics, message.acknowledges_alone)
 
