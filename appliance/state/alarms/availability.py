@@ -11,9 +11,7 @@ from typing import Final
 
 from appliance.state.alarms.rules import Rule
 
-_NAMES: Final = frozenset(
-    ("alive", "availability", "available", "connected", "lwt", "online", "reachable", "status")
-)
+_NAMES: Final = frozenset(("availability", "available", "connected", "lwt", "online", "reachable", "status"))
 _BRIDGE_TOPICS: Final = ("/bridge", "/bridge/state")
 """The ends of the sensors in which Zigbee2MQTT says that it runs, as a word and as JSON."""
 
@@ -25,10 +23,19 @@ def is_availability(sensor: str, metric: str) -> bool:
     return metric.lower() in _NAMES
 
 
+def is_offline_at_zero(sensor: str, metric: str) -> bool:
+    """Return whether the names of a series say that its 0 is `offline`. A `status` may be an exit code."""
+    name = sensor.rpartition("/")[2] if metric == "state" else metric
+    return is_availability(sensor, metric) and name.lower() != "status"
+
+
 def is_no_measurement(rule: Rule, sensor: str, metric: str) -> bool:
     """Return whether a silence leaves out a series that its globs match. A rule may name availability on purpose."""
     return (
-        rule.is_silence and is_availability(sensor, metric) and not is_availability(rule.sensor, rule.metric)
+        rule.is_silence
+        and is_availability(sensor, metric)
+        and not is_availability(rule.sensor, rule.metric)
+        and not is_availability(rule.sensor, "state")
     )
 
 

@@ -13,10 +13,11 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.alarms.availability import is_availability, is_of_will
+from appliance.state.alarms.availability import is_of_will, is_offline_at_zero
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now
 from appliance.state.alarms.rule_table import RuleTable
+from appliance.state.alarms.unwatched import UnwatchedSensors
 from appliance.tsdb.encoding.kinds import DELETED
 from appliance.tsdb.encoding.series_keys import Names, is_text_key, names_of, number_key, text_key
 from appliance.tsdb.head import Rows
@@ -54,12 +55,13 @@ class AlarmLinks:
         self.partners: Rows = np.empty(0, np.intp)
         """By row, if a rule on text watches it: the row of the other series with its names, or NO_ROW."""
 
-        self._is_availability: NDArray[np.bool_] = np.empty(0, np.bool_)
-        """By row, if a silence watches it: whether it says that its device is online."""
+        self._is_offline_at_zero: NDArray[np.bool_] = np.empty(0, np.bool_)
+        """By row, if a silence watches it: whether its 0 says that its device is offline."""
 
         self.will_topics: Collection[str] = ()
         """The topics of the wills that leave the broker's state in the current operation."""
 
+        self.unwatched = UnwatchedSensors(series, rules, instances)
         self.version = 0
         """A number that changes whenever series may have other instances than before."""
 
@@ -91,7 +93,7 @@ class AlarmLinks:
 
     def are_offline_at_zero(self, rows: Rows) -> NDArray[np.bool_]:
         """Return for rows that were looked up whether a 0 in the current operation says that their device is gone."""
-        found = self._is_availability[rows]
+        found = self._is_offline_at_zero[rows]
         if self.will_topics:
             found |= [is_of_will(self.will_topics, *names_of(self._keys[row])) for row in rows.tolist()]
         return found
@@ -133,6 +135,7 @@ class AlarmLinks:
     def forget_all(self) -> None:
         """Forget all links, because there is a new rule."""
         self.judges.fill(_UNKNOWN)
+        self.unwatched.clear()
         self._clear_sets()
 
     def forget_watched(self) -> None:
@@ -165,7 +168,7 @@ class AlarmLinks:
             self.silences = np.append(self.silences, unknown)
             self.judges = np.append(self.judges, unknown)
             self.partners = np.append(self.partners, unknown)
-            self._is_availability = np.append(self._is_availability, np.zeros(len(unknown), np.bool_))
+            self._is_offline_at_zero = np.append(self._is_offline_at_zero, np.zeros(len(unknown), np.bool_))
 
     def _look_up(self, row: int, now: Now | None) -> list[AlarmInstance]:
         """Link a row to its instances, and begin those that rules demand. Return the instances of text that began.
@@ -176,6 +179,8 @@ class AlarmLinks:
         key = self._keys[row]
         names = names_of(key)
         is_text = is_text_key(key)
+        if not is_text:
+            self.unwatched.note(*names)
         states = self._rules.watching(*names)
         if not states:
             self.silences[row] = self.judges[row] = _NONE
@@ -202,7 +207,9 @@ class AlarmLinks:
                 instance.named_by = min(instance.named_by or names[1], names[1])
                 (silences if rule.is_silence else judges).append(instance)
         self.silences[row] = self._number_of(tuple(silences))
-        self._is_availability[row] = bool(silences) and self._rules.judges_devices and is_availability(*names)
+        self._is_offline_at_zero[row] = (
+            bool(silences) and self._rules.judges_devices and is_offline_at_zero(*names)
+        )
         self.judges[row] = self._number_of(tuple(judges)) or (_LEFT_OUT if is_left_out else _NONE)
         self.partners[row] = NO_ROW
         if judges and any(instance.rule.is_on_text for instance in judges):

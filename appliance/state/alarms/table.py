@@ -127,6 +127,9 @@ class AlarmTable:
             if instance.key not in heard:
                 self._ringing.withdraw(instance, now)
                 self._instances.drop(instance)
+        for instance in self.instances.values():
+            if instance.rule.is_silence and not self.means(instance.rule, instance.key[1], instance.named_by):
+                instance.named_by = ""
         self._forget_links()
 
     def apply(self, operation: command_pb2.Operation, now: Now) -> None:
@@ -185,8 +188,8 @@ class AlarmTable:
         self._patterns.advance(self._links.version)
 
     def pattern_warnings(self) -> dict[str, str]:
-        """Return a warning by the name of each alarm that matches series only if its pattern is read another way."""
-        return self._patterns.warnings()
+        """Return a warning by the name of each alarm whose pattern misses what it seems to mean."""
+        return (self._links.unwatched.warnings() if self.is_linked else {}) | self._patterns.warnings()
 
     # Readings
 

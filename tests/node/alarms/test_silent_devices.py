@@ -88,12 +88,12 @@ def write(home: DatedHome, metric: str, *values: float) -> command_pb2.Operation
 
 @pytest.mark.parametrize("count", [1, 20])
 def test_an_alarm_that_names_availability_hears_online_but_not_offline(count: int) -> None:
-    home = DatedHome(replace(DEAD, metric="status"))
-    home.done(home.apply(write(home, "status", 1.0)))
+    home = DatedHome(replace(DEAD, metric="online"))
+    home.done(home.apply(write(home, "online", 1.0)))
     assert len(home.wait(10 * MINUTE)) == 1
-    home.done(home.apply(write(home, "status", *[0.0] * count)))
+    home.done(home.apply(write(home, "online", *[0.0] * count)))
     assert home.wait(SECOND) == []
-    home.done(home.apply(write(home, "status", *[1.0] * count)))
+    home.done(home.apply(write(home, "online", *[1.0] * count)))
     assert len(home.wait(SECOND)) == 1
 
 
@@ -127,3 +127,48 @@ def test_an_upgrade_drops_the_silences_of_availability() -> None:
     home.done(home.apply(raise_feature_level(features.SILENT_DEVICES)))
     home.done(home.apply(write(home, "LWT", 0.0)))
     assert [key[1] for key in home.state.alarms.instances] == ["freezer"]
+
+
+@pytest.mark.parametrize("count", [1, 20])
+@pytest.mark.parametrize(
+    ("globs", "names", "value"),
+    [
+        (("backup", "status"), ("backup", "status"), 0.0),
+        (("boards/*", "*"), ("boards/shed", "alive"), 1.0),
+        (("board", "*"), ("board", "alive"), 1.0),
+        (("zigbee2mqtt/*/availability", "*"), ("zigbee2mqtt/Door/availability", "state"), 1.0),
+    ],
+)
+def test_exit_codes_and_heartbeats_are_signs_of_life(globs, names, value: float, count: int) -> None:
+    home = DatedHome(replace(DEAD, sensor=globs[0], metric=globs[1]))
+    for _ in range(4):
+        readings = [Reading(*names, home.unix_ns + n, value) for n in range(count)]
+        home.done(home.apply(write_batch(home.state, readings)))
+        assert home.wait(6 * MINUTE) == []
+    assert [event.sensor for event in home.wait(4 * MINUTE)] == [names[0]]
+
+
+def warnings_of(home: DatedHome) -> list[str]:
+    for _ in range(3):
+        home.state.alarms.search_some()
+    return list(home.state.alarms.pattern_warnings().values())
+
+
+@pytest.mark.parametrize("sensor", ["*", "board"])
+def test_an_alarm_warns_of_a_sensor_that_only_says_online(sensor: str) -> None:
+    home = DatedHome(replace(DEAD, sensor=sensor), level=features.SILENT_DEVICES - 1)
+    home.done(home.apply(write(home, "status", 1.0)))
+    assert warnings_of(home) == []
+    home.done(home.apply(raise_feature_level(features.SILENT_DEVICES)))
+    (warning,) = warnings_of(home)
+    assert "board/status" in warning
+    home.read(20.0, "board")
+    assert warnings_of(home) == []
+
+
+@pytest.mark.parametrize("program", DEVICES)
+def test_the_availability_of_a_watched_device_is_no_reason_to_warn(program: str) -> None:
+    home = DatedHome(DEAD)
+    for names in DEVICES[program]:
+        home.read(1.0, *names.split())
+    assert warnings_of(home) == []
