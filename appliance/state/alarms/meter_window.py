@@ -2,12 +2,13 @@
 
 A reading counts what the aggregate `increase` gives it (tsdb/query/increase.py). That may depend on the three readings
 after it, so the newest readings are kept. The amounts of older ones are added up in PARTS parts of the window.
+After a gap that is longer than the window, a reading counts only the window's share of its rise.
 
 The window ends at the newest reading, by that reading's own time, so readings that waited in a queue are no burst.
 From that reading's arrival on it moves with the state's elapsed time, because many meters send nothing at rest.
 
-Invariant: it holds at most 7 readings and PARTS + 1 sums. A part leaves with its oldest reading, so the count is never
-too high. Sums are added from left to right, which gives every machine the same bits. Loop thread only.
+Invariant: it holds at most 7 readings and PARTS + 1 sums. A part leaves with its oldest reading, so no amount stays
+too long. Sums are added from left to right, which gives every machine the same bits. Loop thread only.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class MeterWindow:
         """For each amount, the newest first: the elapsed time at which it leaves, and its sum with all newer ones."""
 
         if len(self._times):
-            self._add_up(counted_so_far(self._values)[0])
+            self._add_up(self._counts(self._times, self._values)[0])
 
     def add(self, times: Times, values: Floats, *, horizon: int, elapsed_ns: int) -> None:
         """Take readings in the order of arrival. A late one is left out, and one of the newest time replaces it."""
@@ -63,7 +64,7 @@ class MeterWindow:
         times, values = times[kept], values[kept]
         if not len(self._times) or times[-1] > self._times[-1]:
             self._arrived_ns = elapsed_ns
-        counts, settled_count = counted_so_far(values)
+        counts, settled_count = self._counts(times, values)
         self._times, self._values = times[settled_count:].copy(), values[settled_count:].copy()
         self._settle(times[1 : settled_count + 1], counts[:settled_count])
         self._add_up(counts[settled_count:])
@@ -87,6 +88,15 @@ class MeterWindow:
             part_counts=self._part_counts.tolist(),
             arrived_nano=self._arrived_ns,
         )
+
+    def _counts(self, times: Times, values: Floats) -> tuple[Floats, int]:
+        """Return the amount of each reading but the first, and how many of them are final."""
+        counts, is_accepted, settled_count = counted_so_far(values)
+        accepted = np.flatnonzero(is_accepted)
+        # The span between two times fits uint64 even where it overflows int64.
+        gaps_ns = np.diff(times[accepted]).view(np.uint64).astype(np.float64)
+        counts[accepted[1:] - 1] *= np.minimum(self.within_ns / gaps_ns, 1.0)
+        return counts, settled_count
 
     def _settle(self, times: Times, counts: Floats) -> None:
         """Add amounts that no later reading can change to the parts, and drop the parts that have left."""

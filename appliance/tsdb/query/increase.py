@@ -10,6 +10,9 @@ restarted at 0. After a smaller fall it counts 0.
 
 Invariant: what a reading counts is never negative, and depends on the series alone: not on the pieces, the windows or
 the span of a query. Vectorized and linear: no Python loop per reading or per glitch.
+
+Invariant: `apply` counts by these rules and their two constants from features.METER_ALARMS on, and stores the results.
+So `counted_so_far` must keep them until a new feature level, also if the aggregate gets better ones.
 """
 
 from __future__ import annotations
@@ -67,15 +70,15 @@ def increments(pieces: Iterator[Columns]) -> Iterator[Columns]:
         yield Columns(waiting.times[1:], _counted(waiting.values, _accepted(waiting.values)))
 
 
-def counted_so_far(values: NDArray[np.float64]) -> tuple[NDArray[np.float64], int]:
-    """Return what each reading but the first counted if the series ends here, and how many of these amounts are final.
+def counted_so_far(values: NDArray[np.float64]) -> tuple[NDArray[np.float64], Mask, int]:
+    """Return what each reading but the first counted if the series ends here, the accepted ones, and the final count.
 
-    The first reading must be an accepted one, and so is the last with a final amount. Alarms call this in `apply`, so
-    they must keep its results until a new feature level.
+    That count says how many of the amounts are final. The first reading must be an accepted one, and so is the last
+    with a final amount.
     """
     accepted = _accepted(values)
     decided = np.flatnonzero(accepted[:-GLITCH_READINGS_MAX])
-    return _counted(values, accepted).astype(np.float64), decided.item(-1) if len(decided) else 0
+    return _counted(values, accepted).astype(np.float64), accepted, decided.item(-1) if len(decided) else 0
 
 
 def surely_accepted(values: Values) -> int | None:

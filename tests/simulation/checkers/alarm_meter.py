@@ -25,15 +25,16 @@ class MeterReference:
         if not self._readings:
             return 0.0
         start = self._readings[-1][0] + elapsed_ns - self._arrived_ns - self._within_ns
-        return float(sum(amount for time, amount in self._amounts() if time > start))
+        return round(float(sum(amount for time, amount in self._amounts() if time > start)), 6)
 
     def _amounts(self) -> Iterator[tuple[int, float]]:
         """Go on with the lowest of four readings that is at most a tenth above the total, or else with the next."""
         readings = self._readings
         place = 0
         while following := range(place + 1, min(place + 5, len(readings))):
-            total = readings[place][1]
+            before_ns, total = readings[place]
             fitting = [one for one in following if total <= readings[one][1] <= total + total / 10]
             place = min(fitting, key=lambda one: readings[one][1], default=place + 1)
             time, value = readings[place]
-            yield time, value if value < total * 0.9 else max(value - total, 0)
+            rise = value if value < total * 0.9 else max(value - total, 0)
+            yield time, rise * min(self._within_ns / (time - before_ns), 1)

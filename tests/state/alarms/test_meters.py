@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import replace
+from hashlib import sha256
 from itertools import pairwise
 
 import numpy as np
@@ -174,3 +175,37 @@ def test_a_wrong_reading_that_its_own_request_takes_back_does_not_ring() -> None
     home.wait(MINUTE)
     home.shows(9000, 5001, every_ns=SECOND)
     assert home.history() == []
+
+
+@pytest.mark.parametrize(
+    ("values", "counted"),
+    [((5300,), None), ((0, 5300), None), ((8600,), "300")],
+)
+def test_of_a_rise_over_a_long_gap_only_the_share_of_the_window_counts(values, counted) -> None:
+    home = Meter(TAP)
+    home.shows(5000)
+    home.wait(12 * HOUR - MINUTE)
+    home.shows(*values)
+    assert home.history() == ([f"counted {counted} within 1 h, above 200"] if counted else [])
+
+
+def test_the_record_of_a_meter_is_fixed_by_the_feature_level_of_meter_alarms() -> None:
+    """Nodes of two versions diverge if this changes: other results need a level after features.METER_ALARMS."""
+    values = [
+        *(1000, 1010),
+        *(0, 0, 0, 1020),  # The longest glitch.
+        *(5000, 1030, 1133, 1019.75),  # A spike, a rise of a tenth, and a fall of just less.
+        *(1021, 1022, 1023, 920),  # A fall of just more.
+        *(0, 0, 0, 0, 5),
+        *(65, 66, 67, 68, 69),
+    ]
+    minutes = [*range(19), *range(138, 143)]
+    records = []
+    window = MeterWindow(HOUR)
+    for minute, value in zip(minutes, values, strict=True):
+        time_ns = minute * MINUTE
+        window.add(np.array([NOW + time_ns]), np.array([float(value)]), horizon=YEAR_2036, elapsed_ns=time_ns)
+        records.append(window.record())
+    assert list(records[18].part_counts) == [10, 10, 10, 103, 1.25, 1, 1, 920]
+    assert window.count(142 * MINUTE) == 34
+    assert sha256(b"".join(one.SerializeToString() for one in records)).hexdigest()[:16] == "6ebc5e94917c1843"
