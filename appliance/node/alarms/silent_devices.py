@@ -1,7 +1,7 @@
 """Judges silences by device. The state has an instance for each sensor, and one device may have many sensors.
 
 A Tasmota plug sends `SENSOR` all day and `INFO1` once. So only the sensor that was heard last rings for its device, and
-a reading of any other one ends that.
+a reading of any other one ends that. The owner's fields do not count: two devices on one card still die one by one.
 
 Invariant: devices come from descriptions, which `apply` must not read. So the leader decides, and the log has only its
 turns. The table of devices is a cache, which is made a slice at a time when a silence is due or rings. Loop thread
@@ -96,7 +96,7 @@ class SilentDevices:
             # After a start, the links have yet to find a metric of the sensor.
             while not instance.named_by and not state.alarms.is_linked:
                 yield True
-            device_of[sensor] = descriptions.describe(sensor, instance.named_by).device
+            device_of[sensor] = descriptions.describe(sensor, instance.named_by, without_owner=True).device
             sensors_of.setdefault(device_of[sensor], []).append(sensor)
             if not len(device_of) % SLICE_SERIES:
                 yield True

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from appliance import features
+from appliance.devices.description import Layer
 from appliance.node.alarms import keeper
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
@@ -16,6 +17,7 @@ from raftberry.internal.v1 import broker_pb2, command_pb2
 from tests.memory_node import MemoryNode, memory_node
 from tests.state.alarms.batches import Reading, batch_of, write_batch
 from tests.state.alarms.home import MINUTE, PHONE, SECOND, DatedHome
+from tests.state.descriptions.changes import own
 
 DEAD = Rule("dead", "*", "*", Condition.SILENT, for_ns=10 * MINUTE)
 DEVICES = {
@@ -79,6 +81,18 @@ async def test_any_sensor_of_a_device_ends_its_silence_and_another_device_does_n
         await send(node, "tele/plug/STATE Heap")
         await node.wait(2 * SECOND)
         assert events(node)[1:] == [("tele/plug/SENSOR", False)]
+
+
+async def test_devices_that_the_owner_puts_on_one_card_ring_each_by_itself() -> None:
+    fridge, freezer = ("zigbee2mqtt/Fridge", "temperature"), ("zigbee2mqtt/Freezer", "temperature")
+    async with memory_node() as node:
+        await send(node, " ".join(fridge), " ".join(freezer))
+        await node.commit(own([fridge, freezer], Layer(device="Kitchen")))
+        await node.commit(set_alarm(DEAD))
+        for _ in range(4):
+            await node.wait(4 * MINUTE)
+            await send(node, " ".join(fridge))
+        assert events(node) == [(freezer[0], True)]
 
 
 def write(home: DatedHome, metric: str, *values: float) -> command_pb2.Operation:
