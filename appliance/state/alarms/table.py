@@ -277,21 +277,27 @@ class AlarmTable:
     def _add_first(self, instance: AlarmInstance, earlier: AlarmInstance | None, now: Now) -> None:
         """Add an instance of a new rule. It takes over the count of the one that it replaces, and its mute.
 
-        Only an alarm that rings can be muted, so a muted one that is still bad rings on at once.
+        Only an alarm that rings can be muted, so a muted one that is still bad rings on at once. If its mute ends
+        before its new time has passed, it waits for that time instead. Targets that heard of it will hear of its end.
         """
         rule = instance.rule
         muted_until_ns = 0
+        is_told = False
         if earlier is not None:
             if earlier.rule.within_ns == rule.within_ns:
                 instance.meter = earlier.meter
-            if earlier.is_muted(now.elapsed_ns):
+            due_ns = earlier.since_ns - earlier.silent_before_ns + rule.for_ns
+            is_due = rule.for_ns <= earlier.rule.for_ns or due_ns <= earlier.muted_until_ns
+            if earlier.is_muted(now.elapsed_ns) and is_due:
                 muted_until_ns = earlier.muted_until_ns
+                is_told = earlier.is_told and earlier.rule.to == rule.to
                 instance.is_bad = earlier.is_bad and earlier.rule.condition is rule.condition
         self._instances.add(instance)
         if not rule.is_silence and (series := self.series_of(instance)) is not None:
             self._instances.judge(instance, series, now)
         if muted_until_ns and instance.is_bad:
             self._ringing.ring(instance, now, muted_until_ns=muted_until_ns)
+            instance.is_told = is_told
 
     def _delete_alarm(self, operation: command_pb2.Operation, now: Now) -> None:
         self._rules.state_of(operation.delete_alarm.name)

@@ -59,7 +59,7 @@ def test_a_mute_until_it_is_over_outlasts_an_edit_and_no_more() -> None:
     home.read(-18.0)
     home.wait(MINUTE)
     home.read(-5.0)
-    assert told(home)[1:] == [(True, ["broker", "phone"])]
+    assert told(home)[1:] == [(False, ["broker", "phone"]), (True, ["broker", "phone"])]
 
 
 def test_a_mute_for_a_time_outlasts_an_edit_that_ends_the_ringing() -> None:
@@ -77,6 +77,30 @@ def test_a_muted_silence_stays_muted() -> None:
     home.done(home.apply(mute_alarm(SILENT.name), set_alarm(replace(SILENT, for_ns=MINUTE))))
     home.wait(15 * MINUTE)
     assert told(home) == []
+
+
+def test_a_target_that_an_edit_adds_is_not_told_the_end_of_a_muted_alarm() -> None:
+    home = DatedHome(replace(WARM, to=("phone",)))
+    home.done(home.apply(set_alarm_target(Target("mail", "json", "http://mail.example/hook"))))
+    home.read(-5.0)
+    home.done(home.apply(mute_alarm(WARM.name), set_alarm(replace(WARM, to=("mail",)))))
+    home.read(-18.0)
+    home.wait(MINUTE)
+    assert told(home) == []
+
+
+@pytest.mark.parametrize("rule", [SILENT, FREEZER])
+def test_a_muted_alarm_that_gets_a_longer_time_waits_for_it(rule) -> None:
+    home = DatedHome(rule)
+    home.read(-5.0)
+    home.read(20.0, "greenhouse")
+    home.wait(15 * MINUTE)
+    longer = replace(rule, for_ns=24 * 60 * MINUTE)
+    home.done(home.apply(mute_alarm(rule.name, for_ns=60 * MINUTE), set_alarm(longer)))
+    home.wait(23 * 60 * MINUTE)
+    assert told(home) == []
+    home.wait(60 * MINUTE)
+    assert told(home) == [(True, ["phone"])]
 
 
 def test_a_cluster_of_an_earlier_level_forgets_the_mute_and_tells_no_broker() -> None:
