@@ -230,7 +230,7 @@ class AlarmListing:
         )
         if not last.ringing:
             message.ended_unix_nano = last.time_unix_nano
-            message.end_text = WITHDRAWN if last.withdrawn_unix_nano else sentence(last, wording)
+            message.end_text = WITHDRAWN if last.withdrawal else sentence(last, wording)
         elif self._still_rings(last):
             message.ringing = True
         else:

@@ -117,7 +117,7 @@ class NotificationDelivery:
             if self._age_ns(event) > GIVE_UP_AFTER_NS * (2 if event.rule.name in with_hours else 1):
                 self._closing[key] = _Ending(is_given_up=True)
                 continue
-            is_held = event.rule.name in quiet and (event.ringing or not event.withdrawn_unix_nano)
+            is_held = event.rule.name in quiet and not event.withdrawal
             is_inherited = notification.taker and event.id <= self._inherited_to
             if is_held or (is_inherited and not self._is_settled(now_ns)):
                 continue

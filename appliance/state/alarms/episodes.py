@@ -29,4 +29,4 @@ def episodes_of(events: Iterable[command_pb2.AlarmEvent]) -> list[Episode]:
 
 
 def is_beginning(event: command_pb2.AlarmEvent) -> bool:
-    return event.ringing and not event.reminder
+    return event.ringing and not (event.reminder or event.delayed)

@@ -104,7 +104,11 @@ class AlarmRinging:
                 self._remind(instance, now, turns.taker)
 
     def _remind(self, instance: AlarmInstance, now: Now, taker: int) -> None:
-        """Report an alarm again. The next reminder counts from this one, so those that were missed never come."""
+        """Report an alarm again. The next reminder counts from this one, so those that were missed never come.
+
+        The message that quiet hours have held back is the first, and so no reminder.
+        """
+        is_delayed = instance.rule.quiet is not None and not instance.is_told
         self._instances.change(instance)
         instance.muted_until_ns = 0
         instance.is_told = True
@@ -114,7 +118,8 @@ class AlarmRinging:
             now,
             present_value(self._series, instance, now.elapsed_ns),
             taker=taker,
-            is_reminder=True,
+            is_reminder=not is_delayed,
+            is_delayed=is_delayed,
         )
         self._instances.schedule.changed(instance)
 
@@ -128,7 +133,7 @@ class AlarmRinging:
             self._events.mark_withdrawn(instance.key, now.unix_ns)
             return
         event = _event_of(instance, now)
-        event.withdrawn_unix_nano = now.unix_ns
+        event.withdrawal = True
         for name in brokers:
             event.notices.add(target=name)
         self._events.add(event)
@@ -185,6 +190,7 @@ class AlarmRinging:
         *,
         taker: int = 0,
         is_reminder: bool = False,
+        is_delayed: bool = False,
         is_deleted: bool = False,
     ) -> None:
         """Record an event. It has a message to each target if the beginning of the alarm was reported."""
@@ -193,6 +199,7 @@ class AlarmRinging:
         event = _event_of(instance, now)
         event.ringing = instance.is_bad
         event.reminder = is_reminder
+        event.delayed = is_delayed
         event.deleted = is_deleted
         event.muted = self.marks_events and instance.is_muted(now.elapsed_ns)
         event.quiet = not instance.is_told and self._rules.is_quiet(rule.quiet, now.unix_ns)
@@ -204,7 +211,8 @@ class AlarmRinging:
                 event.integer_value = value
             else:
                 event.value = value
-        if instance.is_bad and instance.silent_before_ns and not instance.is_never_heard:
+        is_longer = instance.silent_before_ns or (is_delayed and rule.is_silence)
+        if instance.is_bad and is_longer and not instance.is_never_heard:
             event.silent_nano = instance.silent_before_ns + now.elapsed_ns - instance.since_ns
         if instance.is_told:
             for name in rule.to or sorted(self._rules.targets):

@@ -112,7 +112,7 @@ def sentence(event: Event, wording: Wording | None = None) -> str:
     subject = wording.subject
     if event.deleted:
         return f"{subject} was deleted: the alarm is over"
-    if event.withdrawn_unix_nano and not event.ringing:
+    if event.withdrawal:
         return f"{subject}: {WITHDRAWN.lower()}"
     if event.rule.condition == Rule.COUNTS_ABOVE:
         return f"{subject} {_count(event, wording)}"

@@ -6,9 +6,11 @@ from datetime import datetime
 
 import pytest
 
+from appliance.node.alarms import keeper
 from appliance.rpc.methods import LIST_ALARMS, SET_ALARM
-from appliance.state.alarms.operations import set_alarm_target
+from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.quiet_hours import QuietHours
+from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.texts import sentence
 from appliance.times.calendar_windows import ZoneOffsets, find_zone
 from raftberry.v1 import alarm_pb2
@@ -55,13 +57,29 @@ async def test_only_what_still_rings_is_sent_at_their_end(api: Api) -> None:
     assert sent(api) == []
     for wait_ns in (10 * MINUTE, SECOND, HOUR):
         await api.node.wait(wait_ns)
-    assert sent(api) == ["lasting t is still -5, above -10"]
+    assert sent(api) == ["lasting t is -5, above -10"]
+    assert not api.node.outbox.messages[0].events[0].reminder
     listed = await api.call(LIST_ALARMS, episode_limit=5)
     assert [(one.sensor, one.quiet, one.ringing) for one in listed.episodes] == [
         ("lasting", True, True),
         ("brief", True, False),
     ]
+    assert listed.episodes[0].reminder_count == 0
     assert listed.alarms[0].alarm.quiet.time_zone == ZONE
+
+
+async def test_a_silence_that_began_in_them_says_how_long_it_has_lasted(api: Api, monkeypatch) -> None:
+    monkeypatch.setattr(keeper, "OUTAGE_NS", 24 * HOUR)
+    await set_quiet_in_an_hour(api)
+    quiet = api.node.state.alarms.rules["warm"].rule.quiet
+    await api.node.commit(
+        set_alarm(Rule("warm", "shed", "*", Condition.SILENT, for_ns=2 * HOUR, quiet=quiet))
+    )
+    await read(api, "shed", 1.0, then_ns=0)
+    for _ in range(19):
+        await api.node.wait(30 * MINUTE)
+    (text,) = sent(api)
+    assert text.startswith("shed has sent nothing for 9 h")
 
 
 async def test_reminders_and_the_end_of_an_earlier_alarm_wait(api: Api) -> None:

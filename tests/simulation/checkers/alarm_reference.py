@@ -213,7 +213,7 @@ class AlarmReference:
         if turn.ringing and (is_released or self.overdue_ns(rule) >= 0):
             self.is_held &= not is_released
             self._told_ns[rule.name] = self.elapsed_ns
-            self._events.append(Event(turn.alarm, True, is_reminder=True))
+            self._events.append(Event(turn.alarm, True, is_reminder=not is_released))
         if watched.is_ringing is turn.ringing:
             return
         if not rule.is_silence and watched.is_bad is not turn.ringing:
