@@ -11,6 +11,7 @@ from appliance.devices.description import Description, Layer
 from appliance.devices.facts import SeriesFacts
 from appliance.devices.merge import merged, of_roll_up, series_layer
 from appliance.names.roll_ups import rolled_from
+from appliance.state.descriptions.layer import EMPTY
 from appliance.state.descriptions.table import DescriptionTable
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.tsdb.series.row import Series
@@ -93,6 +94,7 @@ class Descriptions:
             is_text=text is not None,
             value=numbers.last_value if numbers and numbers.value_type else None,
             is_device=self._state.descriptions.discovery.device_name(sensor) is not None,
+            is_owned_device=self._state.descriptions.owner.of_device(sensor) is not EMPTY,
             text_of=partial(text_at, sensor),
             text_at=text_at,
             has_metric=has_metric,

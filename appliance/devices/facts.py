@@ -36,6 +36,9 @@ class SeriesFacts:
     is_device: bool = False
     """Whether discovery messages name a device whose id is this sensor."""
 
+    is_owned_device: bool = False
+    """Whether the owner has set fields of a device whose id is this sensor."""
+
     text_of: Callable[[str], str | None] = _no_text
     """A function that returns the last text of another metric of this sensor, or None."""
 

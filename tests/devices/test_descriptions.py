@@ -51,6 +51,22 @@ def test_name_room_and_hiding_of_a_device_reach_all_its_series() -> None:
     assert (other.device, other.device_name, other.room, other.hidden) == (device, "Door", "", True)
 
 
+@pytest.mark.parametrize(
+    ("names", "joined"),
+    [
+        (("dsmr/reading", "phase_voltage_l1"), "dsmr"),
+        (("N/0123456789ab/battery/512/Dc/0/Voltage", "value"), "N/0123456789ab/battery/512"),
+        (("evcc/loadpoints/1/chargeCurrents", "1"), "evcc/loadpoints/1"),
+    ],
+)
+def test_a_sensor_that_the_owner_has_described_as_a_device_stays_one(names, joined: str) -> None:
+    node = Cluster()
+    assert describe(node, names).device == joined
+    done(node, own_device(names[0], Layer(device_name="Mine", room="Cellar", hidden=True)))
+    one = describe(node, names)
+    assert (one.device, one.device_name, one.room, one.hidden) == (names[0], "Mine", "Cellar", True)
+
+
 def test_a_moved_series_leaves_the_name_and_room_of_its_device_behind() -> None:
     node = Cluster()
     done(node, discover("t", {TEMPERATURE: Layer(room="Hall")}), own([TEMPERATURE], Layer(device="Probe")))

@@ -45,6 +45,8 @@ def _describe(series: SeriesFacts, program: Program, form: NameForm, groups: dic
     device = form.device.format_map(parts)
     device_name = form.name.format_map(parts) or device
     chosen = form.name_from and series.text_at(*(each.format_map(parts) for each in form.name_from))
+    if program.was_split and series.is_owned_device and device != series.sensor:
+        device = device_name = chosen = series.sensor
     return layer_of(
         row,
         series,

@@ -68,6 +68,7 @@ class _Program(Struct, forbid_unknown_fields=True):
     series: list[NameForm]
     keys: _Rows
     tidy: bool = False
+    was_split: bool = False
     texts: str = ""
 
 
@@ -115,11 +116,15 @@ class Keys:
 
 
 class Program(Struct, frozen=True):
-    """A program. `tidy` says that its names of devices are ids, such as `tasmota_A1B2C3`."""
+    """A program. `tidy` says that its names of devices are ids, such as `tasmota_A1B2C3`.
+
+    `was_split` says that an earlier version had a device for each of its sensors, on which the owner may have fields.
+    """
 
     forms: list[tuple[re.Pattern[str], NameForm]]
     keys: Keys
     tidy: bool
+    was_split: bool
 
 
 class Table:
@@ -132,7 +137,10 @@ class Table:
         self.class_of_unit = {unit: name for name, units in content.units.items() for unit in units}
         self.programs = [
             Program(
-                [(re.compile(form.match), form) for form in each.series], self._keys(each.keys), each.tidy
+                [(re.compile(form.match), form) for form in each.series],
+                self._keys(each.keys),
+                each.tidy,
+                each.was_split,
             )
             for each in content.programs
         ]
