@@ -94,6 +94,9 @@ SERIES_FEEDS: Final = 12
 NUMBER_WORDS: Final = 12
 """Descriptions may have words for other numbers than 0 and 1."""
 
+STATE_TOPIC_MARKERS: Final = 12
+"""A discovery topic may store a state topic as a series without fields: see mqtt/discovery/topics.py."""
+
 DISCOVERY_PREFIX: Final = 12
 """The settings may name another prefix of discovery topics."""
 

@@ -34,7 +34,7 @@ from appliance.mqtt.discovery.configs import (
 from appliance.mqtt.discovery.layers import describe_entity
 from appliance.mqtt.discovery.publishers import ConfigPublishers
 from appliance.mqtt.discovery.tasmota import describe_tasmota
-from appliance.mqtt.discovery.topics import DiscoveredTopics, EarlySeries, marker_of
+from appliance.mqtt.discovery.topics import MARKER_METRIC, DiscoveredTopics, EarlySeries, marker_of
 from appliance.mqtt.messages.scope import Refuse
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.spelling import kept_name
@@ -61,6 +61,8 @@ REMOVED_SERIES_MAX: Final = 1_000
 """The number of series of removed messages that are remembered, in case their device returns under another name."""
 
 _ENTRY_BYTES: Final = 200
+_WHOLE_LEVEL: Final = max(features.NUMBER_WORDS, features.STATE_TOPIC_MARKERS)
+"""The feature level from which all that a message says is stored."""
 
 
 class _Payloads:
@@ -97,7 +99,7 @@ class Discovery:
         self._waiting = _Payloads()
         self._with_wildcards = _Payloads()
         self._for_next_level = _Payloads()
-        """The messages that were stored without their words for other numbers than 0 and 1."""
+        """The messages that were stored without their words for other numbers than 0 and 1, or their markers."""
 
         self._matched: dict[str, set[str]] = {}
         """The topics that have had a message, by the state topic with wildcards that matches them."""
@@ -156,7 +158,7 @@ class Discovery:
         """Store what the messages so far say."""
         with Budget() as budget:
             await self._repeat_newly_matched(budget)
-            if self._node.state.feature_level >= features.NUMBER_WORDS:
+            if self._node.state.feature_level >= _WHOLE_LEVEL:
                 await self._repeat_for_level(budget)
             batch: list[tuple[str, Described]] = []
             count = 0
@@ -220,12 +222,16 @@ class Discovery:
 
     def _for_this_level(self, topic: str, payload: bytes, described: Described) -> Described:
         """Return what all nodes understand of a message, and keep the message if it says more."""
-        is_known = self._node.state.feature_level >= features.NUMBER_WORDS
-        if is_known or not any(layer.number_words for layer in described.values()):
+        if self._node.state.feature_level >= _WHOLE_LEVEL:
             return described
-        if topic not in self._waiting.by_topic:
+        known = {
+            series: replace(layer, number_words=None) if layer.number_words else layer
+            for series, layer in described.items()
+            if series[1] != MARKER_METRIC
+        }
+        if known != described and topic not in self._waiting.by_topic:
             self._for_next_level.put(topic, payload)
-        return {series: replace(layer, number_words=None) for series, layer in described.items()}
+        return known
 
     async def _storable(self, topic: str, payload: bytes, budget: Budget) -> Described | None:
         """Return what a message says of series, or None if that cannot be stored."""

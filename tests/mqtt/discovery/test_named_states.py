@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from appliance import features
 from appliance.mqtt.messages.large_messages import VALUES_MAX
+from appliance.state.operations import raise_feature_level
 from tests.mqtt.discovery.test_discovered_descriptions import CONFIG, Reader
+from tests.mqtt.recording import FakeNode
 
 
 def latest(reader: Reader) -> dict[str, object]:
@@ -57,6 +60,15 @@ async def test_a_topic_whose_entity_describes_no_series_is_named_after_a_restart
     await reader.send((CONFIG, entity))
     await Reader(reader.node).send(("button/action", content))
     assert latest(reader) == expected
+
+
+async def test_such_a_topic_is_stored_when_all_nodes_know_its_marker() -> None:
+    reader = Reader(FakeNode(level=features.STATE_TOPIC_MARKERS - 1))
+    await reader.send((CONFIG, {"atype": "trigger", "t": "button/action"}))
+    assert not reader.node.state.descriptions.discovery.of_topic(CONFIG)
+    reader.node.apply(raise_feature_level(features.STATE_TOPIC_MARKERS))
+    await reader.send()
+    assert Reader(reader.node).discovery.names("button/action")
 
 
 async def test_a_state_that_discovery_no_longer_names_is_not_stored() -> None:
