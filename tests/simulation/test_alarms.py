@@ -26,7 +26,7 @@ def test_a_sample_of_seeds_passes_every_checker() -> None:
     expected = ["hot_began", "hot_ended", "quiet_began", "quiet_ended", "messages", "messages_twice"]
     expected += ["future_ignored", "nodes_began", "nodes_ended", "nag_reminded"]
     expected += ["spike_began", "spike_ended", "gone_began", "gone_ended"]
-    expected += ["count_began", "count_lapsed", "count_ended", "siesta_began", "siesta_reminded"]
+    expected += ["count_began", "count_lapsed", "count_ended", "siesta_began", "siesta_delayed"]
     assert [name for name in expected if not summary.counts[f"alarm_{name}"]] == []
 
 

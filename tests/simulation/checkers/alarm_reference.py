@@ -30,6 +30,7 @@ class Event(NamedTuple):
     is_ringing: bool
     value: Value | None = None
     is_reminder: bool = False
+    is_delayed: bool = False
 
 
 @dataclass(slots=True)
@@ -213,7 +214,7 @@ class AlarmReference:
         if turn.ringing and (is_released or self.overdue_ns(rule) >= 0):
             self.is_held &= not is_released
             self._told_ns[rule.name] = self.elapsed_ns
-            self._events.append(Event(turn.alarm, True, is_reminder=not is_released))
+            self._events.append(Event(turn.alarm, True, is_reminder=not is_released, is_delayed=is_released))
         if watched.is_ringing is turn.ringing:
             return
         if not rule.is_silence and watched.is_bad is not turn.ringing:

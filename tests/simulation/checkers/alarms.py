@@ -117,8 +117,9 @@ class AlarmChecker(Checker):
             if instance.rule.is_silence or instance.is_bad or watched.is_bad or watched.is_ringing:
                 state = Watched(instance.since_ns, instance.is_bad, instance.is_ringing)
                 require(state == watched, "alarm", f"{state} at {applied.index}, the log says {watched}")
-        for name, is_ringing, _, is_reminder in begun:
+        for name, is_ringing, _, is_reminder, is_delayed in begun:
             change = "reminded" if is_reminder else "began" if is_ringing else "ended"
+            change = "delayed" if is_delayed else change
             self.counts[f"{name.strip('[]')}_{change}"] += 1
             if name == QUIET.name and is_ringing and applied.term == process.core.engine.term:
                 self._look()
@@ -174,7 +175,7 @@ class AlarmChecker(Checker):
 
 def _as_expected(event: command_pb2.AlarmEvent, expected: Sequence[Event]) -> Event:
     """Return an event as the reference has it, which knows the value only if a reading began the alarm."""
-    proposed = Event(event.rule.name, event.ringing, is_reminder=event.reminder)
+    proposed = Event(event.rule.name, event.ringing, is_reminder=event.reminder, is_delayed=event.delayed)
     kind = event.WhichOneof("newest")
     return proposed if kind is None or proposed in expected else proposed._replace(value=getattr(event, kind))
 
