@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+import numpy as np
+
 
 class MeterReference:
     def __init__(self, within_ns: int) -> None:
@@ -25,7 +27,9 @@ class MeterReference:
         if not self._readings:
             return 0.0
         start = self._readings[-1][0] + elapsed_ns - self._arrived_ns - self._within_ns
-        return round(float(sum(amount for time, amount in self._amounts() if time > start)), 6)
+        amounts = [amount for time, amount in self._amounts() if time > start]
+        # Shares of a rise are fractions, so the order of the sum decides its last bit.
+        return float(np.cumsum([0.0, *reversed(amounts)]).round(6)[-1])
 
     def _amounts(self) -> Iterator[tuple[int, float]]:
         """Go on with the lowest of four readings that is at most a tenth above the total, or else with the next."""
