@@ -87,10 +87,15 @@ class RulePreview:
                 )
         wording = self._wordings.of_series(*first)
         condition, limit = self._limit_for(meanings[first] or 0.0, wording.state_numbers, stored)
+        is_negated = self.rule.condition is Condition.IS_NOT
         self.rule = replace(self.rule, condition=condition, limit=limit, until=limit, text="")
         self._note = f"{stored}, so the alarm rings {condition.name.lower()} {limit:g}"
         if "" in (wording.words or ()) and not wording.number_words:
             self._warning = "its other states come as text, which this alarm ignores"
+        elif wording.number_words and is_negated:
+            self._warning = (
+                f"numbers {'above' if condition is Condition.BELOW else 'below'} {limit:g} do not ring"
+            )
 
     def _limit_for(self, number: float, numbers: list[float], stored: str) -> tuple[Condition, float]:
         """Return the condition and the limit that tell one state from the others. Raises InvalidArgument."""

@@ -173,7 +173,7 @@ def _value(event: Event, wording: Wording) -> str:
     number = getattr(event, kind) if kind else math.nan
     value = wording.of_value(number, rule.limit, rule.until)
     word = wording.bad_word(rule)
-    if word and number in (0, 1):
+    if word and number in wording.state_numbers:
         if not event.ringing:
             return f"is {value} again"
         return f"is still {value}" if event.reminder else f"is {value}{_duration(rule)}"

@@ -23,6 +23,7 @@ from appliance.state.alarms.operations import (
 from appliance.state.alarms.rules import Condition, Rule, rule_message, rule_of
 from appliance.state.alarms.texts import Wording, sentence
 from appliance.state.descriptions.layer import Layer, with_words
+from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import alarm_pb2
 from tests.api.harness import Api
 from tests.memory_node import NOW_NS, MemoryNode
@@ -116,6 +117,11 @@ async def test_an_alarm_takes_and_says_the_word_of_any_number(api: Api) -> None:
     assert (await preview(api, "shed", "lock", is_text="jammed")).alarm.above == 23
     rule = rule_message(Rule("a", "shed", "lock", Condition.BELOW, 23.0, 23.0))
     assert Wordings(api.node.state).of_series("shed", "lock").of_condition(rule) == "is open"
+    event = command_pb2.AlarmEvent(rule=rule, ringing=True, value=22)
+    assert sentence(event, Wordings(api.node.state).of_series("shed", "lock")).endswith(" is open")
+    other = await preview(api, "shed", "lock", is_not_text="jammed")
+    assert other.remark_warns
+    assert "numbers above 254 do not ring" in other.remark
     with pytest.raises(aio.AioRpcError, match="no single limit"):
         await preview(api, "shed", "lock", is_text="shut")
 
