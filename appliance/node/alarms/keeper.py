@@ -55,7 +55,7 @@ class AlarmKeeper:
             return
         idle_ns = node.writes.idle_ns()
         elapsed_ns = node.state.elapsed_ns + idle_ns
-        if self._devices.search_some():
+        if self._devices.search_some(node.state):
             node.request_wake()
         if revived := self._revived(elapsed_ns):
             self._proposed_at = node.log.last_index

@@ -108,8 +108,8 @@ class NotificationDelivery:
         to_take: list[NotificationKey] = []
         failed: dict[str, list[NotificationKey]] = {}
         alarms = node.state.alarms
-        with_hours = {name: state.rule.quiet for name, state in alarms.rules.items() if state.rule.quiet}
-        quiet = {name for name, hours in with_hours.items() if alarms.is_quiet(hours, self._wall_ns())}
+        with_hours = {name for name, state in alarms.rules.items() if state.rule.quiet}
+        quiet = self._quiet_alarms()
         for event, notification in node.state.alarms.events.open_notifications():
             key = event.id, notification.target
             if key in self._closing or key in self._sending.get(notification.target, ()):
@@ -135,13 +135,22 @@ class NotificationDelivery:
         for target, waiting in mine.items():
             self._send(target, waiting, now_ns)
 
+    def _quiet_alarms(self) -> set[str]:
+        """Return the names of the alarms that are in their quiet hours."""
+        alarms = self._node.state.alarms
+        with_hours = ((name, state.rule.quiet) for name, state in alarms.rules.items() if state.rule.quiet)
+        return {name for name, hours in with_hours if alarms.is_quiet(hours, self._wall_ns())}
+
     def problems(self) -> list[Problem]:
         """Return a problem for each target that has not been reached for a long time. Only the leader knows them."""
         if not self._node.engine.is_leader:
             return []
         oldest_ns: dict[str, int] = {}
         waiting: Counter[str] = Counter()
+        quiet = self._quiet_alarms()
         for event, notification in self._node.state.alarms.events.open_notifications():
+            if event.rule.name in quiet and not event.withdrawal:
+                continue
             waiting[notification.target] += 1
             oldest_ns.setdefault(notification.target, self._age_ns(event))
         return [

@@ -10,6 +10,7 @@ only.
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Final
 
@@ -28,18 +29,21 @@ class SilentDevices:
         self._device_of: dict[str, str] = {}
         self._sensors_of: dict[str, list[str]] = {}
         self._search: Iterator[bool] | None = None
+        self._alarms: weakref.ref[object] | None = None
         self._links_version = -1
         self._descriptions_version: Hashable = None
         self._paused_until_ns = 0
 
-    def search_some(self) -> bool:
+    def search_some(self, state: WordedState) -> bool:
         """Describe the next sensors. Return whether a search goes on."""
+        self._follow(state)
         if self._search is not None and not next(self._search, False):
             self._search = None
         return self._search is not None
 
     def knows(self, state: WordedState, silences: Sequence[AlarmInstance], elapsed_ns: int) -> bool:
         """Return whether the devices of these instances are known. If not, a search has begun."""
+        self._follow(state)
         if self._search is not None:
             return False
         version = Descriptions(state).version
@@ -52,7 +56,7 @@ class SilentDevices:
             self._descriptions_version = version
             self._paused_until_ns = elapsed_ns + PAUSE_NS + PAUSE_PER_SENSOR_NS * len(state.alarms.instances)
             self._search = self._describe(state)
-        return not self.search_some()
+        return not self.search_some(state)
 
     def speakers(self, state: WordedState, due: Sequence[AlarmInstance]) -> set[AlarmInstance]:
         """Return the instance that may ring for the device of each due one. A device that rings already has none."""
@@ -73,6 +77,13 @@ class SilentDevices:
             )
             found += [one for one in own if max(one.since_ns, elapsed_ns - one.rule.for_ns) < heard_ns]
         return found
+
+    def _follow(self, state: WordedState) -> None:
+        """Forget the search and its results if a snapshot has replaced the alarms."""
+        if self._alarms is None or self._alarms() is not state.alarms:
+            self._alarms = weakref.ref(state.alarms)
+            self._search = None
+            self._links_version = -1
 
     def _by_device(
         self, state: WordedState, silences: Sequence[AlarmInstance]

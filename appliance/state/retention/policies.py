@@ -255,8 +255,8 @@ class Retention:
                 is_full = feature_level >= features.BOUNDED_SUMS and len(known) >= limits.ZONES_MAX
                 if is_full and zone.key not in known:
                     raise Overloaded(
-                        f"policies have used {limits.ZONES_MAX} time zones, the limit: nothing was changed; take "
-                        "one of these"
+                        f"policies and quiet hours have used {limits.ZONES_MAX} time zones, the limit: nothing was "
+                        "changed; take one of these"
                     )
                 if operation.set_zone.replaces or zone.key not in known:
                     self.policies.set_zone(zone)

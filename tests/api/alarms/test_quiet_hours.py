@@ -7,6 +7,7 @@ from datetime import datetime
 import pytest
 
 from appliance.node.alarms import keeper
+from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.rpc.methods import LIST_ALARMS, SET_ALARM
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.quiet_hours import QuietHours
@@ -94,6 +95,15 @@ async def test_reminders_and_the_end_of_an_earlier_alarm_wait(api: Api) -> None:
     for wait_ns in (30 * MINUTE, MINUTE):
         await api.node.wait(wait_ns)
     assert sent(api)[2:] == ["ending t is back at -18", "lasting t is still -5, above -10"]
+
+
+async def test_a_message_that_they_hold_is_no_problem_of_its_target(api: Api) -> None:
+    await set_quiet_in_an_hour(api)
+    api.node.outbox.delivery = Delivery(DeliveryVerdict.FAILED, "refused")
+    await read(api, "lasting", -5.0, then_ns=30 * MINUTE)
+    assert api.node.core.notifications.problems()
+    await api.node.wait(HOUR)
+    assert not api.node.core.notifications.problems()
 
 
 async def test_an_alarm_that_loses_its_quiet_hours_is_sent_at_once(api: Api) -> None:

@@ -9,6 +9,7 @@ import pytest
 from appliance import features
 from appliance.devices.description import Layer
 from appliance.node.alarms import keeper
+from appliance.node.alarms.silent_devices import SilentDevices
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import raise_feature_level
@@ -186,3 +187,15 @@ def test_the_availability_of_a_watched_device_is_no_reason_to_warn(program: str)
     for names in DEVICES[program]:
         home.read(1.0, *names.split())
     assert warnings_of(home) == []
+
+
+def test_a_search_for_devices_begins_anew_in_a_state_that_replaces_its_own() -> None:
+    home = DatedHome(DEAD)
+    home.read(20.0)
+    home.checkpoint()
+    home.restart()
+    devices = SilentDevices()
+    assert not devices.knows(home.state, list(home.state.alarms.instances.values()), 0)
+    home.restart()
+    home.state.alarms.search_some()
+    assert devices.knows(home.state, list(home.state.alarms.instances.values()), 0)
