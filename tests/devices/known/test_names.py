@@ -62,6 +62,11 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
         ["evcc: Connection offline/online *", "evcc: Currency *", "evcc: Tariff grid CHF/kWh", "evcc: Current 2 A",
          "evcc: PV energy kWh meter"],
     ),
+    "evcc before its currency": ([("evcc/site/tariffGrid", 0.3)], ["evcc: Tariff grid"]),
+    "meters in scripts of Tasmota": (
+        [("tele/cellar/SENSOR", {"SML": {"Total_in": 5}, "Water": {"Total": 7}})],
+        ["Cellar: SML total in kWh meter", "Cellar: Water total meter"],
+    ),
     "a charging point of evcc": (
         [("evcc/loadpoints/2/title", "Carport"), ("evcc/loadpoints/2/chargedEnergy", 9),
          ("evcc/loadpoints/2/chargeVoltages/1", 230)],
@@ -160,7 +165,7 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
          ("shellies/boiler/emeter/1/total", "5"), ("shellies/boiler/temperature", "50"),
          ("shellies/boiler/sensor/temperature", "20")],
         ["Boiler: Switch off/on", "Boiler: Energy Wmin meter", "Boiler: Energy 1 Wh meter",
-         "Boiler: Device temperature °C *", "Boiler: Temperature °C"],
+         "Boiler: Device temperature °C *", "Boiler: Temperature"],
     ),
     "later Shellys": (
         [("pump/status/switch:0", {"output": True, "apower": 5, "aenergy": {"total": 7, "minute_ts": 1}}),
