@@ -52,7 +52,7 @@ def is_drawn(layout: str, text: str) -> bool:
     """Return whether one diagram has the fields of this `struct` format, one after the other."""
     order = "le_" if layout.startswith("<") else ""
     fields = [
-        order + TYPES[kind]
+        ("" if kind == "B" else order) + TYPES[kind]
         for count, kind in re.findall(r"(\d*)(\w)", layout)
         for _ in range(int(count or 1))
     ]

@@ -18,6 +18,7 @@ from appliance.node.retention import keeper, roll_up_refusals, roll_ups
 from appliance.node.retention.keeper import ROLL_UP_DELAY_NS
 from appliance.node.status.origin_problems import OriginProblems
 from appliance.node.status.report import own_problems
+from appliance.node.status.series_problems import SeriesProblems
 from appliance.node.upkeep import log_sizes
 from appliance.state.operations import (
     decode_columns,
@@ -358,6 +359,7 @@ def test_retention_is_held_and_says_so_while_a_clock_is_in_doubt() -> None:
 class _Serving:
     started_ns = 0
     origin_problems = OriginProblems()
+    series_problems = SeriesProblems()
 
     def has_quorum(self) -> bool:
         return True
