@@ -36,7 +36,7 @@ FAMILY_SAMPLE_MAX: Final = 1_000
 
 @dataclass(slots=True)
 class Matches:
-    """What a rule matches. The doubtful series count neither as series nor for the sensors."""
+    """The series that a rule matches. Doubtful ones have a count of their own, and add no sensor."""
 
     series_count: int = 0
     doubtful_count: int = 0

@@ -56,7 +56,7 @@ class AlarmLinks:
         """By row, if a rule on text watches it: the row of the other series with its names, or NO_ROW."""
 
         self._is_offline_at_zero: NDArray[np.bool_] = np.empty(0, np.bool_)
-        """By row, if a silence watches it: whether its 0 says that its device is offline."""
+        """A flag for each row that a silence watches: its 0 says that its device is offline."""
 
         self.will_topics: Collection[str] = ()
         """The topics of the wills that leave the broker's state in the current operation."""

@@ -26,7 +26,7 @@ FORGOTTEN_NS: Final = 86_400 * SECOND_NS
 """The absence after which a session gives way, whoever causes the shortage."""
 
 SPARED_SHARE: Final = 4
-"""Until then, the smallest absent sessions stay, as far as they use less than a quarter of the limit together."""
+"""The divisor of a limit: the smallest recently absent sessions stay while they use less than a quarter of it."""
 
 
 class Eviction:

@@ -149,7 +149,7 @@ def _first_difference(
 
 @dataclass(slots=True)
 class _DeviceColumn:
-    """What the rows so far hold in one column."""
+    """The contents of one column in the rows so far."""
 
     name: str
     may_be_measured: bool

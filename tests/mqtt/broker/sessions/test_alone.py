@@ -1,4 +1,4 @@
-"""What subscribers get from a node that acknowledges alone, and when a spool is merged."""
+"""The messages that subscribers get from a node that acknowledges alone, and when a spool is merged."""
 
 from __future__ import annotations
 
