@@ -5,6 +5,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,14 @@ FAKES = {
     "id": 'echo "${UID_SHOWN:-1000}"',
     "apt-get": 'echo "apt-get $2 $SYSTEMD_OFFLINE$RUNLEVEL" >> ran; exit ${APT:-0}',
 }
+WAITING_CHECK = (
+    "import os, signal, time; signal.signal(signal.SIGINT, signal.SIG_DFL); "
+    'os.write(fifo := os.open("started", os.O_WRONLY), b"%d" % os.getpid()); os.close(fifo); time.sleep(600)'
+)
+LEAVING_TIMEOUT = (
+    "import os, sys; os.setpgid(0, 0); sys.exit(os.spawnv(os.P_WAIT, sys.argv[1], sys.argv[1:]))"
+)
+"""timeout as it is just after its fork: a signal ends it, and its child goes on."""
 
 
 def write_program(path, text):
@@ -113,10 +122,14 @@ def test_a_result_keeps_its_commit_until_outdated_ones_are_repeated(first_commit
     assert run_all("--outdated", "fine")[2]["fine"][1].startswith(f"{second_commit}+")
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_a_killed_run_is_resumed_once_its_check_has_ended(number):
+@pytest.mark.parametrize(
+    ("number", "is_passed_on"), [(signal.SIGTERM, True), (signal.SIGTERM, False), (signal.SIGKILL, True)]
+)
+def test_a_killed_run_is_resumed_once_its_check_has_ended(number, is_passed_on):
+    if not is_passed_on:
+        write_program(Path("fakes/timeout"), f"shift 5; exec {sys.executable} -c '{LEAVING_TIMEOUT}' \"$@\"")
     os.mkfifo("started")
-    add_check("fine", "echo $$ > started; exec sleep 600")
+    add_check("fine", f"exec {sys.executable} -c '{WAITING_CHECK}'")
     with subprocess.Popen(["script/check", "all"], stdout=subprocess.DEVNULL) as runner:
         check = int(Path("started").read_text())
         runner.send_signal(number)
