@@ -84,6 +84,7 @@ class MqttService(Service):
             ),
             node=names.get(settings.serving.member_id, "") if switches.is_on else "",
             user_count=len(settings.users),
+            can_acknowledge_alone=self._node.state.feature_level >= features.SPOOL,
             **self._position(),
         )
         if response.node and (status := await self._status_of(response.node)):

@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 from grpc import StatusCode, aio
 
-from appliance import limits
+from appliance import features, limits
 from appliance.node.access.passwords import PASSWORD_BYTES_MAX, parse_hash
 from appliance.rpc.methods import (
+    GET_BROKER,
     LIST_MQTT_USERS,
     SET_BROKER,
     SET_MQTT_SOURCE,
@@ -17,7 +18,8 @@ from appliance.rpc.methods import (
     Method,
 )
 from raftberry.v1 import mqtt_pb2
-from tests.api.harness import Api
+from tests.api.harness import Api, serving
+from tests.memory_node import memory_node
 
 
 def one_user(name: str = "a", *, publish: tuple[str, ...] = (), **secret: Any) -> dict[str, Any]:
@@ -72,3 +74,11 @@ async def test_wrong_input_writes_nothing_and_shows_no_password(
 async def test_a_new_user_needs_a_password(api: Api) -> None:
     with pytest.raises(aio.AioRpcError, match="a new one needs a password"):
         await api.call(SET_MQTT_USERS, users=[{"user": {"name": "a"}}])
+
+
+@pytest.mark.parametrize("level", [features.SPOOL - 1, features.SPOOL])
+async def test_a_form_learns_whether_it_may_offer_to_acknowledge_alone(level: int) -> None:
+    async with memory_node(level=level) as node, serving(node) as api:
+        is_offered = (await api.call(GET_BROKER)).can_acknowledge_alone
+        await api.call(SET_BROKER, settings={"on": True, "acknowledge_alone": is_offered})
+        assert node.state.settings.broker.acknowledges_alone == (level == features.SPOOL)

@@ -35,11 +35,13 @@ export async function addToken(name, rights) {
   return (await call("AccessService/CreateToken", { name, rights })).token;
 }
 
-export const brokerSettings = async () => (await call("MqttService/GetBroker")).settings;
-
-/** Switch the broker on, and keep its other settings. @param {{ alone: boolean }} values of a form with `AloneChoice` */
+/**
+ * Switch the broker on, and keep its other settings. A cluster with older nodes cannot acknowledge alone.
+ * @param {{ alone: boolean }} values of a form with `AloneChoice`
+ */
 export async function switchBrokerOn({ alone }) {
-  const settings = { ...(await brokerSettings()), on: true, acknowledge_alone: alone };
+  const broker = await call("MqttService/GetBroker");
+  const settings = { ...broker.settings, on: true, acknowledge_alone: alone && broker.can_acknowledge_alone };
   await call("MqttService/SetBroker", { settings });
 }
 

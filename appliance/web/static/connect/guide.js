@@ -9,15 +9,7 @@ import { Button, Card, Copyable, download, ErrorLine, Warning } from "../ui/part
 import { html, useRef, useState } from "../ui/preact.js";
 import { destination, isLoopback } from "./addresses.js";
 import { ArrivalList, POLL_MS, useSender } from "./arrivals.js";
-import {
-  AloneChoice,
-  addToken,
-  addUser,
-  brokerSettings,
-  switchBrokerOn,
-  tokenNames,
-  userNames,
-} from "./credentials.js";
+import { AloneChoice, addToken, addUser, switchBrokerOn, tokenNames, userNames } from "./credentials.js";
 import { CERTIFICATE_FILE } from "./programs.js";
 
 /**
@@ -83,14 +75,17 @@ export function Guide({ id, program }) {
 /** @param {{ id: string, program: Program, names: string[], onMade: (login: Login) => void }} props */
 function LoginForm({ id, program, names, onMade }) {
   const isMqtt = program.way === "broker";
-  const isBrokerOff = async () => isMqtt && !(await brokerSettings())?.on;
-  const asksAlone = useAnswer(isBrokerOff).answer;
+  async function brokerIfOff() {
+    const broker = isMqtt ? await call("MqttService/GetBroker") : null;
+    return broker?.settings?.on ? null : broker;
+  }
+  const asksAlone = useAnswer(brokerIfOff).answer?.can_acknowledge_alone;
   let free = id;
   for (let number = 2; names.includes(free); number += 1) free = `${id}-${number}`;
   /** @param {{ name: string, allTopics: boolean, alone: boolean }} values */
   async function make(values) {
     const name = values.name.trim();
-    if (await isBrokerOff()) await switchBrokerOn({ alone: Boolean(asksAlone) && values.alone });
+    if (await brokerIfOff()) await switchBrokerOn({ alone: Boolean(asksAlone) && values.alone });
     const login = { name, secret: await (isMqtt ? addUser : addToken)(name, values.allTopics ? {} : program.rights) };
     made.set(id, login);
     rememberedName(id, name);

@@ -12,10 +12,10 @@ import { ChangeButton, DeleteButton, Item, Items, section } from "./section.js";
 
 /** @import { Proto } from "#api" */
 
-/** @param {string} title @param {string} submit @param {boolean} alone */
-const askAlone = (title, submit, alone) =>
+/** @param {string} title @param {string} submit @param {boolean} alone @param {boolean} [hasChoice] */
+const askAlone = (title, submit, alone, hasChoice = true) =>
   openDialog(html`<${FormDialog} title=${title} submit=${submit} values=${{ alone }} onSubmit=${switchBrokerOn}>
-    <${AloneChoice} />
+    ${hasChoice ? html`<${AloneChoice} />` : html`<p>When every node is upgraded, it can also work with one node left.</p>`}
   <//>`);
 
 /** @param {boolean} alone */
@@ -29,10 +29,10 @@ function aloneRow(alone) {
 }
 
 /** @param {Proto.GetBrokerResponse} broker */
-function brokerRow({ settings, node }) {
+function brokerRow({ settings, node, can_acknowledge_alone }) {
   if (!settings?.on)
     return html`<${Item} name="The cluster's broker" about="Off.">
-      <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", true)}>Switch on<//>
+      <${ChangeButton} onPress=${() => askAlone("Switch the broker on?", "Switch on", true, can_acknowledge_alone)}>Switch on<//>
     <//>`;
   const forgotten =
     settings.anonymous || settings.topics.length ? " Its options --anonymous and --topic are forgotten." : "";
@@ -91,7 +91,7 @@ export const BrokerSection = section(
   ([broker, { url }, { prefix }]) =>
     html`<ul class="items">
         ${brokerRow(broker)}
-        ${broker.settings?.on && aloneRow(broker.settings.acknowledge_alone)}
+        ${broker.settings?.on && broker.can_acknowledge_alone && aloneRow(broker.settings.acknowledge_alone)}
         ${broker.status?.serving && listRows(broker.status)}
         <${Item} name="Your own broker" about=${url ? `The cluster reads ${url}` : "None is set here."}>
           <a class="link-button" href="#/connect?with=mosquitto">${url ? "Change" : "Set up"}</a>
