@@ -79,6 +79,9 @@ SERIES_RESERVE: Final = 12
 IGNORE_RULES: Final = 12
 """The cluster keeps the MQTT topics that it does not store, and can delete a list of series."""
 
+MQTT_MARKS: Final = 12
+"""A series records that MQTT has created it, so that an ignore rule deletes no other."""
+
 BOUNDED_SUMS: Final = 12
 """Origins, labels, the globs of tokens and time zones have a limit on their total."""
 

@@ -120,7 +120,12 @@ class MemoryNode(Node):
     # what a test does ------------------------------------------------------------------------------------
 
     async def store(
-        self, sensor: str, metric: str, readings: Mapping[int, Any], *origins: Origin
+        self,
+        sensor: str,
+        metric: str,
+        readings: Mapping[int, Any],
+        *origins: Origin,
+        is_from_mqtt: bool = False,
     ) -> OperationResult:
         """Write values by their times. The first value's type decides between floats, integers and text."""
         values = list(readings.values())
@@ -135,7 +140,10 @@ class MemoryNode(Node):
         batch = Batch(
             np.full(len(values), series), np.fromiter(readings, np.int64), bits, [key], texts, encoded
         )
-        return await self.commit(self.state.write_operation(batch))
+        operation = self.state.write_operation(batch)
+        if is_from_mqtt:
+            operation.write_batch.is_from_mqtt = True
+        return await self.commit(operation)
 
     async def chunks(self, sensor: str, metric: str) -> list[QueryChunk]:
         """Return all numbers and texts of the series that two globs match."""

@@ -15,6 +15,7 @@ from typing import Final, Protocol
 import numpy as np
 from msgspec.structs import replace
 
+from appliance import features
 from appliance.errors import (
     ConditionFailed,
     InvalidArgument,
@@ -83,7 +84,13 @@ class Appender:
     """Stores the readings of one request. Its methods raise NotApplied or OutcomeUnknown if that fails."""
 
     def __init__(
-        self, node: IngestNode, timeout_ns: int, caller: Caller = EVERYONE, sequence: Sequence | None = None
+        self,
+        node: IngestNode,
+        timeout_ns: int,
+        caller: Caller = EVERYONE,
+        sequence: Sequence | None = None,
+        *,
+        is_from_mqtt: bool = False,
     ) -> None:
         """Begin a request. Each operation is tried for `timeout_ns` after it was built.
 
@@ -93,6 +100,7 @@ class Appender:
         self._timeout_ns = timeout_ns
         self._caller = caller
         self._sequence = sequence
+        self._is_from_mqtt = is_from_mqtt
         self._times = MissingTimes(node.wall_ns)
         self._limits_met: dict[int, str] = {}
         """The refusal of new series by their kind, once there was one. Later ones are not submitted at all."""
@@ -234,6 +242,9 @@ class Appender:
     async def _submit(self, operation: command_pb2.Operation) -> None:
         if self._sequence is not None:
             self._sequence.put_into(operation)
+        is_marked = self._is_from_mqtt and self._node.state.feature_level >= features.MQTT_MARKS
+        if is_marked and operation.HasField("write_batch"):
+            operation.write_batch.is_from_mqtt = True
         deadline_ns = time.monotonic_ns() + self._timeout_ns
         while True:
             try:

@@ -56,7 +56,9 @@ _SIGNED_END: Final = 1 << 63
 class NamedRows:
     """Numbers the series of one writer, so that a series that comes again needs no look-up."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_from_mqtt: bool = False) -> None:
+        """Begin without series. is_from_mqtt: the series that `store` creates get the mark of MQTT."""
+        self._is_from_mqtt = is_from_mqtt
         self._begin()
 
     def _begin(self) -> None:
@@ -90,7 +92,7 @@ class NamedRows:
 
     async def try_to_store(self, node: IngestNode, rows: Sequence[Row]) -> Losses | None:
         """Store rows on a majority, and return what is left out. None: the cluster takes no writes now."""
-        appender = Appender(node, STORE_NS)
+        appender = Appender(node, STORE_NS, is_from_mqtt=self._is_from_mqtt)
         try:
             await appender.append(*self.readings_of(rows))
         except InvalidArgument as error:

@@ -66,7 +66,7 @@ class ReadingWrites:
         else:
             decoded = decode_batch(write)
             first = decoded.parts.item(0)
-            apply = partial(self.store, decoded, now)
+            apply = partial(self.store, decoded, now, is_from_mqtt=write.is_from_mqtt)
 
         def earlier_fingerprint() -> int:
             batch = decode_batch(write).batch
@@ -92,7 +92,7 @@ class ReadingWrites:
             if has_readings and (few := self._few(change.readings)):
                 self._store_few(few, now)
             elif has_readings:
-                self.store(decode_batch(change.readings), now)
+                self.store(decode_batch(change.readings), now, is_from_mqtt=True)
         except SeriesGone as error:
             # The committer looks up the series again, so the node need not give them by name.
             raise ConditionFailed(error.message) from error
@@ -120,12 +120,15 @@ class ReadingWrites:
         for row, (_, time, bits) in zip(rows, readings, strict=True):
             self._store_one(row, time, bits, now)
 
-    def store(self, decoded: DecodedBatch, now: Now) -> None:
+    def store(self, decoded: DecodedBatch, now: Now, *, is_from_mqtt: bool = False) -> None:
         """Store readings, texts and origins, and let the alarms judge. Raises NotApplied, with nothing changed."""
         tables = self.tables
         batch = decoded.batch
         owners = _owners(batch)
+        first_new_row = tables.series.stats.count
         rows = find_rows(tables.series, decoded)
+        if is_from_mqtt and batch.names and tables.feature_level >= features.MQTT_MARKS:
+            tables.series.mark_from_mqtt(first_new_row)
         if owners:
             origins = [origin for _, origin in batch.origins]
             tables.origins.note(zip(rows[owners].tolist(), origins, strict=True))

@@ -119,6 +119,7 @@ def with_names(operation: command_pb2.Operation, find_keys: FindKeys) -> command
     if is_batch:
         encode_batch(named, made.write_batch)
         made.write_batch.fingerprint = operation.write_batch.fingerprint
+        made.write_batch.is_from_mqtt = operation.write_batch.is_from_mqtt
     else:
         keys = [named.names[position] for position in (~(named.series >> KIND_BITS)).tolist()]
         made.write.columns.extend(legacy_operations.columns_of(named, keys))

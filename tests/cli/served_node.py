@@ -83,8 +83,15 @@ class ServedNode:
     def commit(self, operation: command_pb2.Operation) -> None:
         self.run(self.node.commit, operation)
 
-    def store(self, sensor: str, metric: str, readings: Mapping[int, Any], *origins: Origin) -> None:
-        self.run(self.node.store, sensor, metric, readings, *origins)
+    def store(
+        self,
+        sensor: str,
+        metric: str,
+        readings: Mapping[int, Any],
+        *origins: Origin,
+        is_from_mqtt: bool = False,
+    ) -> None:
+        self.run(lambda: self.node.store(sensor, metric, readings, *origins, is_from_mqtt=is_from_mqtt))
 
     def delete_all(self) -> None:
         self.commit(delete_series("*", "*"))

@@ -7,12 +7,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from appliance import limits
+from appliance import features, limits
 from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.discovery.keeper import Discovery
+from appliance.rpc.methods import ADD_IGNORE_RULE, DELETE_IGNORED_SERIES, PREVIEW_IGNORE_RULE
+from appliance.state.operations import raise_feature_level
 from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.operations import add_ignore_rule, delete_ignore_rule
+from tests.api.harness import serving as serving_api
 from tests.memory_node import memory_node, until
 from tests.mqtt.broker.codec import client_packets as wire
 from tests.mqtt.broker.sessions.rig import connect_packet
@@ -109,3 +112,32 @@ async def test_an_ignored_discovery_message_erases_no_description() -> None:
         discovery.hear("homeassistant/sensor/hall/config", b"")
         await discovery.store_waiting()
         assert not discovery.describes(("hall", "rssi"))
+
+
+@pytest.mark.parametrize("send", [through_the_broker, from_a_source])
+async def test_a_rule_deletes_only_the_series_that_mqtt_has_created(send) -> None:
+    async with memory_node() as node, serving_api(node) as api:
+        await node.store("ble/imported", "rssi", {1: 1.0})
+        await node.store("ble/continued", "rssi", {1: 1.0})
+        await send(node, LeftOut(), [("ble/7A01", '{"rssi": -90}'), ("ble/continued", '{"rssi": -90}')])
+        found = await api.call(PREVIEW_IGNORE_RULE, rule={"filter": "ble/#"})
+        assert (found.series_count, found.doubtful_count) == (1, 2)
+        await api.call(ADD_IGNORE_RULE, rule=found.rule)
+        await api.call(DELETE_IGNORED_SERIES, filter="ble/#", include_older=True)
+        assert sorted(node.state.series_names()) == [("ble/continued", "rssi"), ("ble/imported", "rssi")]
+
+
+@pytest.mark.parametrize("send", [through_the_broker, from_a_source])
+async def test_series_from_before_the_upgrade_are_deleted_on_request(send) -> None:
+    async with memory_node(level=features.MQTT_MARKS - 1) as node, serving_api(node) as api:
+        await send(node, LeftOut(), [(f"ble/{each}", '{"rssi": -90}') for each in ("gone", "back")])
+        await node.commit(raise_feature_level(features.MQTT_MARKS))
+        await send(node, LeftOut(), [("ble/back", '{"rssi": -91}')])
+        await until(lambda: node.state.descriptions.feeds.topics)
+        found = await api.call(PREVIEW_IGNORE_RULE, rule={"filter": "ble/#"})
+        assert (found.series_count, found.older_count, found.doubtful_count) == (1, 1, 0)
+        await api.call(ADD_IGNORE_RULE, rule=found.rule)
+        await api.call(DELETE_IGNORED_SERIES, filter="ble/#")
+        assert list(node.state.series_names()) == [("ble/gone", "rssi")]
+        await api.call(DELETE_IGNORED_SERIES, filter="ble/#", include_older=True)
+        assert not node.state.series_count

@@ -142,7 +142,7 @@ def test_blocks_of_the_first_format_are_read() -> None:
 def test_a_newer_format_is_refused_with_a_hint(table: str) -> None:
     record, _, decode = GOLDEN[table]
     with pytest.raises(DataDirectoryRefused, match="start the version that wrote it"):
-        decode(b"\x03" + record[1:])
+        decode(b"\x7f" + record[1:])
 
 
 @pytest.mark.parametrize("table", [table for table in GOLDEN if table not in ("keys", "blocks")])

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from heapq import nlargest
 from itertools import islice
 from typing import Final
@@ -34,12 +35,22 @@ FAMILY_SAMPLE_MAX: Final = 1_000
 """The number of series of a family from which a filter is proposed."""
 
 
+class Certainty(Enum):
+    """How certain it is that ignored messages have written a series."""
+
+    SURE = auto()
+    OLDER = auto()
+    """Its name is ignored, but it is older than the marks of MQTT, or a roll-up that has outlived its series."""
+
+    DOUBTFUL = auto()
+    """It may come from a topic that is not ignored, or MQTT has not created it."""
+
+
 @dataclass(slots=True)
 class Matches:
-    """The series that a rule matches. Doubtful ones have a count of their own, and add no sensor."""
+    """The series that a rule matches. Doubtful ones add no sensor."""
 
-    series_count: int = 0
-    doubtful_count: int = 0
+    counts: Counter[Certainty] = field(default_factory=Counter)
     sensor_count: int = 0
     examples: list[str] = field(default_factory=list)
     families: set[bytes] = field(default_factory=set)
@@ -54,26 +65,41 @@ class Matches:
         return nlargest(count, self.regular, key=lambda each: (each in self.owned, self.regular[each]))
 
 
-async def key_slices(node: AnyNode) -> AsyncGenerator[list[SeriesKey], None]:
+async def key_slices(
+    node: AnyNode, *, is_newest_first: bool = False
+) -> AsyncGenerator[list[SeriesKey], None]:
     keys = node.state.series_keys(include_text=True)
+    if is_newest_first:
+        keys = reversed(list(keys))
     with Budget() as budget:
         while some := list(islice(keys, KEYS_AT_ONCE)):
             yield some
             await budget.pause()
 
 
-def matching(state: StateMachine, rule: IgnoreRule, keys: list[SeriesKey]) -> Iterator[tuple[Series, bool]]:
-    """Yield the series that a rule may ignore and their roll-ups, each with whether it may be deleted."""
+def matching(
+    state: StateMachine, rule: IgnoreRule, keys: list[SeriesKey]
+) -> Iterator[tuple[Series, Certainty]]:
+    """Yield the series that a rule may ignore and their roll-ups, each with its certainty."""
     for key in keys:
         sensor, metric = names_of(key)
         source = sensor, rolled_from(metric)[0]
         feed = state.descriptions.feeds.topics.get(source, "")
-        if (
-            rule.may_ignore_series(*source, feed)
-            and (series := state.series_by_key(key))
-            and _may_be_mqtt(sensor, series if source[1] == metric else state.find_series(*source))
-        ):
-            yield series, rule.names_a_level and rule.ignores_series(*source, feed)
+        if not rule.may_ignore_series(*source, feed) or not (series := state.series_by_key(key)):
+            continue
+        written = series if source[1] == metric else state.find_series(*source)
+        if _may_be_mqtt(sensor, written):
+            is_ignored = rule.names_a_level and rule.ignores_series(*source, feed)
+            yield series, _certainty_of_mqtt(state, written, feed) if is_ignored else Certainty.DOUBTFUL
+
+
+def _certainty_of_mqtt(state: StateMachine, series: Series | None, feed: str) -> Certainty:
+    """Return how certain it is that a series comes by MQTT. An older one gets a feed with its next message."""
+    if series is None:
+        return Certainty.OLDER
+    if series.series_ref < state.descriptions.feeds.first_ref:
+        return Certainty.SURE if feed else Certainty.OLDER
+    return Certainty.SURE if series.is_from_mqtt else Certainty.DOUBTFUL
 
 
 def _may_be_mqtt(sensor: str, series: Series | None) -> bool:
@@ -91,11 +117,10 @@ async def find_matches(node: AnyNode, rule: IgnoreRule) -> Matches:
     previous = device = ""
     async for keys in key_slices(node):
         table = node.state.descriptions
-        for series, is_sure in matching(node.state, rule, keys):
+        for series, certainty in matching(node.state, rule, keys):
             sensor, _ = names = series.names
-            found.series_count += is_sure
-            found.doubtful_count += not is_sure
-            if is_sure and hash(sensor) not in seen:
+            found.counts[certainty] += 1
+            if certainty is not Certainty.DOUBTFUL and hash(sensor) not in seen:
                 seen.add(hash(sensor))
                 found.families.add(family_of(sensor.encode(), b""))
                 if len(found.examples) < EXAMPLES_MAX:

@@ -12,7 +12,7 @@ from typing import Final
 from appliance import limits
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.services.ignored_series import find_matches, key_slices, matching, propose_rule
+from appliance.api.services.ignored_series import Certainty, find_matches, key_slices, matching, propose_rule
 from appliance.api.services.mqtt import valid_filters
 from appliance.devices.discovered import discovery_operations, without_ignored
 from appliance.errors import NotFound
@@ -64,12 +64,13 @@ class MqttIgnoreService(Service):
         found = await find_matches(self._node, rule)
         return pb.PreviewIgnoreRuleResponse(
             rule=_message_of(rule),
-            series_count=found.series_count,
+            series_count=found.counts[Certainty.SURE],
             sensor_count=found.sensor_count,
             sensors=found.examples,
             regular_count=len(found.regular),
             regular_sensors=found.likeliest(limits.MQTT_FILTERS_MAX),
-            doubtful_count=found.doubtful_count,
+            doubtful_count=found.counts[Certainty.DOUBTFUL],
+            older_count=found.counts[Certainty.OLDER],
         )
 
     async def GetIgnoreProposal(
@@ -83,10 +84,13 @@ class MqttIgnoreService(Service):
         self, request: pb.DeleteIgnoredSeriesRequest, context: Context
     ) -> pb.DeleteIgnoredSeriesResponse:
         rule = await self._stored_rule(request.filter, context)
+        wanted = (Certainty.SURE, Certainty.OLDER) if request.include_older else (Certainty.SURE,)
         keys: list[SeriesKey] = []
-        async with aclosing(key_slices(self._node)) as slices:
+        # Roll-ups are newer than their series, and must go first: only the series has the mark of MQTT.
+        async with aclosing(key_slices(self._node, is_newest_first=True)) as slices:
             async for some in slices:
-                keys += [series.key for series, is_sure in matching(self._node.state, rule, some) if is_sure]
+                found = matching(self._node.state, rule, some)
+                keys += [series.key for series, certainty in found if certainty in wanted]
                 if len(keys) > DELETED_PER_CALL_MAX:
                     break
         response = pb.DeleteIgnoredSeriesResponse(has_more=len(keys) > DELETED_PER_CALL_MAX)

@@ -38,7 +38,14 @@ def ignore() -> None:
 @click.option(
     "--except", "exceptions", multiple=True, metavar="FILTER", help="Store these nevertheless; repeatable."
 )
-@click.option("--delete-series", is_flag=True, help="Also delete the series that match, with their readings.")
+@click.option(
+    "--delete-series", is_flag=True, help="Also delete the series of these topics, with their readings."
+)
+@click.option(
+    "--delete-older",
+    is_flag=True,
+    help="Like --delete-series, and also delete older series of such names, whose source is not known.",
+)
 @click.option("--dry-run", is_flag=True, help="Only show what matches.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask before series are deleted.")
 @connection_options
@@ -47,6 +54,7 @@ def add(
     topic_filter: str,
     exceptions: tuple[str, ...],
     delete_series: bool,
+    delete_older: bool,
     dry_run: bool,
     yes: bool,
     endpoints: tuple[str, ...],
@@ -66,18 +74,23 @@ def add(
     """
     rule = pb.IgnoreRule(filter=topic_filter, exceptions=exceptions)
     deleted_count = 0
+    delete_series |= delete_older
     with connect(endpoints, timeout) as connection:
         found = connection.call(PREVIEW_IGNORE_RULE, pb.PreviewIgnoreRuleRequest(rule=rule))
         _note_matches(found)
         if not dry_run:
-            if delete_series and found.series_count and not yes:
-                confirm(
-                    f"Delete these {found.series_count:,} series with all their readings, "
-                    "even if they were imported or written by a program?"
-                )
+            count = found.series_count + (found.older_count if delete_older else 0)
+            if delete_series and count and not yes:
+                confirm(f"Delete these {count:,} series with all their readings?")
             connection.call(ADD_IGNORE_RULE, pb.AddIgnoreRuleRequest(rule=rule))
-            deleted_count = _delete_series(connection, topic_filter) if delete_series else 0
-    counts = {"series_count": found.series_count, "doubtful_count": found.doubtful_count}
+            deleted_count = (
+                _delete_series(connection, topic_filter, include_older=delete_older) if delete_series else 0
+            )
+    counts = {
+        "series_count": found.series_count,
+        "older_count": found.older_count,
+        "doubtful_count": found.doubtful_count,
+    }
     emit_one(_row(found.rule) | counts | {"deleted_count": deleted_count}, output)
     if dry_run:
         note("nothing was changed")
@@ -117,15 +130,18 @@ def delete(topic_filter: str, endpoints: tuple[str, ...], timeout: Duration, out
 
 
 def _note_matches(found: pb.PreviewIgnoreRuleResponse) -> None:
-    if found.series_count:
+    if count := found.series_count + found.older_count:
         examples = ", ".join(map(repr, found.sensors))
+        note(f"it matches {count:,} series of {found.sensor_count:,} sensors, such as {examples}")
+    if found.older_count:
         note(
-            f"it matches {found.series_count:,} series of {found.sensor_count:,} sensors, such as {examples}"
+            f"{found.older_count:,} of these series are older than the record of sources, and may have been "
+            "imported or written by a program; only --delete-older deletes them"
         )
     if found.doubtful_count:
         note(
-            f"{found.doubtful_count:,} series may come from topics that are not ignored, and stay in any case; "
-            "`raftberry series delete` deletes series by name"
+            f"{found.doubtful_count:,} series may come from other topics, an import or a program, and stay in any "
+            "case; `raftberry series delete` deletes series by name"
         )
     if found.regular_count:
         examples = ", ".join(map(repr, found.regular_sensors[:REGULARS_SHOWN_MAX]))
@@ -134,10 +150,11 @@ def _note_matches(found: pb.PreviewIgnoreRuleResponse) -> None:
         )
 
 
-def _delete_series(connection: Connection, topic_filter: str) -> int:
+def _delete_series(connection: Connection, topic_filter: str, *, include_older: bool) -> int:
+    request = pb.DeleteIgnoredSeriesRequest(filter=topic_filter, include_older=include_older)
     count = 0
     while True:
-        response = connection.call(DELETE_IGNORED_SERIES, pb.DeleteIgnoredSeriesRequest(filter=topic_filter))
+        response = connection.call(DELETE_IGNORED_SERIES, request)
         count += response.series_count
         if not response.has_more:
             return count

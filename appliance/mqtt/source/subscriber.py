@@ -49,7 +49,7 @@ class SourceRecorder:
         self._left_out = left_out
         self.converter = converter
         self._new_cluster = NewCluster()
-        self._named_rows = NamedRows()
+        self._named_rows = NamedRows(is_from_mqtt=True)
 
     async def record(self, messages: Sequence[Publication]) -> None:
         """Store the values of messages. Raises NotApplied if the node's clock is not set."""

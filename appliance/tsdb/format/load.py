@@ -16,6 +16,7 @@ from appliance.tsdb.format.series import decode_series
 from appliance.tsdb.format.stats import StoredStats
 from appliance.tsdb.series.stats import (
     NOTHING_ELSE,
+    ONLY_FROM_MQTT,
     REF,
     Extra,
 )
@@ -60,8 +61,10 @@ def load_series(reader: StoreReader, next_ref: int) -> LoadedSeries:
         keys.append(text_key(series_key) if series.value_type is TEXT_TYPE else series_key)
         origins.append(series.packed_origins)
         progress = roll_ups.get(series.series_ref)
-        has_more = series.labels is not None or progress is not None
-        extras.append(Extra(series.unit, series.labels, progress) if has_more else NOTHING_ELSE)
+        if series.labels is None and progress is None:
+            extras.append(ONLY_FROM_MQTT if series.is_from_mqtt else NOTHING_ELSE)
+        else:
+            extras.append(Extra(series.unit, series.labels, progress, is_from_mqtt=series.is_from_mqtt))
     if wanted is not None:
         raise CorruptData("store series", f"series {wanted} has no name; rebuild this node from its peers")
     return LoadedSeries(columns, keys, extras, has_stats, origins)

@@ -18,6 +18,7 @@ from appliance.tsdb.series.row import Series
 
 _FORMAT: Final = bytes([FORMAT])
 _FORMAT_WITH_ORIGINS: Final = b"\2"
+_FORMAT_FROM_MQTT: Final = b"\3"
 _SERIES: Final = struct.Struct(">BB")
 _COUNT: Final = struct.Struct(">H")
 
@@ -32,15 +33,17 @@ class NamedSeries(NamedTuple):
     unit: str
     labels: Mapping[str, str] | None
     packed_origins: bytes = b""
+    is_from_mqtt: bool = False
 
 
 def encode_series(series: Series | NamedSeries) -> bytes:
     kind = kind_of(series.value_type)
     labels = series.labels or {}
     texts = [series.sensor, series.metric, series.unit]
+    unmarked_format = _FORMAT_WITH_ORIGINS if series.packed_origins else _FORMAT
     return b"".join(
         (
-            _FORMAT_WITH_ORIGINS if series.packed_origins else _FORMAT,
+            _FORMAT_FROM_MQTT if series.is_from_mqtt else unmarked_format,
             _SERIES.pack(kind, series.labels is not None),
             *map(encode_text, texts),
             _COUNT.pack(len(labels)),
@@ -51,7 +54,8 @@ def encode_series(series: Series | NamedSeries) -> bytes:
 
 
 def decode_series(key: bytes, record: bytes) -> NamedSeries:
-    has_origins = record.startswith(_FORMAT_WITH_ORIGINS)
+    is_from_mqtt = record.startswith(_FORMAT_FROM_MQTT)
+    has_origins = is_from_mqtt or record.startswith(_FORMAT_WITH_ORIGINS)
 
     def read(cursor: Cursor) -> NamedSeries:
         kind, has_attributes = cursor.unpack(_SERIES)
@@ -61,13 +65,19 @@ def decode_series(key: bytes, record: bytes) -> NamedSeries:
         labels = {cursor.text(): cursor.text() for _ in range(cursor.unpack(_COUNT)[0])}
         if kind != NO_KIND and kind not in VALUE_TYPES:
             raise ValueError(f"kind {kind}")
-        origins = b""
-        if has_origins:
-            origins = cursor.rest()
+        origins = cursor.rest() if has_origins else b""
+        if origins or (has_origins and not is_from_mqtt):
             check_packed(origins)
         ref = decode_id("series", key)
         return NamedSeries(
-            ref, sensor, metric, VALUE_TYPES.get(kind), unit, labels if has_attributes else None, origins
+            ref,
+            sensor,
+            metric,
+            VALUE_TYPES.get(kind),
+            unit,
+            labels if has_attributes else None,
+            origins,
+            is_from_mqtt,
         )
 
     return decode("series", key, record, read, wanted=record[0] if has_origins else FORMAT)

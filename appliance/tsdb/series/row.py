@@ -153,6 +153,10 @@ class Series:
         return self.extra.labels
 
     @property
+    def is_from_mqtt(self) -> bool:
+        return self.extra.is_from_mqtt
+
+    @property
     def packed_origins(self) -> bytes:
         return self.stats.origins[self.row]
 

@@ -84,15 +84,19 @@ class Extra(NamedTuple):
 
     cuts: drops of readings that no checkpoint has removed from the store yet, the earliest first. Older ones are void
     (`Head.stored_offset`).
+
+    is_from_mqtt: the broker, a source or a spool has created the series, at features.MQTT_MARKS or later.
     """
 
     unit: str = ""
     labels: Mapping[str, str] | None = None
     roll_up: RollUpProgress | None = None
     cuts: tuple[Cut, ...] = ()
+    is_from_mqtt: bool = False
 
 
 NOTHING_ELSE: Final = Extra()
+ONLY_FROM_MQTT: Final = Extra(is_from_mqtt=True)
 
 
 class StatColumns:

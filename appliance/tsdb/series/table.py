@@ -35,6 +35,7 @@ from appliance.tsdb.series.shared_bytes import SharedBytes
 from appliance.tsdb.series.stats import (
     GROUP_BITS,
     KIND,
+    ONLY_FROM_MQTT,
     PLACEMENT,
     READING_COUNT,
     REF,
@@ -443,6 +444,10 @@ class SeriesTable:
         self.rows.update(zip(keys, rows, strict=True))
         self.limit.add(keys)
         return rows
+
+    def mark_from_mqtt(self, first_row: int) -> None:
+        """Mark the series from this row on, which the present write has created."""
+        self.stats.extras[first_row:] = [ONLY_FROM_MQTT] * (self.stats.count - first_row)
 
 
 def decode_write(write: command_pb2.WriteReadings) -> list[tuple[command_pb2.SeriesColumns, Columns]]:

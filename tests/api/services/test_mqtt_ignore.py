@@ -37,10 +37,10 @@ async def test_a_proposed_rule_keeps_the_regular_device_and_deletes_the_others(
     monkeypatch.setattr(limits, "DELETED_PER_OPERATION_MAX", 3)
     node = api.node
     for phone in PHONES:
-        await node.store(phone, "rssi", {NOW_NS: 1.0})
+        await node.store(phone, "rssi", {NOW_NS: 1.0}, is_from_mqtt=True)
     await node.store(PHONES[0], "rssi@1h.mean", {NOW_NS: 1.0})
-    await node.store(PHONES[0], "name", {NOW_NS: "phone"})
-    await node.store(THERMOMETER, "tempc", {NOW_NS - BRIEF_NS: 1.0, NOW_NS: 1.0})
+    await node.store(PHONES[0], "name", {NOW_NS: "phone"}, is_from_mqtt=True)
+    await node.store(THERMOMETER, "tempc", {NOW_NS - BRIEF_NS: 1.0, NOW_NS: 1.0}, is_from_mqtt=True)
     await node.store("home/gw/BTtoMQTT/1", "by_http", {NOW_NS: 1.0}, Origin("m", (), "f", FieldType.FLOAT))
     topics = [(sensor, {(sensor, "rssi"): Layer(name="Signal")}) for sensor in (PHONES[0], THERMOMETER)]
     for operation in discovery_operations(node.state.descriptions, topics):
@@ -104,7 +104,7 @@ async def test_only_series_that_are_surely_ignored_are_deleted(
     api: Api, filters: str, name: str, feed: str, outcome: str
 ) -> None:
     sensor, metric = name.split()
-    await api.node.store(sensor, metric, {NOW_NS: 1.0})
+    await api.node.store(sensor, metric, {NOW_NS: 1.0}, is_from_mqtt=True)
     feeds = [{"sensor": sensor, "metric": metric, "topics": feed}]
     await api.node.commit(Operation(set_feeds={"feeds": feeds}))
     topic_filter, *exceptions = filters.split()
@@ -118,7 +118,9 @@ async def test_only_series_that_are_surely_ignored_are_deleted(
 
 async def store_sensors(api: Api, sensors: list[str], *, are_regular: bool = False) -> None:
     for sensor in sensors:
-        await api.node.store(sensor, "m", {NOW_NS - BRIEF_NS * are_regular: 1.0, NOW_NS: 1.0})
+        await api.node.store(
+            sensor, "m", {NOW_NS - BRIEF_NS * are_regular: 1.0, NOW_NS: 1.0}, is_from_mqtt=True
+        )
 
 
 @pytest.mark.parametrize(

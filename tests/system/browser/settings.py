@@ -179,7 +179,8 @@ def leftovers(tour: Tour) -> None:
 
 def ignored(tour: Tour) -> None:
     """Ignore a tyre sensor from its card, and take that back."""
-    tour.command("write", "rtl_433/pi/events/Toyota/f1a2b3c4", "pressure_kPa", "230")
+    with Device(f"127.0.0.1:{tour.dev.base + 3}") as device:
+        device.publish("rtl_433/pi/events", '{"model": "Toyota", "id": "f1a2b3c4", "pressure_kPa": 230}')
     with tour.owner_page("#/home?q=Toyota", "phone") as page:
         page.get_by_role("button", name="All of Toyota").tap()
         press(page, "Ignore devices like this")

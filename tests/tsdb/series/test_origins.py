@@ -220,3 +220,11 @@ def test_any_bytes_leave_origins_that_can_be_stored() -> None:
         result = with_origin(result if number % 50 else b"", bytes(origin))[0]
         assert with_origin(result, bytes(origin)) == (result, False)
         assert len(origins_of(result)) <= limits.ORIGINS_MAX
+
+
+@pytest.mark.parametrize("origins", ["", "02660a6d0a6b0a76"])
+def test_the_record_of_a_series_from_mqtt_has_its_golden_bytes(origins: str) -> None:
+    series = NamedSeries(7, "s", "m", ValueType.FLOAT, "", None, bytes.fromhex(origins), is_from_mqtt=True)
+    record = encode_series(series)
+    assert record.hex() == "03010000017300016d00000000" + origins
+    assert decode_series((7).to_bytes(8, "big"), record) == series

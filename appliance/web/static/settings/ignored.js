@@ -35,8 +35,10 @@ const askForRule = async (title, rule = { filter: "", exceptions: [] }) =>
 
 /** @param {{ title: string, first: Rule }} props */
 function IgnoreForm({ title, first }) {
-  const form = useForm({ filter: first.filter, exceptions: first.exceptions.join("\n"), deletes: false });
-  const { filter, exceptions, deletes } = form.values;
+  const keepAll = { deletes: false, deletesOlder: false };
+  const form = useForm({ filter: first.filter, exceptions: first.exceptions.join("\n"), ...keepAll });
+  const { filter, exceptions, deletesOlder } = form.values;
+  const deletes = form.values.deletes || deletesOlder;
   const rule = { filter: filter.trim(), exceptions: linesOf(exceptions) };
   const preview = async () => (rule.filter ? call("MqttIgnoreService/PreviewIgnoreRule", { rule }) : null);
   const { answer, error, isCurrent } = useAnswer(preview, [rule], { after_ms: PREVIEW_AFTER_MS });
@@ -46,7 +48,8 @@ function IgnoreForm({ title, first }) {
     await call("MqttIgnoreService/AddIgnoreRule", { rule });
     let count = 0;
     for (let hasMore = Boolean(deletes); hasMore;) {
-      const deleted = await call("MqttIgnoreService/DeleteIgnoredSeries", { filter: rule.filter });
+      const request = { filter: rule.filter, include_older: deletesOlder };
+      const deleted = await call("MqttIgnoreService/DeleteIgnoredSeries", request);
       count += deleted.series_count;
       hasMore = deleted.has_more;
       setDeletedCount(count);
@@ -54,9 +57,11 @@ function IgnoreForm({ title, first }) {
     toast(count ? `Ignored, and ${format.count(count)} series deleted.` : "Ignored from now on.");
   }
   // The owner agrees to delete what is shown, so another rule asks again.
-  const askAgain = () => form.set({ deletes: false });
+  const askAgain = () => form.set(keepAll);
   const outcome = isCurrent ? found && matches(found) : "Looking for series …";
-  const offer = `Delete these ${format.count(found?.series_count)} series and their readings, even imported ones`;
+  const offer = `Delete these ${format.count(found?.series_count)} series and their readings`;
+  const allCount = format.count((found?.series_count ?? 0) + (found?.older_count ?? 0));
+  const olderHint = `The source of ${format.count(found?.older_count)} older series is not known. They may be imported.`;
   return html`<${FormDialog} title=${title} form=${form} onSubmit=${save}
       submit=${deletes ? "Ignore and delete" : "Ignore"} look=${deletes ? "danger" : "primary"}>
     <${Field} name="filter" label="Topics" required onChange=${askAgain}
@@ -67,12 +72,16 @@ function IgnoreForm({ title, first }) {
       ${deletedCount > 0 ? `${format.count(deletedCount)} series deleted …` : (outcome ?? error?.message)}
     </div>
     ${Boolean(found?.series_count) && html`<${Checkbox} name="deletes" label=${offer} />`}
+    ${
+      Boolean(found?.older_count) &&
+      html`<${Checkbox} name="deletesOlder" label=${`Delete all ${allCount} series, older ones too`} hint=${olderHint} />`
+    }
   <//>`;
 }
 
 /** @param {Proto.PreviewIgnoreRuleResponse} found */
-function matches({ series_count, sensor_count, sensors, regular_count, regular_sensors, doubtful_count }) {
-  if (!series_count && !doubtful_count) return "No stored series matches.";
+function matches({ sensor_count, sensors, regular_count, regular_sensors, doubtful_count }) {
+  if (!sensor_count && !doubtful_count) return "No stored series matches.";
   const names = (/** @type {string[]} */ all) =>
     all.slice(0, NAMED_MAX).map((name) => html`<p class="hint">${breakable(name)}</p>`);
   const regulars = html`<${Warning}>
@@ -80,8 +89,8 @@ function matches({ series_count, sensor_count, sensors, regular_count, regular_s
     ${names(regular_sensors)}
   <//>`;
   const lead = `It matches ${format.counted(sensor_count, "sensor")}${sensor_count > NAMED_MAX ? ", such as" : ""}:`;
-  const doubtful = `${format.count(doubtful_count)} series may come from topics that are not ignored, and stay.`;
-  return html`${series_count > 0 && html`<div><p>${lead}</p>${names(sensors)}</div>`}
+  const doubtful = `${format.count(doubtful_count)} series may come from other topics, an import or a program, and stay.`;
+  return html`${sensor_count > 0 && html`<div><p>${lead}</p>${names(sensors)}</div>`}
     ${doubtful_count > 0 && html`<p>${doubtful}</p>`} ${regular_count > 0 && regulars}`;
 }
 
