@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import io
 import os
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -27,6 +26,7 @@ from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import reading_pb2
 from tests.host.fake_sys import I2C, PROBE, FakeSys, w1_slave
 from tests.ingest.spool.memory import memory_spool
+from tests.memory_node import until
 from tests.node.harness import FakeClock
 
 SENSOR = f"wired/{PROBE}"
@@ -42,11 +42,6 @@ GOLDEN = bytes.fromhex(
 @pytest.fixture
 def fake(tmp_path: Path) -> FakeSys:
     return FakeSys(tmp_path / "sys")
-
-
-async def until(is_so: Callable[[], object]) -> None:
-    while not is_so():
-        await asyncio.sleep(0.001)
 
 
 def problems_of(one: Sampler) -> dict[str, str]:
@@ -133,7 +128,7 @@ class Cluster:
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     made = Cluster()
-    monkeypatch.setattr(named_rows, "Appender", lambda *_: made)
+    monkeypatch.setattr(named_rows, "Appender", lambda *_, **__: made)
     monkeypatch.setattr(named_rows, "RETRY_S", 0)
     return made
 
