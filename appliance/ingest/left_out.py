@@ -46,6 +46,11 @@ class Losses:
         self.counts: dict[str, int] = {}
         self.examples: dict[str, str] = {}
 
+    @property
+    def refused_count(self) -> int:
+        """The number of readings that the cluster did not take."""
+        return self.counts.get(REFUSED, 0) + self.counts.get(TEXT, 0)
+
     def add(self, reason: str, count: int, example: str) -> None:
         if count:
             self.counts[reason] = self.counts.get(reason, 0) + count

@@ -90,7 +90,7 @@ class NamedRows:
         readings = Readings(fields, times, all_bits, texts, lambda field: Field(names[field >> TYPE_BITS]))
         return readings, self._known
 
-    async def try_to_store(self, node: IngestNode, rows: Sequence[Row]) -> Losses | None:
+    async def _try_to_store(self, node: IngestNode, rows: Sequence[Row]) -> Losses | None:
         """Store rows on a majority, and return what is left out. None: the cluster takes no writes now."""
         appender = Appender(node, STORE_NS, is_from_mqtt=self._is_from_mqtt)
         try:
@@ -105,7 +105,7 @@ class NamedRows:
         """Store rows on a majority, however long that takes. Return what is left out."""
         losses = Losses()
         for start in range(0, len(rows), STORED_ROWS_MAX):
-            while (part := await self.try_to_store(node, rows[start : start + STORED_ROWS_MAX])) is None:
+            while (part := await self._try_to_store(node, rows[start : start + STORED_ROWS_MAX])) is None:
                 await asyncio.sleep(RETRY_S)
             losses.add_all(part)
         return losses

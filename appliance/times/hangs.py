@@ -16,15 +16,23 @@ AFTER_HANG_NS: Final = SECOND_NS // 2
 
 
 class HangWatch:
-    def __init__(self, monotonic_ns: Callable[[], int]) -> None:
+    """Notices hangs. Two threads may share it: if both notice a hang, they note the same beginning."""
+
+    def __init__(self, monotonic_ns: Callable[[], int], hang_ns_min: int = HANG_NS_MIN) -> None:
+        self._hang_ns_min = hang_ns_min
         self._monotonic_ns = monotonic_ns
         self._ran_ns = monotonic_ns()
         self._hang = range(0)
 
+    @property
+    def has_just_woken(self) -> bool:
+        """Whether a hang ended at the time that `note_running` last returned."""
+        return self._hang.stop == self._ran_ns + AFTER_HANG_NS
+
     def note_running(self) -> int:
         """Note that the process runs, and return the present time. Call it at least once per second."""
         now_ns = self._monotonic_ns()
-        if now_ns - (ran_ns := self._ran_ns) > HANG_NS_MIN:
+        if now_ns - (ran_ns := self._ran_ns) > self._hang_ns_min:
             self._hang = range(ran_ns, now_ns + AFTER_HANG_NS)
         self._ran_ns = now_ns
         return now_ns

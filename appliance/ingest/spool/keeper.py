@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from appliance.errors import StorageFailed, WrittenByNewer
+from appliance.errors import DataDirectoryRefused, StorageFailed, WrittenByNewer
 from appliance.ingest.left_out import MQTT, LeftOut, Losses
 from appliance.ingest.spool.merger import SpoolMerger
 from appliance.ingest.spool.spool import Spool, scan
@@ -22,6 +22,8 @@ from appliance.limits import MIB, SPOOL_BYTES_MAX
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
 from appliance.node.status.status import Problem
+from appliance.node.waiting import wait_until
+from appliance.storage.directory import kept_from_others
 from appliance.storage.spool_file import DiskSpoolFile
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS
@@ -31,8 +33,6 @@ log = logging.getLogger(__name__)
 MERGE_S_MAX: Final = 1.0
 WRITE_S_MAX: Final = 10.0
 """The times for which a node that stops waits for the merge, and then for its disk."""
-
-LOOK_EVERY_S: Final = 0.005
 
 
 class AsyncioSpoolLoop:
@@ -52,6 +52,7 @@ class AsyncioSpoolLoop:
 
 class SpoolKeeper:
     def __init__(self, data: Path) -> None:
+        self._data = data
         self._file = DiskSpoolFile(data)
         self._is_open = False
         self.spool = Spool(self._file, AsyncioSpoolLoop(), system_clock, writer=secrets.randbits(64))
@@ -73,13 +74,14 @@ class SpoolKeeper:
         self.spool.begin(contents)
 
     async def close(self) -> None:
-        """Write the records that are in memory, because the process ends."""
+        """Write the records that are in memory, because the process ends. It has released its data directory."""
         spool = self.spool
-        spool.write_within(0)
-        if self._is_open:
-            await wait_until(
-                lambda: spool.durable_number == spool.last_number or bool(spool.failure), WRITE_S_MAX
-            )
+        if self._is_open and spool.durable_number < spool.last_number:
+            with suppress(DataDirectoryRefused), kept_from_others(self._data):
+                spool.write_within(0)
+                await wait_until(
+                    lambda: spool.durable_number == spool.last_number or bool(spool.failure), WRITE_S_MAX
+                )
         if lost_count := spool.last_number - spool.durable_number:
             log.warning(
                 "%d messages and samples are lost: the node ends before its spool has them", lost_count
@@ -123,11 +125,3 @@ class SpoolKeeper:
             text = f"spool: its last write is unfinished, so the messages in {contents.cut_bytes:,} bytes may be lost"
             found.append(Problem("spool_damaged", text))
         return found
-
-
-async def wait_until(is_ready: Callable[[], bool], timeout_s: float) -> None:
-    """Wait for a condition, but no longer than `timeout_s`."""
-    with suppress(TimeoutError):
-        async with asyncio.timeout(timeout_s):
-            while not is_ready():
-                await asyncio.sleep(LOOK_EVERY_S)

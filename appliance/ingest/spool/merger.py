@@ -10,20 +10,21 @@ import logging
 from collections.abc import Callable
 from dataclasses import astuple, dataclass
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from appliance import features
 from appliance.errors import NotApplied, OutcomeUnknown
 from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.named_rows import NamedRows, RowBatch
-from appliance.ingest.series_lookup import NAMED_SERIES_MAX
 from appliance.ingest.spool.placement import ReadingPlacement
+from appliance.ingest.spool.records import RECORD_READINGS_MAX, stamp_here
+from appliance.ingest.spool.slots import MoveSlot, SeriesAndKind, begin_search
 from appliance.ingest.spool.spool import PATIENT_NS, Spool
 from appliance.limits import KIB
 from appliance.model import Verdict
 from appliance.node.core import NodeCore
 from appliance.node.writes.outcome import Outcome
-from appliance.state.broker.records import retained_key
+from appliance.state.broker.records import encode, retained_key
 from appliance.state.broker.stamps import Stamp, retained_topic
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.encoding.batch_codec import encode_batch
@@ -33,17 +34,9 @@ from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
 log = logging.getLogger(__name__)
 
-RECORD_READINGS_MAX: Final = NAMED_SERIES_MAX
-"""The most readings in a record, and in an operation. So many always fit one batch."""
-
 SPAN_BYTES_MAX: Final = 512 * KIB
 TRY_NS: Final = 4 * SECOND_NS
 RETRY_NS: Final = 250 * MILLISECOND_NS
-
-
-def stamp_here(core: NodeCore, cluster_id: int, stamp: Stamp) -> Stamp:
-    """Return a record's stamp for this cluster. The epochs of a cluster that the node has left say nothing in it."""
-    return stamp if cluster_id in (core.me.cluster_id, *core.me.superseded) else Stamp()
 
 
 @dataclass(slots=True)
@@ -64,8 +57,14 @@ class SpoolMerger:
         spool: Spool,
         count_mqtt: Callable[[Losses], None],
         count_wired: Callable[[Losses], None],
+        *,
+        read_in_thread: Callable[[Callable[[], Any], Callable[[Any], None]], None] | None = None,
     ) -> None:
-        """Begin. The two callbacks get the readings that the cluster never takes."""
+        """Begin. The two callbacks get the readings that the cluster never takes.
+
+        read_in_thread: runs a job on the store, and gives its result to a callback. None: the spool's loop does.
+        """
+        self._read_in_thread = read_in_thread or spool.loop.in_thread
         self._core = core
         self._spool = spool
         self._count_mqtt = count_mqtt
@@ -76,6 +75,9 @@ class SpoolMerger:
         self._is_busy = False
         self._is_stopped = False
         self._altered = _Altered()
+        self._is_tried = False
+        """Whether the oldest records were submitted by this merger, which then has to count them."""
+
         spool.listeners.append(self._wake)
         self._wake()
 
@@ -112,12 +114,20 @@ class SpoolMerger:
         has_cursors = state.feature_level >= features.SPOOL
         cursor = state.broker.cursors.of(oldest[0].writer) if has_cursors else 0
         span = _first_span(oldest, cursor)
-        rows = self._placement.place(span, state, self._core.housekeeping.clocks.wall_ns())
-        if span[0].number <= cursor:
+        now_ns = self._core.housekeeping.clocks.wall_ns()
+        if searches := self._placement.searches(span, state, now_ns):
+            self._read_in_thread(begin_search(self._core, searches), self._go_on_with_slots)
+            return
+        rows = self._placement.place(span, state, now_ns)
+        is_applied = span[0].number <= cursor
+        if is_applied and not self._is_tried:
             self._release(span)
             return
+        self._is_tried = True
         batch = self._batch.build(state, rows)
-        if has_cursors:
+        if is_applied:
+            operations = []
+        elif has_cursors:
             change = self._change_of(span)
             if batch is not None:
                 encode_batch(batch, change.readings)
@@ -127,6 +137,11 @@ class SpoolMerger:
             steps = () if batch is None else state.write_steps(batch, has_sequence=False)
             operations = [operation for operation in steps if operation is not None]
         self._submit(span, operations)
+
+    def _go_on_with_slots(self, slots: dict[SeriesAndKind, MoveSlot]) -> None:
+        self._placement.note_slots(slots)
+        if not self._is_stopped:
+            self._merge_oldest()
 
     def _change_of(self, span: list[SpoolRecord]) -> ChangeBroker:
         first = span[0]
@@ -144,13 +159,8 @@ class SpoolMerger:
 
     def _submit(self, span: list[SpoolRecord], operations: list[Operation]) -> None:
         if not operations:
-            count = self._count_wired if span[0].source == SpoolRecord.WIRED else self._count_mqtt
-            unknown_count = sum(not each.HasField("value") for record in span for each in record.readings)
+            self._count_readings(span)
             self._note_altered(span)
-            self._batch.losses.add(
-                UNREADABLE, unknown_count, "a later version has spooled this kind of value"
-            )
-            count(self._batch.losses)
             self._release(span)
             return
         finish = partial(self._finish, span, operations[1:])
@@ -170,17 +180,34 @@ class SpoolMerger:
             # An earlier try, which may have had fewer records, has moved the cursor.
             self._rest(0)
         else:
-            self._altered.retained_beyond_limit += outcome.skipped_count
             self._submit(span, rest)
 
+    def _count_readings(self, span: list[SpoolRecord]) -> None:
+        losses = self._batch.losses
+        has_values = [each.HasField("value") for record in span for each in record.readings]
+        losses.add(UNREADABLE, has_values.count(False), "a later version has spooled this kind of value")
+        if span[0].source == SpoolRecord.WIRED:
+            self._count_wired(losses)
+        else:
+            self._spool.merged_broker_readings += sum(has_values) - losses.refused_count
+            self._count_mqtt(losses)
+
     def _note_altered(self, span: list[SpoolRecord]) -> None:
+        """Count from the state, because the outcome of the try that was applied may be unknown."""
         self._altered.moved_readings += self._placement.moved_count
-        change, stamps = self._change_of(span), self._core.state.broker.stamps
-        keys = (retained_key(retained_topic(each) or "") for each in change.changes)
-        self._altered.outdated_retained += sum(stamps.of(key) > Stamp.of(change.spool.stamp) for key in keys)
+        merged, table = self._change_of(span), self._core.state.broker
+        for change in merged.changes:
+            key = retained_key(retained_topic(change) or "")
+            if table.stamps.of(key) > Stamp.of(merged.spool.stamp):
+                self._altered.outdated_retained += 1
+            elif change.HasField("set_retained") and table.records.values.get(key) != encode(
+                change.set_retained
+            ):
+                self._altered.retained_beyond_limit += 1
 
     def _release(self, span: list[SpoolRecord]) -> None:
         self._batch = RowBatch(self._named_rows)
+        self._is_tried = False
         self._placement.note_merged()
         self._spool.release(span)
         if self._spool.is_empty:

@@ -16,13 +16,19 @@ from google.protobuf.message import DecodeError
 
 from appliance.errors import WrittenByNewer
 from appliance.ingest.readings import Row
+from appliance.ingest.series_lookup import NAMED_SERIES_MAX
 from appliance.limits import KIB
+from appliance.node.core import NodeCore
+from appliance.state.broker.stamps import Stamp
 from appliance.storage.spool_file import SpoolFile
 from raftberry.internal.v1.spool_pb2 import SpooledReading, SpoolRecord
 
 MARKER: Final = b"RBS"
 FORMAT: Final = 1
 SLICE_BYTES: Final = 256 * KIB
+
+RECORD_READINGS_MAX: Final = NAMED_SERIES_MAX
+"""The most readings in a record, and in an operation. So many always fit one batch."""
 
 _HEADER: Final = struct.Struct("<BIII")
 FRAME_OVERHEAD_BYTES: Final = len(MARKER) + _HEADER.size
@@ -111,6 +117,11 @@ def row_of(reading: SpooledReading) -> Row | None:
     if kind is None:
         return None
     return (reading.sensor, reading.metric), reading.time_unix_nano, getattr(reading, kind)
+
+
+def stamp_here(core: NodeCore, cluster_id: int, stamp: Stamp) -> Stamp:
+    """Return a record's stamp for this cluster. The epochs of a cluster that the node has left say nothing in it."""
+    return stamp if cluster_id in (core.me.cluster_id, *core.me.superseded) else Stamp()
 
 
 def _header_checksum(offset: int, frame_format: int, length: int) -> int:

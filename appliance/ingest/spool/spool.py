@@ -68,6 +68,9 @@ class SpoolContents:
 
     reading_count: int = 0
     retained: dict[str, SpooledRetained] = field(default_factory=dict)
+    highest_stamps: dict[int, Stamp] = field(default_factory=dict)
+    """The highest stamp of a retained change since `retained` was empty, by cluster id."""
+
     file_bytes: int = 0
     damaged_bytes: int = 0
     cut_bytes: int = 0
@@ -75,9 +78,13 @@ class SpoolContents:
 
     def add(self, record: SpoolRecord) -> None:
         self.reading_count += len(record.readings)
+        if not self.retained:
+            self.highest_stamps.clear()
         for change in record.changes:
             if (topic := retained_topic(change)) is not None:
                 stamp = Stamp.of(record.stamp)
+                highest = self.highest_stamps
+                highest[record.cluster_id] = max(stamp, highest.get(record.cluster_id, stamp))
                 # A part of the record would keep all of it in memory.
                 copy = BrokerChange.FromString(change.SerializeToString())
                 self.retained[topic] = SpooledRetained(copy, _id_of(record), record.cluster_id, stamp)
@@ -147,6 +154,9 @@ class Spool:
 
         self.merged_number = 0
         """The number up to which a majority has this process's records."""
+
+        self.merged_broker_readings = 0
+        """The number of the broker's readings that merges have stored."""
 
         self._is_file_busy = True
         self.contents = SpoolContents()

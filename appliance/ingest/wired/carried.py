@@ -32,7 +32,7 @@ from raftberry.v1 import reading_pb2
 log = logging.getLogger(__name__)
 
 MAGIC: Final = b"RBWIRED\x01"
-RECORD_READINGS_MAX: Final = 2_048
+CARRIED_READINGS_MAX: Final = 2_048
 RECORD_BYTES_MAX: Final = MIB
 
 SERIES_CHECKED_MAX: Final = 4_096
@@ -97,7 +97,10 @@ def records(file: BinaryIO) -> Iterator[reading_pb2.Readings]:
             readings = reading_pb2.Readings.FromString(unpacker.decompress(packed, RECORD_BYTES_MAX))
         except (struct.error, zlib.error, DecodeError) as error:
             raise CorruptData("a record", f"damaged ({error})") from error
-        if not unpacker.eof or not len(readings.time_unix_nano) == len(readings.value) <= RECORD_READINGS_MAX:
+        if (
+            not unpacker.eof
+            or not len(readings.time_unix_nano) == len(readings.value) <= CARRIED_READINGS_MAX
+        ):
             raise CorruptData("a record", "not complete")
         yield readings
 
@@ -115,8 +118,8 @@ def _stored(directory: DataDirectory) -> Iterator[reading_pb2.Readings]:
     spec = QuerySpec(f"{PREFIX}*", "*", is_visible=is_wired)
     with directory.store.snapshot() as reader:
         for chunk in state.prepare_query(spec, reader).run():
-            for start in range(0, len(chunk.times), RECORD_READINGS_MAX):
-                part = slice(start, start + RECORD_READINGS_MAX)
+            for start in range(0, len(chunk.times), CARRIED_READINGS_MAX):
+                part = slice(start, start + CARRIED_READINGS_MAX)
                 yield reading_pb2.Readings(
                     sensor=chunk.sensor,
                     metric=chunk.metric,

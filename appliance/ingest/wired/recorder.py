@@ -18,8 +18,7 @@ from typing import Final
 from appliance.errors import CorruptData, NotApplied, StorageFailed
 from appliance.ingest.left_out import LeftOut, Losses
 from appliance.ingest.named_rows import NamedRows
-from appliance.ingest.spool.merger import RECORD_READINGS_MAX
-from appliance.ingest.spool.records import spooled_reading
+from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
 from appliance.ingest.spool.spool import PATIENT_NS, Spool
 from appliance.ingest.wired import carried
 from appliance.ingest.wired.sampler import Sampler

@@ -15,20 +15,20 @@ from pathlib import Path
 import pytest
 
 from appliance import features
-from appliance.errors import ConditionFailed, StorageFailed
+from appliance.errors import ConditionFailed, OutcomeUnknown, StorageFailed
 from appliance.ingest.left_out import UNREADABLE, Losses
 from appliance.ingest.spool import spool as spool_module
 from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.spool.merger import SpoolMerger
-from appliance.ingest.spool.placement import LEAD_NS
 from appliance.ingest.spool.records import SLICE_BYTES, encode_frames, row_of, spooled_reading
+from appliance.ingest.spool.slots import LEAD_NS
 from appliance.ingest.spool.spool import PATIENT_NS, Spool, scan
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.state.broker.table import BrokerTable
 from appliance.state.operations import delete_series
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
-from appliance.storage.directory import DataDirectory, discard
+from appliance.storage.directory import DataDirectory, discard, kept_from_others
 from appliance.storage.spool_file import DiskSpoolFile
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.spool_pb2 import SpoolRecord
@@ -51,9 +51,9 @@ def record(value: float, time_ns: int = NOW_NS, known_ns: int = 0, **fields: obj
     )
 
 
-def file_of(*records: SpoolRecord) -> MemorySpoolFile:
+def file_of(*records: SpoolRecord, writer: int = 9) -> MemorySpoolFile:
     for number, each in enumerate(records, 1):
-        each.writer, each.number = 9, number
+        each.writer, each.number = writer, number
     file = MemorySpoolFile()
     file.data = encode_frames([each.SerializeToString() for each in records], 0)
     return file
@@ -254,7 +254,52 @@ async def test_a_second_merge_does_not_overwrite_moved_readings(caplog: pytest.L
     assert caplog.text.count("moved_readings=1 ") == 2
 
 
-async def test_a_merge_names_the_retained_messages_that_it_drops(caplog: pytest.LogCaptureFixture) -> None:
+def meter(value: float, at_s: int, writer: int = 9) -> MemorySpoolFile:
+    """Return the spool of a replaced node, which knew the reading at second 0."""
+    start_ns = NOW_NS - 1_000 * SECOND_NS
+    return file_of(
+        record(value, start_ns + at_s * SECOND_NS, start_ns, source=SpoolRecord.NAMED), writer=writer
+    )
+
+
+async def store_meter(node: MemoryNode, values: dict[int, float]) -> None:
+    await node.store(*SERIES, {NOW_NS + (at_s - 1_000) * SECOND_NS: value for at_s, value in values.items()})
+
+
+@pytest.mark.parametrize(("at_s", "stored_ns"), [(5, 5 * SECOND_NS), (15, None), (25, None)])
+async def test_a_meter_never_runs_backwards_after_a_merge(at_s: int, stored_ns: int | None) -> None:
+    async with memory_node() as node:
+        await store_meter(node, {-10: 70.0, 0: 80.0, 10: 100.0, 20: 101.0})
+        await merge(node, meter(90.0, at_s))
+        readings = await node.readings(*SERIES)
+        assert list(readings.values()) == [70.0, 80.0, 90.0, 100.0, 101.0]
+        assert list(readings)[2] - list(readings)[1] == (stored_ns or 10 * SECOND_NS - LEAD_NS)
+
+
+async def test_a_restarted_node_puts_its_readings_behind_those_that_it_has_moved() -> None:
+    async with memory_node() as node:
+        await store_meter(node, {0: 80.0, 10: 100.0, 20: 101.0})
+        for writer in (1, 2, 3):
+            await merge(node, meter(90.0 + writer, 24 + writer, writer + 1))
+        assert list((await node.readings(*SERIES)).values()) == [80.0, 91.0, 92.0, 93.0, 100.0, 101.0]
+
+
+async def test_the_readings_of_an_earlier_merge_are_not_taken_for_a_successors() -> None:
+    async with memory_node() as node:
+        with merging(node, MemorySpoolFile()) as spool:
+            for n in (1, 2):
+                spool.add(record(float(n), NOW_NS + n, source=SpoolRecord.NAMED), write_within_ns=PATIENT_NS)
+                await until(lambda: spool.is_empty)
+        assert await node.readings(*SERIES) == {NOW_NS + 1: 1.0, NOW_NS + 2: 2.0}
+
+
+@pytest.mark.parametrize("is_answer_lost", [False, True])
+async def test_a_merge_names_the_retained_messages_that_it_drops(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, is_answer_lost: bool
+) -> None:
+    if is_answer_lost:
+        finish = SpoolMerger._finish
+        monkeypatch.setattr(SpoolMerger, "_finish", lambda *some: finish(*some[:-1], OutcomeUnknown("late")))
     async with memory_node() as node:
         node.state._tables.broker = BrokerTable(BrokerBounds(retained_max=1))
         await node.commit(set_broker(BrokerSwitches(is_on=True)))
@@ -298,6 +343,18 @@ async def test_the_spool_outlives_its_process_and_the_data_of_its_node(tmp_path:
     await keeper.open()
     (problem,) = keeper.problems()
     assert problem.text.startswith("spool: 1 readings and 0 retained messages are only on this node's disk")
+
+
+async def test_a_process_that_ends_writes_no_spool_into_a_directory_that_another_has(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    keeper = SpoolKeeper(tmp_path)
+    await keeper.open()
+    keeper.spool.add(record(1.0), write_within_ns=1_000 * PATIENT_NS)
+    with kept_from_others(tmp_path):
+        await keeper.close()
+    assert not (tmp_path / "spool").exists()
+    assert "1 messages and samples are lost" in caplog.text
 
 
 @pytest.mark.parametrize(("spare_bytes", "is_full"), [(1, False), (0, True), (-1, True)])

@@ -224,7 +224,13 @@ class Server:
             process.core.clock, file, loop, writer=rng.getrandbits(64), bytes_max=bytes_max
         )
         self._counts["spools_found"] += not self.spool.is_empty
-        SpoolMerger(process.core, self.spool, lambda _: None, lambda _: None)
+        SpoolMerger(
+            process.core,
+            self.spool,
+            lambda _: None,
+            lambda _: None,
+            read_in_thread=lambda job, done: done(job()),
+        )
         process.core.serving.listeners.append(lambda: schedule.after(0, partial(process.call, self._follow)))
         self._tick_later()
 

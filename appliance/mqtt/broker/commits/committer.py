@@ -18,7 +18,7 @@ from appliance.errors import (
     Overloaded,
     SeriesLimitReached,
 )
-from appliance.ingest.left_out import MQTT, REFUSED, TEXT, LeftOut
+from appliance.ingest.left_out import MQTT, REFUSED, LeftOut
 from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.readings import Row
 from appliance.mqtt.broker.commits.backlog import Backlog, BacklogItem, Change, ItemKind
@@ -47,6 +47,8 @@ class CommitCounts:
 
     operations: int = 0
     readings_stored: int = 0
+    """Readings that the spool never had. Its merge counts the others."""
+
     readings_refused: int = 0
     """Readings that can never be stored."""
 
@@ -114,7 +116,7 @@ class Committer:
         self._retry_ns = 0
         self._is_hurried = False
         self.counts = counts or CommitCounts()
-        self._committed = 0
+        self._majority_ticket = 0
         self.problem = ""
         """The reason why the last operation failed. Empty after a success."""
 
@@ -132,12 +134,12 @@ class Committer:
     @property
     def confirmed(self) -> int:
         """The ticket up to which all messages are durable."""
-        return self._committed
+        return self._majority_ticket
 
     @property
-    def committed(self) -> int:
+    def majority_ticket(self) -> int:
         """The ticket up to which a majority has all changes."""
-        return self._committed
+        return self._majority_ticket
 
     @property
     def acknowledges_alone(self) -> bool:
@@ -212,7 +214,7 @@ class Committer:
         if is_awaited:
             self._timing.add_awaited(backlog.last_ticket + 1 - first_ticket)
         elif self.is_idle:
-            self._committed = backlog.last_ticket
+            self._majority_ticket = backlog.last_ticket
         if backlog.size_bytes >= self._waiting_bytes_max // 32:
             self._timing.end_gathering()
         due_ns = self.due_ns
@@ -333,11 +335,11 @@ class Committer:
         backlog.release(items)
         self._timing.confirmed(self._clock.monotonic_ns())
         self._group = None
-        self._committed = next(iter(backlog.items)) - 1 if backlog.items else backlog.last_ticket
+        self._majority_ticket = next(iter(backlog.items)) - 1 if backlog.items else backlog.last_ticket
 
     def _count_readings(self, group: _Group) -> None:
         losses = group.batch.losses
-        refused_count = losses.counts.get(REFUSED, 0) + losses.counts.get(TEXT, 0)
-        self.counts.readings_stored += sum([len(item.rows) for item in group.items]) - refused_count
-        self.counts.readings_refused += refused_count
+        unspooled_count = sum([len(item.rows) for item in group.items if item.kind is not ItemKind.SPOOLED])
+        self.counts.readings_stored += max(unspooled_count - losses.refused_count, 0)
+        self.counts.readings_refused += losses.refused_count
         self._left_out.add_losses(MQTT, losses)

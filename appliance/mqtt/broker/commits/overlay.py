@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from appliance.errors import NotApplied
-from appliance.ingest.spool.merger import stamp_here
-from appliance.ingest.spool.placement import SeriesAndKind
+from appliance.ingest.spool.records import stamp_here
+from appliance.ingest.spool.slots import SeriesAndKind, key_of_series
 from appliance.ingest.spool.spool import Spool
 from appliance.node.core import NodeCore
 from appliance.node.serving.uncommitted import uncommitted_operations
@@ -18,7 +18,7 @@ from appliance.state.broker import records
 from appliance.state.broker.stamps import Stamp, retained_topic
 from appliance.tsdb.encoding.batch import KIND_BITS
 from appliance.tsdb.encoding.batch_codec import decode_batch
-from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, text_key
+from appliance.tsdb.encoding.series_keys import SeriesKey
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttMessage
 from raftberry.internal.v1.command_pb2 import ChangeBroker
 
@@ -38,8 +38,8 @@ class RetainedOverlay:
 
         if not is_named:
             self._read_tail()
-        spooled = spool.contents.retained.values()
-        self.stamp = max([self.stamp, *(stamp_here(core, each.cluster_id, each.stamp) for each in spooled)])
+        spooled = spool.contents.highest_stamps.items() if spool.contents.retained else ()
+        self.stamp = max([self.stamp, *(stamp_here(core, *each) for each in spooled)])
 
     def version(self) -> object:
         """Return a value that changes when a message does, unless this node's sessions have changed it."""
@@ -78,7 +78,7 @@ class RetainedOverlay:
         """Return the time of a series' latest reading in the uncommitted log, or 0."""
         if not self._tail_times:
             return 0
-        key = text_key(key_of(*series[0])) if series[1] else key_of(*series[0])
+        key = key_of_series(series)
         return max(self._tail_times.get(key, 0), self._tail_times.get(self._core.state.series_id(key), 0))
 
     def _read_tail(self) -> None:

@@ -15,9 +15,9 @@ from typing import Final
 from appliance import features
 from appliance.ingest.left_out import LeftOut
 from appliance.ingest.readings import Row
-from appliance.ingest.spool.merger import RECORD_READINGS_MAX
-from appliance.ingest.spool.placement import SeriesAndKind, latest_stored_ns, series_of
-from appliance.ingest.spool.records import spooled_reading
+from appliance.ingest.spool.placement import latest_stored_ns, series_of
+from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
+from appliance.ingest.spool.slots import SeriesAndKind
 from appliance.ingest.spool.spool import PATIENT_NS, Spool
 from appliance.mqtt.broker.commits.backlog import BacklogItem, Change, ItemKind
 from appliance.mqtt.broker.commits.committer import WAITING_BYTES_MAX, CommitCounts, Committer
@@ -25,6 +25,7 @@ from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.commits.timing import GATHER_NS_MAX
 from appliance.node.core import NodeCore
 from appliance.state.broker.stamps import Stamp, retained_topic
+from appliance.times.hangs import HangWatch
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 from raftberry.internal.v1.command_pb2 import Operation
@@ -35,13 +36,17 @@ log = logging.getLogger(__name__)
 ALONE_AFTER_NS: Final = 4 * SECOND_NS
 """The time without a majority after which the spool is used. An election fits into it."""
 
-HUNG_NS: Final = 2 * SECOND_NS
-"""A node that did not run for this long begins that time anew. It may hear of its successor in a moment."""
+RESUME_AFTER_HANG_NS: Final = 2 * SECOND_NS
+"""A longer hang begins that time anew, because the node may hear of its successor in a moment.
+
+It is above the usual limit of a hang, so that a node under load still finds itself alone.
+"""
 
 NAMED_FOR_NS: Final = 300 * SECOND_NS
 """The time alone after which a named node spools as a stand-in. A successor may have come and gone since."""
 
-SERIES_REMEMBERED_MAX: Final = 20_000
+OWN_SERIES_MAX: Final = 20_000
+"""The most series whose latest own reading is remembered."""
 
 
 class Majority(Enum):
@@ -49,7 +54,7 @@ class Majority(Enum):
     LOST = auto()
     """Messages go to the spool. Their acknowledgements wait for a majority."""
 
-    WAIVED = auto()
+    LOST_AND_ACKNOWLEDGING = auto()
     """It is lost, and the owner lets this node acknowledge from its spool."""
 
 
@@ -89,20 +94,23 @@ class SpoolingCommitter(Committer):
         self._stand_in_stamp = self._stamp
         """The latest stamp that a member can have known when it went out of contact, and perhaps stood in."""
 
-        self._spooled_tickets: deque[tuple[int, int]] = deque()
+        self._awaiting_file: deque[tuple[int, int]] = deque()
         """The tickets that wait for the spool's file, each with the number of its last record."""
 
-        self._merging_tickets: deque[tuple[int, int]] = deque()
+        self._awaiting_merge: deque[tuple[int, int]] = deque()
         """The same for tickets whose readings only the merge stores. They wait for it, besides their commit."""
 
-        self._spooled_ticket = 0
+        self._file_confirmed_ticket = 0
         """The last ticket that the spool has confirmed."""
 
-        self._waived_ticket = 0
+        self._file_may_confirm_ticket = 0
         """The last ticket that the spool may confirm."""
 
         self._alone_ticket = 0
         """The last ticket before the majority returned."""
+
+        self._retained_record_number = 0
+        """The number of the last record with a retained change."""
 
         self._own_latest_ns: dict[SeriesAndKind, int] = {}
         """The latest reading of each series that this committer has stored, or holds without spooling it."""
@@ -110,21 +118,23 @@ class SpoolingCommitter(Committer):
         self._others_latest_ns = self._wall_ns()
         """The time before which this node knew the readings of all other series."""
 
-        self._looked_ns = self._resumed_ns = core.clock.monotonic_ns()
-        self._present_ns = self._looked_ns
+        self._hangs = HangWatch(core.clock.monotonic_ns, RESUME_AFTER_HANG_NS)
+        self._present_ns = self._resumed_ns = core.clock.monotonic_ns()
         self._resumed_ns -= 0 if epoch else ALONE_AFTER_NS
         self.look()
 
     @property
     def confirmed(self) -> int:
-        tickets = self._spooled_tickets
+        tickets = self._awaiting_file
         while tickets and tickets[0][1] <= self._spool.durable_number:
-            self._spooled_ticket = tickets.popleft()[0]
-        merging = self._merging_tickets
+            self._file_confirmed_ticket = tickets.popleft()[0]
+        merging = self._awaiting_merge
         while merging and merging[0][1] <= self._spool.merged_number:
             merging.popleft()
-        by_majority = min([self.committed, *(waiting[0][0] - 1 for waiting in (tickets, merging) if waiting)])
-        return max(by_majority, self._spooled_ticket)
+        by_majority = min(
+            [self.majority_ticket, *(waiting[0][0] - 1 for waiting in (tickets, merging) if waiting)]
+        )
+        return max(by_majority, self._file_confirmed_ticket)
 
     @property
     def is_spool_full(self) -> bool:
@@ -132,16 +142,17 @@ class SpoolingCommitter(Committer):
 
     @property
     def acknowledges_alone(self) -> bool:
-        return self.majority is Majority.WAIVED
+        return self.majority is Majority.LOST_AND_ACKNOWLEDGING
 
     def look(self) -> None:
         """Notice whether this node has a majority. Call it at least once per second."""
-        before, self.majority = self.majority, self._judge_majority()
+        now_ns = self._hangs.note_running()
+        before, self.majority = self.majority, self._judge_majority(now_ns)
         if before is not Majority.PRESENT:
             self._alone_ticket = self._backlog.last_ticket
         if Majority.PRESENT in (before, self.majority):
-            self._present_ns = self._looked_ns
-        elif self._looked_ns - self._present_ns > NAMED_FOR_NS:
+            self._present_ns = now_ns
+        elif now_ns - self._present_ns > NAMED_FOR_NS:
             self._source = SpoolRecord.STAND_IN
         connected = self._core.engine.connected_members
         if self._connected - connected:
@@ -168,10 +179,11 @@ class SpoolingCommitter(Committer):
         self._add_records(changes, readings, self._stamp, GATHER_NS_MAX)
         if is_awaited and not self.acknowledges_alone and not self._is_clock_behind(readings):
             return super().add(changes, readings, is_awaited, ItemKind.SPOOLED)
-        self.counts.readings_stored += len(readings)
+        if self.acknowledges_alone and self.is_half_full:
+            changes = [change for change in changes if not self._is_left_to_spool(change)]
         ticket = super().add(changes, (), is_awaited and not self.acknowledges_alone, ItemKind.SPOOLED)
         if is_awaited and not self.acknowledges_alone:
-            self._merging_tickets.append((ticket, self._spool.last_number))
+            self._awaiting_merge.append((ticket, self._spool.last_number))
         elif is_awaited:
             self._confirm_from_spool(ticket)
         return ticket
@@ -187,7 +199,9 @@ class SpoolingCommitter(Committer):
         waiting = [*(self._group.items if self._group else ()), *self._backlog.items.values()]
         spooled = (change for item in waiting if item.kind is ItemKind.SPOOLED for change in item.changes)
         # Among the changes of a message, only its places in queues add weight.
-        queued_count = sum(change.weight - 1 for change in spooled if change.ticket <= self._waived_ticket)
+        queued_count = sum(
+            change.weight - 1 for change in spooled if change.ticket <= self._file_may_confirm_ticket
+        )
         if queued_count:
             log.warning(
                 "absent clients miss messages that this node acknowledged alone count=%d", queued_count
@@ -197,16 +211,16 @@ class SpoolingCommitter(Committer):
 
     def _changes_of(self, item: BacklogItem) -> Iterable[Change]:
         """Leave out retained changes that would undo a newer one from the spool, before or after its merge."""
-        is_owed = item.is_awaited and item.ticket > self._waived_ticket
+        is_owed = item.is_awaited and item.ticket > self._file_may_confirm_ticket
         may_precede_spooled = self.majority is not Majority.PRESENT or item.ticket <= self._alone_ticket
         if is_owed or not may_precede_spooled or item.kind not in (ItemKind.SPOOLED, ItemKind.WILL):
             return item.changes
         return [change for change in item.changes if not self._backlog.is_replaced_retained(change)]
 
     def _needs_stamp(self, key: bytes) -> bool:
-        """Return True also for a message that the spool of a stand-in in this epoch may replace."""
+        """Return True also for a message that a spool of this epoch may replace: a stand-in's, or this node's."""
         state = self._core.state
-        is_stale = (
+        is_stale = self._spool.merged_number < self._retained_record_number or (
             state.feature_level >= features.SPOOL and state.broker.stamps.of(key) <= self._stand_in_stamp
         )
         return (is_stale and self.waiting_bytes < self._waiting_bytes_max) or super()._needs_stamp(key)
@@ -218,12 +232,10 @@ class SpoolingCommitter(Committer):
         for item in items:
             self._remember(item.rows)
 
-    def _judge_majority(self) -> Majority:
+    def _judge_majority(self, now_ns: int) -> Majority:
         core = self._core
-        now_ns = core.clock.monotonic_ns()
-        if now_ns - self._looked_ns > HUNG_NS and self.majority is Majority.PRESENT:
+        if self._hangs.has_just_woken and self.majority is Majority.PRESENT:
             self._resumed_ns = now_ns
-        self._looked_ns = now_ns
         heard_ns = core.engine.confirmed_ns()
         alone_after_ns = max(ALONE_AFTER_NS, 2 * core.consensus_options.election_timeout_max_ns)
         is_heard = heard_ns is not None and now_ns - heard_ns < alone_after_ns
@@ -233,7 +245,11 @@ class SpoolingCommitter(Committer):
             or core.state.feature_level < features.SPOOL
         ):
             return Majority.PRESENT
-        return Majority.WAIVED if core.state.settings.broker.acknowledges_alone else Majority.LOST
+        return (
+            Majority.LOST_AND_ACKNOWLEDGING
+            if core.state.settings.broker.acknowledges_alone
+            else Majority.LOST
+        )
 
     def _is_for_spool(self, kind: ItemKind) -> bool:
         """Return whether the spool takes an item. One with QoS 2 that its client sends again would count twice."""
@@ -249,9 +265,14 @@ class SpoolingCommitter(Committer):
         topic = change.delete_retained
         return bool(topic) and not self.has_retained(topic) and self.overlay.message(topic) is None
 
+    def _is_left_to_spool(self, change: BrokerChange) -> bool:
+        """Return whether the merge alone may store a change. A waiting change of its topic would undo that."""
+        topic = retained_topic(change)
+        return topic is not None and not self.has_retained(topic)
+
     def _confirm_from_spool(self, ticket: int) -> None:
-        self._waived_ticket = ticket
-        self._spooled_tickets.append((ticket, self._spool.last_number))
+        self._file_may_confirm_ticket = ticket
+        self._awaiting_file.append((ticket, self._spool.last_number))
         self._spool.write_within(0)
 
     def _spool_waiting(self, is_wanted: Callable[[BacklogItem], bool], write_within_ns: int) -> None:
@@ -273,7 +294,9 @@ class SpoolingCommitter(Committer):
     ) -> None:
         has_stamps = self._core.state.feature_level >= features.SPOOL
         retained = [change for change in changes if has_stamps and retained_topic(change) is not None]
-        for start in range(0, len(rows) or bool(retained), RECORD_READINGS_MAX):
+        if not (rows or retained):
+            return
+        for start in range(0, max(len(rows), 1), RECORD_READINGS_MAX):
             part = rows[start : start + RECORD_READINGS_MAX]
             record = SpoolRecord(
                 cluster_id=self._core.me.cluster_id,
@@ -284,6 +307,8 @@ class SpoolingCommitter(Committer):
                 readings=[spooled_reading(row, self._latest_known_ns(series_of(row))) for row in part],
             )
             self._spool.add(record, write_within_ns=write_within_ns)
+        if retained:
+            self._retained_record_number = self._spool.last_number
 
     def _latest_known_ns(self, series: SeriesAndKind) -> int:
         """Return the time of a series' latest reading, without those that a successor has stored."""
@@ -295,7 +320,7 @@ class SpoolingCommitter(Committer):
 
     def _remember(self, rows: Sequence[Row]) -> None:
         latest = self._own_latest_ns
-        if len(latest) > SERIES_REMEMBERED_MAX:
+        if len(latest) > OWN_SERIES_MAX:
             latest.clear()
             self._others_latest_ns = self._wall_ns()
         for row in rows:

@@ -14,7 +14,6 @@ from typing import Any, Final
 
 from appliance.errors import NotApplied, OutcomeUnknown
 from appliance.ingest.left_out import LeftOut
-from appliance.ingest.spool.keeper import wait_until
 from appliance.ingest.spool.spool import Spool
 from appliance.mqtt.broker.commits.committer import CommitCounts
 from appliance.mqtt.broker.commits.spooling import Majority, SpoolingCommitter
@@ -24,6 +23,7 @@ from appliance.mqtt.broker.sessions.rights import Rights
 from appliance.mqtt.converter import MessageConverter
 from appliance.node.core import NodeCore
 from appliance.node.runtime import Node
+from appliance.node.waiting import wait_until
 from appliance.node.writes.outcome import Outcome
 from appliance.times.clock import system_clock
 from appliance.times.nanoseconds import SECOND_NS

@@ -148,7 +148,7 @@ class BrokerServer:
             "connect_count": self._counts.connects,
             "received_count": self._counts.received,
             "sent_count": self._counts.sent,
-            "reading_count": self._commit_counts.readings_stored,
+            "reading_count": self._commit_counts.readings_stored + self._spool.merged_broker_readings,
             "refusal_counts": {
                 **{refusal.value: count for refusal, count in self._counts.refusals.items()},
                 "not_logged_in": self.strangers.dropped_count,

@@ -203,7 +203,11 @@ class CommitQueue:
 
     def _call_back(self) -> bool:
         messages, ids = self._awaited, self._awaited_ids
-        if ids and ids[0][0] <= self._committer.committed and not (messages and messages[0][0] < ids[0][0]):
+        if (
+            ids
+            and ids[0][0] <= self._committer.majority_ticket
+            and not (messages and messages[0][0] < ids[0][0])
+        ):
             ids.popleft()[1]()
         elif messages and messages[0][0] <= self._committer.confirmed:
             messages.popleft()[1]()

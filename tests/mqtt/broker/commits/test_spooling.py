@@ -19,6 +19,7 @@ from appliance.times.nanoseconds import SECOND_NS
 from tests.ingest.spool.memory import memory_spool
 from tests.ingest.spool.test_spool import SERIES, file_of, merge, record
 from tests.memory_node import NOW_NS, MemoryNode, memory_cluster, until
+from tests.simulation.mutation import mutate
 from tests.state.broker import changes as c
 
 ON, OFF = c.retain("lamp", b"ON"), c.retain("lamp", b"OFF")
@@ -149,3 +150,78 @@ async def test_a_stand_in_with_an_old_clock_stores_an_awaited_reading_once() -> 
         await rig.merge()
         assert await node.readings(*SERIES) == {NOW_NS - 1: 7.0, NOW_NS: 1.0}
         assert confirmed_before < ticket == rig.committer.confirmed
+
+
+async def test_retained_values_of_many_topics_do_not_fill_a_lone_node() -> None:
+    async with serving() as rig:
+        rig.committer._waiting_bytes_max = 10_000
+        with rig.alone():
+            for number in range(30):
+                ticket = rig.committer.add([c.retain(f"t{number}", b"1")], is_awaited=True)
+            assert not rig.committer.is_full
+            await until(lambda: rig.committer.confirmed == ticket)
+        await rig.commit_group()
+        await rig.merge()
+        assert len(list(rig.node.state.broker.contents())) == 30
+
+
+@pytest.mark.parametrize("is_waiting", [False, True])
+async def test_the_last_value_counts_although_only_the_spool_had_the_one_before(is_waiting: bool) -> None:
+    async with serving() as rig:
+        committer = rig.committer
+        committer.add([ON])
+        await rig.commit_group()
+        committer._waiting_bytes_max = 2 * GROUP_BYTES_MAX
+        with rig.alone():
+            committer.add([c.retain("lamp", b"DIM")] * is_waiting)
+            committer.add([GROUP_FILLER])
+            committer.add([OFF], is_awaited=True)
+        committer.add([] if is_waiting else [ON])
+        while not committer.is_idle:
+            await rig.commit_group()
+        await rig.merge()
+        assert rig.lamp() == [OFF if is_waiting else ON]
+
+
+@pytest.mark.parametrize("was_waiting", [False, True])
+async def test_a_spooled_reading_counts_as_stored_once_and_only_when_it_is(was_waiting: bool) -> None:
+    async with serving() as rig:
+        rows = [(SERIES, NOW_NS, 1.0), (("", ""), NOW_NS, 1.0)]
+        rig.committer.add([ON], rows if was_waiting else [])
+        with rig.alone():
+            rig.committer.add([], [] if was_waiting else rows)
+        await rig.commit_group()
+        assert rig.committer.counts.readings_stored == 0
+        await rig.merge()
+        assert (rig.spool.merged_broker_readings, await rig.node.readings(*SERIES)) == (1, {NOW_NS: 1.0})
+
+
+@pytest.mark.parametrize(
+    ("name", "old", "new", "test"),
+    [
+        (
+            "_changes_of",
+            "if is_owed or",
+            "if True or",
+            lambda: test_an_older_change_does_not_replace_a_value_that_was_acknowledged_alone(ON, True, True),
+        ),
+        (
+            "_is_left_to_spool",
+            " and not self.has_retained(topic)",
+            "",
+            lambda: test_the_last_value_counts_although_only_the_spool_had_the_one_before(True),
+        ),
+        (
+            "_add_records",
+            "if retained:",
+            "if False:",
+            lambda: test_the_last_value_counts_although_only_the_spool_had_the_one_before(False),
+        ),
+    ],
+)
+async def test_a_planted_bug_is_found(
+    monkeypatch: pytest.MonkeyPatch, name: str, old: str, new: str, test
+) -> None:
+    mutate(monkeypatch, SpoolingCommitter, name, old, new)
+    with pytest.raises(AssertionError, match="payload"):
+        await test()
