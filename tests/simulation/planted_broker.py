@@ -10,6 +10,8 @@ from appliance.ingest.spool.spool import Spool, SpoolContents
 from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
+from appliance.mqtt.broker.sessions.receiver import PublishReceiver
+from appliance.mqtt.broker.sessions.registry import SessionRegistry
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.state.broker.sessions import SessionTable
 from appliance.state.broker.stamps import RetainedStamps, Stamp
@@ -62,7 +64,23 @@ def spooled_readings_by_the_clock(patch: Patch) -> None:
 def time_of_waking(patch: Patch) -> None:
     """Store what a node reads after a hang with the time of its waking."""
     patch.setattr(HangWatch, "arrival_ns", HangWatch.note_running)
-    spooled_readings_by_the_clock(patch)
+
+
+def repeated_value_not_stamped(patch: Patch) -> None:
+    """Leave out a value that the state has, although a member may have stood in."""
+    mutate(patch, SpoolingCommitter, "look", "self._stand_in_stamp = self._stamp", "pass")
+
+
+def repeated_message_gets_a_volatile_id(patch: Patch) -> None:
+    mutate(patch, SessionRegistry, "hold_id", "is_first_try and ", "")
+
+
+def volatile_ids_outlive_their_connection(patch: Patch) -> None:
+    mutate(patch, PublishReceiver, "__init__", "session.volatile_ids.clear()", "pass")
+
+
+def stale_id_answered_alone(patch: Patch) -> None:
+    mutate(patch, PublishReceiver, "publish", "ItemKind.PACKET_ID if session.number else ", "")
 
 
 def spool_replaces_the_successors_retained(patch: Patch) -> None:

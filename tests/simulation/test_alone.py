@@ -6,14 +6,17 @@ import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import permutations
 from unittest.mock import patch
 
 import pytest
 
+from appliance.model import Role
+from appliance.mqtt.message import Publication
 from tests.simulation import planted_broker as planted
-from tests.simulation.checkers.device_order import latest_number, retained_number
+from tests.simulation.checkers.device_order import Sent, latest_number, retained_number
 from tests.simulation.failure import CheckFailed, require
-from tests.simulation.mqtt.clients import Device, Surroundings
+from tests.simulation.mqtt.clients import Device, Publisher, Surroundings
 from tests.simulation.mqtt.home import Home
 from tests.simulation.mqtt.serving import Period
 from tests.simulation.node import Machine
@@ -22,6 +25,14 @@ from tests.simulation.script import NO_KINDS, isolate, process_of, run_until
 from tests.simulation.world import Plan, World
 
 TOPIC = "home/door"
+LAMP = "home/lamp"
+
+
+class Meter(Publisher):
+    """A persistent publisher with QoS 2 that does only what the script says."""
+
+    def _after(self, delay_ms: int, action: Callable[[], None]) -> None:
+        pass
 
 
 class Door(Device):
@@ -37,7 +48,7 @@ class Door(Device):
 
 
 class House:
-    """Three nodes without a shared address, of which `first` serves, and a door that is connected to it."""
+    """Three nodes, of which `first` serves, and a door that is connected to it."""
 
     def __init__(self, world: World, qos: int) -> None:
         assert world.home is not None
@@ -45,6 +56,7 @@ class House:
         self.home = world.home
         around = Surroundings(world.schedule, world.broker, self.home.periods)
         self.door = Door("door", around, random.Random(1), qos=qos)
+        self.meter = Meter("meter", around, random.Random(1), qos=2, is_retained=False)
         self.first = self.named().process.machine
         self.others = [machine for machine in world.machines if machine is not self.first]
         self.connect(self.named())
@@ -62,12 +74,27 @@ class House:
         run_until(self.world, lambda: any(map(is_wanted, self.home.periods())))
         return next(filter(is_wanted, self.home.periods()))
 
-    def connect(self, period: Period) -> None:
-        """Let the door leave its connection for a new one, on which it sends its state."""
-        self.door.closed()
-        period.process.call(partial(self.door._open, period, self.door._attempt))
-        run_until(self.world, lambda: self.door.is_connected)
-        self.wait(50)
+    def connect(self, period: Period, client: Publisher | None = None, *, wait_ms: int = 50) -> None:
+        """Let a client leave its connection for a new one. The door then sends its state."""
+        moving = client or self.door
+        moving.closed()
+        period.process.call(partial(moving._open, period, moving._attempt))
+        run_until(self.world, lambda: moving.is_connected)
+        self.wait(wait_ms)
+
+    def stand_in(self) -> Period:
+        """Cut a follower off and restart it, while `first` goes on in its epoch. It needs a shared address."""
+        machine = next(each for each in self.others if process_of(each).core.role is not Role.LEADER)
+        isolate(self.world, machine)
+        machine.crash()
+        self.world.restart(machine)
+        return self.period(lambda each: each.process.machine is machine)
+
+    def retain(self, period: Period, number: int) -> None:
+        """Let a lamp retain a number with QoS 0. Unlike the clients, it may repeat one."""
+        message = Publication(LAMP, b"%d" % number, retain=True)
+        period.process.call(partial(period.broker._parts.router.route, message, has_readings=False))
+        self.wait(1_500)
 
     def send(self) -> int:
         sent = self.door.publish()
@@ -76,9 +103,8 @@ class House:
         return sent.number
 
     def mend(self) -> None:
-        for other in self.others:
-            self.world.network.unblock(self.first.member_id, other.member_id)
-            self.world.network.unblock(other.member_id, self.first.member_id)
+        for one, other in permutations(self.world.machines, 2):
+            self.world.network.unblock(one.member_id, other.member_id)
 
     def stored(self) -> tuple[int | None, int | None]:
         """Start all nodes, and return the door's latest and retained value when all is stored."""
@@ -95,12 +121,16 @@ class House:
 
 @contextmanager
 def house(
-    *, qos: int = 0, acknowledges_alone: bool = False, spool_bytes_max: int = 1 << 20
+    *,
+    qos: int = 0,
+    acknowledges_alone: bool = False,
+    has_address: bool = False,
+    spool_bytes_max: int = 1 << 20,
 ) -> Iterator[House]:
     world = World(Plan(1, size=3, kinds=NO_KINDS, is_tiny=False, has_broker=True))
     assert world.home is not None
     world.clients = []
-    world.home.has_address = False
+    world.home.has_address = has_address
     world.home.acknowledges_alone = acknowledges_alone
     world.home.spool_sizes = (spool_bytes_max,)
     world.network.spike_rate = 0.0
@@ -131,12 +161,16 @@ def cable_is_pulled() -> None:
 def node_hangs() -> None:
     with house() as it:
         process_of(it.first).pause()
-        it.send()
+        waiting = it.send()
         it.connect(it.named(it.others))
         last = it.send()
         it.wait(2_000)
         process_of(it.first).resume()
         assert it.stored() == (last, last)
+        fates = it.world.broker.order._fates
+        require(
+            fates[waiting].time_ns < fates[last].time_ns, "broker_latest", "it has the time of the waking"
+        )
 
 
 def clock_of_the_cut_off_node_is_ahead() -> None:
@@ -202,6 +236,74 @@ def last_node_acknowledges_and_is_killed() -> None:
         assert served == {TOPIC: last}
 
 
+def lamp_repeats_its_value_after_a_split() -> None:
+    with house(has_address=True) as it:
+        it.retain(it.named(), 0)
+        alone = it.stand_in()
+        it.retain(alone, 1)
+        it.retain(it.named(), 0)
+        it.mend()
+        it.stored()
+        require(it.named().retained()[LAMP] == 0, "broker_retained", "the stand-in's older value has won")
+
+
+def send_unanswered(it: House) -> None:
+    """Let the meter send what it has to, and lose the answers."""
+    with patch.object(it.meter, "_handle"):
+        if not it.meter.is_busy:
+            assert it.meter.publish()
+        it.wait(600)
+
+
+def require_meter_stored(it: House, last: Sent | None) -> None:
+    assert last is not None
+    it.wait(300)
+    it.connect(it.named(), it.meter, wait_ms=600)
+    assert not it.meter.is_busy
+    it.mend()
+    it.stored()
+    latest = latest_number(it.named().process, it.meter.topic)
+    require(latest == last.number, "broker_stored", f"{last} has passed for a repeat")
+
+
+def qos_2_is_repeated_to_a_lone_node() -> None:
+    """The named node holds the packet id. The lone one must not let the meter use that id again."""
+    with house(acknowledges_alone=True, has_address=True) as it:
+        it.connect(it.named(), it.meter, wait_ms=600)
+        alone = it.stand_in()
+        send_unanswered(it)
+        it.connect(alone, it.meter, wait_ms=600)
+        it.connect(it.named(), it.meter, wait_ms=600)
+        require_meter_stored(it, it.meter.publish())
+
+
+def qos_2_returns_to_the_lone_node_that_had_it_first() -> None:
+    """The named node misses the PUBREL. The lone one must not answer it from what it knew before."""
+    with house(acknowledges_alone=True, has_address=True) as it:
+        it.connect(it.named(), it.meter, wait_ms=600)
+        alone = it.stand_in()
+        it.connect(alone, it.meter)
+        send_unanswered(it)
+        it.connect(it.named(), it.meter, wait_ms=0)
+        with patch.object(it.meter, "_send"):
+            it.wait(600)
+        it.connect(alone, it.meter, wait_ms=600)
+        it.connect(it.named(), it.meter, wait_ms=600)
+        require_meter_stored(it, it.meter.publish())
+
+
+def lone_node_holds_a_packet_id_that_was_released() -> None:
+    with house(acknowledges_alone=True, has_address=True) as it:
+        it.connect(it.named(), it.meter, wait_ms=600)
+        send_unanswered(it)
+        # Only a later entry tells the follower's disk that the packet id is committed.
+        it.retain(it.named(), 0)
+        alone = it.stand_in()
+        it.connect(it.named(), it.meter, wait_ms=600)
+        it.connect(alone, it.meter)
+        require_meter_stored(it, it.meter.publish())
+
+
 PLANTED: dict[Callable[[], None], dict[planted.Plant, str]] = {
     cable_is_pulled: {
         planted.wills_of_a_replaced_node: "broker_will",
@@ -218,6 +320,12 @@ PLANTED: dict[Callable[[], None], dict[planted.Plant, str]] = {
         planted.acknowledged_before_the_spool_is_written: "broker_stored",
         planted.never_alone: "broker_progress",
     },
+    lamp_repeats_its_value_after_a_split: {planted.repeated_value_not_stamped: "broker_retained"},
+    qos_2_is_repeated_to_a_lone_node: {planted.repeated_message_gets_a_volatile_id: "broker_stored"},
+    qos_2_returns_to_the_lone_node_that_had_it_first: {
+        planted.volatile_ids_outlive_their_connection: "broker_stored"
+    },
+    lone_node_holds_a_packet_id_that_was_released: {planted.stale_id_answered_alone: "broker_stored"},
 }
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.cli.conftest import Raftberry
 from tests.node.recovery.test_backup_file import a_backup, an_alarmed_state
 
@@ -17,3 +19,19 @@ def test_restore_names_the_alarm_targets_but_not_their_secret_addresses(
     assert done.status == 0, done.err
     assert "the new cluster sends messages about alarms to phone (http://phone.example)" in done.err
     assert "hook" not in done.out + done.err
+
+
+@pytest.mark.parametrize("has_spool", [False, True])
+def test_restore_names_the_spool_that_it_sets_aside(
+    raftberry: Raftberry, tmp_path: Path, has_spool: bool
+) -> None:
+    file, data = tmp_path / "home.backup", tmp_path / "data"
+    file.write_bytes(a_backup(an_alarmed_state()))
+    data.mkdir()
+    name = "spool" if has_spool else "other"
+    (data / name).write_bytes(b"waiting")
+    done = raftberry("restore", str(file), "--data", str(data), "--name", "new", "--replace")
+    assert done.status == 0, done.err
+    (kept,) = tmp_path.glob(f"data.replaced-*/{name}")
+    assert kept.read_bytes() == b"waiting"
+    assert ("has unstored messages" in done.err, str(kept) in done.err) == (has_spool, has_spool)
