@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from itertools import product
 from unittest.mock import Mock
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from appliance import errors, limits
+from appliance.mqtt.broker.topics import SubscriptionTree
 from appliance.state.alarms import series as alarm_series
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_listed_series
-from appliance.state.settings.ignore_rules import IgnoreRule
+from appliance.state.settings.ignore_rules import IgnoreRule, _covers, _overlap
 from appliance.state.settings.operations import add_ignore_rule, delete_ignore_rule
 from appliance.tsdb.encoding.series_keys import key_of
 from tests.state.fakes import Cluster, write
@@ -85,3 +89,32 @@ def test_a_clean_up_under_a_silence_decodes_no_names_of_other_sensors(
     node.apply(delete_listed_series([key_of(gone, "m"), key_of(kept, "m")]))
     assert sorted(sensor for _, sensor, _ in node.state.alarms.instances) == [kept, other]
     decode.assert_called_once_with(key_of(kept, "n"))
+
+
+LEVELS = ("a", "ab", "")
+TOPICS = [
+    topic
+    for depth in range(1, 5)
+    for each in product((*LEVELS, "z"), repeat=depth)
+    if (topic := "/".join(each))
+]
+FILTERS = (
+    st.tuples(st.lists(st.sampled_from((*LEVELS, "+")), max_size=2), st.sampled_from((*LEVELS, "+", "#")))
+    .map(lambda parts: "/".join([*parts[0], parts[1]]))
+    .filter(bool)
+)
+
+
+def delivered(topic_filter: str) -> set[str]:
+    """Return the topics that the broker sends to a subscriber with this filter."""
+    tree: SubscriptionTree[str, None] = SubscriptionTree()
+    assert tree.add(topic_filter, "client", None)
+    return set(filter(tree.match, TOPICS))
+
+
+@given(FILTERS, FILTERS)
+def test_a_filter_matches_the_topics_that_the_broker_delivers_for_it(topic_filter: str, feed: str) -> None:
+    matched, fed = delivered(topic_filter), delivered(feed)
+    assert set(filter(IgnoreRule(topic_filter).ignores_message, TOPICS)) == matched
+    assert _overlap(topic_filter, feed) or not matched & fed
+    assert fed <= matched or not _covers(topic_filter, feed)
