@@ -142,6 +142,8 @@ def _describe_plan(plan: TablePlan) -> Iterator[str]:
                 f"  {listed(names(one.readings))} get no unit, because column {one.name} may belong to any of them: "
                 "write units into the header, as in Power (W)"
             )
+        elif len(one.readings) > 1:
+            yield f"  {listed(names(one.readings))} get the unit in column {one.name}"
     if columns.gap_number is not None:
         yield f"  {columns.gap_number:g} is a missing reading"
 

@@ -28,8 +28,8 @@ _POWERS: Final = re.compile(r"(?:\^|\*\*)([23])")
 
 _LETTER_AT_END: Final = re.compile(r"(.+?)(?:\s*[(\[\uff08]([A-Z])[)\]\uff09]|,\s*([A-Z]))")
 _NO_CURRENT: Final = re.compile(
-    r"(?:voltage|spannung|power|leistung|energy|energie|factor|frequency|temperature"
-    r"|(?<![a-z])(?:k?(?:wh?|va?|varh?)|pf|hz|db)\)?)$",
+    r"(?:voltage|spannung|(?:^|active |apparent )power|leistung|energy|energie|factor|frequency|temperature"
+    r"|(?<![a-z])(?:kw|k?(?:wh|va|varh?)|pf|(?-i:dB))\)?)$",
     re.IGNORECASE,
 )
 """The end of a name whose column holds neither amperes nor bytes."""
@@ -42,6 +42,12 @@ def known_unit(text: str) -> str:
     """Return the unit that the text names, in its standard spelling. Empty if it names none."""
     unit = unicodedata.normalize("NFKC", text.strip()) if "℃" in text or "℉" in text else text.strip()
     return unit.replace("\u03bc", "µ") if unit.replace("\u03bc", "µ") in _UNITS else ""
+
+
+def is_same_unit(first: str, second: str) -> bool:
+    """Return whether two texts spell one unit, as m3 and m³ or KWH and kWh do. mW and MW do not."""
+    folded = {unicodedata.normalize("NFKC", one).casefold() for one in (first, second)}
+    return len(folded) == 1 and {first[0], second[0]} != {"m", "M"}
 
 
 def split_unit(name: str) -> tuple[str, str]:
@@ -75,7 +81,7 @@ def split_units(names: Sequence[str]) -> list[tuple[str, str]]:
         letter = match[2] or match[3]
         if letter in "AB" and (found >= {"A", "B"} or _NO_CURRENT.search(match[1])):
             return True
-        if letter == "B" and ("C" in found or match[1].casefold().endswith("current")):
+        if letter == "B" and ("C" in found or match[1].casefold() == "current"):
             return True
         return letter in "VW" and found >= {"U", "V"}
 

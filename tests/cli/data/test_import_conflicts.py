@@ -53,6 +53,11 @@ def test_a_later_row_of_the_plain_form_counts_with_a_warning(raftberry: Raftberr
     assert (result.status, BOTH in result.err, "--timezone" in result.err) == (0, True, True)
 
 
+def test_a_later_line_counts_with_a_warning(raftberry: Raftberry, tmp_path: Path) -> None:
+    result = raftberry("import", save(tmp_path, "air t=11 1761444000\nair t=13.5 1761444000\n", "a.lp"))
+    assert (result.status, BOTH in result.err) == (0, True)
+
+
 def test_two_files_may_overlap_if_they_agree(
     raftberry: Raftberry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.summary import describe_file
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.reader import read_table
-from tests.tools.importer.table.test_files import NOW, TEN
+from tests.tools.importer.table.test_files import NOW, TEN, read_with_report
 
 
 def units(folder: Path, header: str, cells: str) -> dict[str, str]:
@@ -32,6 +33,12 @@ def units(folder: Path, header: str, cells: str) -> dict[str, str]:
         ("unit,t,unit,h", "°C,1,%,2", {"t": "°C", "h": "%"}),
         ("low,high,unit", "1,2,°C", {"low": "°C", "high": "°C"}),
         ("t1,t2,unit", "1,2,°C", {"t1": "°C", "t2": "°C"}),
+        ("Indoor,Outdoor,Unit", "1,2,°C", {"Indoor": "°C", "Outdoor": "°C"}),
+        ("Temp,Dew point,Unit", "1,2,°C", {"Temp": "°C", "Dew point": "°C"}),
+        ("Unit,In temp,Out temp", "°C,1,2", {"In temp": "°C", "Out temp": "°C"}),
+        ("value,unit,max,rssi", "1,W,2,3", {"value": "W", "max": "W", "rssi": ""}),
+        ("Usage,Cost,Units", "1,2,kWh", {"Usage": "", "Cost": ""}),
+        ("Menge,Betrag,Einheit", "1,2,kWh", {"Menge": "", "Betrag": ""}),
         ("Air,Humidity,Unit", "1,2,°C", {"Air": "", "Humidity": ""}),
         ("Stage,Unit", "1,2", {"Stage": ""}),
         ("Menge,Einheit,Preis,Einheit", "1,Wh,2,Euro", {"Menge": "Wh", "Preis": ""}),
@@ -54,6 +61,9 @@ def test_a_column_of_units_belongs_to_the_readings_beside_it(
         ("I (A),I (B),I (C)", {"I (A)": "", "I (B)": "", "I (C)": ""}),
         ("I [U],I [V],I [W]", {"I (U)": "", "I (V)": "", "I (W)": ""}),
         ("Energy Wh (B),Voltage (A),Noise dB(A)", {"Energy Wh (B)": "", "Voltage (A)": "", "Noise dB(A)": ""}),
+        ("Rail 12V (A),Shore power (A),DB (B)", {"Rail 12V": "A", "Shore power": "A", "DB": "B"}),
+        ("I_V (A),Mains 50 Hz (A),Memory current (B)", {"I_V": "A", "Mains 50 Hz": "A", "Memory current": "B"}),
+        ("Power (A),Active power (A),Current (B)", {"Power (A)": "", "Active power (A)": "", "Current (B)": ""}),
         ("PV (V),PV (A),PV (W)", {"PV (V)": "V", "PV (A)": "A", "PV (W)": "W"}),
         ("Current (A),Sent (B),Voltage (A) [V]", {"Current": "A", "Sent": "B", "Voltage (A)": "V"}),
     ],
@@ -82,3 +92,17 @@ def test_a_phase_in_brackets_is_no_unit(tmp_path: Path, header: str, expected: d
 )
 def test_names_stand_above_a_row_of_units(tmp_path: Path, header: str, expected: dict[str, str]) -> None:
     assert units(tmp_path, header, "1,2") == expected
+
+
+@pytest.mark.parametrize("title", ["Date", "Created,by me", ",Solar export,", ",,Page one"])
+def test_a_title_does_not_name_columns_that_are_called_as_units(tmp_path: Path, title: str) -> None:
+    assert units(tmp_path, f"{title}\ntime,kWh,W", "1,2") == {"kWh": "", "W": ""}
+
+
+def test_the_name_of_the_times_may_have_their_format(tmp_path: Path) -> None:
+    assert units(tmp_path, ",Hall,Attic\nDate (yyyy-mm-dd),Air (°C),lux", "1,2") == {"Air": "°C", "lux": ""}
+
+
+def test_a_unit_for_several_columns_is_named(tmp_path: Path) -> None:
+    _, report = read_with_report(tmp_path, f"time,In,Out,Unit\n{TEN},1,2,°C\n")
+    assert "In, Out get the unit in column Unit" in "".join(describe_file("a", report))

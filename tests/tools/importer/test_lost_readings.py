@@ -22,7 +22,7 @@ def table(name: str, cells: str, minutes: str) -> str:
     )
 
 
-@pytest.mark.parametrize("name", ["DeviceRowID", "Sensor No.", "idx", "id", "channel"])
+@pytest.mark.parametrize("name", ["DeviceRowID", "Sensor No.", "sensor_no", "idx", "id"])
 @pytest.mark.parametrize(
     ("cells", "minutes"),
     [
@@ -48,19 +48,36 @@ def test_devices_that_ran_at_the_same_time_need_an_option(
     [
         pytest.param("DeviceRowID", "2 2 3 3", id="a replaced device"),
         pytest.param("Channel", "0.5 0.6 0.5 0.6", id="decimals"),
+        pytest.param("SENSOR_NO", "0.5 0.6 0.5 0.6", id="nitric oxide in capitals"),
+        pytest.param("Meter Number", "0.5 0.6 0.5 0.6", id="decimals below the name of a number"),
         pytest.param("weather_id", "800 801 800 801", id="a measurement"),
         pytest.param("id", " ".join(map(str, [*range(20), *range(20)])), id="row numbers that start again"),
     ],
 )
 def test_other_numbers_do_not_split_a_table(tmp_path: Path, name: str, cells: str) -> None:
     minutes = range(len(cells.split()))
-    assert len(read(tmp_path, table(name, cells, " ".join(map(str, minutes))))["logger", "t"]) == len(minutes)
+    found, report = read_with_report(tmp_path, table(name, cells, " ".join(map(str, minutes))))
+    assert len(found["logger", "t"]) == len(minutes)
+    assert "--sensor-column" not in "".join(report.notes)
 
 
 def test_devices_are_noticed_across_blocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "block_characters", lambda _: 1)
     with pytest.raises(FileRefused, match="has '2' and '3' during the same time"):
         read(tmp_path, table("idx", "2 2 3 3", "0 5 1 6"))
+
+
+@pytest.mark.parametrize("name", ["Channel", "Model", "Sensor NO", "sensor_no"])
+def test_numbers_that_may_be_readings_get_a_warning(tmp_path: Path, name: str) -> None:
+    content = table(f"{name},sensor_no2", "3,9 4,9 3,9 4,9", "0 1 2 3")
+    found, report = read_with_report(tmp_path, content)
+    assert [value for _, value in found["logger", name]] == [3, 4, 3, 4]
+    assert f"warning: column '{name}' has '3' and '4'" in "".join(report.notes)
+
+
+def test_channels_with_letters_need_an_option(tmp_path: Path) -> None:
+    with pytest.raises(FileRefused, match="--sensor-column 'channel'"):
+        read(tmp_path, table("channel", "A B A B", "0 1 2 3"))
 
 
 def autumn(rows: str) -> str:
@@ -86,6 +103,7 @@ def test_both_passes_of_the_repeated_hour_are_kept(
     ("rows", "times"),
     [
         ("01:30,1 02:00,2 02:00,2 02:30,3 02:00,4 02:30,5", "23:30 00:00 00:30 01:00 01:30"),
+        ("01:45,1 02:00,2 02:00,2 02:15,3 02:30,4 02:45,5", "23:45 00:00 00:15 00:30 00:45"),
         ("01:30,1 01:30,1 02:00,2 02:00,2 02:30,3 02:30,3", "23:30 00:00 00:30"),
     ],
 )
@@ -151,8 +169,30 @@ def test_a_device_in_winter_time_is_told_the_offset_of_its_zone(tmp_path: Path, 
         )
 
 
-def test_a_row_may_lack_its_unit(tmp_path: Path) -> None:
-    assert len(read(tmp_path, f"time,t,unit\n2026-01-04,1,\n{TEN},2,°C\n")["logger", "t"]) == 2
+@pytest.mark.parametrize(
+    ("name", "first", "second"),
+    [
+        ("unit", "", "°C"),
+        ("Einheit", "-", "°C"),
+        ("Einheit", "m3", "m³"),
+        ("Einheit", "KWH", "kWh"),
+        ("Province", "MB", "ON"),
+        ("Unit status", "A", "B"),
+    ],
+)
+def test_other_texts_are_no_change_of_the_unit(tmp_path: Path, name: str, first: str, second: str) -> None:
+    assert len(read(tmp_path, f"time,t,{name}\n2026-01-04,1,{first}\n{TEN},2,{second}\n")["logger", "t"]) == 2
+
+
+@pytest.mark.parametrize(("first", "second"), [("mW", "MW"), ("kWh", "GJ")])
+def test_a_change_to_a_similar_or_unknown_unit_is_refused(tmp_path: Path, first: str, second: str) -> None:
+    with pytest.raises(FileRefused, match=f"tells '{first}' from '{second}'"):
+        read(tmp_path, f"time,t,Einheit\n2026-01-04,1,{first}\n{TEN},2,{second}\n")
+
+
+@pytest.mark.parametrize("row", [",14 days,3", ",24h,°C", ",10:10,"])
+def test_a_row_without_a_date_may_be_no_reading(tmp_path: Path, row: str) -> None:
+    assert read(tmp_path, f"Date,Time,t\n2026-01-05,10:00,1\n{row}\n") == {("logger", "t"): [(TEN, 1)]}
 
 
 def test_a_time_of_day_without_its_date_is_refused(tmp_path: Path) -> None:

@@ -125,8 +125,8 @@ class Converter:
 
     def finish(self) -> tuple[str, ...]:
         """Check what only all rows together show. Return notes for the user, which may be empty."""
-        self._devices.finish()
         return (
+            *self._devices.finish(),
             self._sources.check_spans(),
             self._short_rows.note(),
             self._times.note(),

@@ -60,7 +60,7 @@ def is_only_units(row: Sequence[str]) -> bool:
         return False
     cells = [cell for cell in row[1:] if cell and not names_time(cell)]
     units = list(filter(_is_unit, cells))
-    return not set(units) <= _ALSO_NAMES and (units == cells or bool(_DATE_FORMAT.search(row[0])))
+    return not set(units) <= _ALSO_NAMES and (units == cells or _is_date_format(row[0]))
 
 
 def is_header_of_units(row: Sequence[str], units: Sequence[str]) -> bool:
@@ -69,7 +69,11 @@ def is_header_of_units(row: Sequence[str], units: Sequence[str]) -> bool:
     if words and words <= TIME_WORDS:
         return True
     is_full = bool(words) and sum(map(bool, row)) >= sum(map(bool, units))
-    return is_full and bool(_DATE_FORMAT.search(units[0])) and not names_time(units[0])
+    return is_full and _is_date_format(units[0])
+
+
+def _is_date_format(cell: str) -> bool:
+    return bool(_DATE_FORMAT.search(cell)) and not names_time(cell)
 
 
 def _is_unit(cell: str) -> bool:
@@ -96,6 +100,9 @@ def names_above_units(above: Sequence[Sequence[str]], units: Sequence[str]) -> t
     """
     rows = [row for row in above if 2 * sum(cell in _KINDS_OF_CHANNELS for cell in row) < sum(map(bool, row))]
     if not rows or not all(any(map(str.isalpha, cell)) for cell in rows[0][1:] if cell):
+        return None
+    # A title leaves columns without a name.
+    if any(_is_unit(unit) and not name for name, unit in zip_longest(rows[0][1:], units[1:], fillvalue="")):
         return None
     suffixes = [cell if names_time(cell) else _in_brackets(cell) for cell in units[1:]]
     names = [f"{name} {suffix}".strip() for name, suffix in zip_longest(rows[0][1:], suffixes, fillvalue="")]

@@ -30,9 +30,10 @@ _NAMES_DEVICES: Final = re.compile(
     r"(?:dev|device|sensor|node|station|stations|meter|probe|logger|plug|inverter|channel|room|zone|ger[aä]e?te?|z[aä]e?hler)"
     r"(?:row)?(?:id|idx|no|nr|num|number|nummer|name|serial|serialnumber|address|mac|eui)"
     r"|serialno|serialnumber|seriennummer|macaddress|ean|eancode|mprn|stn|topic"
+    r"|id|idx|channel|kanal|serial|model"
 )
-_MAY_NAME_DEVICES: Final = frozenset(("id", "idx", "channel", "kanal", "serial", "model"))
-"""Names that a column of measurements may have too."""
+_ALSO_READINGS: Final = frozenset(("channel", "kanal", "model"))
+"""Names that the readings of one device may have too, such as those of a radio that changes its channel."""
 
 _MEASURED: Final = re.compile(r"-?\d{1,6}[.,]0*[1-9]\d*")
 _NO_LETTERS: Final = re.compile(r"[\W_]")
@@ -152,18 +153,37 @@ class _DeviceColumn:
     """The contents of one column in the rows so far."""
 
     name: str
-    may_be_measured: bool
+    is_doubtful: bool
+    """Whether its whole numbers may as well be readings."""
+
     spans: dict[tuple[int, str], tuple[int, int]] = field(default_factory=dict)
     """The first and the last time of each cell, by the source of its rows."""
 
     step_count: int = 0
     counting_steps: int = 0
 
+    def may_be_measured(self) -> bool:
+        """Return whether decimals are readings. Below a name such as `SensorId`, they are not."""
+        return not self.name.casefold()[1:].endswith("id")
+
+    def overlap(self) -> str:
+        """Describe two values that were in use at the same time. Return an empty text if there are none."""
+        numbers_rows = self.counting_steps > COUNTER_SHARE * self.step_count
+        if numbers_rows and self.name.casefold() in ("id", "idx"):
+            return ""
+        spans = sorted((source, *span, cell) for (source, cell), span in self.spans.items())
+        for (source, _, last, before), (next_source, first, _, after) in pairwise(spans):
+            if source == next_source and first < last:
+                both = f"{quoted(before)} and {quoted(after)}"
+                return f"column {quoted(self.name)} has {both} during the same time"
+        return ""
+
 
 class DeviceGuard:
     """Refuses a table in which two values of a column such as `DeviceRowID` are in use at the same time.
 
-    The name of the column must speak of devices. One value may follow another, as when a meter is replaced.
+    The name of the column must speak of devices. One value may follow another, as when a meter is replaced. A
+    column that may as well hold readings gets a warning instead.
     """
 
     def __init__(self, plan: TablePlan, options: ImportOptions) -> None:
@@ -174,8 +194,11 @@ class DeviceGuard:
         for place in (*plan.columns.left_out, *(one.place for one in plan.columns.values)):
             name = plan.layout.names[place]
             word = _NO_LETTERS.sub("", name.casefold())
-            if (word in _MAY_NAME_DEVICES or _NAMES_DEVICES.fullmatch(word)) and not options.leaves_out(name):
-                self._columns[place] = _DeviceColumn(name, may_be_measured=word in _MAY_NAME_DEVICES)
+            if _NAMES_DEVICES.fullmatch(word) and not options.leaves_out(name):
+                # NO is also a gas, which is often measured beside NO2.
+                is_gas = word.endswith("no") and (name.endswith("NO") or f"{name}2" in plan.layout.names)
+                is_doubtful = place not in plan.columns.left_out and (is_gas or word in _ALSO_READINGS)
+                self._columns[place] = _DeviceColumn(name, is_doubtful)
 
     def add(
         self, block: Block, good: NDArray[np.intp], sources: NDArray[np.intp], times: NDArray[np.int64]
@@ -183,7 +206,9 @@ class DeviceGuard:
         """Take in the rows at the places `good`."""
         for place, column in list(self._columns.items()):
             cells = [cell.strip() for cell in block.columns[place].cells]
-            if len(cells) > DEVICES_MAX or (column.may_be_measured and any(map(_MEASURED.fullmatch, cells))):
+            if len(cells) > DEVICES_MAX or (
+                column.may_be_measured() and any(map(_MEASURED.fullmatch, cells))
+            ):
                 del self._columns[place]
                 continue
             rows = block.columns[place].rows[good]
@@ -202,16 +227,13 @@ class DeviceGuard:
             if len({cell for _, cell in column.spans}) > DEVICES_MAX:
                 del self._columns[place]
 
-    def finish(self) -> None:
-        """Raise FileRefused if two values of a column were in use at the same time."""
+    def finish(self) -> list[str]:
+        """Raise FileRefused if two values of a column were in use at the same time. Return the warnings."""
+        warnings = []
         for column in self._columns.values():
-            if (
-                column.name.casefold() in ("id", "idx")
-                and column.counting_steps > COUNTER_SHARE * column.step_count
-            ):
-                continue
-            spans = sorted((source, *span, cell) for (source, cell), span in column.spans.items())
-            for (source, _, last, before), (next_source, first, _, after) in pairwise(spans):
-                if source == next_source and first < last:
-                    both = f"{quoted(before)} and {quoted(after)} during the same time"
-                    raise _may_name_sensors(column.name, f"column {quoted(column.name)} has {both}")
+            if evidence := column.overlap():
+                refusal = _may_name_sensors(column.name, evidence)
+                if not column.is_doubtful:
+                    raise refusal
+                warnings.append(f"warning: {refusal}")
+        return warnings

@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 
 from appliance.tools.importer.cells import Distinct, distinct_cells
 from appliance.tools.importer.collected import Collected
+from appliance.tools.importer.numbers import GAPS
 from appliance.tools.importer.refusal import FileRefused, Unreadable, quoted
 from appliance.tools.importer.table.bad_cells import BadCells
 from appliance.tools.importer.table.blocks import Block
@@ -16,7 +17,7 @@ from appliance.tools.importer.table.columns import ColumnPlan, Holds, Naming
 from appliance.tools.importer.table.naming import name_series
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.unit_columns import UNIT_NAMES
-from appliance.tools.importer.units_of_measure import known_unit
+from appliance.tools.importer.units_of_measure import is_same_unit, known_unit
 from appliance.util.spreadsheet_text import from_spreadsheet
 
 Origins = dict[int, dict[str, str]]
@@ -173,15 +174,16 @@ class RowSources:
         """Give the series of a source their units. `cells` are those of its columns of units."""
         units: dict[int, str] = {}
         for column, cell in zip(self._plan.unit_columns, cells, strict=True):
-            if not (text := known_unit(cell) or from_spreadsheet(cell.strip())):
+            text = known_unit(cell) or from_spreadsheet(cell.strip())
+            if text.lower() in GAPS:
                 continue
-            if (first := self._units.setdefault((series[0], column.place), text)) != text:
+            if not is_same_unit(first := self._units.setdefault((series[0], column.place), text), text):
                 name = quoted(column.name)
                 raise Unreadable(
                     f"line {line}: column {name} tells {quoted(first)} from {quoted(text)}: --sensor-column {name} "
                     f"makes a series of each; --leave-out {name} only if the readings are all in one unit"
                 )
-            units |= dict.fromkeys(column.readings, column.unit_in(text))
+            units |= dict.fromkeys(column.readings, column.unit_in(first))
         for number, value in zip(series, self._plan.values, strict=True):
             self._collected.set_unit(number, units.get(value.place, value.unit))
 

@@ -16,7 +16,7 @@ from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
-from appliance.tools.importer.table.written_times import time_shape
+from appliance.tools.importer.table.written_times import is_clock, time_shape
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,15 +120,16 @@ class Survey:
 
     def _note_untimed(self, block: Block, index: int) -> None:
         """Count a row that has numbers and no time. Raise Unreadable if it lacks only its date."""
+        if not any(value_shape(shape.strip()).kind is Kind.NUMBER for shape in shapes_of(block.row(index))):
+            return
         clock = block.cell(index, self._time_columns[-1]).strip()
-        if clock[:1].isdigit() and not self._options.skips_bad_cells:
+        if (clock.isdecimal() or is_clock(shapes_of([clock])[0])) and not self._options.skips_bad_cells:
             raise Unreadable(
                 f"line {block.lines[index]}: the row has the time of day {quoted(clock)} and no date: fill in the "
                 "dates, or leave such rows out with --skip-bad"
             )
-        if any(value_shape(shape.strip()).kind is Kind.NUMBER for shape in shapes_of(block.row(index))):
-            self._untimed_count += 1
-            self._first_untimed_line = self._first_untimed_line or block.lines[index]
+        self._untimed_count += 1
+        self._first_untimed_line = self._first_untimed_line or block.lines[index]
 
     def _no_stats(self, time_indexes: frozenset[int]) -> TableStats:
         """Return empty facts. They will hold the range of numbers at these places, and below names of times."""

@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 
 from appliance.tools.importer.numbers import Kind
 from appliance.tools.importer.table.column_stats import ColumnStats
-from appliance.tools.importer.table.header_rows import words_of
 from appliance.tools.importer.table.time_plan import NO_READINGS
 from appliance.tools.importer.units_of_measure import known_unit
 
@@ -23,9 +22,10 @@ PLAIN_VALUE: Final = "value"
 _ALSO_CODES: Final = re.compile(r"[A-Za-z]|in|min|UV|uv|pH")
 """Units that may as well be a phase, a direction, a status or a quantity."""
 
-_SAYS_UNIT: Final = re.compile(r"uni[td]|e[ie]?nhe[itd]", re.IGNORECASE)
+_SAYS_UNIT: Final = re.compile(r"(?:uni[td]|e[ie]?nhe[itd])\w{0,4}(?: of .*)?", re.IGNORECASE)
+_QUANTITY: Final = re.compile(r"temp|hum|press|batt|rssi|volt|current|power|energy|cost|price")
 _SERIAL_NUMBER: Final = re.compile(r"0{10,}")
-_AGGREGATES: Final = NO_READINGS | {"low", "high", "median", "last", "value"}
+_AGGREGATES: Final = NO_READINGS - {"count"} | {"low", "high", "median", "last", "value"}
 
 
 class UnitColumn(NamedTuple):
@@ -55,20 +55,21 @@ def find_unit_columns(
     found = []
     for place in places:
         group = tuple(one for one in beside.get(place, ()) if readings[one])
-        # `t1` and `t2` are one quantity, and so are `min` and `max`.
-        quantities = {frozenset(words_of(readings[one]) - _AGGREGATES) for one in group}
+        # `Temp` and `Dew point` share a column `Unit`, but `Air` and `Humidity` do not.
+        quantities = [set(_QUANTITY.findall(readings[one].casefold())) for one in group]
+        is_clear = all(place in named and later <= quantities[0] for later in quantities[1:])
         if group or place in named:
-            found.append(UnitColumn(place, names[place], group, len(quantities) <= 1))
+            found.append(UnitColumn(place, names[place], group, is_clear))
     return tuple(found)
 
 
 def _shows_units(name: str, stats: ColumnStats) -> bool:
-    """Return whether at least half of the texts in a column are units. Single letters need a name that says so."""
+    """Return whether most texts in a column are units. Only half, or single letters, need a name that says so."""
     texts = [one.cell for one in stats.shapes_of_kind(Kind.TEXT).values()]
     units = list(filter(known_unit, texts))
-    if not units or 2 * len(units) < len(texts):
-        return False
-    return bool(_SAYS_UNIT.match(name)) or not all(map(_ALSO_CODES.fullmatch, units))
+    if _SAYS_UNIT.fullmatch(name):
+        return bool(units) and 2 * len(units) >= len(texts)
+    return 2 * len(units) > len(texts) and not all(map(_ALSO_CODES.fullmatch, units))
 
 
 def _readings_beside(
@@ -76,7 +77,7 @@ def _readings_beside(
 ) -> dict[int, list[int]]:
     """Return the columns of readings to which each column of units may belong. `names` has all of them, in order.
 
-    A unit follows its readings, unless it stands before them all. A column `value` takes it alone.
+    A unit follows its readings, unless it stands before them all. Beside `value`, only aggregates take it too.
     """
     readings = [one for one in names if not all(map(_SERIAL_NUMBER.fullmatch, columns[one].shapes))] or list(
         names
@@ -85,7 +86,7 @@ def _readings_beside(
         return {}
     plain = [one for one in names if names[one].casefold() == PLAIN_VALUE]
     if len(plain) == len(places) == 1:
-        return {places[0]: plain}
+        return {places[0]: [one for one in names if names[one].casefold() in _AGGREGATES]}
     shift = 1 if places[0] < readings[0] else 0
     groups: defaultdict[int, list[int]] = defaultdict(list)
     for reading in readings:

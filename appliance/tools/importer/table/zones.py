@@ -190,8 +190,14 @@ class WallClock:
 
 
 def _unsorted_days(sources: list[int], wall: list[int]) -> set[tuple[int, int]]:
-    """Return the source and the day of repeated hours whose rows go both forwards and backwards in time."""
+    """Return the source and the day of repeated hours whose rows are no two passes, sorted by local time."""
     times: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
     for source, wall_ns in zip(sources, wall, strict=True):
         times[source, wall_ns // DAY_NS].append(wall_ns)
-    return {key for key, found in times.items() if found not in (sorted(found), sorted(found, reverse=True))}
+    # Most times must come twice. The ends of a block may split two pairs.
+    return {
+        key
+        for key, found in times.items()
+        if found not in (sorted(found), sorted(found, reverse=True))
+        or 2 * len(set(found)) - len(found) > max(2, len(found) // 3)
+    }
