@@ -79,3 +79,4 @@ class Device:
                 word, _, rest = text.rstrip().partition(" ")
                 self.lines.append(Line(time.time(), word, rest))
                 log.write(f"{time.time():.3f} {text}")
+            log.write(f"{time.time():.3f} ended with status {self._process.wait()}\n")
