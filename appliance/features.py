@@ -83,7 +83,7 @@ MQTT_MARKS: Final = 12
 """A series records that MQTT has created it, so that an ignore rule deletes no other."""
 
 BOUNDED_SUMS: Final = 12
-"""Origins, labels, the globs of tokens and time zones have a limit on their total."""
+"""Origins, labels, last texts, producers, the globs of tokens and time zones have a limit on their total."""
 
 COUNTED_DELETES: Final = 12
 """A delete of a span is refused after another that it has not seen: see tsdb/series/delete_counts.py."""

@@ -30,6 +30,11 @@ TEXT_BYTES_MAX: Final = KIB
 TEXTS_PER_REQUEST_MAX: Final = 10_000
 """The most different texts in one write. Every node hashes each of them while it applies the write."""
 
+LAST_TEXTS_OWN_BYTES: Final = 128
+LAST_TEXTS_SHARED_BYTES: Final = 8 * MIB
+"""The size that the last text of each series may have, and the total size that all may have beyond that. Every node
+keeps them in memory."""
+
 ORIGINS_MAX: Final = 8
 """The most origins that a series keeps."""
 
@@ -39,6 +44,9 @@ ORIGIN_BYTES_MAX: Final = 4 * KIB
 ORIGINS_OWN_BYTES: Final = 256
 ORIGINS_SHARED_BYTES: Final = 12 * MIB
 """The size of the origins that each series may have, and the total size that all series may have beyond that."""
+
+ORIGINS_TOTAL_BYTES: Final = 32 * MIB
+"""The total size of all origins, which every node keeps in memory."""
 
 VALUE_BYTES_MAX: Final = 256 * KIB
 """The largest value of a key. Keys are for settings, not for files."""
@@ -154,6 +162,9 @@ LABELS_SHARED_BYTES: Final = 32 * MIB
 """The size of the labels that each series may have, and the total size that all series may have beyond that. A label
 counts with its name, its value and the overhead."""
 
+LABELS_TOTAL_BYTES: Final = 48 * MIB
+"""The total size of all labels, which every node keeps in memory."""
+
 DISPLAY_NAME_BYTES_MAX: Final = 200
 """The longest display name of a series or a device, and the longest name of a room."""
 
@@ -189,6 +200,9 @@ DESCRIBED_PER_OPERATION_MAX: Final = 250
 PRODUCERS_MAX: Final = 10_000
 """Beyond this number, the producer that was silent longest is forgotten. If it then repeats a write, that may apply
 twice."""
+
+PRODUCER_DETAILS_MAX: Final = 250_000
+"""The number of sequences of all producers whose content is remembered, with up to 28 bytes each."""
 
 PRODUCER_WINDOW: Final = 1_024
 """The number of sequences below a producer's highest for which a repeated write is still recognised."""

@@ -43,9 +43,16 @@ ROWS: Final = (
         f"{limits.TEXT_BYTES_MAX:,} bytes. Line protocol, MQTT and `import` skip a longer text and count it",
     ),
     (
+        "Last texts of all series",
+        f"Beyond {limits.LAST_TEXTS_OWN_BYTES} bytes for each, they share {size(limits.LAST_TEXTS_SHARED_BYTES)}. "
+        "When that is used up, a series takes a long text only up to the size of its last. gRPC refuses a write with "
+        "a longer one, and line protocol and MQTT skip the text and count it",
+    ),
+    (
         "[Origins](readings.md#origins) of a series",
         f"{limits.ORIGINS_MAX}, of {size(limits.ORIGIN_BYTES_MAX)} each. Beyond {limits.ORIGINS_OWN_BYTES} bytes for "
-        f"each, all series share {size(limits.ORIGINS_SHARED_BYTES)}. An origin past a limit is skipped and reported, "
+        f"each, all series share {size(limits.ORIGINS_SHARED_BYTES)}. All origins have "
+        f"{size(limits.ORIGINS_TOTAL_BYTES)} in total. An origin past a limit is skipped and reported, "
         "but its readings are stored",
     ),
     ("Readings", "as many as the disk holds. See [the size of a reading](performance.md#disk-and-memory)"),
@@ -54,8 +61,9 @@ ROWS: Final = (
     (
         "Labels of a series",
         f"{limits.LABELS_MAX}, of {limits.LABEL_BYTES_MAX} bytes each. Beyond {limits.LABELS_OWN_BYTES} bytes for "
-        f"each, all series share {size(limits.LABELS_SHARED_BYTES)}. A label counts {limits.LABEL_OVERHEAD_BYTES} "
-        "bytes more than it has",
+        f"each, all series share {size(limits.LABELS_SHARED_BYTES)}. All labels have "
+        f"{size(limits.LABELS_TOTAL_BYTES)} in total. A label counts {limits.LABEL_OVERHEAD_BYTES} "
+        "bytes more than it has. Labels past a limit are refused",
     ),
     ("Display name of a series, [device](devices.md) or room", f"{limits.DISPLAY_NAME_BYTES_MAX} bytes"),
     ("Series and devices that you rename or edit", f"{limits.OWNER_DESCRIPTIONS_MAX:,} of each"),
@@ -145,7 +153,8 @@ ROWS: Final = (
     ),
     (
         "Numbered writes whose repetition is recognised",
-        f"the last {limits.PRODUCER_WINDOW:,} of each of {limits.PRODUCERS_MAX:,} producers",
+        f"the last {limits.PRODUCER_WINDOW:,} of each of {limits.PRODUCERS_MAX:,} producers. The content of "
+        f"{limits.PRODUCER_DETAILS_MAX:,} writes in total is remembered, to notice a reused sequence",
     ),
     (
         "Memory of a node",

@@ -25,6 +25,8 @@ from appliance.node.access.access import Caller
 from appliance.state import StateMachine
 from appliance.tsdb.encoding.batch import KIND_BITS, KIND_MASK, Batch, SeriesIds
 from appliance.tsdb.encoding.kinds import INTEGER_KIND, TEXT_KIND
+from appliance.tsdb.encoding.series_keys import SeriesKey
+from appliance.tsdb.series.last_texts import TEXTS_FULL
 
 READINGS_MAX: Final = 50_000
 TEXTS_MAX: Final = 4_000
@@ -78,6 +80,8 @@ class BatchBuilder:
         bits, is_inexact = convert(self.readings.fields, ids, self.readings.bits)
         if is_inexact is not None:
             ids[self._count_inexact(is_inexact, ids)] = 0
+        if self.readings.texts:
+            self._leave_out_long_texts(ids, bits, list(lookup.names) if lookup else [])
         if self.losses.counts:
             kept = ids.nonzero()[0]
             if not len(kept):
@@ -88,7 +92,7 @@ class BatchBuilder:
             self.batch = Batch(ids, self.readings.times, bits, texts=texts)
             return
         self._origins = lookup.origins
-        if REFUSED in self.losses.counts:
+        if REFUSED in self.losses.counts or TEXT in self.losses.counts:
             written = set(ids.tolist())
             self._origins = [each for each in self._origins if each[1] in written]
         origins = [(series_id, origin) for _, series_id, origin in self._origins]
@@ -119,6 +123,16 @@ class BatchBuilder:
         if lookup.forbidden:
             forbidden_count = np.count_nonzero(np.isin(fields, lookup.forbidden))
             self.losses.add(FORBIDDEN, int(forbidden_count), lookup.refusals[lookup.forbidden[0]])
+
+    def _leave_out_long_texts(self, ids: SeriesIds, bits: Column, names: list[SeriesKey]) -> None:
+        """Count the texts for which the cluster has no space, and set their ids to 0."""
+        at = self._state.last_texts.too_long(
+            Batch(ids, self.readings.times, bits, names, self.readings.texts)
+        )
+        if len(at):
+            name = "/".join(self.readings.describe(self.readings.fields.item(at[0])).series)
+            self.losses.add(TEXT, len(at), f"{name}: {TEXTS_FULL}")
+            ids[at] = 0
 
     def _count_inexact(self, is_inexact: Mask, ids: SeriesIds) -> Mask:
         """Count the values that their series round or refuse. Return which are refused."""

@@ -261,7 +261,7 @@ def restore_tables(tables: Tables, reader: StoreReader) -> None:
     loaded = load_series(reader, meta.next_series_ref)
     tables.series.load(loaded.columns, loaded.keys, loaded.extras, has_stats=loaded.has_stats)
     tables.origins.load(loaded.origins)
-    tables.series.stats.head.texts.stored(load_last_texts(reader, loaded.columns))
+    tables.series.last_texts.load(load_last_texts(reader, loaded.columns))
 
 
 def read_outcome(reader: StoreReader, index: int) -> EntryOutcome:

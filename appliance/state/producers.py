@@ -5,7 +5,8 @@ operation is not marked, so its retry is judged again.
 
 For the latest sequences (DETAILS_MAX at most), the index of the entry, a fingerprint of the content and the result
 are kept too. So the answer to a duplicate can name the first write, and other content is noticed. Producers are
-forgotten in the order of their last marked operation, which follows command time.
+forgotten in the order of their last marked operation, which follows command time. From features.BOUNDED_SUMS on, they
+lose all but their last details in that order too, while all together have too many.
 
 From features.PRODUCERS_PER_TOKEN on, a producer has one record for each token with which it writes. So a token cannot
 use up the sequences of another. The records of other tokens only recognize a retry: the same sequence with the same
@@ -19,6 +20,7 @@ from bisect import insort
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from hashlib import blake2b
+from itertools import islice
 from types import MappingProxyType
 from typing import Final
 
@@ -143,8 +145,8 @@ class Producer:
             self.bits |= 1 << -above
         size = self.details_size
         if size < DETAILS_MAX and (self.bits & ((1 << size) - 1)).bit_count() > size // 2:
-            self._grow()
             size *= 2
+            self.resize(size)
         if self.highest - sequence >= size:
             return
         slot = sequence % size
@@ -164,20 +166,21 @@ class Producer:
         Only its details tell that a sequence is repeated with another token.
         """
         while self.details_size < DETAILS_MAX and bits % (1 << DETAILS_MAX) >> self.details_size:
-            self._grow()
+            self.resize(2 * self.details_size)
 
-    def _grow(self) -> None:
+    def resize(self, size: int) -> None:
+        """Give the rings another size, and keep the latest details."""
         old = self.details_size
         indexes = self.indexes
         fingerprints = self.fingerprints
         results = self.results
         subjects = self.subjects
-        self.indexes = array("Q", bytes(16 * old))
-        self.fingerprints = array("I", bytes(8 * old))
-        self.results = array("Q", bytes(16 * old)) if results else array("Q")
-        self.subjects = array("Q", bytes(16 * old)) if subjects else array("Q")
-        for sequence in range(max(self.highest - old + 1, 1), self.highest + 1):
-            slot = sequence % (2 * old)
+        self.indexes = array("Q", bytes(8 * size))
+        self.fingerprints = array("I", bytes(4 * size))
+        self.results = array("Q", bytes(8 * size)) if results else array("Q")
+        self.subjects = array("Q", bytes(8 * size)) if subjects else array("Q")
+        for sequence in range(max(self.highest - min(old, size) + 1, 1), self.highest + 1):
+            slot = sequence % size
             self.indexes[slot] = indexes[sequence % old]
             self.fingerprints[slot] = fingerprints[sequence % old]
             if results:
@@ -194,7 +197,12 @@ class ProducerTable:
         self._producers_max = producers_max
         self._tokens = tokens
         self.is_per_token = False
+        self.limits_details = False
         self.records: dict[str, Producer] = {}
+        self._details_count = 0
+        self._grown: dict[str, Producer] = {}
+        """The records with more than DETAILS_MIN details, in the order of `records`."""
+
         self._tokens_of: dict[str, list[str]] = {}
         """The tokens that have a record, sorted, by the id of the producer."""
 
@@ -289,6 +297,7 @@ class ProducerTable:
         self.records[key] = producer
         self.uses += 1
         producer.used = self.uses
+        self._uncount(producer)
         producer.mark(
             sequence,
             fingerprint=fingerprint,
@@ -296,7 +305,30 @@ class ProducerTable:
             result=result,
             subject=_digest(subject()) if token else 0,
         )
+        self._count(producer)
         self.dirty.add(key)
+        if self.limits_details and self._details_count > limits.PRODUCER_DETAILS_MAX:
+            self._shrink_oldest()
+
+    def _shrink_oldest(self) -> None:
+        """Take details from the producers that were silent longest, at least as many as one operation can add."""
+        for producer in list(islice(self._grown.values(), DETAILS_MAX // DETAILS_MIN)):
+            self.captures.before_change(producer)
+            self._uncount(producer)
+            producer.resize(DETAILS_MIN)
+            self._count(producer)
+            self.dirty.add(producer.producer_id)
+            if self._details_count <= limits.PRODUCER_DETAILS_MAX:
+                return
+
+    def _count(self, producer: Producer) -> None:
+        self._details_count += producer.details_size
+        if producer.details_size > DETAILS_MIN:
+            self._grown[producer.producer_id] = producer
+
+    def _uncount(self, producer: Producer) -> None:
+        self._details_count -= producer.details_size
+        self._grown.pop(producer.producer_id, None)
 
     def _others(self, producer_id: str, token: str) -> Iterator[tuple[str, Producer]]:
         """Yield the records of a producer under other tokens, or under none, each with the name of its token."""
@@ -310,12 +342,13 @@ class ProducerTable:
 
     def _add(self, producer: Producer) -> None:
         self.records[producer.producer_id] = producer
+        self._count(producer)
         producer_id, _, token = producer.producer_id.partition(_SEPARATOR)
         if token:
             insort(self._tokens_of.setdefault(producer_id, []), token)
 
     def _forget(self, key: str) -> None:
-        del self.records[key]
+        self._uncount(self.records.pop(key))
         self.dirty.add(key)
         producer_id, _, token = key.partition(_SEPARATOR)
         if token:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from typing import Final
 
@@ -125,6 +126,8 @@ class ReadingWrites:
         tables = self.tables
         batch = decoded.batch
         owners = _owners(batch)
+        last_texts = tables.series.last_texts
+        last_texts.check(batch)
         first_new_row = tables.series.stats.count
         rows = find_rows(tables.series, decoded)
         if is_from_mqtt and batch.names and tables.feature_level >= features.MQTT_MARKS:
@@ -133,10 +136,11 @@ class ReadingWrites:
             origins = [origin for _, origin in batch.origins]
             tables.origins.note(zip(rows[owners].tolist(), origins, strict=True))
         readings = RowReadings(rows, batch.times, self._bits(batch, rows), kept_chunks(decoded), batch.texts)
-        if tables.alarms.rules:
-            tables.alarms.write(readings, now)
-        else:
-            append(tables.series, readings)
+        with last_texts.counting(rows) if last_texts.is_affected_by(batch.texts) else nullcontext():
+            if tables.alarms.rules:
+                tables.alarms.write(readings, now)
+            else:
+                append(tables.series, readings)
         self.reading_count += len(rows)
 
     def _bits(self, batch: Batch, rows: Rows) -> Bits:

@@ -32,6 +32,7 @@ from appliance.tsdb.format.deleted_series import read_gone
 from appliance.tsdb.index.tag_index import TagIndex
 from appliance.tsdb.series.batch_writes import ids_of
 from appliance.tsdb.series.capture import Found
+from appliance.tsdb.series.last_texts import LastTexts
 from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.origins import OriginTable
 from appliance.tsdb.series.row import Series
@@ -74,6 +75,11 @@ class StateReads:
     @property
     def text_series_count(self) -> int:
         return self._tables.series.limit.text_count
+
+    @property
+    def last_texts(self) -> LastTexts:
+        """The space for the last texts of all series; read-only."""
+        return self._tables.series.last_texts
 
     @property
     def series_limit(self) -> SeriesLimit:

@@ -57,6 +57,8 @@ class Tables:
         has_bounded_sums = level >= features.BOUNDED_SUMS
         self.series.origin_bytes.is_enforced = has_bounded_sums
         self.series.label_bytes.is_enforced = has_bounded_sums
+        self.series.last_texts.pool.is_enforced = has_bounded_sums
+        self.producers.limits_details = has_bounded_sums
         self.access.limits_scopes = has_bounded_sums
         self.series.present.is_enabled = level >= features.PRESENT_READINGS
         self.alarms.set_feature_level(level)

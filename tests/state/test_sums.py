@@ -7,15 +7,18 @@ import pytest
 
 from appliance import features, limits
 from appliance.errors import Overloaded
+from appliance.ingest.named_rows import NamedRows, RowBatch
+from appliance.ingest.readings import Row
+from appliance.model import Verdict
 from appliance.names.origins import FieldType, Origin, encode_origin
 from appliance.node.status.origin_problems import OriginProblems
-from appliance.state import access
-from appliance.state.operations import delete_series, raise_feature_level, set_series
+from appliance.state import OperationResult, access
+from appliance.state.operations import delete_series, put_key, raise_feature_level, set_series
 from appliance.state.retention.zones import set_zone
 from appliance.times.calendar_windows import ZoneOffsets
-from appliance.tsdb.encoding.batch import Batch, name_id
-from appliance.tsdb.encoding.kinds import FLOAT_KIND
-from appliance.tsdb.encoding.series_keys import key_of
+from appliance.tsdb.encoding.batch import KIND_BITS, Batch, name_id
+from appliance.tsdb.encoding.kinds import FLOAT_KIND, TEXT_KIND
+from appliance.tsdb.encoding.series_keys import key_of, text_key
 from raftberry.internal.v1 import command_pb2
 from tests.state.fakes import Cluster
 
@@ -26,6 +29,8 @@ SHARED_BYTES = 1_000
 def _small_sums(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ORIGINS_SHARED_BYTES", SHARED_BYTES)
     monkeypatch.setattr(limits, "LABELS_SHARED_BYTES", SHARED_BYTES)
+    monkeypatch.setattr(limits, "LAST_TEXTS_SHARED_BYTES", SHARED_BYTES)
+    monkeypatch.setattr(limits, "PRODUCER_DETAILS_MAX", 64 + 64 + 8)
     monkeypatch.setattr(limits, "ZONES_MAX", 2)
     monkeypatch.setattr(access, "SCOPES_TOTAL_BYTES_MAX", 10)
 
@@ -131,3 +136,83 @@ def test_the_globs_of_tokens_and_the_time_zones_have_a_total(level: int) -> None
     assert [fits(node, token("c", "x")), fits(node, token("d", ""))] == [False, True]
     node.apply(command_pb2.Operation(revoke_token=command_pb2.RevokeToken(name="a")))
     assert fits(node, token("c", "x"))
+
+
+def test_short_origins_and_labels_have_a_total_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ORIGINS_TOTAL_BYTES", 2 * limits.ORIGINS_OWN_BYTES)
+    monkeypatch.setattr(limits, "LABELS_TOTAL_BYTES", 2 * limits.LABELS_OWN_BYTES)
+    node = cluster()
+    for sensor, has_space in (("a", True), ("b", True), ("c", False)):
+        restart_at_the_newest_level(node)
+        assert keeps_origin(node, sensor, 0) == has_space
+        assert fits(node, label(sensor, 0)) == has_space
+    assert [each.code for each in OriginProblems().problems(node.state.origins, 0)] == ["origins_full"]
+    node.apply(delete_series("a", "*"))
+    assert keeps_origin(node, "c", 0)
+    assert fits(node, label("c", 0))
+
+
+def text_rows(**shared_bytes: int) -> list[Row]:
+    """Return a text for each sensor, which needs so many of the shared bytes."""
+    own = limits.LAST_TEXTS_OWN_BYTES
+    return [((name, "m"), 5, name.encode() * (own + size)) for name, size in shared_bytes.items()]
+
+
+def takes_texts(node: Cluster, **shared_bytes: int) -> bool:
+    """Write texts by name in one batch, as a program does by gRPC."""
+    names, times, texts = zip(*text_rows(**shared_bytes), strict=True)
+    at = np.arange(len(names))
+    keys = [text_key(key_of(*each)) for each in names]
+    batch = Batch(~at << KIND_BITS | TEXT_KIND, np.array(times), at, keys, texts)
+    return fits(node, node.state.write_operation(batch))
+
+
+def test_long_last_texts_share_a_pool() -> None:
+    node = cluster()
+    assert takes_texts(node, a=500, b=300)
+    assert not takes_texts(node, c=100, d=101)
+    assert node.state.series_limit.text_count == 2
+    assert takes_texts(node, c=100, d=100)
+    restart_at_the_newest_level(node)
+    assert not takes_texts(node, a=501)
+    assert takes_texts(node, a=500, e=0)
+    assert takes_texts(node, a=-100)
+    node.apply(delete_series("b", "*"))
+    assert [takes_texts(node, f=801), takes_texts(node, f=800)] == [False, True]
+
+
+def test_last_texts_above_the_bound_stay_and_may_be_replaced_after_an_upgrade() -> None:
+    node = cluster(features.BOUNDED_SUMS - 1)
+    assert takes_texts(node, a=800, b=800)
+    restart_at_the_newest_level(node)
+    assert takes_texts(node, a=800, b=799)
+    assert not takes_texts(node, c=1)
+
+
+def test_an_input_leaves_out_only_the_texts_that_do_not_fit() -> None:
+    node = cluster()
+    assert takes_texts(node, a=600)
+    builder = RowBatch(NamedRows())
+    batch = builder.build(node.state, [*text_rows(a=600, b=300, c=300, d=100), (("e", "m"), 5, 1.0)])
+    assert fits(node, node.state.write_operation(batch))
+    assert [sensor for sensor, _ in node.state.series_names(include_text=True)] == ["a", "b", "d", "e"]
+    assert builder.losses.counts == {"text": 1}
+
+
+@pytest.mark.parametrize("level", [features.BOUNDED_SUMS - 1, features.BOUNDED_SUMS])
+def test_silent_producers_lose_their_details_but_no_write_counts_twice(level: int) -> None:
+    node = cluster(level)
+
+    def put(producer: str, sequence: int) -> OperationResult:
+        operation = put_key("k", b"")
+        operation.producer_id, operation.sequence = producer, sequence
+        return node.apply(operation).results[0]
+
+    for producer in "abc":
+        indexes = [put(producer, sequence).index for sequence in range(1, 21)]
+        node.checkpoint()
+        node.restart()
+    repeated = [put(producer, 1) for producer in "abc"]
+    assert {each.verdict for each in repeated} == {Verdict.DUPLICATE}
+    assert [bool(each.index) for each in repeated] == [level < features.BOUNDED_SUMS, True, True]
+    assert put("a", 20).index == indexes[-1] - 40

@@ -46,7 +46,15 @@ class OriginProblems:
                 )
             )
         shared = origins.shared
-        if shared.is_enforced and 100 * shared.used_bytes >= FULL_PERCENT * shared.shared_bytes:
+        if shared.is_enforced and 100 * shared.total_bytes >= FULL_PERCENT * shared.total_bytes_max:
+            found.append(
+                Problem(
+                    "origins_full",
+                    f"tags take {shared.total_bytes // limits.KIB} of {shared.total_bytes_max // limits.KIB} KiB: "
+                    "beyond that, a new series keeps no origin; readings are stored",
+                )
+            )
+        elif shared.is_enforced and 100 * shared.used_bytes >= FULL_PERCENT * shared.shared_bytes:
             found.append(
                 Problem(
                     "origins_full",

@@ -23,7 +23,8 @@ from appliance.state.descriptions.records import device_key, series_key
 from appliance.state.record_format import record_of
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.table import SeriesTable, check_attributes
+from appliance.tsdb.series.shared_bytes import Resize
+from appliance.tsdb.series.table import SeriesTable, check_attributes, labels_size
 from raftberry.internal.v1.descriptions_pb2 import DescribedDevice, DescribedSeries, SetOwnerFields
 
 Key = TypeVar("Key", bound=Hashable)
@@ -35,7 +36,7 @@ class _Growth:
 
     count: int = 0
     size_bytes: int = 0
-    label_bytes: int = 0
+    label_sizes: tuple[Resize, ...] = ()
 
 
 class _Layers(Generic[Key]):
@@ -210,8 +211,9 @@ class OwnerLayer:
                 if series.labels is not None and not change.replace:
                     raise set_already("labels", subject, dict(series.labels))
                 labelled.append(series)
-                series_growth.label_bytes += self._table.label_growth(series.labels, labels)
-        self._table.check_label_growth(series_growth.label_bytes)
+        size = labels_size(labels)
+        series_growth.label_sizes += tuple((labels_size(each.labels), size) for each in labelled)
+        self._table.check_labels_fit(*series_growth.label_sizes)
         device_layers = {}
         for device in change.devices:
             if not check_text("device", device, limits.NAME_BYTES_MAX):

@@ -73,7 +73,7 @@ class OriginTable:
 
     def has_space_for(self, origin: bytes) -> bool:
         """Return whether a new series would keep this encoded origin, as far as the total size decides."""
-        return self.shared.fits(self.shared.growth(0, len(origin)))
+        return self.shared.fits((0, len(origin)))
 
     def replaced_since(self, count: int) -> list[int] | None:
         """Return the refs of series that have lost an origin since `replaced_count` had this value.
@@ -95,7 +95,7 @@ class OriginTable:
                 continue
             stats.before_change(row)
             stats.origins[row] = packed
-            self.shared.used_bytes += self.shared.growth(len(before), len(packed))
+            self.shared.resize(len(before), len(packed))
             stats.retag(row)
             self.is_used = True
             self._series.renamed.add(row)
@@ -124,7 +124,7 @@ class OriginTable:
     def _with(self, before: bytes, origin: bytes) -> tuple[bytes, bool]:
         """Return the result of `with_origin`, or the origins unchanged if all together would be too large."""
         packed, has_replaced = with_origin(before, origin)
-        fits = self.shared.fits(self.shared.growth(len(before), len(packed)))
+        fits = self.shared.fits((len(before), len(packed)))
         return (packed, has_replaced) if fits else (before, False)
 
     def _suits(self, row: int, origin: bytes) -> bool:

@@ -27,11 +27,12 @@ from appliance.tsdb.options import TsdbOptions
 from appliance.tsdb.selector import Selector
 from appliance.tsdb.series.capture import Found, FoundSeries, SeriesCapture
 from appliance.tsdb.series.delete_counts import DeleteCounts
+from appliance.tsdb.series.last_texts import LastTexts
 from appliance.tsdb.series.limit import SeriesLimit
 from appliance.tsdb.series.name_index import NameIndex
 from appliance.tsdb.series.present_readings import PresentReadings
 from appliance.tsdb.series.row import Series
-from appliance.tsdb.series.shared_bytes import SharedBytes
+from appliance.tsdb.series.shared_bytes import Resize, SharedBytes
 from appliance.tsdb.series.stats import (
     GROUP_BITS,
     KIND,
@@ -89,10 +90,15 @@ class SeriesTable:
 
     def __init__(self, options: TsdbOptions) -> None:
         self.limit = SeriesLimit(options.series_max)
-        self.origin_bytes = SharedBytes(limits.ORIGINS_OWN_BYTES, limits.ORIGINS_SHARED_BYTES)
-        self.label_bytes = SharedBytes(limits.LABELS_OWN_BYTES, limits.LABELS_SHARED_BYTES)
+        self.origin_bytes = SharedBytes(
+            limits.ORIGINS_OWN_BYTES, limits.ORIGINS_SHARED_BYTES, limits.ORIGINS_TOTAL_BYTES
+        )
+        self.label_bytes = SharedBytes(
+            limits.LABELS_OWN_BYTES, limits.LABELS_SHARED_BYTES, limits.LABELS_TOTAL_BYTES
+        )
         self.rows: dict[SeriesKey, int] = {}
         self.stats = SeriesStats()
+        self.last_texts = LastTexts(self.stats, self._row_of_key)
         self._name_index = NameIndex(self.stats)
         self.generation = object()
         """An object that is replaced whenever a series is deleted. Until then, series ids stay valid."""
@@ -123,7 +129,7 @@ class SeriesTable:
         self.stats.load(columns, keys, extras)
         self.rows = {key: row for row, key in enumerate(keys)}
         self.limit.add(keys)
-        self.label_bytes.add(_size_of(extra.labels) for extra in extras if extra.labels)
+        self.label_bytes.add(labels_size(extra.labels) for extra in extras if extra.labels)
         self.reading_count = int(columns[READING_COUNT].sum())
 
     def find(self, sensor: str, metric: str, *, is_text: bool = False) -> Series | None:
@@ -134,6 +140,9 @@ class SeriesTable:
     def by_key(self, key: SeriesKey) -> Series | None:
         row = self.rows.get(key)
         return None if row is None else Series(self.stats, row)
+
+    def _row_of_key(self, key: SeriesKey) -> int | None:
+        return self.rows.get(key)
 
     def get(self, names: Names) -> Series:
         """Return a series that exists."""
@@ -290,7 +299,8 @@ class SeriesTable:
         self._cut(series, span)
         stats = self.stats
         row = series.row
-        stats.first_time[row], stats.last_time[row], stats.last_bits[row] = ends
+        with self.last_texts.counting(np.array([row])):
+            stats.first_time[row], stats.last_time[row], stats.last_bits[row] = ends
         stats.written_from[row] = min(stats.written_from[row], span.first)
         self.present.after_delete(series, span)
 
@@ -309,7 +319,7 @@ class SeriesTable:
         labels = dict(sorted(labels.items()))
         series = self.find(sensor, metric)
         if series is None or series.labels is None:
-            self.check_label_growth(self.label_growth(None, labels))
+            self.check_labels_fit((0, labels_size(labels)))
         if series is None:
             check_name("sensor", sensor)
             check_name("metric", metric)
@@ -325,22 +335,19 @@ class SeriesTable:
             return
         self.replace_attributes(series, unit, labels)
 
-    def label_growth(self, before: Mapping[str, str] | None, after: Mapping[str, str]) -> int:
-        """Return how many more of the shared bytes a series needs with other labels."""
-        return self.label_bytes.growth(_size_of(before or {}), _size_of(after))
-
-    def check_label_growth(self, growth_bytes: int) -> None:
-        """Raise Overloaded unless the labels of all series may grow by so much."""
-        if not self.label_bytes.fits(growth_bytes):
+    def check_labels_fit(self, *changes: Resize) -> None:
+        """Raise Overloaded unless there is space for these changes of `labels_size`."""
+        if not self.label_bytes.fits(*changes):
             raise Overloaded(
-                f"long labels can have {self.label_bytes.shared_bytes // limits.MIB} MiB in all: nothing was "
-                "changed; give fewer or shorter labels, or delete series that have many"
+                f"labels can have {limits.LABELS_TOTAL_BYTES // limits.MIB} MiB in all, and long ones "
+                f"{limits.LABELS_SHARED_BYTES // limits.MIB} MiB: nothing was changed; give fewer or shorter labels, "
+                "or delete series that have many"
             )
 
     def replace_attributes(self, series: Series, unit: str, labels: Mapping[str, str]) -> None:
         """Set unit and labels, which the caller has checked. The labels are sorted."""
         self.begin_change(series)
-        self.label_bytes.used_bytes += self.label_growth(series.labels, labels)
+        self.label_bytes.resize(labels_size(series.labels), labels_size(labels))
         self.stats.extras[series.row] = series.extra._replace(unit=unit, labels=labels)
         self.stats.retag(series.row)
         self.renamed.add(series.row)
@@ -371,7 +378,10 @@ class SeriesTable:
         self.reading_count -= int(self.stats.array[READING_COUNT][rows].sum())
         gone = rows.tolist()
         self.origin_bytes.remove(len(self.stats.origins[row]) for row in gone)
-        self.label_bytes.remove(_size_of(labels) for row in gone if (labels := self.stats.extras[row].labels))
+        self.label_bytes.remove(
+            labels_size(labels) for row in gone if (labels := self.stats.extras[row].labels)
+        )
+        self.last_texts.remove(rows)
         self.stats.delete(rows)
         self.renamed.difference_update(gone)
         self.cut_rows.difference_update(gone)
@@ -466,7 +476,10 @@ def decode_columns_of(
     return [(columns, decode_columns(columns)) for columns in written]
 
 
-def _size_of(labels: Mapping[str, str]) -> int:
+def labels_size(labels: Mapping[str, str] | None) -> int:
+    """Return the size with which the labels of a series count towards their limit."""
+    if not labels:
+        return 0
     return sum(len((name + value).encode()) + limits.LABEL_OVERHEAD_BYTES for name, value in labels.items())
 
 
