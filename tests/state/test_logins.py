@@ -8,11 +8,12 @@ from typing import Any
 
 import pytest
 
-from appliance import errors, limits
+from appliance import errors, features, limits
 from appliance.model import Position
 from appliance.node.access.logins import USE_RETRY_NS, Logins
 from appliance.node.access.tokens import hash_token
 from appliance.state import StateMachine
+from appliance.state.operations import raise_feature_level
 from raftberry.internal.v1 import command_pb2, login_pb2
 from tests.node.harness import FakeClock
 from tests.state.fakes import Cluster
@@ -26,6 +27,7 @@ class Desk:
 
     def __init__(self) -> None:
         self.cluster = Cluster()
+        self.cluster.apply(raise_feature_level(features.LEVEL))
         self.clock = FakeClock()
         self.logins = Logins(self, self.clock)
         self.entry_count = 0
