@@ -1,4 +1,4 @@
-"""The fuzzing targets of the broker's codec and topic trees."""
+"""The fuzzing targets of the broker's codec, and of the matchers of topic filters."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ from appliance.mqtt.broker.topics import (
     split_shared,
     topic_problem,
 )
+from appliance.mqtt.messages.topics import Filters
+from appliance.state.settings.ignore_rules import IgnoreRule
 from tests.mqtt.broker.codec import client_packets as client
 
 _PAIR: Final = client.user_property("k", "ä")
@@ -90,3 +92,21 @@ def match_names(data: bytes) -> None:
     for line, plain in filters.items():
         assert sorted(itertools.chain(*retained.walk(plain))) == sorted(t for t in topics if covers(plain, t))
         assert subscriptions.remove(line, line)
+
+
+def match_settings(data: bytes) -> None:
+    """Take each line as a topic and as a filter. The filters of the settings must agree with the broker's."""
+    lines = set(data.decode(errors="replace").split("\n")[:30])
+    topics = [line for line in lines if not topic_problem(line)]
+    filters = [line for line in lines if not filter_problem(line) and not split_shared(line)[0]]
+    for one in filters:
+        read, rule = Filters([one]), IgnoreRule(one)
+        for topic in topics:
+            assert bool(read.matching(topic)) == covers(one, topic)
+            # The wildcards of a rule also match a first level with $.
+            assert rule.ignores_message(topic) == covers(one, topic) or topic.startswith("$")
+            sensor, _, metric = topic.rpartition("/")
+            assert not IgnoreRule(one, (topic,)).ignores_value(topic, sensor, metric)
+        for other in filters:
+            assert covers(one, other) or not read.cover(other)
+            assert not IgnoreRule(one, (other,)).ignores_series("a", "b", feed=other)

@@ -802,6 +802,11 @@ TARGETS: Final[dict[str, Target]] = {
         [b"a/b\na/+\n#\n$SYS/a\n+/a\n$share/g/a/#\na\n/\na b/c"],
         words=[b"/", b"+", b"#", b"\n", b"$", b"a", b"$share/"],
     ),
+    "mqtt_filters": Target(
+        mqtt_streams.match_settings,
+        [b"a/b\na/+\n#\n$SYS/a\n+/a\na/#\na\n/\nab/c"],
+        words=[b"/", b"+", b"#", b"\n", b"$", b"a"],
+    ),
     "configuration_file": Target(
         _configuration_file,
         [TOML],
