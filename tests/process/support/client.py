@@ -6,6 +6,7 @@ stored exactly once, whichever nodes were killed on the way.
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
@@ -15,6 +16,8 @@ import grpc
 from appliance.model import NODE_HOST
 from raftberry.v1 import key_value_pb2, key_value_pb2_grpc, reading_pb2, reading_pb2_grpc
 from tests.process.support.nodes import CHANNEL_OPTIONS
+
+log = logging.getLogger(__name__)
 
 ATTEMPT_TIMEOUT_S: Final = 1.0
 """How long an attempt may take. A stopped node (SIGSTOP) accepts connections and never answers, so only a timeout
@@ -91,6 +94,7 @@ class RotatingClient:
                 return getattr(stub_class(self.channel), method)(request, timeout=timeout_s)
             except grpc.RpcError as error:
                 check_retryable(error)
+                log.info("failed %s: %s", error.code().name, error.details())
                 if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                     timeout_s = min(2 * timeout_s, ATTEMPT_TIMEOUT_S_MAX)
                 assert time.monotonic() < end, f"no acknowledgement of {method}: {error}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import logging
 import sys
 import time
 from pathlib import Path
@@ -14,6 +15,7 @@ from tests.process.support.nodes import CHANNEL_OPTIONS
 
 
 def main(name: str, host: str, authority: str, token: str) -> None:
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
     tls = grpc.ssl_channel_credentials(Path(authority).read_bytes())
     credentials = grpc.composite_channel_credentials(tls, grpc.access_token_call_credentials(token))
     client = RotatingClient([f"{host}:7440"])
