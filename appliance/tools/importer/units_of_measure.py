@@ -28,11 +28,14 @@ _POWERS: Final = re.compile(r"(?:\^|\*\*)([23])")
 
 _LETTER_AT_END: Final = re.compile(r"(.+?)(?:\s*[(\[\uff08]([A-Z])[)\]\uff09]|,\s*([A-Z]))")
 _NO_CURRENT: Final = re.compile(
-    r"(?:voltage|spannung|(?:^|active |apparent )power|leistung|energy|energie|factor|frequency|temperature"
+    r"(?:voltage|spannung|(?:active|apparent) power|.leistung|energy|energie|factor|frequency|temperature"
     r"|(?<![a-z])(?:kw|k?(?:wh|va|varh?)|pf|(?-i:dB))\)?)$",
     re.IGNORECASE,
 )
 """The end of a name whose column holds neither amperes nor bytes."""
+
+_LOOSELY_CURRENT: Final = frozenset(("power", "leistung"))
+"""Names that people also give to amperes. Their letter A is a phase only beside another phase, or beside a current."""
 
 NAME_CHARACTERS_MAX: Final = 400
 """A longer column name is not searched for a unit."""
@@ -81,14 +84,18 @@ def split_units(names: Sequence[str]) -> list[tuple[str, str]]:
         letter = match[2] or match[3]
         if letter in "AB" and (found >= {"A", "B"} or _NO_CURRENT.search(match[1])):
             return True
-        if letter == "B" and ("C" in found or match[1].casefold() == "current"):
+        if letter == "B" and ("C" in found or match[1].casefold() in {"current", *_LOOSELY_CURRENT}):
             return True
         return letter in "VW" and found >= {"U", "V"}
 
-    return [
-        (name.strip(), "") if match and is_phase(match) else split_unit(name)
-        for name, match in zip(names, matches, strict=True)
-    ]
+    phases = {match.string for match in matches if match and is_phase(match)}
+    if phases or any("A" in found for name, found in letters.items() if name.casefold() == "current"):
+        phases |= {
+            match.string
+            for match in matches
+            if match and match[1].casefold() in _LOOSELY_CURRENT and "A" in (match[2], match[3])
+        }
+    return [(name.strip(), "") if name.strip() in phases else split_unit(name) for name in names]
 
 
 def without_square_brackets(name: str) -> str:

@@ -64,6 +64,11 @@ def test_a_column_of_units_belongs_to_the_readings_beside_it(
         ("Rail 12V (A),Shore power (A),DB (B)", {"Rail 12V": "A", "Shore power": "A", "DB": "B"}),
         ("I_V (A),Mains 50 Hz (A),Memory current (B)", {"I_V": "A", "Mains 50 Hz": "A", "Memory current": "B"}),
         ("Power (A),Active power (A),Current (B)", {"Power (A)": "", "Active power (A)": "", "Current (B)": ""}),
+        ("Voltage (V),Power (A),Load (A)", {"Voltage": "V", "Power": "A", "Load": "A"}),
+        ("Leistung (A),t,h", {"Leistung": "A", "t": "", "h": ""}),
+        ("Voltage (A),Power (A),t", {"Voltage (A)": "", "Power (A)": "", "t": ""}),
+        ("Current (A),Power (A),t", {"Current": "A", "Power (A)": "", "t": ""}),
+        ("Power (B),t,h", {"Power (B)": "", "t": "", "h": ""}),
         ("PV (V),PV (A),PV (W)", {"PV (V)": "V", "PV (A)": "A", "PV (W)": "W"}),
         ("Current (A),Sent (B),Voltage (A) [V]", {"Current": "A", "Sent": "B", "Voltage (A)": "V"}),
     ],
@@ -85,6 +90,7 @@ def test_a_phase_in_brackets_is_no_unit(tmp_path: Path, header: str, expected: d
         (",Hall,Attic\ntime,t,h", {"t": "", "h": ""}),
         (",Air,Humidity\ntime,°C,%", {"Air": "°C", "Humidity": "%"}),
         ("Date,Air,Count\ndate,(°C),", {"Air": "°C", "Count": ""}),
+        ("Date created,Air,Count\nyyyy-mm-dd,°C,", {"Air": "°C", "Count": ""}),
         ("Data e ora,Resa,Carica\n[dd.MM.yyyy HH:mm],[Wh],[%]", {"Resa": "Wh", "Carica": "%"}),
         ("time,Air,Humidity\nEurope/Rome,Out,In\n,°C,%", {"Air Out": "°C", "Humidity In": "%"}),
         (",Hall,Attic\ntime,°C,°C", {"Hall °C": "", "Attic °C": ""}),
@@ -94,7 +100,9 @@ def test_names_stand_above_a_row_of_units(tmp_path: Path, header: str, expected:
     assert units(tmp_path, header, "1,2") == expected
 
 
-@pytest.mark.parametrize("title", ["Date", "Created,by me", ",Solar export,", ",,Page one"])
+@pytest.mark.parametrize(
+    "title", ["Date", "Created,by me", "Date created,x,y", ",Solar export,", ",,Page one"]
+)
 def test_a_title_does_not_name_columns_that_are_called_as_units(tmp_path: Path, title: str) -> None:
     assert units(tmp_path, f"{title}\ntime,kWh,W", "1,2") == {"kWh": "", "W": ""}
 

@@ -80,8 +80,17 @@ def test_channels_with_letters_need_an_option(tmp_path: Path) -> None:
         read(tmp_path, table("channel", "A B A B", "0 1 2 3"))
 
 
-def autumn(rows: str) -> str:
-    return "time,t\n" + "".join(f"2025-10-26 {row}\n" for row in rows.split())
+def test_weather_codes_get_a_warning_unless_they_share_a_time(tmp_path: Path) -> None:
+    found, report = read_with_report(tmp_path, table("id", "800 500 800 500", "0 5 10 15"))
+    assert {key: len(rows) for key, rows in found.items()} == {("logger", "t"): 4}
+    assert "warning: column 'id' has '800' and '500'" in "".join(report.notes)
+    for cells, minutes in (("800 500 800 500", "0 0 5 5"), ("800 805 800 805", "0 5 10 15")):
+        with pytest.raises(FileRefused, match="--sensor-column 'id'"):
+            read(tmp_path, table("id", cells, minutes))
+
+
+def autumn(rows: str, names: str = "t") -> str:
+    return f"time,{names}\n" + "".join(f"2025-10-26 {row}\n" for row in rows.split())
 
 
 @pytest.mark.parametrize("block_characters", [1, 1 << 20])
@@ -111,6 +120,37 @@ def test_a_copy_of_a_row_is_no_second_pass(tmp_path: Path, rows: str, times: str
     assert [
         time[11:16] for time, _ in read(tmp_path, autumn(rows), zone=ROME)["logger", "t"]
     ] == times.split()
+
+
+@pytest.mark.parametrize("block_characters", [1, 1 << 20])
+@pytest.mark.parametrize(
+    ("rows", "t", "h"),
+    [
+        ("02:00,1, 02:00,,2 02:30,1, 02:30,,2 03:00,1,", "00:00 00:30 02:00", "00:00 00:30"),
+        ("01:50,1, 02:00,1, 02:00,,2 02:10,1,", "23:50 00:00 00:10", "00:00"),
+        ("02:00,1, 02:00,3, 02:00,,2 02:00,,4 02:30,,2", "00:00 01:00", "00:00 00:30 01:00"),
+        ("01:30,1,2 02:00,, 02:00,3,4 02:30,1,2 02:30,3,", "23:30 00:30 01:00 01:30", "23:30 00:30 01:00"),
+    ],
+    ids=["begins in the hour", "one time has two rows", "both passes", "gaps"],
+)
+def test_rows_that_fill_different_columns_are_no_two_passes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rows: str, t: str, h: str, block_characters: int
+) -> None:
+    monkeypatch.setattr(blocks, "block_characters", lambda _: block_characters)
+    found = read(tmp_path, autumn(rows, "t,h"), zone=ROME)
+    assert [[time[11:16] for time, _ in found["logger", name]] for name in "th"] == [t.split(), h.split()]
+
+
+def test_hourly_rows_with_gaps_are_two_passes_with_a_note(tmp_path: Path) -> None:
+    found, report = read_with_report(tmp_path, autumn("01:00,1,2 02:00,1, 02:00,,2", "t,h"), zone=ROME)
+    assert found["logger", "h"][-1] == ("2025-10-26 01:00:00", 2)
+    assert "taken in their order" in "".join(report.notes)
+
+
+def test_hourly_rows_of_one_column_each_keep_both_passes(tmp_path: Path) -> None:
+    found = read(tmp_path, autumn("01:00,1, 01:00,,1 02:00,2, 02:00,,2 02:00,3, 02:00,,3", "t,h"), zone=ROME)
+    assert found["logger", "h"] == found["logger", "t"]
+    assert [value for _, value in found["logger", "h"]] == [1, 2, 3]
 
 
 @pytest.mark.parametrize("name", ["Unit", "Jednotka"])
@@ -190,7 +230,7 @@ def test_a_change_to_a_similar_or_unknown_unit_is_refused(tmp_path: Path, first:
         read(tmp_path, f"time,t,Einheit\n2026-01-04,1,{first}\n{TEN},2,{second}\n")
 
 
-@pytest.mark.parametrize("row", [",14 days,3", ",24h,°C", ",10:10,"])
+@pytest.mark.parametrize("row", [",14 days,3", ",2,3", ",24h,°C", ",10:10,"])
 def test_a_row_without_a_date_may_be_no_reading(tmp_path: Path, row: str) -> None:
     assert read(tmp_path, f"Date,Time,t\n2026-01-05,10:00,1\n{row}\n") == {("logger", "t"): [(TEN, 1)]}
 
@@ -200,6 +240,14 @@ def test_a_time_of_day_without_its_date_is_refused(tmp_path: Path) -> None:
     with pytest.raises(FileRefused, match="line 3: the row has the time of day '10:10' and no date"):
         read(tmp_path, content)
     assert read(tmp_path, content, skips_bad_cells=True) == {("logger", "t"): [(TEN, 1)]}
+
+
+def test_a_number_without_a_date_is_refused_only_if_it_may_be_an_hour(tmp_path: Path) -> None:
+    with pytest.raises(FileRefused, match="line 3: the row has the time of day '25' and no date"):
+        read(tmp_path, "day,hour,t\n2026-01-05,10,1\n,25,2\n", time_column="day+hour")
+    found, report = read_with_report(tmp_path, "day,hour,t\n2026-01-05,10,1\n,26,2\n", time_column="day+hour")
+    assert found == {("logger", "t"): [(TEN, 1)]}
+    assert "1 rows have numbers and no time" in "".join(report.notes)
 
 
 def test_numbers_without_a_time_are_named(tmp_path: Path) -> None:

@@ -80,6 +80,10 @@ class Block:
         """Return the cells of one row."""
         return [column.cells[column.rows[index]] for column in self.columns]
 
+    def filled(self, index: int) -> frozenset[int]:
+        """Return the columns in which a row is not empty."""
+        return frozenset(place for place, cell in enumerate(self.row(index)) if cell.strip())
+
 
 def read_blocks(text: OpenText, *, separator: str, width: int, skipped_lines: int) -> Iterator[Block]:
     """Yield the rows after the skipped lines, each with `width` cells.

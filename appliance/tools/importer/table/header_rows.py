@@ -18,6 +18,9 @@ _TIME_WORDS_TEXT: Final = """
 TIME_WORDS: Final = frozenset(_TIME_WORDS_TEXT.split())
 """Words in column names that mark a column of times."""
 
+_ALSO_TITLES: Final = frozenset(("created", "updated", "changed", "recorded", "measured"))
+"""Words of times that may as well describe the whole file, as in `Date created`."""
+
 _WORDS: Final = re.compile(r"[^\W\d_]+")
 _CAMEL: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 _DATE_FORMAT: Final = re.compile(r"yyyy|mm[-./]yy", re.IGNORECASE)
@@ -67,7 +70,7 @@ def is_header_of_units(row: Sequence[str], units: Sequence[str]) -> bool:
     """Return whether a row names all columns of the row of units below it, also the first. Else it is a title."""
     words = words_of(row[0])
     if words and words <= TIME_WORDS:
-        return True
+        return not (words & _ALSO_TITLES and names_time(units[0]))
     is_full = bool(words) and sum(map(bool, row)) >= sum(map(bool, units))
     return is_full and _is_date_format(units[0])
 

@@ -35,6 +35,11 @@ _NAMES_DEVICES: Final = re.compile(
 _ALSO_READINGS: Final = frozenset(("channel", "kanal", "model"))
 """Names that the readings of one device may have too, such as those of a radio that changes its channel."""
 
+_WEATHER_CODE: Final = re.compile(
+    r"2[013][0-2]|221|3[01][0-2]|31[34]|321|50[0-4]|511|52[0-2]|531|6[02][0-2]|61[12356]|7[0-8]1|762|80[0-4]"
+)
+"""The conditions of the weather, as OpenWeatherMap writes them into a column `id`."""
+
 _MEASURED: Final = re.compile(r"-?\d{1,6}[.,]0*[1-9]\d*")
 _NO_LETTERS: Final = re.compile(r"[\W_]")
 
@@ -166,6 +171,10 @@ class _DeviceColumn:
         """Return whether decimals are readings. Below a name such as `SensorId`, they are not."""
         return not self.name.casefold()[1:].endswith("id")
 
+    def has_weather_codes(self) -> bool:
+        """Return whether the name and all cells fit the conditions of the weather."""
+        return self.name.casefold() == "id" and all(_WEATHER_CODE.fullmatch(cell) for _, cell in self.spans)
+
     def overlap(self) -> str:
         """Describe two values that were in use at the same time. Return an empty text if there are none."""
         numbers_rows = self.counting_steps > COUNTER_SHARE * self.step_count
@@ -233,7 +242,7 @@ class DeviceGuard:
         for column in self._columns.values():
             if evidence := column.overlap():
                 refusal = _may_name_sensors(column.name, evidence)
-                if not column.is_doubtful:
+                if not column.is_doubtful and not column.has_weather_codes():
                     raise refusal
                 warnings.append(f"warning: {refusal}")
         return warnings

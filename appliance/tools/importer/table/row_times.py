@@ -74,7 +74,7 @@ class RowTimes:
             times[rows] = self._add_hours(times[rows], rows, block)
         elif len(rows):
             self._check_not_skipped(times[rows], rows, block)
-            times[rows] = self._clock.to_utc(times[rows], sources[rows])
+            times[rows] = self._clock.to_utc(times[rows], sources[rows], lambda row: block.filled(rows[row]))
         return times, is_good[cells.rows]
 
     def note(self) -> str:

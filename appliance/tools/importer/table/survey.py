@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Final
 
 from appliance.tools.importer.cells import shapes_of
 from appliance.tools.importer.numbers import Kind, value_shape
@@ -17,6 +18,9 @@ from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
 from appliance.tools.importer.table.written_times import is_clock, time_shape
+
+DAY_HOURS_MAX: Final = 25
+"""The hours of the day on which clocks are put back."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +49,9 @@ class Survey:
         self._time_columns: tuple[int, ...] = ()
         self._untimed_count = 0
         self._first_untimed_line = 0
+        self._undated_hour: tuple[int, str] | None = None
+        """The line and the cell of the first row without a date whose number may be an hour, or else a total."""
+
         self._dates = DateEvidence(now_unix_nano)
 
     def only_readings(self, block: Block, *, is_unfinished: bool) -> Block:
@@ -92,6 +99,9 @@ class Survey:
     def plan(self) -> TablePlan:
         """Return how to read the table. Raise FileRefused if there is no way, or more than one."""
         names = self._layout.names
+        clocks = self._stats.columns[self._time_columns[-1]].shapes
+        if self._undated_hour and any(shape.strip().isdecimal() for shape in clocks):
+            raise _no_date(*self._undated_hour)
         order, note = (self._options.dates, "") if self._options.dates else self._dates.decide()
         times = plan_times(self._layout, self._stats, self._time_columns, order, self._options)
         if self._layout.sensors:
@@ -123,11 +133,11 @@ class Survey:
         if not any(value_shape(shape.strip()).kind is Kind.NUMBER for shape in shapes_of(block.row(index))):
             return
         clock = block.cell(index, self._time_columns[-1]).strip()
-        if (clock.isdecimal() or is_clock(shapes_of([clock])[0])) and not self._options.skips_bad_cells:
-            raise Unreadable(
-                f"line {block.lines[index]}: the row has the time of day {quoted(clock)} and no date: fill in the "
-                "dates, or leave such rows out with --skip-bad"
-            )
+        if not self._options.skips_bad_cells:
+            if is_clock(shapes_of([clock])[0]):
+                raise _no_date(block.lines[index], clock)
+            if len(clock) <= 2 and clock.isdecimal() and int(clock) <= DAY_HOURS_MAX:
+                self._undated_hour = self._undated_hour or (block.lines[index], clock)
         self._untimed_count += 1
         self._first_untimed_line = self._first_untimed_line or block.lines[index]
 
@@ -141,3 +151,10 @@ class Survey:
             if names_time(name) or (chosen and name.casefold() == chosen)
         )
         return TableStats([ColumnStats() for _ in names], may_be_times, self._now_unix_nano)
+
+
+def _no_date(line: int, clock: str) -> Unreadable:
+    return Unreadable(
+        f"line {line}: the row has the time of day {quoted(clock)} and no date: fill in the dates, or leave such "
+        "rows out with --skip-bad"
+    )

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final
@@ -87,6 +88,9 @@ class _Wall:
     is_paired: bool = False
     """Whether this row is in the other pass only because it has the time of the row before it."""
 
+    filled: frozenset[int] = frozenset()
+    """The columns that the rows with this time fill, if the clock shows it twice."""
+
 
 @dataclass
 class WallClock:
@@ -112,10 +116,13 @@ class WallClock:
         """Return the offset that the zone had before it skipped this local time, such as `+01:00`."""
         return offset_text(self._pair(skipped_ns // GRID_NS)[0] // SECOND_NS)
 
-    def to_utc(self, wall: NDArray[np.int64], sources: NDArray[np.intp]) -> NDArray[np.int64]:
+    def to_utc(
+        self, wall: NDArray[np.int64], sources: NDArray[np.intp], filled_in: Callable[[int], frozenset[int]]
+    ) -> NDArray[np.int64]:
         """Return the times since the epoch. The rows must follow those of the previous call.
 
         `sources` holds a number for each row. Rows with the same number are in ascending or descending order of time.
+        `filled_in` returns the columns that the row at a place fills.
         """
         first, second = self._offsets_of(wall)
         is_repeated = first > second
@@ -124,7 +131,8 @@ class WallClock:
                 self._keep_last(wall, sources)
             return wall - first
         unsorted = _unsorted_days(sources[is_repeated].tolist(), wall[is_repeated].tolist())
-        rows = zip(sources.tolist(), wall.tolist(), is_repeated.tolist(), strict=True)
+        filled = (filled_in(row) if is_repeated[row] else frozenset() for row in range(len(wall)))
+        rows = zip(sources.tolist(), wall.tolist(), is_repeated.tolist(), filled, strict=True)
         is_second = np.fromiter((self._follow(*row, unsorted) for row in rows), np.bool_, len(wall))
         return wall - np.where(is_second, second, first)
 
@@ -155,12 +163,22 @@ class WallClock:
         for source, index in zip(found.tolist(), indexes.tolist(), strict=True):
             self._last[source] = _Wall(int(wall[len(wall) - 1 - index]))
 
-    def _follow(self, source: int, wall_ns: int, is_repeated: bool, unsorted: set[tuple[int, int]]) -> bool:
+    def _follow(
+        self,
+        source: int,
+        wall_ns: int,
+        is_repeated: bool,
+        filled: frozenset[int],
+        unsorted: set[tuple[int, int]],
+    ) -> bool:
         """Return whether this row is from the second time that the clock shows this local time."""
         last = self._last.get(source)
         step_ns = wall_ns - last.wall_ns if last else 0
         descends = last is not None and last.descends
         has_twins = last is not None and (last.has_twins if is_repeated else step_ns == 0)
+        before = last.filled if last and step_ns == 0 else frozenset()
+        # A sparse file has several rows for one moment. Each fills a column that the others leave empty.
+        is_sparse = bool(filled - before and before - filled)
         is_paired = False
         if not is_repeated:
             is_second = False
@@ -168,10 +186,13 @@ class WallClock:
             # If the previous row is later, the rows go from the newest to the oldest.
             descends = step_ns < 0
             is_second = descends
+        elif is_sparse and (has_twins or abs(last.step_ns) < HOUR_NS):
+            is_second = descends if last.is_paired else last.is_second
         elif step_ns == 0 and abs(last.step_ns) >= HOUR_NS and (source, wall_ns // DAY_NS) not in unsorted:
             # With hourly readings, a repeated time means that the clock went back.
             is_second = not descends
             is_paired = True
+            self.has_paired |= is_sparse
         elif step_ns == 0:
             is_sorted = not has_twins and (source, wall_ns // DAY_NS) not in unsorted
             is_paired = last.is_paired or (is_sorted and last.is_second == descends)
@@ -184,7 +205,7 @@ class WallClock:
             is_second = not descends
         kept_step_ns = step_ns or (last.step_ns if last else 0)
         self._last[source] = _Wall(
-            wall_ns, kept_step_ns, is_repeated, is_second, descends, has_twins, is_paired
+            wall_ns, kept_step_ns, is_repeated, is_second, descends, has_twins, is_paired, before | filled
         )
         return is_second
 
