@@ -28,6 +28,9 @@ LOOK_EVERY_NS: Final = 125 * MILLISECOND_NS
 SETTLE_NS: Final = SECOND_NS
 """The time in which a node hears the claims of all others. It waits so long after a stall or a lack of a majority."""
 
+STAND_IN_AFTER_NS: Final = 2 * SILENCE_NS
+"""The time without a majority after which a node serves that was not named, if there is no shared address."""
+
 DISK_STALL_NS: Final = 10 * SECOND_NS
 """The length of a commit at which the holder asks to be replaced. It can acknowledge nothing meanwhile."""
 
@@ -67,6 +70,10 @@ class ServingKeeper:
         self._held_ns = now_ns
         """When a holder was last known."""
 
+        self._alone_ns = now_ns
+        """Since when this node runs without a majority, and reaches no node that would serve before it."""
+
+        self._is_left_to_serve = False
         self._is_named_in_log: bool | None = None
         self._deleted_ns: int | None = None
         self._proposed: tuple[int, int, int] | None = None
@@ -204,7 +211,9 @@ class ServingKeeper:
             stands_in = now_ns - self._started_ns >= SILENCE_NS and (
                 named.member_id == me or self._was_named_last()
             )
-            duty = Duty(True, named.epoch) if is_named else Duty(stands_in)
+            self._follow_majority(now_ns, named)
+            self._is_left_to_serve &= not is_named
+            duty = Duty(True, named.epoch) if is_named else Duty(stands_in or self._is_left_to_serve)
             self._tell(duty, has_settings_changed=has_changed)
             if settings.needs_serving_node and not is_named and not self._is_leaving:
                 self._name(me, self._boot_count)
@@ -225,6 +234,25 @@ class ServingKeeper:
             self._name(chosen.member_id, chosen.boot_count)
         if request is not None:
             self._setter.request(request, self.address, self._finish)
+
+    def _follow_majority(self, now_ns: int, named: ServingNode) -> None:
+        """Decide whether this node is left to serve, because it has neither a majority nor the named node."""
+        node = self._node
+        has_majority = self._has_majority(now_ns)
+        own = node.members.get(node.me.member_id)
+        is_first = own is not None and not any(
+            member_id == named.member_id or member.number < own.number
+            for member_id, member in node.members.items()
+            if member_id in node.engine.connected_members
+        )
+        if has_majority or not is_first or now_ns - self._looked_ns > SETTLE_NS:
+            self._alone_ns = now_ns
+        self._looked_ns = now_ns
+        if has_majority:
+            # A new leader is about to name itself, and keeps its connections.
+            self._is_left_to_serve &= node.engine.is_leader
+        elif now_ns - self._alone_ns >= STAND_IN_AFTER_NS:
+            self._is_left_to_serve = True
 
     def _was_named_last(self) -> bool:
         """Return whether the uncommitted log names this node, as long as it has heard no leader since its start."""
@@ -250,7 +278,8 @@ class ServingKeeper:
             self._naming = Naming()
             self._heard.clear()
             self._own = None
-            self._held_ns = self._looked_ns = now_ns
+            self._is_left_to_serve = False
+            self._held_ns = self._looked_ns = self._alone_ns = now_ns
             self._settled_ns = now_ns + SETTLE_NS
 
     def _view(self, now_ns: int, named: ServingNode, *, is_named: bool) -> View:

@@ -67,6 +67,45 @@ def test_a_named_node_serves_without_a_majority_and_stands_in_after_a_restart() 
     assert leader.keeper.duty == Duty(True, 0)
 
 
+@pytest.mark.parametrize(("size", "is_leader_left"), [(3, False), (5, False), (5, True)])
+def test_without_an_address_one_node_of_a_minority_serves(size: int, is_leader_left: bool) -> None:
+    world = World(size)
+    world.log.append(BROKER_ON)
+    world.run(2)
+    assert world.leader is not None
+    machines = [world.leader, *others_of(world, world.leader)]
+    left = machines[: size // 2] if is_leader_left else machines[-(size // 2) :]
+    for machine in machines:
+        if machine not in left:
+            machine.cut_power()
+    world.run(8)
+    assert [one for one in left if one.keeper.duty.is_serving] == left[:1]
+    for machine in machines:
+        if machine not in left:
+            machine.start()
+    world.run(3)
+    assert [one for one in machines if one.keeper.duty.is_serving] == [world.leader]
+
+
+def test_without_an_address_a_follower_stands_in_only_while_it_runs_and_is_cut_off() -> None:
+    world = World(3)
+    world.log.append(BROKER_ON)
+    world.run(2)
+    assert world.leader is not None
+    follower = others_of(world, world.leader)[0]
+    follower.is_hanging = True
+    follower.segment = 1
+    world.run(20)
+    follower.is_hanging = False
+    world.run(2)
+    assert follower.keeper.duty == Duty()
+    world.run(4)
+    assert follower.keeper.duty == Duty(True, 0)
+    follower.segment = 0
+    world.run(0.5)
+    assert follower.keeper.duty == Duty()
+
+
 def test_listeners_hear_of_each_change_before_the_address_is_set() -> None:
     world = World(1)
     [only] = world.machines

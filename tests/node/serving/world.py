@@ -112,6 +112,13 @@ class Machine:
     def has_committed_in_term(self) -> bool:
         return self.world.leader is self
 
+    is_leader = has_committed_in_term
+
+    @property
+    def connected_members(self) -> frozenset[MemberId]:
+        others = [one for one in self.world.machines if one is not self]
+        return frozenset(one.me.member_id for one in others if one.is_awake and self.reaches(one))
+
     @property
     def term(self) -> int:
         return self.world.term
