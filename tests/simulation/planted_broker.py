@@ -9,9 +9,8 @@ from appliance.ingest.spool import placement
 from appliance.ingest.spool.spool import Spool, SpoolContents
 from appliance.mqtt.broker.commits.overlay import RetainedOverlay
 from appliance.mqtt.broker.commits.spooling import SpoolingCommitter
+from appliance.mqtt.broker.sessions import receiver
 from appliance.mqtt.broker.sessions.commit_queue import CommitQueue
-from appliance.mqtt.broker.sessions.receiver import PublishReceiver
-from appliance.mqtt.broker.sessions.registry import SessionRegistry
 from appliance.mqtt.broker.sessions.router import Router
 from appliance.state.broker.sessions import SessionTable
 from appliance.state.broker.stamps import RetainedStamps, Stamp
@@ -71,16 +70,12 @@ def repeated_value_not_stamped(patch: Patch) -> None:
     mutate(patch, SpoolingCommitter, "look", "self._stand_in_stamp = self._stamp", "pass")
 
 
-def repeated_message_gets_a_volatile_id(patch: Patch) -> None:
-    mutate(patch, SessionRegistry, "hold_id", "is_first_try and ", "")
+def stale_id_hides_a_message(patch: Patch) -> None:
+    patch.setattr(receiver, "_digest_of", lambda _: 1)
 
 
-def volatile_ids_outlive_their_connection(patch: Patch) -> None:
-    mutate(patch, PublishReceiver, "__init__", "session.volatile_ids.clear()", "pass")
-
-
-def stale_id_answered_alone(patch: Patch) -> None:
-    mutate(patch, PublishReceiver, "publish", "ItemKind.PACKET_ID if session.number else ", "")
+def ids_without_digests(patch: Patch) -> None:
+    patch.setattr(receiver, "_digest_of", lambda _: 0)
 
 
 def spool_replaces_the_successors_retained(patch: Patch) -> None:

@@ -83,7 +83,7 @@ class House:
         self.wait(wait_ms)
 
     def stand_in(self) -> Period:
-        """Cut a follower off and restart it, while `first` goes on in its epoch. It needs a shared address."""
+        """Cut a follower off and restart it, while `first` goes on in its epoch."""
         machine = next(each for each in self.others if process_of(each).core.role is not Role.LEADER)
         isolate(self.world, machine)
         machine.crash()
@@ -267,7 +267,7 @@ def require_meter_stored(it: House, last: Sent | None) -> None:
 
 
 def qos_2_is_repeated_to_a_lone_node() -> None:
-    """The named node holds the packet id. The lone one must not let the meter use that id again."""
+    """The named node holds the packet id. The lone one completes the message, and the meter uses that id again."""
     with house(acknowledges_alone=True, has_address=True) as it:
         it.connect(it.named(), it.meter, wait_ms=600)
         alone = it.stand_in()
@@ -278,7 +278,7 @@ def qos_2_is_repeated_to_a_lone_node() -> None:
 
 
 def qos_2_returns_to_the_lone_node_that_had_it_first() -> None:
-    """The named node misses the PUBREL. The lone one must not answer it from what it knew before."""
+    """The named node misses the PUBREL, which the lone one answers."""
     with house(acknowledges_alone=True, has_address=True) as it:
         it.connect(it.named(), it.meter, wait_ms=600)
         alone = it.stand_in()
@@ -304,6 +304,43 @@ def lone_node_holds_a_packet_id_that_was_released() -> None:
         require_meter_stored(it, it.meter.publish())
 
 
+def complete_qos_2_as_the_majority_goes(it: House) -> None:
+    it.connect(it.named(), it.meter, wait_ms=600)
+    for machine in it.others:
+        machine.crash()
+    while it.meter.publish():
+        it.wait(50)
+    it.wait(4_000)
+    require(not it.meter.is_busy, "broker_progress", "the lone node does not complete the meter's messages")
+
+
+def qos_2_is_under_way_when_the_majority_goes() -> None:
+    """The last entry holds a packet id. It is committed after a restart, which has lost the release."""
+    with house(acknowledges_alone=True) as it:
+        complete_qos_2_as_the_majority_goes(it)
+        it.first.crash()
+        it.meter.closed()
+        it.world.restart(it.first)
+        it.world.restart(it.others[0])
+        it.connect(it.named(), it.meter, wait_ms=600)
+        assert it.named().process.core.state.broker.sessions.held_ids.sizes
+        require_meter_stored(it, it.meter.publish())
+
+
+def qos_2_is_under_way_when_the_last_node_restarts() -> None:
+    with house(acknowledges_alone=True) as it:
+        it.connect(it.named(), it.meter, wait_ms=600)
+        send_unanswered(it)
+        it.retain(it.named(), 0)
+        for machine in it.world.machines:
+            machine.crash()
+        it.world.restart(it.first)
+        it.connect(it.period(), it.meter, wait_ms=600)
+        require(
+            not it.meter.is_busy, "broker_progress", "the lone node does not complete the meter's message"
+        )
+
+
 PLANTED: dict[Callable[[], None], dict[planted.Plant, str]] = {
     cable_is_pulled: {
         planted.wills_of_a_replaced_node: "broker_will",
@@ -321,11 +358,14 @@ PLANTED: dict[Callable[[], None], dict[planted.Plant, str]] = {
         planted.never_alone: "broker_progress",
     },
     lamp_repeats_its_value_after_a_split: {planted.repeated_value_not_stamped: "broker_retained"},
-    qos_2_is_repeated_to_a_lone_node: {planted.repeated_message_gets_a_volatile_id: "broker_stored"},
-    qos_2_returns_to_the_lone_node_that_had_it_first: {
-        planted.volatile_ids_outlive_their_connection: "broker_stored"
+    qos_2_is_repeated_to_a_lone_node: {planted.stale_id_hides_a_message: "broker_stored"},
+    qos_2_returns_to_the_lone_node_that_had_it_first: {planted.stale_id_hides_a_message: "broker_stored"},
+    lone_node_holds_a_packet_id_that_was_released: {planted.stale_id_hides_a_message: "broker_stored"},
+    qos_2_is_under_way_when_the_majority_goes: {
+        planted.stale_id_hides_a_message: "broker_stored",
+        planted.ids_without_digests: "broker_progress",
     },
-    lone_node_holds_a_packet_id_that_was_released: {planted.stale_id_answered_alone: "broker_stored"},
+    qos_2_is_under_way_when_the_last_node_restarts: {planted.ids_without_digests: "broker_progress"},
 }
 
 

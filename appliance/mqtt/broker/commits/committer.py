@@ -142,6 +142,11 @@ class Committer:
         return self._majority_ticket
 
     @property
+    def may_acknowledge_alone(self) -> bool:
+        """Whether the owner lets a node without a majority acknowledge."""
+        return self._state().settings.broker.acknowledges_alone
+
+    @property
     def acknowledges_alone(self) -> bool:
         """Whether tickets are confirmed although the changes of sessions stay in memory: see spooling.py."""
         return False

@@ -245,11 +245,7 @@ class SpoolingCommitter(Committer):
             or core.state.feature_level < features.SPOOL
         ):
             return Majority.PRESENT
-        return (
-            Majority.LOST_AND_ACKNOWLEDGING
-            if core.state.settings.broker.acknowledges_alone
-            else Majority.LOST
-        )
+        return Majority.LOST_AND_ACKNOWLEDGING if self.may_acknowledge_alone else Majority.LOST
 
     def _is_for_spool(self, kind: ItemKind) -> bool:
         """Return whether the spool takes an item. One with QoS 2 that its client sends again would count twice."""

@@ -293,7 +293,8 @@ def restore(
             case "subscribe":
                 _subscribe(parts, sessions[change.subscribe.session], change.subscribe)
             case "hold_id":
-                parts.registry.hold_id(sessions[change.hold_id.session], change.hold_id.packet_id)
+                held = change.hold_id
+                parts.registry.restore_id(sessions[held.session], held.packet_id, held.digest)
             case "enqueue":
                 _enqueue(parts, sessions, change.enqueue)
             case "set_will":

@@ -89,6 +89,10 @@ class CommitQueue:
         return self._committer.is_spool_full or (self._is_stalled and self._committer.is_full)
 
     @property
+    def may_acknowledge_alone(self) -> bool:
+        return self._committer.may_acknowledge_alone
+
+    @property
     def acknowledges_alone(self) -> bool:
         return self._committer.acknowledges_alone
 

@@ -6,6 +6,7 @@ After one that cannot be sent, none is: the connection ends when the broker can 
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -34,8 +35,8 @@ class LimitReached(PacketError):
 
 class PublishReceiver:
     __slots__ = (
-        "_aliases", "_answer", "_is_withholding", "_parts", "_session", "_unanswered_count",
-        "_version", "alias_bytes", "replay",
+        "_aliases", "_answer", "_first_new_id", "_is_withholding", "_parts", "_session", "_unanswered_count",
+        "_unrepeated_ids", "_version", "alias_bytes", "replay",
     )  # fmt: skip
 
     def __init__(
@@ -53,8 +54,10 @@ class PublishReceiver:
         self._unanswered_count = 0
         self._is_withholding = False
         self.alias_bytes = 0
-        # Between two connections, the client may have sent their messages to a node that has stored the ids.
-        session.volatile_ids.clear()
+        self._unrepeated_ids = {packet_id for packet_id, digest in session.held_ids.items() if digest}
+        """The ids from before this connection that a lone node may have completed, until the client sends them."""
+
+        self._first_new_id = 0
         self.replay = BridgeReplay(connect, parts.retained, parts.clock)
 
     @property
@@ -74,9 +77,8 @@ class PublishReceiver:
             message.limited_user = session.rights.user
         parts.counts.received += 1
         is_new = not (packet.retain and self.replay.repeats(message))
-        if qos == 2 and packet.packet_id in session.held_ids:
-            # A stored id may be stale. Only a commit proves that this is a repeat, and not a new message.
-            kind = ItemKind.PACKET_ID if session.number else ItemKind.AT_LEAST_ONCE
+        if qos == 2 and self._is_repeat(packet.packet_id, message):
+            kind = self._kind_of_step(packet.packet_id)
             self._answer_when_durable(encode.pubrec(self._version, packet.packet_id), kind=kind)
         elif not session.rights.may_publish(topic):
             self._refuse(packet, topic, Refusal.NOT_AUTHORIZED, ReasonCode.NOT_AUTHORIZED)
@@ -93,26 +95,48 @@ class PublishReceiver:
                 parts.router.route(message, session, has_readings=False)
         else:
             self._unanswered_count += 1
-            changes = (
-                parts.registry.hold_id(session, packet.packet_id, is_first_try=not packet.dup)
-                if qos == 2
-                else ()
-            )
+            changes = self._hold(packet.packet_id, message) if qos == 2 else ()
             on_durable = partial(self._acknowledge, qos, packet.packet_id)
             parts.router.route(message, session, changes=changes, has_readings=is_new, on_durable=on_durable)
 
     def release(self, packet_id: int) -> None:
         """Take a PUBREL."""
-        changes = self._parts.registry.release_id(self._session, packet_id)
+        session, kind = self._session, self._kind_of_step(packet_id)
+        is_stored = session.number and packet_id not in session.volatile_ids
+        self._unrepeated_ids.discard(packet_id)
+        # A client repeats its unfinished messages before it sends a new one. So it has completed the others.
+        while packet_id == self._first_new_id and self._unrepeated_ids:
+            self._drop_stale(self._unrepeated_ids.pop())
+        changes = self._parts.registry.release_id(session, packet_id)
         pubcomp = encode.pubcomp(self._version, packet_id)
-        if packet_id in self._session.volatile_ids:
-            self._session.volatile_ids.remove(packet_id)
-            self._answer_in_order(pubcomp)
-        elif self._session.number:
-            # The client may use the id again after PUBCOMP. A node that still held it would drop that message.
-            self._answer_when_durable(pubcomp, *changes, kind=ItemKind.PACKET_ID)
+        if is_stored:
+            # The client may use the id again after PUBCOMP. A node that still held it might drop that message.
+            self._answer_when_durable(pubcomp, *changes, kind=kind)
         else:
             self._answer_in_order(pubcomp)
+
+    def _is_repeat(self, packet_id: int, message: Publication) -> bool:
+        """Return whether a message with QoS 2 was taken before. Drop its id if that is held for another message."""
+        self._unrepeated_ids.discard(packet_id)
+        digest = self._session.held_ids.get(packet_id)
+        if digest and digest != _digest_of(message):
+            self._drop_stale(packet_id)
+        return packet_id in self._session.held_ids
+
+    def _hold(self, packet_id: int, message: Publication) -> list[BrokerChange]:
+        self._first_new_id = self._first_new_id or packet_id
+        has_digest = self._session.number and self._parts.commits.may_acknowledge_alone
+        return self._parts.registry.hold_id(
+            self._session, packet_id, _digest_of(message) if has_digest else 0
+        )
+
+    def _drop_stale(self, packet_id: int) -> None:
+        self._parts.commits.add(*self._parts.registry.release_id(self._session, packet_id))
+
+    def _kind_of_step(self, packet_id: int) -> ItemKind:
+        """Return the kind of a repeat or a release. Without a digest, only a commit proves that an id is not stale."""
+        needs_majority = self._session.number and self._session.held_ids.get(packet_id) == 0
+        return ItemKind.PACKET_ID if needs_majority else ItemKind.AT_LEAST_ONCE
 
     def _topic_of(self, packet: Publish) -> str:
         alias = packet.topic_alias
@@ -161,3 +185,7 @@ class PublishReceiver:
     def _send_awaited(self, packet: bytes) -> None:
         self._unanswered_count -= 1
         self._answer(packet)
+
+
+def _digest_of(message: Publication) -> int:
+    return zlib.crc32(message.payload, zlib.crc32(message.topic.encode())) or 1

@@ -127,25 +127,29 @@ class SessionRegistry:
     def can_hold_id(self) -> bool:
         return self._held_count < self._bounds.held_ids_max
 
-    def hold_id(
-        self, session: ClientSession, packet_id: int, *, is_first_try: bool = False
-    ) -> list[BrokerChange]:
-        """Note a new message with QoS 2 from a client. Return the change, if the session is persistent."""
-        session.held_ids.add(packet_id)
+    def restore_id(self, session: ClientSession, packet_id: int, digest: int) -> None:
+        session.held_ids[packet_id] = digest
         self._held_count += 1
+
+    def hold_id(self, session: ClientSession, packet_id: int, digest: int) -> list[BrokerChange]:
+        """Note a new message with QoS 2 from a client. Return the change, if the session is persistent."""
+        self.restore_id(session, packet_id, digest)
         if not session.number:
             return []
-        if is_first_try and self._commits.acknowledges_alone:
+        if self._commits.acknowledges_alone:
             session.volatile_ids.add(packet_id)
             return []
-        return [BrokerChange(hold_id=MqttPacketId(session=session.number, packet_id=packet_id))]
+        return [
+            BrokerChange(hold_id=MqttPacketId(session=session.number, packet_id=packet_id, digest=digest))
+        ]
 
     def release_id(self, session: ClientSession, packet_id: int) -> list[BrokerChange]:
         if packet_id not in session.held_ids:
             return []
-        session.held_ids.remove(packet_id)
+        del session.held_ids[packet_id]
         self._held_count -= 1
         if not session.number or packet_id in session.volatile_ids:
+            session.volatile_ids.discard(packet_id)
             return []
         return [BrokerChange(release_id=MqttPacketId(session=session.number, packet_id=packet_id))]
 

@@ -131,10 +131,10 @@ class ClientSession:
 
         self.volatile_bytes = 0
         self.volatile_ids: set[int] = set()
-        """The packet ids of this connection that were taken alone, at their first try. No other node has them."""
+        """The packet ids that were taken alone, and are not stored."""
 
-        self.held_ids: set[int] = set()
-        """The packet ids of the client's messages with QoS 2 that wait for their PUBREL."""
+        self.held_ids: dict[int, int] = {}
+        """The packet ids of the client's messages with QoS 2 that wait for their PUBREL, each with a digest or 0."""
 
 
 class NumberCounter:

@@ -13,8 +13,10 @@ from appliance.mqtt.broker.sessions.broker import Broker
 from appliance.mqtt.broker.sessions.counts import Refusal
 from appliance.mqtt.message import Publication
 from appliance.state.operations import raise_feature_level
+from appliance.state.settings.operations import set_broker
+from appliance.state.settings.values import BrokerSwitches
 from tests.ingest.spool.memory import memory_spool
-from tests.mqtt.broker.sessions.rig import Rig
+from tests.mqtt.broker.sessions.rig import PUBREL, Rig, acknowledgement
 from tests.state.broker import changes as c
 from tests.state.broker.test_stamps import merge
 
@@ -57,3 +59,21 @@ def test_the_queue_of_an_absent_client_does_not_fill_a_lone_node(monkeypatch: py
         rig.run()
     assert not rig.committer.is_full
     assert rig.counts.refusals[Refusal.QUEUE_ALONE] == 30 - rig.broker.figures().queued_messages < 30
+
+
+def test_a_packet_id_that_was_completed_elsewhere_ends_with_the_first_new_message() -> None:
+    rig = Rig()
+    rig.node.apply(raise_feature_level(features.SPOOL))
+    rig.node.apply(set_broker(BrokerSwitches(is_on=True, acknowledges_alone=True)))
+    meter = rig.connect("meter", expiry_s=60)
+    for packet_id in (1, 2):
+        meter.publish("t", b"7", qos=2, packet_id=packet_id)
+    rig.move()
+    meter = rig.connect("meter", expiry_s=60)
+    for packet_id in (2, 3):
+        meter.publish("t", b"7", qos=2, packet_id=packet_id)
+    meter.send(acknowledgement(PUBREL, 3))
+    assert (rig.reading_count, len(rig.stored.sessions.held_ids)) == (3, 1)
+    for packet_id in (1, 2):
+        meter.publish("t", b"7", qos=2, packet_id=packet_id)
+    assert rig.reading_count == 4
