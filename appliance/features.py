@@ -104,7 +104,7 @@ DISCOVERY_PREFIX: Final = 12
 """The settings may name another prefix of discovery topics."""
 
 SILENT_DEVICES: Final = 12
-"""A silence is judged by device, and availability and wills are no signs of life: see state/alarms/availability.py."""
+"""A silence is judged by device, and `offline` and wills are no signs of life: see state/alarms/availability.py."""
 
 EDITED_ALARMS: Final = 12
 """An alarm that is replaced keeps its mute. One that is replaced or deleted while it rings ends at MQTT targets."""

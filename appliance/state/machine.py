@@ -488,8 +488,6 @@ class StateMachine(StateReads):
             self._tables.series.present.adopt_stored()
         if level_before < features.SERIES_FEEDS <= level and self._tables.series.count:
             self._tables.descriptions.feeds.begin(self._tables.series.next_ref)
-        if level_before < features.SILENT_DEVICES <= level:
-            self._tables.alarms.drop_availability(self._now)
         return self._took_effect()
 
     def _delete_readings(self, operation: command_pb2.Operation) -> OperationResult:

@@ -52,7 +52,7 @@ FLICKER = ZoneOffsets(
 SIESTA = replace(
     SPIKE, name="siesta", limit=LIMIT, until=LIMIT, quiet=QuietHours(11 * 60, 13 * 60, FLICKER.key)
 )
-AVAILABILITY = "online"
+AVAILABILITY = "LWT"
 PRODUCER = "household"
 TOKENS = ("old", "new")
 """The tokens of the sensor. It repeats some writes with the other one."""
@@ -214,9 +214,7 @@ class Household:
         if self._phase != "silent" and not self.is_resting:
             self._write_readings()
         elif not self.is_resting:
-            write = Write(
-                [Reading(SENSOR, AVAILABILITY, EPOCH_NS + now_ns, 2 * 10**9 + 100 * self._sequence)]
-            )
+            write = Write([Reading(SENSOR, AVAILABILITY, EPOCH_NS + now_ns, 0)])
             self._number(write, 2 * 10**9)
             self._submit(write, lambda _: None, level=features.SILENT_DEVICES)
         self._schedule.after(self._rng.randint(50, 250) * MILLISECOND_NS, self._write)

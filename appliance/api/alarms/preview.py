@@ -19,6 +19,7 @@ from appliance.node.alarms.blind_spots import BlindSpots, is_placeholder
 from appliance.node.alarms.wording import Wordings
 from appliance.node.reads.scan import capture
 from appliance.node.standby import AnyNode
+from appliance.state.alarms.availability import is_announcement
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.spec import QuerySpec
@@ -259,14 +260,14 @@ async def preview_of(node: AnyNode, rule: Rule) -> RulePreview:
     The sensor that has the name of a device, like `tele/plug`, may only say that it is online. Its silence then means
     the sensors below it.
     """
-    numbers, texts, has_others = await _series_of(node, rule)
+    numbers, texts = await _series_of(node, rule)
     note = ""
-    if rule.names_one_sensor and rule.metric == "*" and has_others and not numbers:
+    if rule.names_one_sensor and rule.metric == "*" and _are_announcements(node, rule, numbers):
         below = replace(rule, sensor=f"{rule.sensor}/*")
-        numbers, _, _ = await _series_of(node, below)
-        note = f"{rule.sensor} only says whether it is online, which is no sign of life"
-        if numbers:
+        note = f"{rule.sensor} only says whether it is online, and not regularly"
+        if measured := (await _series_of(node, below))[0]:
             rule = below
+            numbers = measured
             note += f": the alarm watches '{below.sensor}/*'"
     preview = RulePreview(node, rule, numbers, texts, note)
     if rule.is_on_text:
@@ -275,21 +276,21 @@ async def preview_of(node: AnyNode, rule: Rule) -> RulePreview:
     return preview
 
 
-async def _series_of(node: AnyNode, rule: Rule) -> tuple[list[Names], list[Names], bool]:
-    """Return the series of numbers and of text that a rule means, and whether it leaves out some for availability."""
+def _are_announcements(node: AnyNode, rule: Rule, numbers: list[Names]) -> bool:
+    found = (node.state.find_series(*names) for names in numbers)
+    return bool(numbers) and all(series and is_announcement(series, rule.for_ns) for series in found)
+
+
+async def _series_of(node: AnyNode, rule: Rule) -> tuple[list[Names], list[Names]]:
+    """Return the series of numbers and of text that a rule means."""
     numbers: list[Names] = []
     texts: list[Names] = []
-    has_others = False
     with await node.reserve_listing(rule.sensor, rule.metric) as reservation:
         found = node.state.begin_series(rule.sensor, rule.metric, include_text=rule.is_on_text)
         await capture(found)
         reservation.keep(found.taken_count)
         async for series in in_turns(found.results(), NAMES_AT_ONCE):
-            if not series.reading_count or not rule.means_metric(series.metric):
-                continue
-            if node.state.alarms.means(rule, series.sensor, series.metric):
+            if series.reading_count and rule.means_metric(series.metric):
                 is_text = series.value_type is ValueType.TEXT
                 (texts if is_text else numbers).append((series.sensor, series.metric))
-            else:
-                has_others = True
-    return numbers, texts, has_others
+    return numbers, texts

@@ -100,7 +100,7 @@ class AlarmKeeper:
         undecided: set[AlarmInstance] = set()
         if silences and state.feature_level >= features.SILENT_DEVICES:
             if self._devices.knows(state, silences, elapsed_ns):
-                held |= set(silences) - self._devices.speakers(state, silences)
+                held |= set(silences) - self._devices.last_heard_by_device(state, silences, wall_ns)
             else:
                 undecided = set(silences)
         for instance in held:

@@ -2,6 +2,7 @@
 
 A Tasmota plug sends `SENSOR` all day and `INFO1` once. So only the sensor that was heard last rings for its device, and
 a reading of any other one ends that. The owner's fields do not count: two devices on one card still die one by one.
+A sensor that only announces `online` neither rings nor ends an alarm: a gateway says that of dead devices too.
 
 Invariant: devices come from descriptions, which `apply` must not read. So the leader decides, and the log has only its
 turns. The table of devices is a cache, which is made a slice at a time when a silence is due or rings. Loop thread
@@ -16,8 +17,10 @@ from typing import Final
 
 from appliance.devices.descriptions import SLICE_SERIES, Descriptions
 from appliance.node.alarms.wording import WordedState
+from appliance.state.alarms.availability import asks_for_availability, is_announcement, is_offline_at_zero
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
+from appliance.tsdb.series.row import Series
 
 PAUSE_NS: Final = SECOND_NS
 PAUSE_PER_SENSOR_NS: Final = 10 * MILLISECOND_NS
@@ -58,24 +61,40 @@ class SilentDevices:
             self._search = self._describe(state)
         return not self.search_some(state)
 
-    def speakers(self, state: WordedState, due: Sequence[AlarmInstance]) -> set[AlarmInstance]:
-        """Return the instance that may ring for the device of each due one. A device that rings already has none."""
-        return {
-            max(group, key=_recency)
-            for group, _ in self._by_device(state, due)
-            if not any(one.is_ringing for one in group)
-        }
+    def last_heard_by_device(
+        self, state: WordedState, due: Sequence[AlarmInstance], wall_ns: int
+    ) -> set[AlarmInstance]:
+        """Return the instance that may ring for the device of each due one. A device that rings already has none.
+
+        A device that only announces its availability rings when it has been offline for the whole time.
+        """
+        found: set[AlarmInstance] = set()
+        for group, _ in self._by_device(state, due):
+            measuring = [one for one in group if not _announcement_of(state, one)]
+            candidates = measuring or [one for one in group if not _is_announced_online(state, one)]
+            if candidates and not any(one.is_ringing for one in group):
+                last = max(candidates, key=_recency)
+                if not _is_newly_offline(state, last, wall_ns):
+                    found.add(last)
+        return found
 
     def revived(
         self, state: WordedState, ringing: Sequence[AlarmInstance], elapsed_ns: int
     ) -> list[AlarmInstance]:
-        """Return those ringing instances whose device has sent under another sensor since, and is not silent again."""
+        """Return those ringing instances whose device has sent under another sensor since, and is not silent again.
+
+        An announcement that says `online` is among them: it rings falsely, since before features.SILENT_DEVICES.
+        """
         found: list[AlarmInstance] = []
         for group, own in self._by_device(state, ringing):
-            heard_ns = max(
-                (one.since_ns for one in group if not (one.is_bad or one.silent_before_ns)), default=0
-            )
-            found += [one for one in own if max(one.since_ns, elapsed_ns - one.rule.for_ns) < heard_ns]
+            heard = (one for one in group if not (one.is_bad or one.silent_before_ns))
+            heard_ns = max((one.since_ns for one in heard if not _announcement_of(state, one)), default=0)
+            found += [
+                one
+                for one in own
+                if max(one.since_ns, elapsed_ns - one.rule.for_ns) < heard_ns
+                or _is_announced_online(state, one)
+            ]
         return found
 
     def _follow(self, state: WordedState) -> None:
@@ -113,6 +132,31 @@ class SilentDevices:
                 yield True
         self._device_of = device_of
         self._sensors_of = sensors_of
+
+
+def _announcement_of(state: WordedState, instance: AlarmInstance) -> Series | None:
+    """Return the series of a sensor that only announces its availability, unless the rule asks for just that."""
+    rule = instance.rule
+    series = state.alarms.naming_series_of(instance)
+    if series is None or not is_announcement(series, rule.for_ns):
+        return None
+    return None if rule.names_one_sensor or asks_for_availability(rule) else series
+
+
+def _is_announced_online(state: WordedState, instance: AlarmInstance) -> bool:
+    series = _announcement_of(state, instance)
+    return series is not None and series.last_value == 1
+
+
+def _is_newly_offline(state: WordedState, instance: AlarmInstance, wall_ns: int) -> bool:
+    """Return whether a sensor with nothing but availability has just said `offline`, which `apply` does not hear.
+
+    So a script that keeps reporting a lost connection is not silent.
+    """
+    series = state.alarms.naming_series_of(instance)
+    if series is None or not is_offline_at_zero(series) or series.last_value != 0:
+        return False
+    return abs(wall_ns - series.last_time) < instance.rule.for_ns
 
 
 def _recency(instance: AlarmInstance) -> tuple[int, str]:

@@ -1,7 +1,10 @@
-"""Tells the readings that say whether a device is online from those that it measured. Only these are signs of life.
+"""Tells the series in which a device says whether it is online from its measurements and heartbeats.
 
-Invariant: `apply` uses these rules from features.SILENT_DEVICES on, so a change of them needs a new feature level.
-That is why they do not use the well-known names of `devices/`.
+A name alone does not tell: `status` is also the exit code of a job, and `connected` the heartbeat of a script.
+Availability is a custom of MQTT, and a device announces it when it connects, not regularly.
+
+Invariant: `apply` uses `is_offline_at_zero` and `is_of_will` from features.SILENT_DEVICES on, so a change of them needs
+a new feature level. That is why they do not use the well-known names of `devices/`.
 """
 
 from __future__ import annotations
@@ -10,35 +13,58 @@ from collections.abc import Collection
 from typing import Final
 
 from appliance.state.alarms.rules import Rule
+from appliance.tsdb.series.row import Series
+
+HEARTBEAT_GAP_FACTOR: Final = 4
+"""How many times the span of a silence the mean gap of a heartbeat may be. Its past outages are part of that mean."""
 
 _NAMES: Final = frozenset(("availability", "available", "connected", "lwt", "online", "reachable", "status"))
-_BRIDGE_TOPICS: Final = ("/bridge", "/bridge/state")
-"""The ends of the sensors in which Zigbee2MQTT says that it runs, as a word and as JSON."""
+_ZIGBEE2MQTT_TOPICS: Final = ("/availability", "/bridge", "/bridge/state")
+"""The ends of the sensors whose `state` says that a device or the bridge is online. Each start repeats them."""
 
 
-def is_availability(sensor: str, metric: str) -> bool:
+def has_availability_name(sensor: str, metric: str) -> bool:
     """Return whether the names of a series are those of a topic for `online` and `offline`."""
-    if metric == "state":
-        return sensor.rpartition("/")[2].lower() in _NAMES or sensor.endswith(_BRIDGE_TOPICS)
-    return metric.lower() in _NAMES
+    return _name_of(sensor, metric) in _NAMES or _is_of_zigbee2mqtt(sensor, metric)
 
 
-def is_offline_at_zero(sensor: str, metric: str) -> bool:
-    """Return whether the names of a series say that its 0 is `offline`. A `status` may be an exit code."""
-    name = sensor.rpartition("/")[2] if metric == "state" else metric
-    return is_availability(sensor, metric) and name.lower() != "status"
+def may_be_availability(series: Series) -> bool:
+    """Return whether a series has such names and comes by MQTT. An older series shows that only by its names."""
+    names = series.names
+    is_from_mqtt = series.is_from_mqtt or names[1] == "LWT" or _is_of_zigbee2mqtt(*names)
+    return is_from_mqtt and has_availability_name(*names)
 
 
-def is_no_measurement(rule: Rule, sensor: str, metric: str) -> bool:
-    """Return whether a silence leaves out a series that its globs match. A rule may name availability on purpose."""
-    return (
-        rule.is_silence
-        and is_availability(sensor, metric)
-        and not is_availability(rule.sensor, rule.metric)
-        and not is_availability(rule.sensor, "state")
-    )
+def is_offline_at_zero(series: Series) -> bool:
+    """Return whether the 0 of a series is `offline`. A `status` may be an exit code."""
+    return may_be_availability(series) and _name_of(*series.names) != "status"
+
+
+def is_announcement(series: Series, span_ns: int) -> bool:
+    """Return whether a series only announces that a device comes and goes, so that its silence means nothing.
+
+    span_ns: the time after which the silence would ring. A heartbeat comes about that often.
+    """
+    if not (series.reading_count and may_be_availability(series) and series.last_value in (0, 1)):
+        return False
+    gap_count = series.reading_count - 1
+    is_regular = 0 < series.last_time - series.first_time <= gap_count * span_ns * HEARTBEAT_GAP_FACTOR
+    return not is_regular or _is_of_zigbee2mqtt(*series.names)
+
+
+def asks_for_availability(rule: Rule) -> bool:
+    """Return whether the globs of a rule spell out such a name, as `board/online` does."""
+    return has_availability_name(rule.sensor, rule.metric) or has_availability_name(rule.sensor, "state")
 
 
 def is_of_will(topics: Collection[str], sensor: str, metric: str) -> bool:
     """Return whether a series gets its readings from one of these topics, as a plain value or as a key of JSON."""
     return sensor in topics or f"{sensor}/{metric}" in topics
+
+
+def _name_of(sensor: str, metric: str) -> str:
+    return (sensor.rpartition("/")[2] if metric == "state" else metric).lower()
+
+
+def _is_of_zigbee2mqtt(sensor: str, metric: str) -> bool:
+    return metric == "state" and sensor.endswith(_ZIGBEE2MQTT_TOPICS)

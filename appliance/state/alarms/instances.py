@@ -55,8 +55,8 @@ class AlarmInstance:
     An alarm that begins in quiet hours is muted until that moment, so that its message is due. The leader holds it
     back.
 
-    `named_by` is the metric whose description names the instance. For a silence it is any watched metric of the
-    sensor, or empty until one is known. It is a hint, and no state.
+    `named_by` is the metric whose description names the instance. For a silence it is a watched metric of the
+    sensor, a measurement if there is one, or empty until one is known. It is a hint, and no state.
     """
 
     __slots__ = (

@@ -13,14 +13,14 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.alarms.availability import is_of_will, is_offline_at_zero
+from appliance.state.alarms.availability import has_availability_name, is_of_will, is_offline_at_zero
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now
 from appliance.state.alarms.rule_table import RuleTable
-from appliance.state.alarms.unwatched import UnwatchedSensors
 from appliance.tsdb.encoding.kinds import DELETED
 from appliance.tsdb.encoding.series_keys import Names, is_text_key, names_of, number_key, text_key
 from appliance.tsdb.head import Rows
+from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 
 NO_ROW: Final = -1
@@ -58,10 +58,12 @@ class AlarmLinks:
         self._is_offline_at_zero: NDArray[np.bool_] = np.empty(0, np.bool_)
         """A flag for each row that a silence watches: its 0 says that its device is offline."""
 
+        self.ignores_offline = False
+        """Whether `offline` and wills are no signs of life."""
+
         self.will_topics: Collection[str] = ()
         """The topics of the wills that leave the broker's state in the current operation."""
 
-        self.unwatched = UnwatchedSensors(series, rules, instances)
         self.version = 0
         """A number that changes whenever series may have other instances than before."""
 
@@ -93,7 +95,7 @@ class AlarmLinks:
 
     def are_offline_at_zero(self, rows: Rows) -> NDArray[np.bool_]:
         """Return for rows that were looked up whether a 0 in the current operation says that their device is gone."""
-        found = self._is_offline_at_zero[rows]
+        found = self._is_offline_at_zero[rows] & self.ignores_offline
         if self.will_topics:
             found |= [is_of_will(self.will_topics, *names_of(self._keys[row])) for row in rows.tolist()]
         return found
@@ -135,7 +137,6 @@ class AlarmLinks:
     def forget_all(self) -> None:
         """Forget all links, because there is a new rule."""
         self.judges.fill(_UNKNOWN)
-        self.unwatched.clear()
         self._clear_sets()
 
     def forget_watched(self) -> None:
@@ -179,8 +180,6 @@ class AlarmLinks:
         key = self._keys[row]
         names = names_of(key)
         is_text = is_text_key(key)
-        if not is_text:
-            self.unwatched.note(*names)
         states = self._rules.watching(*names)
         if not states:
             self.silences[row] = self.judges[row] = _NONE
@@ -204,12 +203,10 @@ class AlarmLinks:
                 elif is_text:
                     begun.append(instance)
             if instance is not None:
-                instance.named_by = min(instance.named_by or names[1], names[1])
+                instance.named_by = _naming_metric(names[0], instance.named_by or names[1], names[1])
                 (silences if rule.is_silence else judges).append(instance)
         self.silences[row] = self._number_of(tuple(silences))
-        self._is_offline_at_zero[row] = (
-            bool(silences) and self._rules.judges_devices and is_offline_at_zero(*names)
-        )
+        self._is_offline_at_zero[row] = bool(silences) and is_offline_at_zero(Series(self._series.stats, row))
         self.judges[row] = self._number_of(tuple(judges)) or (_LEFT_OUT if is_left_out else _NONE)
         self.partners[row] = NO_ROW
         if judges and any(instance.rule.is_on_text for instance in judges):
@@ -237,3 +234,8 @@ class AlarmLinks:
             self._slots.extend([instance.slot for instance in instances])
             self._ends.append(len(self._slots))
         return number
+
+
+def _naming_metric(sensor: str, *metrics: str) -> str:
+    """Return the first of these metrics, and one named like availability only if all are."""
+    return min(metrics, key=lambda metric: (has_availability_name(sensor, metric), metric))

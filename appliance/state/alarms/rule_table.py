@@ -10,7 +10,6 @@ from appliance.errors import (
     Overloaded,
 )
 from appliance.names.glob_index import GlobIndex
-from appliance.state.alarms.availability import is_no_measurement
 from appliance.state.alarms.events import AlarmEvents
 from appliance.state.alarms.instances import AlarmState, Now
 from appliance.state.alarms.quiet_hours import QuietHours
@@ -25,9 +24,6 @@ class RuleTable:
     def __init__(self, events: AlarmEvents, zones: ZoneTable) -> None:
         self._events = events
         self._zones = zones
-        self.judges_devices = False
-        """Whether silences leave out the series of availability."""
-
         self.states: dict[str, AlarmState] = {}
         self.by_globs: GlobIndex[tuple[str, ...]] = GlobIndex()
         self.targets: dict[str, Target] = {}
@@ -45,13 +41,7 @@ class RuleTable:
         """Return the rules whose globs mean these names, in the order of their own names."""
         names = [name for _, names in self.by_globs.matching(sensor, metric) for name in names]
         states = map(self.states.__getitem__, sorted(names))
-        return [state for state in states if self.means(state.rule, sensor, metric)] if names else []
-
-    def means(self, rule: Rule, sensor: str, metric: str) -> bool:
-        """Return whether a rule watches a series that its globs match."""
-        return rule.means_metric(metric) and not (
-            self.judges_devices and is_no_measurement(rule, sensor, metric)
-        )
+        return [state for state in states if state.rule.means_metric(metric)] if names else []
 
     def check_zone(self, rule: Rule) -> None:
         if rule.quiet and rule.quiet.time_zone not in self._zones.offsets:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from appliance import limits
 from appliance.errors import (
     Overloaded,
@@ -16,8 +14,6 @@ from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.table import SeriesTable
 
 Value = float | int | str
-Means = Callable[[Rule, str, str], bool]
-"""A test of whether a rule watches a series that its globs match."""
 
 
 def own_key(instance: AlarmInstance) -> SeriesKey:
@@ -56,13 +52,11 @@ def present_value(table: SeriesTable, instance: AlarmInstance, elapsed_ns: int) 
     return series.last_text if present.value == series.last_value else None
 
 
-def first_instances(
-    table: SeriesTable, rule: Rule, means: Means, now: Now
-) -> dict[InstanceKey, AlarmInstance]:
+def first_instances(table: SeriesTable, rule: Rule, now: Now) -> dict[InstanceKey, AlarmInstance]:
     """Return the instances with which a new rule begins."""
     instances: dict[InstanceKey, AlarmInstance] = {}
     heard: dict[InstanceKey, int] = {}
-    for names, watched in sorted(_series_by_instance(table, rule, means).items()):
+    for names, watched in sorted(_series_by_instance(table, rule).items()):
         instance = AlarmInstance(rule, *names, now)
         instances[instance.key] = instance
         if rule.is_silence and (times := [one.time for one in map(table.present.of, watched) if one]):
@@ -77,12 +71,12 @@ def first_instances(
     return instances
 
 
-def _series_by_instance(table: SeriesTable, rule: Rule, means: Means) -> dict[Names, list[Series]]:
+def _series_by_instance(table: SeriesTable, rule: Rule) -> dict[Names, list[Series]]:
     """Return the series of each instance of a new rule. Raises Overloaded as soon as the instances are too many."""
     found: dict[Names, list[Series]] = {}
     for series in table.unsorted(rule.sensor, rule.metric, include_text=rule.is_on_text):
         sensor, metric = series.names
-        if series.is_text == rule.is_on_text and series.reading_count and means(rule, sensor, metric):
+        if series.is_text == rule.is_on_text and series.reading_count and rule.means_metric(metric):
             found.setdefault((sensor, "" if rule.is_silence else metric), []).append(series)
             if len(found) > limits.ALARM_INSTANCES_MAX:
                 raise Overloaded(
@@ -92,7 +86,7 @@ def _series_by_instance(table: SeriesTable, rule: Rule, means: Means) -> dict[Na
     return found
 
 
-def sensors_heard(table: SeriesTable, silences: list[AlarmInstance], means: Means) -> set[InstanceKey]:
+def sensors_heard(table: SeriesTable, silences: list[AlarmInstance]) -> set[InstanceKey]:
     """Return the keys of those silences whose sensor has a series of numbers that the rule means."""
     by_sensor: dict[str, list[AlarmInstance]] = {}
     for instance in silences:
@@ -104,6 +98,6 @@ def sensors_heard(table: SeriesTable, silences: list[AlarmInstance], means: Mean
     beginnings = {key[: key[1] + 2] for sensor in by_sensor if (key := key_of(sensor, ""))}
     for sensor, metric in [names_of(key) for key in table.rows if key[: key[1] + 2] in beginnings]:
         for instance in by_sensor.get(sensor, ()):
-            if matcher(instance.rule.metric)(metric) and means(instance.rule, sensor, metric):
+            if matcher(instance.rule.metric)(metric) and instance.rule.means_metric(metric):
                 heard.add(instance.key)
     return heard

@@ -86,7 +86,6 @@ class AlarmTable:
         self._readings = AlarmReadings(series, self._links, self._instances, self._ringing)
         self.rules = self._rules.states
         self.targets = self._rules.targets
-        self.means = self._rules.means
         self.is_quiet = self._rules.is_quiet
         self.instances = self._instances.by_key
         self.captures = self._instances.captures
@@ -113,24 +112,7 @@ class AlarmTable:
         self._ringing.is_prompt = level >= features.BATCHES
         self._ringing.marks_events = level >= features.REMINDERS
         self._ringing.tells_withdrawals = self._keeps_mutes = level >= features.EDITED_ALARMS
-        self._rules.judges_devices = level >= features.SILENT_DEVICES
-
-    def drop_availability(self, now: Now) -> None:
-        """Drop the silences that watch only availability, when the level has reached features.SILENT_DEVICES."""
-        silences = [
-            one
-            for _, one in sorted(self.instances.items())
-            if one.rule.is_silence and not one.rule.names_one_sensor
-        ]
-        heard = sensors_heard(self._series, silences, self.means)
-        for instance in silences:
-            if instance.key not in heard:
-                self._ringing.withdraw(instance, now)
-                self._instances.drop(instance)
-        for instance in self.instances.values():
-            if instance.rule.is_silence and not self.means(instance.rule, instance.key[1], instance.named_by):
-                instance.named_by = ""
-        self._forget_links()
+        self._links.ignores_offline = level >= features.SILENT_DEVICES
 
     def apply(self, operation: command_pb2.Operation, now: Now) -> None:
         """Apply an operation. Raises NotApplied, with nothing changed."""
@@ -147,6 +129,10 @@ class AlarmTable:
     def value_for(self, rule: Rule, names: Names) -> Value | None:
         """Return the number or the text that a rule would judge now in a series, if there is one."""
         return present_value(self._series, AlarmInstance(rule, *names, Now(0, 0)), 0)
+
+    def naming_series_of(self, instance: AlarmInstance) -> Series | None:
+        """Return the series of numbers that `named_by` of an instance means, if it is known."""
+        return self._series.find(instance.key[1], instance.named_by) if instance.named_by else None
 
     def present_of(self, series: Series | None) -> Reading | None:
         """Return the reading that alarms judge: the newest one outside the future."""
@@ -189,7 +175,7 @@ class AlarmTable:
 
     def pattern_warnings(self) -> dict[str, str]:
         """Return a warning by the name of each alarm whose pattern misses what it seems to mean."""
-        return (self._links.unwatched.warnings() if self.is_linked else {}) | self._patterns.warnings()
+        return self._patterns.warnings()
 
     # Readings
 
@@ -205,7 +191,7 @@ class AlarmTable:
 
     def note_wills(self, topics: Collection[str]) -> None:
         """Take the topics of the wills that the next readings may come from. Call it without any after them."""
-        self._links.will_topics = topics if self._rules.judges_devices else ()
+        self._links.will_topics = topics if self._links.ignores_offline else ()
 
     def series_deleted(self, sensors: Collection[str], now: Now) -> None:
         """End the alarms of deleted series. sensors: their names, or one glob."""
@@ -213,9 +199,7 @@ class AlarmTable:
         instances = [
             self.instances[key] for key in sorted(key for key in self.instances if is_sensor(key[1]))
         ]
-        heard = sensors_heard(
-            self._series, [instance for instance in instances if instance.rule.is_silence], self.means
-        )
+        heard = sensors_heard(self._series, [instance for instance in instances if instance.rule.is_silence])
         for instance in instances:
             is_there = (
                 instance.key in heard if instance.rule.is_silence else own_key(instance) in self._series.rows
@@ -261,7 +245,7 @@ class AlarmTable:
         rule = rule_of(operation.set_alarm.rule)
         self.check_rule(rule)
         self._rules.check_zone(rule)
-        instances = first_instances(self._series, rule, self.means, now)
+        instances = first_instances(self._series, rule, now)
         self.check_watched_count(rule, len(instances))
         state = AlarmState(rule)
         replaced: dict[InstanceKey, AlarmInstance] = {}

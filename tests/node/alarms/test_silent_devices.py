@@ -1,4 +1,4 @@
-"""Silences are judged by device, and neither availability nor a will is a sign of life."""
+"""Silences are judged by device, and a heartbeat is told from an announcement of availability."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from appliance import features
 from appliance.devices.description import Layer
 from appliance.node.alarms import keeper
 from appliance.node.alarms.silent_devices import SilentDevices
+from appliance.state.alarms.availability import is_announcement
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import raise_feature_level
@@ -36,9 +37,10 @@ def waiting_is_no_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keeper, "OUTAGE_NS", 1_000 * MINUTE)
 
 
-async def send(node: MemoryNode, *series: str, value: float = 1.0) -> None:
+async def send(node: MemoryNode, *series: str, value: float = 1.0, is_from_mqtt: bool = True) -> None:
     for names in series:
-        await node.store(*names.split(), {node.wall_ns() + node.state.position.index: value})
+        readings = {node.wall_ns() + node.state.position.index: value}
+        await node.store(*names.split(), readings, is_from_mqtt=is_from_mqtt)
 
 
 def events(node: MemoryNode) -> list[tuple[str, bool]]:
@@ -58,10 +60,8 @@ async def test_a_device_rings_once_when_all_of_it_is_silent_and_its_will_changes
             await node.wait(4 * MINUTE)
             await send(node, repeated)
         assert events(node) == []
-        for _ in range(6):
-            await node.wait(4 * MINUTE)
-            await send(node, will, value=0.0)
-        await send(node, will)
+        await node.wait(60 * MINUTE)
+        await send(node, will, value=0.0)
         await node.wait(MINUTE)
         assert events(node) == [(repeated.split()[0], True)]
         index = node.state.position.index
@@ -98,7 +98,10 @@ async def test_devices_that_the_owner_puts_on_one_card_ring_each_by_itself() -> 
 
 def write(home: DatedHome, metric: str, *values: float) -> command_pb2.Operation:
     readings = [Reading("board", metric, home.unix_ns + n, one) for n, one in enumerate(values)]
-    return write_batch(home.state, readings)
+    operation = write_batch(home.state, readings)
+    if operation.write_batch.names:
+        operation.write_batch.is_from_mqtt = True
+    return operation
 
 
 @pytest.mark.parametrize("count", [1, 20])
@@ -134,14 +137,95 @@ def test_a_will_at_the_own_broker_is_known_by_its_topic(topic: str, count: int, 
     assert len(home.wait(SECOND)) == is_heard
 
 
-def test_an_upgrade_drops_the_silences_of_availability() -> None:
+async def test_a_gateway_that_calls_a_dead_device_online_does_not_end_its_silence() -> None:
+    measured, *announced = DEVICES["Zigbee2MQTT"]
+    async with memory_node() as node:
+        await node.commit(set_alarm(DEAD))
+        await send(node, measured)
+        for _ in range(4):
+            await send(node, *announced)
+            await node.wait(6 * MINUTE)
+        assert events(node) == [("zigbee2mqtt/Freezer", True)]
+
+
+@pytest.mark.parametrize("names", ["proxy status", "tele/plug LWT", "zigbee2mqtt/bridge/state state"])
+async def test_a_device_that_only_announces_itself_rings_when_it_stays_offline(names: str) -> None:
+    async with memory_node() as node:
+        await node.commit(set_alarm(DEAD))
+        await send(node, names)
+        await node.wait(100 * MINUTE)
+        await send(node, names, value=0.0)
+        await node.wait(9 * MINUTE)
+        assert events(node) == []
+        await node.wait(2 * MINUTE)
+        assert events(node) == [(names.split()[0], True)]
+
+
+@pytest.mark.parametrize("is_from_mqtt", [False, True])
+@pytest.mark.parametrize("glob", ["jobs/backup", "jobs/*"])
+@pytest.mark.parametrize(
+    ("metric", "value"), [("status", 0.0), ("status", 1.0), ("connected", 0.0), ("availability", 1.0)]
+)
+async def test_a_heartbeat_named_like_availability_rings_when_it_stops_and_not_before(
+    metric: str, value: float, glob: str, *, is_from_mqtt: bool
+) -> None:
+    async with memory_node() as node:
+        await node.commit(set_alarm(replace(DEAD, sensor=glob)))
+        for _ in range(3):
+            await send(node, f"jobs/backup {metric}", value=value, is_from_mqtt=is_from_mqtt)
+            await node.wait(9 * MINUTE)
+        assert events(node) == []
+        await node.wait(2 * MINUTE)
+        assert events(node) == [("jobs/backup", True)]
+        await send(node, f"jobs/backup {metric}", is_from_mqtt=is_from_mqtt)
+        await node.wait(2 * SECOND)
+        assert events(node)[1:] == [("jobs/backup", False)]
+
+
+@pytest.mark.parametrize(
+    ("globs", "series", "value", "is_from_mqtt"),
+    [
+        (("*", "*"), ["board online"], 1.0, False),
+        (("*", "*"), ["board available"], 12.0, True),
+        (("*", "*"), ["board online", "board volts"], 1.0, True),
+        (("*", "online"), ["board online"], 1.0, True),
+        (("board", "*"), ["board online"], 1.0, True),
+    ],
+)
+async def test_one_reading_that_is_more_than_an_announcement_is_watched(
+    globs: tuple[str, str], series: list[str], value: float, *, is_from_mqtt: bool
+) -> None:
+    async with memory_node() as node:
+        await node.commit(set_alarm(replace(DEAD, sensor=globs[0], metric=globs[1])))
+        await send(node, *series, value=value, is_from_mqtt=is_from_mqtt)
+        await node.wait(11 * MINUTE)
+        assert events(node) == [("board", True)]
+
+
+@pytest.mark.parametrize(("beyond_ns", "is_heartbeat"), [(-1, True), (0, True), (1, False)])
+def test_a_heartbeat_has_a_mean_gap_of_at_most_four_silences(beyond_ns: int, *, is_heartbeat: bool) -> None:
+    home = DatedHome(DEAD)
+    times = home.unix_ns - 40 * MINUTE - beyond_ns, home.unix_ns
+    operation = write_batch(home.state, [Reading("board", "online", time, 1.0) for time in times])
+    operation.write_batch.is_from_mqtt = True
+    home.done(home.apply(operation))
+    series = home.state.find_series("board", "online")
+    assert series is not None
+    assert is_announcement(series, DEAD.for_ns) is not is_heartbeat
+
+
+def test_an_upgrade_keeps_a_heartbeat_and_ends_the_false_alarm_of_an_announcement() -> None:
     home = DatedHome(DEAD, level=features.SILENT_DEVICES - 1)
-    home.done(home.apply(write(home, "LWT", 1.0)))
-    home.read(20.0)
-    assert {event.sensor for event in home.wait(10 * MINUTE)} == {"board", "freezer"}
+    home.read(1.0, "tele/plug", "LWT")
+    home.read(1.0, "router", "connected")
+    assert {event.sensor for event in home.wait(10 * MINUTE)} == {"tele/plug", "router"}
     home.done(home.apply(raise_feature_level(features.SILENT_DEVICES)))
-    home.done(home.apply(write(home, "LWT", 0.0)))
-    assert [key[1] for key in home.state.alarms.instances] == ["freezer"]
+    devices = SilentDevices()
+    ringing = list(home.state.alarms.instances.values())
+    assert devices.knows(home.state, ringing, 0)
+    assert [one.key[1] for one in devices.revived(home.state, ringing, 0)] == ["tele/plug"]
+    home.read(0.0, "router", "connected")
+    assert [(event.sensor, event.ringing) for event in home.wait(SECOND)] == [("router", False)]
 
 
 @pytest.mark.parametrize("count", [1, 20])
@@ -161,32 +245,6 @@ def test_exit_codes_and_heartbeats_are_signs_of_life(globs, names, value: float,
         home.done(home.apply(write_batch(home.state, readings)))
         assert home.wait(6 * MINUTE) == []
     assert [event.sensor for event in home.wait(4 * MINUTE)] == [names[0]]
-
-
-def warnings_of(home: DatedHome) -> list[str]:
-    for _ in range(3):
-        home.state.alarms.search_some()
-    return list(home.state.alarms.pattern_warnings().values())
-
-
-@pytest.mark.parametrize("sensor", ["*", "board"])
-def test_an_alarm_warns_of_a_sensor_that_only_says_online(sensor: str) -> None:
-    home = DatedHome(replace(DEAD, sensor=sensor), level=features.SILENT_DEVICES - 1)
-    home.done(home.apply(write(home, "status", 1.0)))
-    assert warnings_of(home) == []
-    home.done(home.apply(raise_feature_level(features.SILENT_DEVICES)))
-    (warning,) = warnings_of(home)
-    assert "board/status" in warning
-    home.read(20.0, "board")
-    assert warnings_of(home) == []
-
-
-@pytest.mark.parametrize("program", DEVICES)
-def test_the_availability_of_a_watched_device_is_no_reason_to_warn(program: str) -> None:
-    home = DatedHome(DEAD)
-    for names in DEVICES[program]:
-        home.read(1.0, *names.split())
-    assert warnings_of(home) == []
 
 
 def test_a_search_for_devices_begins_anew_in_a_state_that_replaces_its_own() -> None:

@@ -111,7 +111,7 @@ class AlarmReference:
 
     def _apply(self, operation: command_pb2.Operation, unix_ns: int) -> None:
         logged = self._numbers.take(operation)
-        # The sensor's other series says that it is online, which is no sign of life.
+        # The sensor's other series says that it is offline, which is no sign of life.
         own = SENSOR, "temperature"
         readings = [(time, value) for key, time, value in logged.readings if names_of(key) == own]
         match operation.WhichOneof("kind"):
