@@ -421,3 +421,8 @@ def test_the_version_is_an_option_too(option: str, capsys: pytest.CaptureFixture
     assert run([option]) == 0
     assert shown.startswith("raftberry ")
     assert capsys.readouterr().out == shown
+
+
+def test_a_transfer_in_a_cluster_of_one_has_the_exit_status_of_no_leader(raftberry: Raftberry) -> None:
+    result = raftberry("transfer", "--timeout", "1s")
+    assert (result.status, "node-1 is the only node that can lead" in result.err) == (3, True)

@@ -68,8 +68,8 @@ def _episode_row(episode: alarm_pb2.AlarmEpisode) -> Row:
         "sensor": episode.sensor,
         "metric": episode.metric,
         "name": episode.display_name,
-        "quiet": episode.quiet,
         "end_text": episode.end_text or None,
+        "quiet": episode.quiet,
     }
 
 

@@ -198,8 +198,8 @@ def _row(one: device_pb2.Description) -> Row:
         "flags": [flag for flag in FLAGS if getattr(one, flag)],
         "class": one.device_class,
         "words": list(one.words),
-        "number_words": {repr(each.number).removesuffix(".0"): each.word for each in one.number_words},
         "owner_fields": list(one.owner_fields),
+        "number_words": {repr(each.number).removesuffix(".0"): each.word for each in one.number_words},
     }
 
 

@@ -69,6 +69,6 @@ def _row(node: str, sensor: cluster_pb2.WiredSensor) -> Row:
         "reading": ", ".join(f"{value:g} {UNITS.get(metric, metric)}" for metric, value in values.items()),
         "values": values,
         "problem": sensor.problem,
-        "skipped": list(sensor.skipped),
         "time": Instant(sensor.read_unix_nano) if sensor.read_unix_nano else "",
+        "skipped": list(sensor.skipped),
     }

@@ -126,12 +126,7 @@ def _show(state: mqtt_pb2.GetBrokerResponse, output: str) -> None:
     status = state.status
     row: Row = {"broker": "on" if settings.on else "off"}
     if settings.on:
-        row |= {
-            "node": state.node,
-            "anonymous": settings.anonymous,
-            "topics": list(settings.topics),
-            "acknowledge_alone": settings.acknowledge_alone,
-        }
+        row |= {"node": state.node, "anonymous": settings.anonymous, "topics": list(settings.topics)}
     row["users"] = state.user_count
     if settings.on and state.HasField("status"):
         row |= {
@@ -146,6 +141,8 @@ def _show(state: mqtt_pb2.GetBrokerResponse, output: str) -> None:
             "retained_messages": status.retained_count,
             "queued_messages": status.queued_count,
         }
+    if settings.on:
+        row["acknowledge_alone"] = settings.acknowledge_alone
     emit_one(row, output)
     for problem in status.problems:
         note(f"{state.node}: {problem}")

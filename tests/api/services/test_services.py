@@ -138,7 +138,7 @@ async def test_leadership_is_handed_over_to_a_named_member(pair: Api, target: st
 
 async def test_a_cluster_of_one_refuses_a_transfer_at_once(api: Api) -> None:
     error = await api.refusal(TRANSFER_LEADERSHIP)
-    assert error.code() is StatusCode.FAILED_PRECONDITION
+    assert error.code() is StatusCode.UNAVAILABLE
     assert "node-1 is the only node that can lead" in error.details()
     assert (await api.call(TRANSFER_LEADERSHIP, target="node-1")).leader == "node-1"
 
