@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from appliance.cli.common import DurationType, connect, connection_options, note, output_option
+from appliance.cli.common import DurationType, connect, connection_options, given, note, output_option
 from appliance.cli.main import EXIT_ERROR
 from appliance.cli.output import Row, emit, emit_one
 from appliance.rpc.methods import (
@@ -151,7 +151,7 @@ def test(
         listed = connection.call(LIST_ALARMS, alarm_pb2.ListAlarmsRequest())
         targets = {one.name: one for one in listed.targets}
         names = [name] if name else list(targets)
-        if context.get_parameter_source("timeout") is click.core.ParameterSource.DEFAULT:
+        if not given("--timeout"):
             connection.timeout_s = TEST_TIMEOUT_S
         responses = [
             connection.call(

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from typing import Any
 
 import pytest
 from grpc import StatusCode
 
+from appliance.api.alarms import service
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.rpc.methods import (
     LIST_ALARMS,
@@ -115,3 +118,12 @@ async def test_a_test_says_which_node_sent_it_and_why_it_failed(api: Api) -> Non
     answer = await api.call(TEST_ALARM_TARGET, target="phone")
     assert (answer.node, answer.sent, answer.reason) == ("node-1", False, "it answered 500")
     assert [message.target for message in api.node.outbox.messages] == [PHONE]
+
+
+async def test_a_test_at_a_slow_receiver_says_that_the_message_may_still_arrive(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "answer_by_ns", lambda _: time.monotonic_ns())
+    monkeypatch.setattr(api.node, "test_alarm_target", lambda _: asyncio.Event().wait())
+    answer = await api.call(TEST_ALARM_TARGET, target="phone")
+    assert (answer.sent, answer.reason.endswith("the message may still arrive")) == (False, True)
