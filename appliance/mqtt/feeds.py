@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from itertools import takewhile
 from typing import Final
 
 from appliance import features, limits
@@ -19,7 +18,9 @@ from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.parsed import Naming, ParsedMessage, Value
 from appliance.mqtt.messages.reader import VALUES_PER_STEP, series_at
 from appliance.mqtt.messages.scope import PublishScope, Refuse, scope_of
+from appliance.names.roll_ups import is_roll_up, rolled_from
 from appliance.names.spelling import kept_name
+from appliance.names.topic_filters import common_filter
 from appliance.node.runtime import Node
 from appliance.state.broker.records import retained_key
 from appliance.state.descriptions.layer import EMPTY
@@ -55,7 +56,7 @@ class Feeds:
             series = kept_name(state.keeps_spelling, *value.series)
             feed = self._store.feed_of(series)
             if feed:
-                is_settled = feed == topic and "@" not in series[1]
+                is_settled = feed == topic and not is_roll_up(series[1])
             else:
                 is_settled = is_topic and not (has_old and self._was_old(series))
             if is_settled:
@@ -80,7 +81,7 @@ class Feeds:
         if naming is Naming.TOPIC or scope.covers_name(series) or series == series_at(topic, ()):
             return ""
         # A roll-up stands in for its series in charts.
-        source = series[0], series[1].partition("@")[0]
+        source = series[0], rolled_from(series[1])[0]
         if source != series and self._exists(source) and self._refusal(source, topic, naming, scope):
             return FOREIGN
         if not self._exists(series):
@@ -127,15 +128,3 @@ class Feeds:
         ):
             return False
         return naming is Naming.DEVICE or state.descriptions.discovery.of_series(series) is EMPTY
-
-
-def common_filter(one: str, other: str) -> str:
-    """Return a narrow filter that covers two topics or filters, within the length of a feed."""
-    first, second = one.split("/"), other.split("/")
-    pairs = takewhile(lambda pair: "#" not in pair, zip(first, second, strict=False))
-    levels = [level if level == twin else "+" for level, twin in pairs]
-    is_open = len(levels) < max(len(first), len(second))
-    joined = "/".join([*levels, "#"] if is_open else levels).encode()
-    if len(joined) > limits.FEED_FILTER_BYTES_MAX:
-        joined = joined[: joined.rfind(b"/", 0, limits.FEED_FILTER_BYTES_MAX - 1) + 1] + b"#"
-    return joined.decode()

@@ -11,6 +11,8 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
+from appliance.names.topic_filters import filter_levels
+
 MANY_NAMES: Final = 200
 """The number of different words in one level above which they count as ids. A house has fewer named devices."""
 
@@ -58,7 +60,7 @@ def _shape_of(sensor: bytes) -> bytes:
 
 def filter_like(sensor: str, family: Sequence[tuple[str, str]]) -> str:
     """Return a topic filter for a sensor and the others like it. family: the names of some series of its family."""
-    levels = ["+" if "+" in level or "#" in level else level for level in sensor.split("/")]
+    levels = filter_levels(sensor)
     alike = [other for name, _ in family if len(other := name.split("/")) == len(levels)]
     counts = [len({level, *(other[at] for other in alike)}) for at, level in enumerate(levels)]
     digits = [sum(map(str.isdigit, level)) for level in levels]

@@ -12,12 +12,12 @@ from appliance.mqtt.broker.codec.reasons import PacketError
 from appliance.mqtt.broker.topics import (
     RetainedTree,
     SubscriptionTree,
-    covers,
     filter_problem,
     split_shared,
     topic_problem,
 )
 from appliance.mqtt.messages.topics import Filters
+from appliance.names.topic_filters import covers
 from appliance.state.settings.ignore_rules import IgnoreRule
 from tests.mqtt.broker.codec import client_packets as client
 

@@ -13,8 +13,8 @@ from appliance.devices.descriptions import Descriptions
 from appliance.ingest.left_out import LeftOut
 from appliance.mqtt.broker.server.logins import rights_of
 from appliance.mqtt.discovery import keeper
-from appliance.mqtt.feeds import common_filter
 from appliance.mqtt.messages.topics import Filters
+from appliance.names.topic_filters import common_filter
 from appliance.state.broker.records import retained_key
 from appliance.state.descriptions.feeds import feed_bytes
 from appliance.state.operations import delete_series, raise_feature_level

@@ -21,6 +21,7 @@ from appliance.errors import InvalidArgument, NotApplied
 from appliance.host.wired.finding import PREFIX as WIRED_PREFIX
 from appliance.names.families import MANY_IDS, family_of, filter_like
 from appliance.names.roll_ups import rolled_from
+from appliance.names.topic_filters import filter_levels
 from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
@@ -186,7 +187,7 @@ def _covers_house(sensor: str, rule: IgnoreRule, found: Matches, family_size: in
 
 
 def _as_filter(sensor: str) -> str:
-    return "/".join([*("+" if "+" in level or "#" in level else level for level in sensor.split("/")), "#"])
+    return "/".join([*filter_levels(sensor), "#"])
 
 
 async def _family_of(node: AnyNode, sensor: str) -> list[Names]:

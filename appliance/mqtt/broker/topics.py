@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Final, Generic, TypeVar
 
 from appliance.limits import TOPIC_LEVELS_MAX, WILDCARD_LEVELS_MAX
+from appliance.names.topic_filters import WILDCARDS
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -14,7 +15,6 @@ V = TypeVar("V")
 SHARED_PREFIX: Final = "$share/"
 
 TOO_DEEP: Final = f"has more than {TOPIC_LEVELS_MAX} levels"
-_WILDCARDS: Final = ("+", "#")
 _SLICE_STEPS: Final = 200
 _STEP_CHARACTERS: Final = 64
 """A look at a topic counts as one step, and one more for each so many characters."""
@@ -58,22 +58,6 @@ def split_shared(topic_filter: str) -> tuple[str, str]:
         return "", topic_filter
     group, _, rest = topic_filter[len(SHARED_PREFIX) :].partition("/")
     return group, rest
-
-
-def covers(allowed: str, wanted: str) -> bool:
-    """Return whether the filter `allowed` matches every topic that `wanted` matches. `wanted` may be a topic."""
-    if wanted[0] == "$" and allowed[0] in _WILDCARDS:
-        return False
-    # No topic is empty, so these two have no parent level to match.
-    if wanted in ("#", "/#"):
-        wanted = wanted[:-1] + "+/#"
-    outer, inner = allowed.split("/"), wanted.split("/")
-    for one, other in zip(outer, inner, strict=False):
-        if one == "#":
-            return True
-        if other == "#" or one not in ("+", other):
-            return False
-    return len(outer) == len(inner) or outer[len(inner) :] == ["#"]
 
 
 class _FilterNode(Generic[K, V]):
@@ -244,7 +228,7 @@ class RetainedTree(Generic[V]):
 
 def _step(wanted: list[str], key: str) -> tuple[bool, str | None]:
     """Return whether a key matches, and the lowest later key that may match, or None if there is none."""
-    if key[0] == "$" and wanted[0] in _WILDCARDS:
+    if key[0] == "$" and wanted[0] in WILDCARDS:
         return False, "%"
     levels = key.split("\0")
     for depth, (one, level) in enumerate(zip(wanted, levels, strict=False)):

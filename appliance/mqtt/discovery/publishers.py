@@ -18,6 +18,7 @@ from appliance.errors import InvalidArgument
 from appliance.ingest.readings import Series
 from appliance.mqtt.discovery.configs import has_wildcard
 from appliance.mqtt.messages.scope import PublishScope, Refuse, scope_of
+from appliance.names.roll_ups import rolled_from
 from appliance.node.budget import Budget
 from appliance.node.runtime import Node
 from appliance.state.descriptions.discovery import Described
@@ -105,9 +106,7 @@ class ConfigPublishers:
         state = self._node.state
         if not scope.covers(sensor) and not scope.covers(f"{sensor}/+"):
             siblings = islice(state.series(sensor, "", include_text=True), SIBLINGS_MAX)
-            if not all(
-                self._covers((each.sensor, each.metric.partition("@")[0]), scope) for each in siblings
-            ):
+            if not all(self._covers((each.sensor, rolled_from(each.metric)[0]), scope) for each in siblings):
                 return False
         for device in filter(None, (layer.device, layer.hardware)):
             for other in state.descriptions.discovery.topics_of_device(device):

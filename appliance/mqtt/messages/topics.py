@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Final
+
+from appliance.names.topic_filters import covers, matches
 
 COMMAND: Final = "a command"
 METADATA: Final = "metadata"
@@ -53,26 +55,20 @@ class Filters:
     """The topic filters that are read."""
 
     def __init__(self, filters: Iterable[str] = ()) -> None:
-        self._levels = {each: each.split("/") for each in filters}
+        self._filters = tuple(dict.fromkeys(filters))
 
     def matching(self, topic: str) -> list[str]:
         """Return the filters that match a topic."""
-        levels = topic.split("/")
-        return [each for each, wanted in self._levels.items() if _matches(wanted, levels)]
+        return [each for each in self._filters if matches(each, topic)]
 
     def cover(self, topic_filter: str) -> bool:
         """Return whether one filter matches every topic that another filter matches, which may be a topic."""
-        levels = topic_filter.split("/")
-        return any(
-            _matches(wanted, levels)
-            and (levels[-1] != "#" or (wanted[-1] == "#" and len(wanted) <= len(levels)))
-            for wanted in self._levels.values()
-        )
+        return any(covers(each, topic_filter) for each in self._filters)
 
     def names_level(self, topic: str, index: int) -> bool:
         """Return whether a filter that matches the topic spells out its level with this index."""
         level = topic.split("/")[index]
-        return any(self._levels[each][index : index + 1] == [level] for each in self.matching(topic))
+        return any(each.split("/")[index : index + 1] == [level] for each in self.matching(topic))
 
     def other_content(self, topic: str) -> str:
         """Return COMMAND, METADATA or REQUEST if the topic is of that kind, else an empty text.
@@ -84,14 +80,3 @@ class Filters:
             if match and not self.names_level(topic, topic.count("/", 0, match.start(1))):
                 return kind
         return ""
-
-
-def _matches(wanted: Sequence[str], levels: Sequence[str]) -> bool:
-    if levels[0].startswith("$") and wanted[0] in ("+", "#"):
-        return False
-    if wanted[-1] == "#":
-        wanted = wanted[:-1]
-        levels = levels[: len(wanted)]
-    return len(wanted) == len(levels) and all(
-        one in ("+", level) for one, level in zip(wanted, levels, strict=True)
-    )

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
-from itertools import zip_longest
 from typing import Self
 
 from appliance.errors import InvalidArgument
 from appliance.names.from_tags import sensor_name
 from appliance.names.spelling import composed
+from appliance.names.topic_filters import covers, literal_prefix, matches, overlap
 from appliance.state.settings.values import checked_filters
 from raftberry.internal.v1 import settings_pb2
 
@@ -43,24 +43,24 @@ class IgnoreRule:
 
     def ignores_message(self, topic: str) -> bool:
         """Return whether all of a message is ignored, whatever it holds."""
-        return not self.exceptions and _matches(self.filter, topic)
+        return not self.exceptions and matches(self.filter, topic)
 
     def ignores_value(self, topic: str, sensor: str, metric: str) -> bool:
         """Return whether a value of a message is ignored."""
         # A single value at `a/b/c` has the sensor `a/b`, but MQTT's `a/+` does not match it.
-        has_sensor = not topic.startswith(f"{sensor}/") and _matches(self.filter, sensor)
-        if not (has_sensor or _matches(self.filter, topic) or _matches_key(self.filter, sensor, metric)):
+        has_sensor = not topic.startswith(f"{sensor}/") and matches(self.filter, sensor)
+        if not (has_sensor or matches(self.filter, topic) or _matches_key(self.filter, sensor, metric)):
             return False
         return not self._excepts(sensor, metric, topic)
 
     def may_ignore_series(self, sensor: str, metric: str, feed: str = "") -> bool:
         """Return whether ignored messages may have written a series. feed: the filter of its topics, if known."""
-        if not (_matches_series(self.filter, sensor, metric) or (feed and _overlap(self.filter, feed))):
+        if not (_matches_series(self.filter, sensor, metric) or (feed and overlap(self.filter, feed))):
             return False
         # The topic may end at any level of the name: before a device, a key or the index of a list.
         names = f"{sensor}/{metric}", _key_path(sensor, metric)
         likely = [each for word, each in self._with_all_below if word in names[0]]
-        is_excepted = any(_matches(each, name) for each in likely for name in names)
+        is_excepted = any(matches(each, name) for each in likely for name in names)
         return not is_excepted and not (feed and _any_overlaps(self.exceptions, feed))
 
     def ignores_series(self, sensor: str, metric: str, feed: str = "") -> bool:
@@ -68,9 +68,9 @@ class IgnoreRule:
         if not self.may_ignore_series(sensor, metric, feed):
             return False
         return (
-            bool(feed and _covers(self.filter, feed))
+            bool(feed and covers(self.filter, feed))
             or _matches_key(self.filter, sensor, metric)
-            or (_matches(self.filter, sensor) and _matches(self.filter, f"{sensor}/{metric}"))
+            or (matches(self.filter, sensor) and matches(self.filter, f"{sensor}/{metric}"))
         )
 
     @cached_property
@@ -94,47 +94,30 @@ class IgnoreRule:
     def _excepts(self, sensor: str, metric: str, topic: str) -> bool:
         names = f"{topic}/{sensor}/{metric}"
         likely = [each for word, each in self._by_last_word if word in names]
-        return any(_matches_series(each, sensor, metric) or _matches(each, topic) for each in likely)
+        return any(_matches_series(each, sensor, metric) or matches(each, topic) for each in likely)
 
 
 def _last_word(topic_filter: str) -> str:
     return topic_filter.rstrip("/+#").rpartition("/")[2]
 
 
-def _covers(topic_filter: str, feed: str) -> bool:
-    """Return whether a filter matches all topics of a feed."""
-    if feed.endswith("#") and not (topic_filter.endswith("#") and topic_filter.count("/") <= feed.count("/")):
-        return False
-    return _matches(topic_filter, feed)
-
-
-def _overlap(one: str, other: str) -> bool:
-    """Return whether some topic matches both filters."""
-    for level, twin in zip_longest(one.split("/"), other.split("/")):
-        if "#" in (level, twin):
-            return True
-        if None in (level, twin) or (level != twin and "+" not in (level, twin)):
-            return False
-    return True
-
-
 @lru_cache(maxsize=256)
 def _any_overlaps(filters: tuple[str, ...], feed: str) -> bool:
-    return any(_overlap(each, feed) for each in filters)
+    return any(overlap(each, feed) for each in filters)
 
 
 def _matches_series(topic_filter: str, sensor: str, metric: str) -> bool:
-    prefix = _literal_prefix(topic_filter)
+    prefix = literal_prefix(topic_filter)
     return (sensor.startswith(prefix) or prefix.startswith(sensor)) and (
-        _matches(topic_filter, sensor)
-        or _matches(topic_filter, f"{sensor}/{metric}")
+        matches(topic_filter, sensor)
+        or matches(topic_filter, f"{sensor}/{metric}")
         or _matches_key(topic_filter, sensor, metric)
     )
 
 
 def _matches_key(topic_filter: str, sensor: str, metric: str) -> bool:
     """Return whether a filter matches the keys of a value. It must spell out the first, or `a/+` would match `a`."""
-    if not _matches(topic_filter, _key_path(sensor, metric)):
+    if not matches(topic_filter, _key_path(sensor, metric)):
         return False
     further = topic_filter.split("/")[sensor.count("/") + 1 :]
     return bool(further) and further[0] not in ("+", "#")
@@ -142,21 +125,3 @@ def _matches_key(topic_filter: str, sensor: str, metric: str) -> bool:
 
 def _key_path(sensor: str, metric: str) -> str:
     return f"{sensor}/{metric.replace('.', '/')}"
-
-
-def _matches(topic_filter: str, name: str) -> bool:
-    if not name.startswith(_literal_prefix(topic_filter)):
-        return False
-    wanted = topic_filter.split("/")
-    levels = name.split("/", len(wanted))
-    if wanted[-1] == "#":
-        wanted.pop()
-        del levels[len(wanted) :]
-    return len(wanted) == len(levels) and all(
-        one in ("+", level) for one, level in zip(wanted, levels, strict=True)
-    )
-
-
-@lru_cache(maxsize=1_024)
-def _literal_prefix(topic_filter: str) -> str:
-    return topic_filter.partition("+")[0].partition("#")[0].removesuffix("/")

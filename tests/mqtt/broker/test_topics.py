@@ -13,11 +13,11 @@ import pytest
 from appliance.mqtt.broker.topics import (
     RetainedTree,
     SubscriptionTree,
-    covers,
     filter_problem,
     split_shared,
     topic_problem,
 )
+from appliance.names.topic_filters import covers
 
 
 def names(levels: tuple[str, ...], depth: int) -> list[str]:

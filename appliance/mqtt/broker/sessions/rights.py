@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from appliance.mqtt.broker.topics import covers, split_shared
+from appliance.mqtt.broker.topics import split_shared
+from appliance.names.topic_filters import covers
 
 _RESERVED: Final = re.compile(r"\$(SYS|share|CONTROL)(/|$)")
 """Clients trust these topics to come from a broker, or to reach one."""
