@@ -6,10 +6,10 @@ from typing import Final
 
 from appliance.state.descriptions.layer import EMPTY
 from appliance.state.descriptions.table import DescriptionTable
-from appliance.times.nanoseconds import DAY_NS, SECOND_NS
+from appliance.times.nanoseconds import DAY_NS, HOUR_NS
 from appliance.tsdb.encoding.series_keys import Names
 
-BRIEF_NS: Final = 3_600 * SECOND_NS
+BRIEF_NS: Final = HOUR_NS
 """A device whose readings span less time may be passing. A phone changes its address about every 15 minutes."""
 
 GONE_NS: Final = DAY_NS

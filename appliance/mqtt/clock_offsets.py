@@ -8,17 +8,16 @@ from dataclasses import dataclass
 from typing import Final
 
 from appliance.mqtt.problems import SHOWN_S, first_few
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 
-_HOUR_NS: Final = 3_600 * SECOND_NS
-ZONE_STEP_NS: Final = _HOUR_NS // 4
+ZONE_STEP_NS: Final = HOUR_NS // 4
 """The step by which the offsets of time zones differ."""
 
 SKEW_NS: Final = 120 * SECOND_NS
 """The most by which a sender's clock is wrong besides its zone."""
 
-LAG_NS_MIN: Final = _HOUR_NS - SKEW_NS
-LAG_NS_MAX: Final = 14 * _HOUR_NS + SKEW_NS
+LAG_NS_MIN: Final = HOUR_NS - SKEW_NS
+LAG_NS_MAX: Final = 14 * HOUR_NS + SKEW_NS
 JITTER_NS: Final = 4 * SECOND_NS
 STEADY_NS: Final = 10 * SECOND_NS
 STEADY_COUNT: Final = 5

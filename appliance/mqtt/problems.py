@@ -8,13 +8,15 @@ from __future__ import annotations
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from appliance.ingest.readings import Series
 from appliance.mqtt.messages.topics import Filters
 from appliance.names.families import family_of
 from appliance.node.budget import Budget
+
+K = TypeVar("K")
+V = TypeVar("V")
 
 SHOWN_S: Final = 86_400.0
 """The time for which the status names a topic after its last message was set aside."""
@@ -37,34 +39,47 @@ SERIAL_CHARACTERS_MIN: Final = 6
 """The shortest identifier that two keys do not share by chance."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Record:
-    count: int
-    reason: str
-    last_s: float
+class RecentEntries(Generic[K, V]):
+    """The values of the last keys that were added. Each is shown for SHOWN_S."""
+
+    def __init__(self, count_max: int, monotonic_s: Callable[[], float]) -> None:
+        self._count_max = count_max
+        self._monotonic_s = monotonic_s
+        self._entries: dict[K, tuple[V, float]] = {}
+
+    def add(self, key: K, value: V) -> None:
+        self.pop(key)
+        self._entries[key] = value, self._monotonic_s()
+        if len(self._entries) > self._count_max:
+            del self._entries[next(iter(self._entries))]
+
+    def pop(self, key: K) -> V | None:
+        entry = self._entries.pop(key, None)
+        return entry[0] if entry else None
+
+    def clear(self) -> None:
+        self._entries.clear()
+
+    def newest_first(self) -> list[tuple[K, V]]:
+        now_s = self._monotonic_s()
+        entries = reversed(self._entries.items())
+        return [(key, value) for key, (value, added_s) in entries if now_s - added_s < SHOWN_S]
 
 
 class SetAsideTopics:
-    """The last topics from which a message was set aside."""
+    """The last topics from which a message was set aside, each with a count and the last reason."""
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        self._monotonic_s = monotonic_s
-        self._records: dict[str, _Record] = {}
+        self._topics = RecentEntries[str, tuple[int, str]](TOPICS_SHOWN_MAX, monotonic_s)
 
     def add(self, topic: str, reason: str) -> None:
         shown = _shown(topic)
-        earlier = self._records.pop(shown, None)
-        self._records[shown] = _Record(earlier.count + 1 if earlier else 1, reason, self._monotonic_s())
-        if len(self._records) > TOPICS_SHOWN_MAX:
-            del self._records[next(iter(self._records))]
+        count, _ = self._topics.pop(shown) or (0, "")
+        self._topics.add(shown, (count + 1, reason))
 
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
-        parts = [
-            f"{record.count} from {topic} ({record.reason})"
-            for topic, record in reversed(self._records.items())
-            if self._monotonic_s() - record.last_s < SHOWN_S
-        ]
+        parts = [f"{count} from {topic} ({reason})" for topic, (count, reason) in self._topics.newest_first()]
         return f"mqtt: messages were set aside and not stored: {', '.join(parts)}" if parts else ""
 
 
@@ -72,17 +87,12 @@ class DroppedSeries:
     """The values for which no series was left, and the last sensor of each of their last families."""
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        self._monotonic_s = monotonic_s
         self._count = 0
-        self._last: dict[bytes, tuple[str, float]] = {}
+        self._last = RecentEntries[bytes, str](TOPICS_SHOWN_MAX, monotonic_s)
 
     def add(self, series: Series) -> None:
         self._count += 1
-        family = family_of(series[0].encode(), series[1].encode())
-        self._last.pop(family, None)
-        self._last[family] = series[0], self._monotonic_s()
-        if len(self._last) > TOPICS_SHOWN_MAX:
-            del self._last[next(iter(self._last))]
+        self._last.add(family_of(series[0].encode(), series[1].encode()), series[0])
 
     def clear(self) -> None:
         self._count = 0
@@ -90,12 +100,8 @@ class DroppedSeries:
 
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
-        now_s = self._monotonic_s()
-        last = [
-            _shown(sensor) for sensor, last_s in reversed(self._last.values()) if now_s - last_s < SHOWN_S
-        ]
-        listed = ", ".join(last)
-        return f"mqtt: no series was left for {self._count} values, the last from {listed}" if last else ""
+        listed = ", ".join(_shown(sensor) for _, sensor in self._last.newest_first())
+        return listed and f"mqtt: no series was left for {self._count} values, the last from {listed}"
 
 
 class SilentFilters:
@@ -139,19 +145,15 @@ class StaleSeries:
     """The last series that got a word which the cluster cannot store before its upgrade, and no value since."""
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        self._monotonic_s = monotonic_s
-        self._words: dict[Series, tuple[str, float]] = {}
+        self._words = RecentEntries[Series, str](STALE_MAX, monotonic_s)
 
     def add(self, series: Series, word: str) -> None:
         if word.strip().lower() in _NO_VALUE:
             return
-        self.remove(series)
-        self._words[series] = word[: WORD_CHARACTERS_SHOWN_MAX + 1], self._monotonic_s()
-        if len(self._words) > STALE_MAX:
-            del self._words[next(iter(self._words))]
+        self._words.add(series, word[: WORD_CHARACTERS_SHOWN_MAX + 1])
 
     def remove(self, series: Series) -> None:
-        self._words.pop(series, None)
+        self._words.pop(series)
 
     def clear(self) -> None:
         self._words.clear()
@@ -160,8 +162,7 @@ class StaleSeries:
         """Return the problem for the node's status, or an empty text."""
         parts = [
             f"{_shown('/'.join(series))} got {_shown(word, WORD_CHARACTERS_SHOWN_MAX)}"
-            for series, (word, last_s) in reversed(self._words.items())
-            if self._monotonic_s() - last_s < SHOWN_S
+            for series, word in self._words.newest_first()
         ]
         if len(parts) > TOPICS_SHOWN_MAX:
             parts[TOPICS_SHOWN_MAX:] = [f"and {len(parts) - TOPICS_SHOWN_MAX} more"]
@@ -173,22 +174,15 @@ class ProtectedSeries:
     """The last series and discovery topics that a limited user tried to change."""
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        self._monotonic_s = monotonic_s
-        self._refused: dict[tuple[str, str], tuple[str, float]] = {}
+        self._refused = RecentEntries[tuple[str, str], str](STALE_MAX, monotonic_s)
 
     def add(self, user: str, name: str, reason: str) -> None:
-        key = user, name[: TOPIC_CHARACTERS_SHOWN_MAX + 1]
-        self._refused.pop(key, None)
-        self._refused[key] = reason, self._monotonic_s()
-        if len(self._refused) > STALE_MAX:
-            del self._refused[next(iter(self._refused))]
+        self._refused.add((user, name[: TOPIC_CHARACTERS_SHOWN_MAX + 1]), reason)
 
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
         parts = [
-            (name, f"{reason} (user {_shown(user)})")
-            for (user, name), (reason, last_s) in reversed(self._refused.items())
-            if self._monotonic_s() - last_s < SHOWN_S
+            (name, f"{reason} (user {_shown(user)})") for (user, name), reason in self._refused.newest_first()
         ]
         if not parts:
             return ""
@@ -205,15 +199,14 @@ class MixedSensors:
     """
 
     def __init__(self, monotonic_s: Callable[[], float] = time.monotonic) -> None:
-        self._monotonic_s = monotonic_s
         self._recent: OrderedDict[int, tuple[int, ...]] = OrderedDict()
         """Hashes of the last identifiers, by the hash of sensor and path."""
 
         self._places: OrderedDict[int, int] = OrderedDict()
         """The hash of sensor and path at which an identifier was last, by the hash of sensor and identifier."""
 
-        self._mixed: dict[str, tuple[str, float]] = {}
-        self._moved: dict[str, tuple[str, float]] = {}
+        self._mixed = RecentEntries[str, str](TOPICS_SHOWN_MAX, monotonic_s)
+        self._moved = RecentEntries[str, str](TOPICS_SHOWN_MAX, monotonic_s)
 
     def hear(self, sensor: str, identifiers: Sequence[tuple[str, str]]) -> None:
         """Take the paths and values of the identifiers in one message."""
@@ -223,9 +216,9 @@ class MixedSensors:
             recent = self._recent.pop(index, ())
             # Tasmota numbers its probes anew when one fails.
             if recent and own != recent[0] and self._places.get(own, index) != index:
-                self._note(self._moved, sensor, path)
+                self._moved.add(sensor, _shown(path))
             elif own in recent[1:]:
-                self._note(self._mixed, sensor, path)
+                self._mixed.add(sensor, _shown(path))
             self._recent[index] = (own, *(each for each in recent if each != own))[:TURNS_MAX]
             if len(identifier) >= SERIAL_CHARACTERS_MIN:
                 places[own] = index
@@ -234,31 +227,22 @@ class MixedSensors:
             while len(each) > WATCHED_MAX:
                 each.popitem(last=False)
 
-    def _note(self, found: dict[str, tuple[str, float]], sensor: str, path: str) -> None:
-        found.pop(sensor, None)
-        found[sensor] = _shown(path), self._monotonic_s()
-        if len(found) > TOPICS_SHOWN_MAX:
-            del found[next(iter(found))]
-
     def describe(self) -> str:
         """Return the problem for the node's status, or an empty text."""
-        listed = self._listed(self._mixed)
+        listed = _sensors_with_paths(self._mixed)
         return listed and f"mqtt: several devices take turns in one sensor: {listed}"
 
     def describe_moved(self) -> str:
         """Return the problem of probes that changed their places, or an empty text."""
-        listed = self._listed(self._moved)
+        listed = _sensors_with_paths(self._moved)
         return listed and (
             f"mqtt: a probe now writes to the series of another one: {listed}. Check whether one has failed. "
             "In Tasmota, DS18Alias gives each probe a fixed number"
         )
 
-    def _listed(self, found: dict[str, tuple[str, float]]) -> str:
-        return ", ".join(
-            f"{_shown(sensor)} (by {path})"
-            for sensor, (path, last_s) in reversed(found.items())
-            if self._monotonic_s() - last_s < SHOWN_S
-        )
+
+def _sensors_with_paths(found: RecentEntries[str, str]) -> str:
+    return ", ".join(f"{_shown(sensor)} (by {path})" for sensor, path in found.newest_first())
 
 
 def first_few(named: Sequence[tuple[str, str]]) -> str:

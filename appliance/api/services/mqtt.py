@@ -21,11 +21,19 @@ from appliance.devices.discovered import discovery_operations
 from appliance.errors import ConditionFailed, InvalidArgument, NotApplied, NotFound, OutcomeUnknown
 from appliance.node.access.passwords import PASSWORD_BYTES_MAX, hash_password, parse_hash
 from appliance.node.budget import Budget
+from appliance.node.membership.feature_levels import check_level
 from appliance.node.standby import AnyNode
 from appliance.rpc import methods
 from appliance.state.settings import operations
 from appliance.state.settings.table import SettingsTable
-from appliance.state.settings.values import BrokerSwitches, MqttUser, StoredSource, check_discovery_prefix
+from appliance.state.settings.values import (
+    FIXED_DISCOVERY_PREFIXES,
+    HOME_ASSISTANT_PREFIX,
+    BrokerSwitches,
+    MqttUser,
+    StoredSource,
+    check_discovery_prefix,
+)
 from appliance.util.mqtt_address import check_topics, parse_broker, without_login
 from raftberry.internal.v1 import command_pb2
 from raftberry.v1 import mqtt_pb2, reading_pb2
@@ -189,10 +197,10 @@ class MqttService(Service):
         self, request: mqtt_pb2.SetDiscoveryPrefixRequest, context: Context
     ) -> mqtt_pb2.SetDiscoveryPrefixResponse:
         prefix = request.prefix.strip().removesuffix("/")
-        prefix = check_discovery_prefix("" if prefix == "homeassistant" else prefix)
+        prefix = check_discovery_prefix("" if prefix == HOME_ASSISTANT_PREFIX else prefix)
         position = await self._write(operations.set_discovery_prefix(prefix), context)
         table = self._node.state.descriptions
-        read = ("homeassistant/", "tasmota/discovery/", f"{prefix}/")
+        read = tuple(f"{each}/" for each in (*FIXED_DISCOVERY_PREFIXES, prefix))
         unread = [topic for topic in table.discovery.topics() if not topic.startswith(read)]
         for operation in discovery_operations(table, ((topic, {}) for topic in unread)):
             try:
@@ -223,11 +231,7 @@ class MqttService(Service):
         if not method.is_read and not request.selection.ListFields():
             raise InvalidArgument("selection", "it has no condition: nothing was deleted")
         settings = await self._settings(context)
-        if (level := self._node.state.feature_level) < features.BROKER_CALLS:
-            raise ConditionFailed(
-                f"this needs feature level {features.BROKER_CALLS}, the cluster has {level}: nothing was changed; "
-                "upgrade every node, the level then rises by itself"
-            )
+        check_level("this", features.BROKER_CALLS, self._node.state.feature_level)
         if not settings.broker.is_on or self._ask_broker is None:
             raise ConditionFailed(
                 "the broker is off: nothing was changed; `raftberry mqtt broker on` starts it"

@@ -7,6 +7,7 @@ import click
 from appliance.cli.common import connect, connection_options, output_option
 from appliance.cli.output import emit_one
 from appliance.rpc.methods import GET_DISCOVERY_PREFIX, SET_DISCOVERY_PREFIX
+from appliance.state.settings.values import FIXED_DISCOVERY_PREFIXES
 from appliance.util.units import Duration
 from raftberry.v1 import mqtt_pb2
 
@@ -29,4 +30,4 @@ def discovery(prefix: str | None, endpoints: tuple[str, ...], timeout: Duration,
         if prefix is not None:
             connection.call(SET_DISCOVERY_PREFIX, mqtt_pb2.SetDiscoveryPrefixRequest(prefix=prefix))
         stored = connection.call(GET_DISCOVERY_PREFIX, mqtt_pb2.GetDiscoveryPrefixRequest())
-    emit_one({"prefix": stored.prefix, "always_read": ["homeassistant", "tasmota/discovery"]}, output)
+    emit_one({"prefix": stored.prefix, "always_read": list(FIXED_DISCOVERY_PREFIXES)}, output)

@@ -14,9 +14,9 @@ from typing import Final
 import msgspec
 
 from appliance.limits import KIB
+from appliance.state.settings.values import HOME_ASSISTANT_PREFIX, TASMOTA_PREFIX
 
-PREFIX: Final = "homeassistant/"
-TASMOTA_PREFIX: Final = "tasmota/discovery/"
+PREFIX: Final = f"{HOME_ASSISTANT_PREFIX}/"
 PAYLOAD_BYTES_MAX: Final = 256 * KIB
 ENTITIES_MAX: Final = 1_000
 KEYS_PER_MESSAGE_MAX: Final = 5_000
@@ -24,7 +24,7 @@ TOPIC_CHARACTERS_MAX: Final = 512
 TEXT_CHARACTERS_MAX: Final = 2_000
 
 _CONFIG: Final = re.compile("[^/]+/(?:[^/]+/)?[^/]+/config")
-_TASMOTA_CONFIG: Final = re.compile(f"{TASMOTA_PREFIX}[^/]+/config")
+_TASMOTA_CONFIG: Final = re.compile(f"{TASMOTA_PREFIX}/[^/]+/config")
 _NO_STATE: Final = re.compile(r"command|cmd|\Aset_|\Aimage_|\Aurl_")
 """Parts of the keys, long and short, of topics that hold commands or pictures."""
 
@@ -179,7 +179,7 @@ def discovery_filters(own_prefix: str) -> list[str]:
     """Return the filters of all discovery topics. `own_prefix` is the cluster's setting, which may be empty."""
     prefixes = (PREFIX, f"{own_prefix}/") if own_prefix else (PREFIX,)
     filters = [f"{prefix}{levels}/config" for prefix in prefixes for levels in ("+/+", "+/+/+")]
-    return [*filters, f"{TASMOTA_PREFIX}+/config"]
+    return [*filters, f"{TASMOTA_PREFIX}/+/config"]
 
 
 def is_discovery(topic: str, own_prefix: str = "") -> bool:

@@ -21,6 +21,15 @@ PERIOD_NS: Final = 100_000_000
 """The time between two checks whether all members know a higher level. A new cluster begins with the first one."""
 
 
+def check_level(subject: str, needed: int, level: int) -> None:
+    """Refuse a request that needs a higher level than the cluster has. Raises ConditionFailed."""
+    if needed > level:
+        raise ConditionFailed(
+            f"{subject} needs feature level {needed}, the cluster has {level}: nothing was changed; upgrade every "
+            "node, the level then rises by itself"
+        )
+
+
 class Levels:
     def __init__(self, node: NodeParts, own: int) -> None:
         """Begin with the highest level that this software knows."""
@@ -87,12 +96,7 @@ class Levels:
             needed = features.NUMBER_WORDS
         elif kind == "set_owner_fields":
             kind = "a description of a series or a device"
-        level = self._node.state.feature_level
-        if needed > level:
-            raise ConditionFailed(
-                f"{kind} needs feature level {needed}, the cluster has {level}: nothing was changed; upgrade every "
-                "node, the level then rises by itself"
-            )
+        check_level(kind, needed, self._node.state.feature_level)
 
     def cycle(self, now_ns: int) -> None:
         """Raise the level, on the leader, when all members know a higher one."""

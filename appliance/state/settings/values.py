@@ -11,7 +11,13 @@ from typing import Final, Self
 from appliance.errors import InvalidArgument
 from appliance.limits import MQTT_CA_BYTES_MAX, MQTT_FILTERS_MAX, MQTT_TEXT_BYTES_MAX, NAME_BYTES_MAX
 from appliance.model import MemberId
+from appliance.names.topic_filters import overlap
 from raftberry.internal.v1 import settings_pb2
+
+HOME_ASSISTANT_PREFIX: Final = "homeassistant"
+TASMOTA_PREFIX: Final = "tasmota/discovery"
+FIXED_DISCOVERY_PREFIXES: Final = (HOME_ASSISTANT_PREFIX, TASMOTA_PREFIX)
+"""The prefixes of discovery topics that are read whatever the setting says."""
 
 _NOT_IN_PREFIX: Final = re.compile(r"[+#\x00-\x1f\x7f-\x9f]")
 
@@ -122,9 +128,9 @@ def check_discovery_prefix(prefix: str) -> str:
         raise InvalidArgument(
             "prefix", "give topic levels without wildcards, such as ha; nothing was changed"
         )
-    if levels[0] == "homeassistant" or levels[:2] in (["tasmota"], ["tasmota", "discovery"]):
+    if any(overlap(f"{prefix}/#", f"{fixed}/#") for fixed in FIXED_DISCOVERY_PREFIXES):
         raise InvalidArgument(
-            "prefix", "homeassistant and tasmota/discovery are always read; nothing was changed"
+            "prefix", f"{' and '.join(FIXED_DISCOVERY_PREFIXES)} are always read; nothing was changed"
         )
     return prefix
 

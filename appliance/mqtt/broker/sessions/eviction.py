@@ -20,9 +20,9 @@ from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
 from appliance.mqtt.message import Publication
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import DAY_NS
 
-FORGOTTEN_NS: Final = 86_400 * SECOND_NS
+FORGOTTEN_NS: Final = DAY_NS
 """The absence after which a session gives way, whoever causes the shortage."""
 
 SPARED_SHARE: Final = 4

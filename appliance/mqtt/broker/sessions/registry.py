@@ -14,13 +14,13 @@ from appliance.mqtt.broker.sessions.subscriptions import Subscriptions
 from appliance.mqtt.message import INTERVAL_S_MAX, time_of_leaving, wall_time
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.times.clock import Clock
-from appliance.times.nanoseconds import SECOND_NS
+from appliance.times.nanoseconds import HOUR_NS, SECOND_NS
 from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttPacketId, MqttSession
 
 ABSENCE_NS: Final = 60 * SECOND_NS
 """The time after which it is stored that a client has left. A shorter absence writes nothing."""
 
-SLEEP_NS: Final = 3_600 * SECOND_NS
+SLEEP_NS: Final = HOUR_NS
 """The same for a client that has returned before, if its session never expires. Boards on batteries come and go."""
 
 
