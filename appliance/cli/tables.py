@@ -16,7 +16,7 @@ from rich.cells import cell_len, set_cell_size
 
 from appliance.cli.time_options import present_zone
 from appliance.times.text import Instant, format_local_time
-from appliance.util.terminal_text import shown
+from appliance.util.terminal_text import escaped
 
 VALUE_WIDTH_MAX: Final = 60
 """The width of a value in a table of many rows. The other formats show it whole."""
@@ -73,7 +73,7 @@ def plain_line(row: Row, columns: Sequence[str]) -> str:
 def readable(name: str, value: object) -> str:
     """Return a whole value on one line."""
     text = _readable(name, value)
-    return text if text.isprintable() else "".join(map(shown, text))
+    return text if text.isprintable() else "".join(map(escaped, text))
 
 
 def human_size(size_bytes: float) -> str:

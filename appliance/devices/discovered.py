@@ -24,7 +24,7 @@ from appliance.tsdb.series.limit import family_key
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.descriptions_pb2 import SetDiscovery
 
-RESERVED_SHARE: Final = 4
+RESERVED_DIVISOR: Final = 4
 """In the last quarter of the space for descriptions, large families of series get no further ones."""
 
 
@@ -61,7 +61,7 @@ def check_space(state: StateMachine, topic: str, described: Described) -> None:
     stored = state.descriptions.discovery
     most = limits.DISCOVERED_SERIES_MAX
     left = most - max(stored.series_count, most * stored.size_bytes // limits.DISCOVERED_BYTES_MAX)
-    if left <= most // RESERVED_SHARE and not stored.of_topic(topic):
+    if left <= most // RESERVED_DIVISOR and not stored.of_topic(topic):
         sizes = state.series_limit.family_sizes
         if any(sizes[family_key(key_of(*names))] > left for names in described):
             raise InvalidArgument("topic", "the last descriptions are for small families of series")

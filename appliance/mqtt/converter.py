@@ -71,7 +71,7 @@ _ONLY_TEXT: Final = (
 
 _IGNORED: Final = "it is ignored: see Settings, or “raftberry mqtt ignore list”"
 
-RESERVED_SHARE: Final = 10
+RESERVED_DIVISOR: Final = 10
 """In the last tenth of the limit on series, MQTT creates only those of small families, and it never takes the second
 half of the reserve. Else any client that may publish could use up the series for all."""
 
@@ -359,7 +359,7 @@ class MessageConverter:
         for each in (self._marked, self._unstored):
             count += each.new_series_counts[is_text]
             family_size += each.new_family_sizes[family]
-        tenth = self._series_max // RESERVED_SHARE
+        tenth = self._series_max // RESERVED_DIVISOR
         left = self._series_max - count
         share = min(limit.reserve, tenth) // 2
         if not has_ids(family) and family_size < share // 2:

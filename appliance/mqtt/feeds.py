@@ -15,7 +15,7 @@ from appliance import features, limits
 from appliance.ingest.readings import Row, Series
 from appliance.mqtt.feed_store import FeedStore
 from appliance.mqtt.message import Publication, Steps
-from appliance.mqtt.messages.parsed import Naming, ParsedMessage, Value
+from appliance.mqtt.messages.parsed import NameSource, ParsedMessage, Value
 from appliance.mqtt.messages.reader import VALUES_PER_STEP, series_at
 from appliance.mqtt.messages.scope import PublishScope, Refuse, scope_of
 from appliance.names.roll_ups import is_roll_up, rolled_from
@@ -47,7 +47,7 @@ class Feeds:
     def allowed(self, found: ParsedMessage, message: Publication) -> Steps[list[Value]]:
         """Return the values that the publisher may write, and plan the feeds of their series."""
         state, topic, naming = self._node.state, message.topic, found.naming
-        is_topic, has_old = naming is Naming.TOPIC, bool(state.descriptions.feeds.first_ref)
+        is_topic, has_old = naming is NameSource.TOPIC, bool(state.descriptions.feeds.first_ref)
         if is_topic and not has_old and self._store.is_empty:
             return found.values
         scope = scope_of(state, message.limited_user)
@@ -76,9 +76,9 @@ class Feeds:
         planned, self.planned = self.planned, {}
         self._store.store((series, planned[series]) for series, _, _ in rows if series in planned)
 
-    def _refusal(self, series: Series, topic: str, naming: Naming, scope: PublishScope) -> str:
+    def _refusal(self, series: Series, topic: str, naming: NameSource, scope: PublishScope) -> str:
         """Return why a user's message may not write to a series, or an empty text."""
-        if naming is Naming.TOPIC or scope.covers_name(series) or series == series_at(topic, ()):
+        if naming is NameSource.TOPIC or scope.covers_name(series) or series == series_at(topic, ()):
             return ""
         # A roll-up stands in for its series in charts.
         source = series[0], rolled_from(series[1])[0]
@@ -90,7 +90,7 @@ class Feeds:
         is_allowed = scope.covers(feed) if feed else self._may_adopt(series, naming)
         return "" if is_allowed else FOREIGN
 
-    def _next_feed(self, series: Series, topic: str, naming: Naming, scope: PublishScope | None) -> str:
+    def _next_feed(self, series: Series, topic: str, naming: NameSource, scope: PublishScope | None) -> str:
         """Return the feed that a series has once a message is stored, or an empty text if it does not change."""
         state = self._node.state
         feed = self._store.feed_of(series)
@@ -100,13 +100,13 @@ class Feeds:
             # A user's own topics need no common filter, which might be wider than each of the user's.
             wider = feed if scope and scope.covers(feed) else common_filter(feed, topic)
             return "" if wider == feed else wider
-        if naming is Naming.TOPIC:
+        if naming is NameSource.TOPIC:
             # Without a feed, a line could adopt an old series.
             is_needed = self._is_old(series)
         else:
             is_needed = not self._exists(series) or self._may_adopt(series, naming)
         # Limited users cannot write without feeds, so the others leave them half of the table.
-        bytes_max = limits.FEEDS_BYTES_MAX // (1 if scope and naming is not Naming.TOPIC else 2)
+        bytes_max = limits.FEEDS_BYTES_MAX // (1 if scope and naming is not NameSource.TOPIC else 2)
         is_recorded = feed or (is_needed and self._store.fits(series, topic, bytes_max))
         return common_filter(topic, topic) if is_recorded else ""
 
@@ -116,7 +116,7 @@ class Feeds:
         found = [each for is_text in (False, True) if (each := state.find_series(*series, is_text=is_text))]
         return bool(found) and all(each.series_ref < state.descriptions.feeds.first_ref for each in found)
 
-    def _may_adopt(self, series: Series, naming: Naming) -> bool:
+    def _may_adopt(self, series: Series, naming: NameSource) -> bool:
         """Return whether a series without a feed may be the sender's own from before the upgrade.
 
         Nothing says who fed it, so the first sender gets it, unless a retained or a discovery message shows its topic.
@@ -127,4 +127,4 @@ class Feeds:
             retained_key(each) in state.broker.retained.sizes for each in topics
         ):
             return False
-        return naming is Naming.DEVICE or state.descriptions.discovery.of_series(series) is EMPTY
+        return naming is NameSource.DEVICE or state.descriptions.discovery.of_series(series) is EMPTY

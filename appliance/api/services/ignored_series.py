@@ -36,7 +36,7 @@ FAMILY_SAMPLE_MAX: Final = 1_000
 """The number of series of a family from which a filter is proposed."""
 
 
-class Certainty(Enum):
+class IgnoreCertainty(Enum):
     """How certain it is that ignored messages have written a series."""
 
     SURE = auto()
@@ -48,10 +48,10 @@ class Certainty(Enum):
 
 
 @dataclass(slots=True)
-class Matches:
+class IgnoredSeriesMatches:
     """The series that a rule matches. Doubtful ones add no sensor."""
 
-    counts: Counter[Certainty] = field(default_factory=Counter)
+    counts: Counter[IgnoreCertainty] = field(default_factory=Counter)
     sensor_count: int = 0
     examples: list[str] = field(default_factory=list)
     families: set[bytes] = field(default_factory=set)
@@ -80,7 +80,7 @@ async def key_slices(
 
 def matching(
     state: StateMachine, rule: IgnoreRule, keys: list[SeriesKey]
-) -> Iterator[tuple[Series, Certainty]]:
+) -> Iterator[tuple[Series, IgnoreCertainty]]:
     """Yield the series that a rule may ignore and their roll-ups, each with its certainty."""
     for key in keys:
         sensor, metric = names_of(key)
@@ -91,16 +91,16 @@ def matching(
         written = series if source[1] == metric else state.find_series(*source)
         if _may_be_mqtt(sensor, written):
             is_ignored = rule.names_a_level and rule.ignores_series(*source, feed)
-            yield series, _certainty_of_mqtt(state, written, feed) if is_ignored else Certainty.DOUBTFUL
+            yield series, _certainty_of_mqtt(state, written, feed) if is_ignored else IgnoreCertainty.DOUBTFUL
 
 
-def _certainty_of_mqtt(state: StateMachine, series: Series | None, feed: str) -> Certainty:
+def _certainty_of_mqtt(state: StateMachine, series: Series | None, feed: str) -> IgnoreCertainty:
     """Return how certain it is that a series comes by MQTT. An older one gets a feed with its next message."""
     if series is None:
-        return Certainty.OLDER
+        return IgnoreCertainty.OLDER
     if series.series_ref < state.descriptions.feeds.first_ref:
-        return Certainty.SURE if feed else Certainty.OLDER
-    return Certainty.SURE if series.is_from_mqtt else Certainty.DOUBTFUL
+        return IgnoreCertainty.SURE if feed else IgnoreCertainty.OLDER
+    return IgnoreCertainty.SURE if series.is_from_mqtt else IgnoreCertainty.DOUBTFUL
 
 
 def _may_be_mqtt(sensor: str, series: Series | None) -> bool:
@@ -108,8 +108,8 @@ def _may_be_mqtt(sensor: str, series: Series | None) -> bool:
     return not sensor.startswith(WIRED_PREFIX) and not (series and series.packed_origins)
 
 
-async def find_matches(node: AnyNode, rule: IgnoreRule) -> Matches:
-    found = Matches()
+async def find_matches(node: AnyNode, rule: IgnoreRule) -> IgnoredSeriesMatches:
+    found = IgnoredSeriesMatches()
     recent_ns = 0
     with suppress(NotApplied):  # The clock is not set.
         recent_ns = node.wall_ns() - GONE_NS
@@ -121,7 +121,7 @@ async def find_matches(node: AnyNode, rule: IgnoreRule) -> Matches:
         for series, certainty in matching(node.state, rule, keys):
             sensor, _ = names = series.names
             found.counts[certainty] += 1
-            if certainty is not Certainty.DOUBTFUL and hash(sensor) not in seen:
+            if certainty is not IgnoreCertainty.DOUBTFUL and hash(sensor) not in seen:
                 seen.add(hash(sensor))
                 found.families.add(family_of(sensor.encode(), b""))
                 if len(found.examples) < EXAMPLES_MAX:
@@ -167,7 +167,7 @@ async def propose_rule(node: AnyNode, sensor: str, rules: dict[str, IgnoreRule])
     return IgnoreRule(rule.filter, tuple(map(_as_filter, kept))).with_exceptions_of(rule)
 
 
-def _are_slots(sensor: str, topic_filter: str, found: Matches) -> bool:
+def _are_slots(sensor: str, topic_filter: str, found: IgnoredSeriesMatches) -> bool:
     """Return whether the regular sensors are the items of one long list, as the slots of a forecast are."""
     parent = sensor.rpartition("/")[0]
     return (
@@ -177,7 +177,7 @@ def _are_slots(sensor: str, topic_filter: str, found: Matches) -> bool:
     )
 
 
-def _covers_house(sensor: str, rule: IgnoreRule, found: Matches, family_size: int) -> bool:
+def _covers_house(sensor: str, rule: IgnoreRule, found: IgnoredSeriesMatches, family_size: int) -> bool:
     """Return whether most matches are regular, the owner's are too many to except, or a few ids stand among names."""
     return (
         2 * (len(found.regular) - (sensor in found.regular)) >= max(found.sensor_count, 1)

@@ -12,7 +12,13 @@ from typing import Final
 from appliance import limits
 from appliance.api import validate
 from appliance.api.calls import Context, Service, deadline_ns
-from appliance.api.services.ignored_series import Certainty, find_matches, key_slices, matching, propose_rule
+from appliance.api.services.ignored_series import (
+    IgnoreCertainty,
+    find_matches,
+    key_slices,
+    matching,
+    propose_rule,
+)
 from appliance.api.services.mqtt import valid_filters
 from appliance.devices.discovered import discovery_operations, without_ignored
 from appliance.errors import NotFound
@@ -64,13 +70,13 @@ class MqttIgnoreService(Service):
         found = await find_matches(self._node, rule)
         return pb.PreviewIgnoreRuleResponse(
             rule=_message_of(rule),
-            series_count=found.counts[Certainty.SURE],
+            series_count=found.counts[IgnoreCertainty.SURE],
             sensor_count=found.sensor_count,
             sensors=found.examples,
             regular_count=len(found.regular),
             regular_sensors=found.likeliest(limits.MQTT_FILTERS_MAX),
-            doubtful_count=found.counts[Certainty.DOUBTFUL],
-            older_count=found.counts[Certainty.OLDER],
+            doubtful_count=found.counts[IgnoreCertainty.DOUBTFUL],
+            older_count=found.counts[IgnoreCertainty.OLDER],
         )
 
     async def GetIgnoreProposal(
@@ -84,7 +90,11 @@ class MqttIgnoreService(Service):
         self, request: pb.DeleteIgnoredSeriesRequest, context: Context
     ) -> pb.DeleteIgnoredSeriesResponse:
         rule = await self._stored_rule(request.filter, context)
-        wanted = (Certainty.SURE, Certainty.OLDER) if request.include_older else (Certainty.SURE,)
+        wanted = (
+            (IgnoreCertainty.SURE, IgnoreCertainty.OLDER)
+            if request.include_older
+            else (IgnoreCertainty.SURE,)
+        )
         keys: list[SeriesKey] = []
         # Roll-ups are newer than their series, and must go first: only the series has the mark of MQTT.
         async with aclosing(key_slices(self._node, is_newest_first=True)) as slices:

@@ -14,7 +14,7 @@ from typing import Final
 
 from appliance.ingest.readings import Series
 from appliance.limits import KIB, MIB
-from appliance.mqtt.messages.parsed import MessageRefused, Naming, Value
+from appliance.mqtt.messages.parsed import MessageRefused, NameSource, Value
 from appliance.mqtt.messages.payload_times import TIME_KEYS, own_time
 from appliance.mqtt.messages.reader import Exists, MessageReader
 from appliance.mqtt.messages.topics import Filters
@@ -98,7 +98,7 @@ class PayloadForms:
         except MessageRefused:
             return [], None
         found = reader.found
-        if found.naming is not Naming.TOPIC:
+        if found.naming is not NameSource.TOPIC:
             return [], None
         indexes = {mark: index for index, mark in enumerate(marks)}
         time, marked_ns = None, None

@@ -17,7 +17,7 @@ class MessageRefused(ValueError):
     """A message that is set aside as a whole. The text says why."""
 
 
-class Naming(Enum):
+class NameSource(Enum):
     """The source of the names of a message's series."""
 
     TOPIC = auto()
@@ -59,7 +59,7 @@ class ParsedMessage:
     ahead_ns: int | None = None
     """The time that the message names, if that is not used because it is ahead."""
 
-    naming: Naming = Naming.TOPIC
+    naming: NameSource = NameSource.TOPIC
     why_cut: str = ""
     """The reason why only the numbers that discovery names are kept, or an empty text."""
 

@@ -41,7 +41,7 @@ from appliance.mqtt.messages.leaves import (
     leaves_of,
     switch_of,
 )
-from appliance.mqtt.messages.parsed import MessageRefused, Naming, ParsedMessage, Value
+from appliance.mqtt.messages.parsed import MessageRefused, NameSource, ParsedMessage, Value
 from appliance.mqtt.messages.payload_times import TIME_KEYS, is_plausible, own_time, unit_ns
 from appliance.mqtt.messages.text_rules import (
     TOO_LONG,
@@ -233,7 +233,9 @@ class MessageReader:
         )
         if device is not None and (device.is_certain or not (yield from self._any_exists(sensor, leaves))):
             sensor = sensor_name(f"{self._topic}/{device.name}")
-            self.found = ParsedMessage(naming=Naming.TOPIC if is_gateway(self._topic) else Naming.DEVICE)
+            self.found = ParsedMessage(
+                naming=NameSource.TOPIC if is_gateway(self._topic) else NameSource.DEVICE
+            )
             leaves = yield from self._numbers(sensor, "", members, unwanted={*time_keys, *device.keys})
         yield from self._take(sensor, leaves, time_ns)
         self.found.ahead_ns = ahead_ns
@@ -448,7 +450,7 @@ class MessageReader:
         if not len(readings) and not reader.text_count:
             yield from self._read_plain(text)
             return
-        self.found.naming = Naming.LINE
+        self.found.naming = NameSource.LINE
         is_text = readings.fields & TYPE_MASK == STRING
         if len(readings) - is_text.sum() > VALUES_MAX:
             raise MessageRefused(TOO_MANY_VALUES)

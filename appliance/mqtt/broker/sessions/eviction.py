@@ -25,7 +25,7 @@ from appliance.times.nanoseconds import DAY_NS
 FORGOTTEN_NS: Final = DAY_NS
 """The absence after which a session gives way, whoever causes the shortage."""
 
-SPARED_SHARE: Final = 4
+SPARED_DIVISOR: Final = 4
 """The divisor of a limit: the smallest recently absent sessions stay while they use less than a quarter of it."""
 
 
@@ -107,7 +107,7 @@ def _causing_shortage(usages: dict[ClientSession, int], limit: int) -> list[Clie
     """Return the sessions that are not spared, of the user whose such sessions use most."""
     sizes = sorted(usages.values())
     sums = zip(sizes, accumulate(sizes), strict=True)
-    least = next((size for size, total in sums if total * SPARED_SHARE >= limit), None)
+    least = next((size for size, total in sums if total * SPARED_DIVISOR >= limit), None)
     if least is None:
         return []
     large = [session for session, usage in usages.items() if usage >= least]

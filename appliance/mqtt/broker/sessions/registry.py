@@ -20,7 +20,7 @@ from raftberry.internal.v1.broker_pb2 import BrokerChange, MqttPacketId, MqttSes
 ABSENCE_NS: Final = 60 * SECOND_NS
 """The time after which it is stored that a client has left. A shorter absence writes nothing."""
 
-SLEEP_NS: Final = HOUR_NS
+RESUMED_ABSENCE_NS: Final = HOUR_NS
 """The same for a client that has returned before, if its session never expires. Boards on batteries come and go."""
 
 
@@ -186,7 +186,7 @@ class SessionRegistry:
         away_ns = self._clock.monotonic_ns() - session.left_ns
         if session.expiry_s != INTERVAL_S_MAX:
             return is_stopping or away_ns >= ABSENCE_NS
-        return away_ns >= (SLEEP_NS if session.was_resumed else ABSENCE_NS)
+        return away_ns >= (RESUMED_ABSENCE_NS if session.was_resumed else ABSENCE_NS)
 
     def _add(self, session: ClientSession) -> ClientSession:
         self.sessions[session.key] = session
