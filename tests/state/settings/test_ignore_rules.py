@@ -11,11 +11,12 @@ from hypothesis import strategies as st
 
 from appliance import errors, limits
 from appliance.mqtt.broker.topics import SubscriptionTree
+from appliance.names.topic_filters import covers, overlap
 from appliance.state.alarms import series as alarm_series
 from appliance.state.alarms.operations import set_alarm
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import delete_listed_series
-from appliance.state.settings.ignore_rules import IgnoreRule, _covers, _overlap
+from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.operations import add_ignore_rule, delete_ignore_rule
 from appliance.tsdb.encoding.series_keys import key_of
 from tests.state.fakes import Cluster, write
@@ -116,5 +117,5 @@ def delivered(topic_filter: str) -> set[str]:
 def test_a_filter_matches_the_topics_that_the_broker_delivers_for_it(topic_filter: str, feed: str) -> None:
     matched, fed = delivered(topic_filter), delivered(feed)
     assert set(filter(IgnoreRule(topic_filter).ignores_message, TOPICS)) == matched
-    assert _overlap(topic_filter, feed) or not matched & fed
-    assert fed <= matched or not _covers(topic_filter, feed)
+    assert overlap(topic_filter, feed) or not matched & fed
+    assert fed <= matched or not covers(topic_filter, feed)
