@@ -325,6 +325,9 @@ WIRED_SENSORS_MAX: Final = 64
 SPOOL_BYTES_MAX: Final = 128 * MIB
 """The size of a node's spool, which holds messages and wired readings while the node has no majority."""
 
+SPOOL_TOPICS_MAX: Final = 3 * RETAINED_MESSAGES_MAX
+"""The retained topics, deleted ones included, at which a spool is full. Their last changes stay in memory."""
+
 EVENTS_KEPT: Final = 4_096
 """The number of consensus events that a node keeps for WatchEvents."""
 

@@ -91,9 +91,10 @@ ROWS: Final = (
         f"{limits.KEYS_MAX:,}, with {size(limits.VALUE_BYTES_MAX)} per value and "
         f"{size(limits.KEY_VALUE_BYTES_MAX)} in total",
     ),
+    ("[Wired sensors](wired.md) of a node", f"{limits.WIRED_SENSORS_MAX}"),
     (
-        "[Wired sensors](wired.md) of a node",
-        f"{limits.WIRED_SENSORS_MAX}. Without a majority, its spool holds {size(limits.SPOOL_BYTES_MAX)}",
+        "[Spool](broker.md#without-a-majority) of a node, for its broker and its wired sensors",
+        f"{size(limits.SPOOL_BYTES_MAX)}, and {limits.SPOOL_TOPICS_MAX:,} retained topics",
     ),
     ("Members of a cluster", f"{limits.MEMBERS_MAX}, of which {limits.VOTERS_MAX} vote"),
     (

@@ -22,7 +22,7 @@ from appliance.ingest.spool.records import (
     is_cut_frame,
     read_slice,
 )
-from appliance.limits import MIB, RETAINED_MESSAGES_MAX, SPOOL_BYTES_MAX
+from appliance.limits import MIB, SPOOL_BYTES_MAX, SPOOL_TOPICS_MAX
 from appliance.state.broker.stamps import Stamp, retained_topic
 from appliance.storage.spool_file import SpoolFile
 from appliance.times.clock import Clock
@@ -37,9 +37,6 @@ PATIENT_NS: Final = 5 * SECOND_NS
 
 UNWRITTEN_BYTES_MAX: Final = 8 * MIB
 """The size of the records in memory at which the spool is full, because its disk fails or is too slow."""
-
-RETAINED_TOPICS_MAX: Final = 3 * RETAINED_MESSAGES_MAX
-"""The number of topics, deleted ones included, at which the spool is full. Their last changes stay in memory."""
 
 OLDEST_COUNT_MAX: Final = 1_000
 
@@ -181,7 +178,7 @@ class Spool:
         return (
             self.size_bytes >= self._bytes_max
             or self._unwritten_bytes >= UNWRITTEN_BYTES_MAX
-            or len(self.contents.retained) >= RETAINED_TOPICS_MAX
+            or len(self.contents.retained) >= SPOOL_TOPICS_MAX
         )
 
     @property

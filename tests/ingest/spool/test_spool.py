@@ -310,7 +310,7 @@ async def test_a_merge_names_the_retained_messages_that_it_drops(
 
 
 async def test_many_retained_topics_fill_the_spool(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(spool_module, "RETAINED_TOPICS_MAX", 2, raising=False)
+    monkeypatch.setattr(spool_module, "SPOOL_TOPICS_MAX", 2)
     files = [file_of(record(1.0, changes=list(map(c.clear, topics)))) for topics in ("aa", "ab")]
     assert [memory_spool(SettableClock(), file).is_full for file in files] == [False, True]
 
