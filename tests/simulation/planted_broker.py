@@ -67,7 +67,7 @@ def time_of_waking(patch: Patch) -> None:
 
 def repeated_value_not_stamped(patch: Patch) -> None:
     """Leave out a value that the state has, although a member may have stood in."""
-    mutate(patch, SpoolingCommitter, "look", "self._stand_in_stamp = self._stamp", "pass")
+    mutate(patch, SpoolingCommitter, "check_majority", "self._stand_in_stamp = self._stamp", "pass")
 
 
 def stale_id_hides_a_message(patch: Patch) -> None:

@@ -50,7 +50,7 @@ _TINY: tuple[tuple[Owner, str, tuple[object, ...]], ...] = (
 )
 TINIEST: Sizes = tuple((module, name, sizes[0]) for module, name, sizes in _TINY)
 
-SPOOL_TIMES = ((spooling, "ALONE_AFTER_NS", 1_000_000_000), (spooling, "PATIENT_NS", 500_000_000))
+SPOOL_TIMES = ((spooling, "ALONE_AFTER_NS", 1_000_000_000), (spooling, "WRITE_DELAY_NS", 500_000_000))
 """Short times, so that the faults of a run outlast them."""
 
 ALARM_TIMES: Sizes = (

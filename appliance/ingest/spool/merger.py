@@ -19,7 +19,7 @@ from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.spool.placement import ReadingPlacement
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, stamp_here
 from appliance.ingest.spool.slots import MoveSlot, SeriesAndKind, begin_search
-from appliance.ingest.spool.spool import PATIENT_NS, Spool
+from appliance.ingest.spool.spool import FAILURE_RETRY_NS, Spool
 from appliance.limits import KIB
 from appliance.model import Verdict
 from appliance.node.core import NodeCore
@@ -40,7 +40,7 @@ RETRY_NS: Final = 250 * MILLISECOND_NS
 
 
 @dataclass(slots=True)
-class _Altered:
+class _MergeCounts:
     """The numbers of what a merge has not stored as it came."""
 
     moved_readings: int = 0
@@ -74,7 +74,7 @@ class SpoolMerger:
         self._placement = ReadingPlacement()
         self._is_busy = False
         self._is_stopped = False
-        self._altered = _Altered()
+        self._counts = _MergeCounts()
         self._is_tried = False
         """Whether the oldest records were submitted by this merger, which then has to count them."""
 
@@ -108,7 +108,7 @@ class SpoolMerger:
         if not oldest:
             self._is_busy = bool(self._spool.failure)
             if self._is_busy:
-                self._rest(PATIENT_NS)
+                self._wake_after(FAILURE_RETRY_NS)
             return
         state = self._core.state
         has_cursors = state.feature_level >= features.SPOOL
@@ -160,7 +160,7 @@ class SpoolMerger:
     def _submit(self, span: list[SpoolRecord], operations: list[Operation]) -> None:
         if not operations:
             self._count_readings(span)
-            self._note_altered(span)
+            self._count_changes(span)
             self._release(span)
             return
         finish = partial(self._finish, span, operations[1:])
@@ -175,10 +175,10 @@ class SpoolMerger:
     def _finish(self, span: list[SpoolRecord], rest: list[Operation], outcome: Outcome) -> None:
         if isinstance(outcome, NotApplied | OutcomeUnknown):
             self._batch.note_refusal(outcome)
-            self._rest(RETRY_NS)
+            self._wake_after(RETRY_NS)
         elif outcome.verdict is Verdict.DUPLICATE:
             # An earlier try, which may have had fewer records, has moved the cursor.
-            self._rest(0)
+            self._wake_after(0)
         else:
             self._submit(span, rest)
 
@@ -192,18 +192,18 @@ class SpoolMerger:
             self._spool.merged_broker_readings += sum(has_values) - losses.refused_count
             self._count_mqtt(losses)
 
-    def _note_altered(self, span: list[SpoolRecord]) -> None:
+    def _count_changes(self, span: list[SpoolRecord]) -> None:
         """Count from the state, because the outcome of the try that was applied may be unknown."""
-        self._altered.moved_readings += self._placement.moved_count
+        self._counts.moved_readings += self._placement.moved_count
         merged, table = self._change_of(span), self._core.state.broker
         for change in merged.changes:
             key = retained_key(retained_topic(change) or "")
             if table.stamps.of(key) > Stamp.of(merged.spool.stamp):
-                self._altered.outdated_retained += 1
+                self._counts.outdated_retained += 1
             elif change.HasField("set_retained") and table.records.values.get(key) != encode(
                 change.set_retained
             ):
-                self._altered.retained_beyond_limit += 1
+                self._counts.retained_beyond_limit += 1
 
     def _release(self, span: list[SpoolRecord]) -> None:
         self._batch = RowBatch(self._named_rows)
@@ -212,15 +212,15 @@ class SpoolMerger:
         self._spool.release(span)
         if self._spool.is_empty:
             self._placement.note_empty()
-            if any(counts := astuple(self._altered)):
+            if any(counts := astuple(self._counts)):
                 log.warning(
                     "merged the spool moved_readings=%d outdated_retained=%d retained_beyond_limit=%d",
                     *counts,
                 )
-            self._altered = _Altered()
-        self._rest(0)
+            self._counts = _MergeCounts()
+        self._wake_after(0)
 
-    def _rest(self, delay_ns: int) -> None:
+    def _wake_after(self, delay_ns: int) -> None:
         def go_on() -> None:
             self._is_busy = False
             self._wake()

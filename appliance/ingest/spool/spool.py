@@ -32,8 +32,11 @@ from raftberry.internal.v1.spool_pb2 import SpoolRecord
 
 log = logging.getLogger(__name__)
 
-PATIENT_NS: Final = 5 * SECOND_NS
-"""The time in memory for a record that a healthy cluster would take. Also the retry delay of a failed write."""
+WRITE_DELAY_NS: Final = 5 * SECOND_NS
+"""The time in memory for a record that a healthy cluster would take."""
+
+FAILURE_RETRY_NS: Final = 5 * SECOND_NS
+"""The retry delay of a job on the file that has failed."""
 
 UNWRITTEN_BYTES_MAX: Final = 8 * MIB
 """The size of the records in memory at which the spool is full, because its disk fails or is too slow."""
@@ -192,7 +195,7 @@ class Spool:
             contents.add(SpoolRecord.FromString(body))
         self.contents = contents
         self._is_file_busy = False
-        self._go_on()
+        self._start_due_job()
 
     def add(self, record: SpoolRecord, *, write_within_ns: int) -> None:
         """Give a record its writer and number, and add it."""
@@ -204,11 +207,11 @@ class Spool:
         self._unwritten_bytes += FRAME_OVERHEAD_BYTES + len(body)
         self.contents.add(record)
         self.write_within(write_within_ns)
-        self._tell()
+        self._call_listeners()
 
     def write_within(self, delay_ns: int) -> None:
         """Write the records that are in memory after this time at the latest, unless they are merged by then."""
-        due_ns = self._clock.monotonic_ns() + (PATIENT_NS if self.failure else delay_ns)
+        due_ns = self._clock.monotonic_ns() + (FAILURE_RETRY_NS if self.failure else delay_ns)
         if self._unwritten and (self._write_ns is None or due_ns < self._write_ns):
             self._write_ns = due_ns
             self.loop.later(due_ns - self._clock.monotonic_ns(), partial(self._write_now, due_ns))
@@ -235,14 +238,14 @@ class Spool:
         self._forget_unwritten(self.merged_number)
         if self.is_empty and not self._is_file_busy:
             self.failure = ""
-        self._go_on()
+        self._start_due_job()
 
     def _write_now(self, due_ns: int) -> None:
         if due_ns == self._write_ns:
             self._write_ns = 0
-            self._go_on()
+            self._start_due_job()
 
-    def _go_on(self) -> None:
+    def _start_due_job(self) -> None:
         """Begin the job that is due, and tell the listeners."""
         if self._skipped_bytes and self.is_empty:
             # The summary may still have records that were damaged after it was made.
@@ -257,7 +260,7 @@ class Spool:
             self._write_ns = None
             job = partial(_write, self._file, offset, [body for _, body in self._unwritten])
             self._start(job, partial(self._note_written, self.last_number))
-        self._tell()
+        self._call_listeners()
 
     def _start(self, job: Callable[[], Any], then: Callable[[Any], None]) -> None:
         def done(result: Any) -> None:
@@ -266,11 +269,11 @@ class Spool:
                 if not self.failure:
                     log.error("the spool has failed: %s", result)
                 self.failure = str(result)
-                self.write_within(PATIENT_NS)
+                self.write_within(FAILURE_RETRY_NS)
             else:
                 self.failure = ""
                 then(result)
-            self._go_on()
+            self._start_due_job()
 
         if not self._is_file_busy:
             self._is_file_busy = True
@@ -300,7 +303,7 @@ class Spool:
         if not self._unwritten:
             self._write_ns = None
 
-    def _tell(self) -> None:
+    def _call_listeners(self) -> None:
         for listener in tuple(self.listeners):
             listener()
 

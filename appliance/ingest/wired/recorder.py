@@ -19,7 +19,7 @@ from appliance.errors import CorruptData, NotApplied, StorageFailed
 from appliance.ingest.left_out import LeftOut, Losses
 from appliance.ingest.named_rows import NamedRows
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
-from appliance.ingest.spool.spool import PATIENT_NS, Spool
+from appliance.ingest.spool.spool import WRITE_DELAY_NS, Spool
 from appliance.ingest.wired import carried
 from appliance.ingest.wired.sampler import Sampler
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO, WIRED_SENSORS_MAX
@@ -110,7 +110,7 @@ class WiredRecorder:
         for start in range(0, len(rows), RECORD_READINGS_MAX):
             readings = map(spooled_reading, rows[start : start + RECORD_READINGS_MAX])
             self._spool.add(
-                SpoolRecord(source=SpoolRecord.WIRED, readings=readings), write_within_ns=PATIENT_NS
+                SpoolRecord(source=SpoolRecord.WIRED, readings=readings), write_within_ns=WRITE_DELAY_NS
             )
 
     def count_losses(self, losses: Losses) -> None:

@@ -22,7 +22,7 @@ from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.spool.merger import SpoolMerger
 from appliance.ingest.spool.records import SLICE_BYTES, encode_frames, row_of, spooled_reading
 from appliance.ingest.spool.slots import LEAD_NS
-from appliance.ingest.spool.spool import PATIENT_NS, Spool, scan
+from appliance.ingest.spool.spool import WRITE_DELAY_NS, Spool, scan
 from appliance.state.broker.bounds import BrokerBounds
 from appliance.state.broker.table import BrokerTable
 from appliance.state.operations import delete_series
@@ -169,7 +169,7 @@ async def test_a_healthy_cluster_stores_readings_without_the_file(level: int) ->
     file = MemorySpoolFile()
     async with memory_node(level=level) as node:
         with merging(node, file) as spool:
-            spool.add(record(2.0), write_within_ns=1_000 * PATIENT_NS)
+            spool.add(record(2.0), write_within_ns=1_000 * WRITE_DELAY_NS)
             await until(lambda: spool.is_empty)
         assert (latest(node), file.write_count) == ([2.0], 0)
         assert node.operations[-1].HasField("change_broker") == (level == features.SPOOL)
@@ -248,7 +248,7 @@ async def test_a_second_merge_does_not_overwrite_moved_readings(caplog: pytest.L
         await node.store(*SERIES, {NOW_NS - 1: 7.0})
         with merging(node, MemorySpoolFile()) as spool:
             for value in (1.0, 2.0):
-                spool.add(record(value, source=SpoolRecord.NAMED), write_within_ns=PATIENT_NS)
+                spool.add(record(value, source=SpoolRecord.NAMED), write_within_ns=WRITE_DELAY_NS)
                 await until(lambda: spool.is_empty)
         assert list((await node.readings(*SERIES)).values()) == [1.0, 2.0, 7.0]
     assert caplog.text.count("moved_readings=1 ") == 2
@@ -288,7 +288,9 @@ async def test_the_readings_of_an_earlier_merge_are_not_taken_for_a_successors()
     async with memory_node() as node:
         with merging(node, MemorySpoolFile()) as spool:
             for n in (1, 2):
-                spool.add(record(float(n), NOW_NS + n, source=SpoolRecord.NAMED), write_within_ns=PATIENT_NS)
+                spool.add(
+                    record(float(n), NOW_NS + n, source=SpoolRecord.NAMED), write_within_ns=WRITE_DELAY_NS
+                )
                 await until(lambda: spool.is_empty)
         assert await node.readings(*SERIES) == {NOW_NS + 1: 1.0, NOW_NS + 2: 2.0}
 
@@ -334,7 +336,7 @@ async def test_the_spool_outlives_its_process_and_the_data_of_its_node(tmp_path:
 
     open_directory()
     keeper = SpoolKeeper(tmp_path)
-    keeper.spool.add(record(1.0), write_within_ns=1_000 * PATIENT_NS)
+    keeper.spool.add(record(1.0), write_within_ns=1_000 * WRITE_DELAY_NS)
     await keeper.open()
     await keeper.close()
     discard(tmp_path)
@@ -350,7 +352,7 @@ async def test_a_process_that_ends_writes_no_spool_into_a_directory_that_another
 ) -> None:
     keeper = SpoolKeeper(tmp_path)
     await keeper.open()
-    keeper.spool.add(record(1.0), write_within_ns=1_000 * PATIENT_NS)
+    keeper.spool.add(record(1.0), write_within_ns=1_000 * WRITE_DELAY_NS)
     with kept_from_others(tmp_path):
         await keeper.close()
     assert not (tmp_path / "spool").exists()

@@ -113,7 +113,7 @@ class Period:
         spool.listeners.append(self.broker.confirm)
 
     def tick(self) -> None:
-        self.committer.look()
+        self.committer.check_majority()
         self.has_waived |= self.committer.acknowledges_alone
         self._counts["ticks_with_full_spool"] += self.committer.is_spool_full
         self.broker.tick()

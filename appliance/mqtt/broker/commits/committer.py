@@ -288,10 +288,14 @@ class Committer:
 
     def abandon(self) -> None:
         """End for good."""
-        items = [*(self._group.items if self._group else ()), *self._backlog.items.values()]
+        items = self._waiting_items()
         self.counts.changes_dropped += sum(len(item.changes) for item in items if not item.is_awaited)
         self._backlog.items.clear()
         self._epoch = 0
+
+    def _waiting_items(self) -> list[BacklogItem]:
+        """Return the items that no majority has confirmed: those of the submitted group, then the backlog."""
+        return [*(self._group.items if self._group else ()), *self._backlog.items.values()]
 
     def _changes_of(self, item: BacklogItem) -> Iterable[Change]:
         """Return the changes of an item that this try submits."""

@@ -18,7 +18,7 @@ from appliance.ingest.readings import Row
 from appliance.ingest.spool.placement import latest_stored_ns, series_of
 from appliance.ingest.spool.records import RECORD_READINGS_MAX, spooled_reading
 from appliance.ingest.spool.slots import SeriesAndKind
-from appliance.ingest.spool.spool import PATIENT_NS, Spool
+from appliance.ingest.spool.spool import WRITE_DELAY_NS, Spool
 from appliance.mqtt.broker.commits.backlog import BacklogItem, Change, ItemKind
 from appliance.mqtt.broker.commits.committer import WAITING_BYTES_MAX, CommitCounts, Committer
 from appliance.mqtt.broker.commits.overlay import RetainedOverlay
@@ -121,7 +121,7 @@ class SpoolingCommitter(Committer):
         self._hangs = HangWatch(core.clock.monotonic_ns, RESUME_AFTER_HANG_NS)
         self._present_ns = self._resumed_ns = core.clock.monotonic_ns()
         self._resumed_ns -= 0 if epoch else ALONE_AFTER_NS
-        self.look()
+        self.check_majority()
 
     @property
     def confirmed(self) -> int:
@@ -144,7 +144,7 @@ class SpoolingCommitter(Committer):
     def acknowledges_alone(self) -> bool:
         return self.majority is Majority.LOST_AND_ACKNOWLEDGING
 
-    def look(self) -> None:
+    def check_majority(self) -> None:
         """Notice whether this node has a majority. Call it at least once per second."""
         now_ns = self._hangs.note_running()
         before, self.majority = self.majority, self._judge_majority(now_ns)
@@ -196,7 +196,7 @@ class SpoolingCommitter(Committer):
 
     def abandon(self) -> None:
         """End for good. The spool gets the waiting messages that no client will send again."""
-        waiting = [*(self._group.items if self._group else ()), *self._backlog.items.values()]
+        waiting = self._waiting_items()
         spooled = (change for item in waiting if item.kind is ItemKind.SPOOLED for change in item.changes)
         # Among the changes of a message, only its places in queues add weight.
         queued_count = sum(
@@ -206,7 +206,9 @@ class SpoolingCommitter(Committer):
             log.warning(
                 "absent clients miss messages that this node acknowledged alone count=%d", queued_count
             )
-        self._spool_waiting(lambda item: not item.is_awaited and item.kind is not ItemKind.WILL, PATIENT_NS)
+        self._spool_waiting(
+            lambda item: not item.is_awaited and item.kind is not ItemKind.WILL, WRITE_DELAY_NS
+        )
         super().abandon()
 
     def _changes_of(self, item: BacklogItem) -> Iterable[Change]:

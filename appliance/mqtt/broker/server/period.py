@@ -106,7 +106,7 @@ class Period:
 
     def tick(self) -> None:
         committer = self.committer
-        self._guarded(committer.look)
+        self._guarded(committer.check_majority)
         self._guarded(self.broker.tick)
         is_alone = committer.majority is not Majority.PRESENT
         if committer.confirmed >= self._marked_ticket or committer.is_full or is_alone:

@@ -40,9 +40,9 @@ class Rig:
         with self.node.without_majority():
             while not self.committer.acknowledges_alone:
                 self.node.clock.skipped_ns += SECOND_NS
-                self.committer.look()
+                self.committer.check_majority()
             yield
-        self.committer.look()
+        self.committer.check_majority()
 
     async def commit_group(self) -> None:
         operation = self.committer.take()
@@ -97,7 +97,7 @@ async def test_days_of_readings_keep_their_times_although_a_successor_stored_one
             for pause_s in (2, 3_600, 86_400):
                 node.clock.now_ns += pause_s * SECOND_NS
                 node.clock.skipped_ns += pause_s * SECOND_NS
-                rig.committer.look()
+                rig.committer.check_majority()
                 times.append(node.clock.now_ns)
                 rig.committer.add([], [(SERIES, times[-1], 1.0)])
         await node.store(*SERIES, {successors_ns: 7.0})
@@ -114,7 +114,7 @@ async def test_a_repeated_value_beats_the_spool_of_a_member_that_was_out_of_cont
         committer.add([ON])
         assert committer.is_idle
         node.core.engine.peer_down(MemberId(3))
-        committer.look()
+        committer.check_majority()
         for _ in range(2):
             committer.add([ON])
             if not committer.is_idle:
