@@ -93,7 +93,8 @@ class ReadingWrites:
             if has_readings and (few := self._few(change.readings)):
                 self._store_few(few, now)
             elif has_readings:
-                self.store(decode_batch(change.readings), now, is_from_mqtt=True)
+                is_from_mqtt = change.readings.is_from_mqtt or not change.HasField("spool")
+                self.store(decode_batch(change.readings), now, is_from_mqtt=is_from_mqtt)
         except SeriesGone as error:
             # The committer looks up the series again, so the node need not give them by name.
             raise ConditionFailed(error.message) from error

@@ -131,6 +131,7 @@ class SpoolMerger:
             change = self._change_of(span)
             if batch is not None:
                 encode_batch(batch, change.readings)
+                change.readings.is_from_mqtt = span[0].source != SpoolRecord.WIRED
             operations = [Operation(change_broker=change)]
         else:
             # A repeated reading replaces itself. Such a cluster has no retained messages from spools.

@@ -317,15 +317,28 @@ async def test_many_retained_topics_fill_the_spool(monkeypatch: pytest.MonkeyPat
     assert [memory_spool(SettableClock(), file).is_full for file in files] == [False, True]
 
 
-@pytest.mark.parametrize(("cluster_id", "payload"), [(CLUSTER_ID, b"spooled"), (1, b"stored")])
-async def test_the_stamps_of_another_cluster_count_as_the_earliest(cluster_id: int, payload: bytes) -> None:
+@pytest.mark.parametrize(
+    ("cluster_id", "payload"), [(CLUSTER_ID, b"spooled"), (2, b"spooled"), (1, b"stored")]
+)
+async def test_only_the_stamps_of_a_foreign_cluster_count_as_the_earliest(
+    cluster_id: int, payload: bytes
+) -> None:
+    """Cluster 2 is the one from which this one was recovered."""
     async with memory_node() as node:
+        node.core.me = replace(node.core.me, superseded=(2,))
         await node.commit(set_broker(BrokerSwitches(is_on=True)))
         await until(lambda: node.serving.duty.epoch)
         await node.commit(operation(1, c.retain("t", b"stored")))
         spooled = record(1.0, cluster_id=cluster_id, stamp={"epoch": 5}, changes=[c.retain("t", b"spooled")])
         await merge(node, file_of(spooled))
         assert list(node.state.broker.contents()) == [c.retain("t", payload)]
+
+
+@pytest.mark.parametrize("source", [SpoolRecord.NAMED, SpoolRecord.STAND_IN, SpoolRecord.WIRED])
+async def test_only_the_series_of_the_broker_are_marked_as_made_by_mqtt(source: int) -> None:
+    async with memory_node() as node:
+        await merge(node, file_of(record(1.0, source=source)))
+        assert node.state.find_series(*SERIES).is_from_mqtt is (source != SpoolRecord.WIRED)
 
 
 async def test_the_spool_outlives_its_process_and_the_data_of_its_node(tmp_path: Path) -> None:

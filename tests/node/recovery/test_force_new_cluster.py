@@ -13,7 +13,8 @@ from appliance.node.recovery import force_new_cluster
 from appliance.node.writes.next_entry import NextEntry
 from appliance.state.operations import found_cluster, put_key
 from appliance.storage.batch import Append, SetHardState
-from appliance.storage.directory import DataDirectory
+from appliance.storage.directory import DataDirectory, discard
+from appliance.storage.spool_file import SPOOL_FILE
 from raftberry.internal.v1 import command_pb2
 
 FOUNDERS = tuple(
@@ -119,3 +120,15 @@ def test_a_directory_without_a_cluster_is_refused_when_it_is_examined(
         pytest.raises(DataDirectoryRefused, match="it holds nothing that could be recovered"),
     ):
         force_new_cluster.examine(directory)
+
+
+def test_the_spool_survives_a_recovery_and_a_rebuild(tmp_path: Path) -> None:
+    make_founder(tmp_path)
+    spool = tmp_path / "data" / SPOOL_FILE
+    spool.write_bytes(b"waiting")
+    force(tmp_path, NEW)
+    with open_directory(tmp_path) as directory:
+        assert (spool.read_bytes(), directory.identity.superseded) == (b"waiting", (OLD,))
+    discard(tmp_path / "data")
+    with open_directory(tmp_path):
+        assert spool.read_bytes() == b"waiting"
