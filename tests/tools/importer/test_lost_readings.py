@@ -75,6 +75,12 @@ def test_numbers_that_may_be_readings_get_a_warning(tmp_path: Path, name: str) -
     assert f"warning: column '{name}' has '3' and '4'" in "".join(report.notes)
 
 
+def test_changing_models_get_a_warning(tmp_path: Path) -> None:
+    found, report = read_with_report(tmp_path, table("model", "icon gfs icon", "0 1 2"))
+    assert len(found["logger", "t"]) == 3
+    assert "warning: column 'model' has 'icon' and 'gfs'" in "".join(report.notes)
+
+
 def test_channels_with_letters_need_an_option(tmp_path: Path) -> None:
     with pytest.raises(FileRefused, match="--sensor-column 'channel'"):
         read(tmp_path, table("channel", "A B A B", "0 1 2 3"))

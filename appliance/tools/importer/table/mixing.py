@@ -159,7 +159,7 @@ class _DeviceColumn:
 
     name: str
     is_doubtful: bool
-    """Whether its whole numbers may as well be readings."""
+    """Whether its cells may as well belong to one device."""
 
     spans: dict[tuple[int, str], tuple[int, int]] = field(default_factory=dict)
     """The first and the last time of each cell, by the source of its rows."""
@@ -206,7 +206,9 @@ class DeviceGuard:
             if _NAMES_DEVICES.fullmatch(word) and not options.leaves_out(name):
                 # NO is also a gas, which is often measured beside NO2.
                 is_gas = word.endswith("no") and (name.endswith("NO") or f"{name}2" in plan.layout.names)
-                is_doubtful = place not in plan.columns.left_out and (is_gas or word in _ALSO_READINGS)
+                is_reading = place not in plan.columns.left_out and (is_gas or word in _ALSO_READINGS)
+                # The forecasts for one place may come from changing models.
+                is_doubtful = is_reading or word == "model"
                 self._columns[place] = _DeviceColumn(name, is_doubtful)
 
     def add(
