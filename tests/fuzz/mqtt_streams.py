@@ -103,8 +103,7 @@ def match_settings(data: bytes) -> None:
         read, rule = Filters([one]), IgnoreRule(one)
         for topic in topics:
             assert bool(read.matching(topic)) == covers(one, topic)
-            # The wildcards of a rule also match a first level with $.
-            assert rule.ignores_message(topic) == covers(one, topic) or topic.startswith("$")
+            assert rule.ignores_message(topic) == covers(one, topic)
             sensor, _, metric = topic.rpartition("/")
             assert not IgnoreRule(one, (topic,)).ignores_value(topic, sensor, metric)
         for other in filters:
