@@ -67,6 +67,21 @@ def test_the_line_derives_the_state_from_when_each_node_was_last_heard(
     assert shown(tmp_path, heard, opened, a={"has_quorum": has_quorum})[0].startswith(text)
 
 
+@pytest.mark.parametrize(
+    ("codes", "text"),
+    [
+        (["spool_waiting"], "new readings wait on the card of a. Keep that card until the others are back."),
+        (["spool_waiting", "broker_alone"], "MQTT goes on, and new readings wait on the card of a. Keep"),
+        (["spool_waiting", "spool_full"], "nothing more is stored, and readings wait on the card of a. Keep"),
+    ],
+)
+def test_a_lone_node_says_that_its_card_has_readings(tmp_path: Path, codes: list[str], text: str) -> None:
+    alone = {"has_quorum": False, **has(*(Problem(code, code) for code in codes))}
+    assert shown(tmp_path, {"a": 30, "b": 10, "c": 20}, a=alone)[0].startswith(
+        f"No majority since 0:20: {text}"
+    )
+
+
 def test_a_single_node_gets_advice_and_no_problem(tmp_path: Path) -> None:
     alone = {"peers": [], **has(Problem("no_copy", "alone"))}
     assert shown(tmp_path, {"a": 30}, a=alone)[0].startswith("Your readings are on this Pi only.")

@@ -5,6 +5,7 @@ import * as format from "../format.js";
 import { useLive } from "../live.js";
 import { html } from "../ui/preact.js";
 
+/** @import { Problem } from "#api" */
 /** @import { Live } from "../live.js" */
 
 export function ClusterLine() {
@@ -29,7 +30,7 @@ export function clusterLine(live) {
     const losses = voters.filter((name) => silent.includes(name)).map((name) => live.silentSince(name));
     const begun = losses.sort((a, b) => a - b)[Math.floor(voters.length / 2)];
     const when = begun ? ` since ${format.since(begun)}` : "";
-    return { text: `No majority${when}: nothing is stored. You see what ${live.own} had then.`, look: "bad" };
+    return { text: `No majority${when}: ${fateOfReadings(own)} You see what ${live.own} had then.`, look: "bad" };
   }
   const [worst, ...others] = problemsOf(live).filter((problem) => problem.code !== "no_copy");
   if (worst) {
@@ -42,6 +43,15 @@ export function clusterLine(live) {
   }
   if (names.length > 1) return { text: `All ${names.length} nodes work.`, look: "good" };
   return { text: "Your readings are on this Pi only. Add a Pi, or download a backup.", link: "#/settings" };
+}
+
+/** Say what a node without a majority does with new readings. @param {{ name: string, problems?: Problem[] }} own */
+function fateOfReadings({ name, problems }) {
+  const codes = new Set(problems?.map((problem) => problem.code));
+  if (!codes.has("spool_waiting") && !codes.has("broker_alone")) return "nothing is stored.";
+  const isStuck = codes.has("spool_full") || codes.has("spool_failed");
+  const start = isStuck ? "nothing more is stored, and" : codes.has("broker_alone") ? "MQTT goes on, and new" : "new";
+  return `${start} readings wait on the card of ${name}. Keep that card until the others are back.`;
 }
 
 /** @param {Live} live @param {string[]} silent */
