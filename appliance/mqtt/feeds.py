@@ -1,18 +1,20 @@
 """Keeps a limited MQTT user from the series that others feed, and records which topics feed a series.
 
 Invariant: a payload that chooses the name of its series writes only to one whose name or feed the user's filters
-cover, or to a new one. Series from before the table of feeds are the exception: see `_may_adopt`. No message waits for
-the cluster. Loop thread only.
+cover, or to a new one that joins no device of others. Series from before the table of feeds are the exception:
+see `_may_adopt`. No message waits for the cluster. Loop thread only.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
+from itertools import chain, islice
 from typing import Final
 
 from appliance import features, limits
 from appliance.ingest.readings import Row, Series
+from appliance.mqtt.discovery.publishers import SIBLINGS_MAX
 from appliance.mqtt.feed_store import FeedStore
 from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.messages.parsed import NameSource, ParsedMessage, Value
@@ -22,10 +24,12 @@ from appliance.names.roll_ups import is_roll_up, rolled_from
 from appliance.names.spelling import kept_name
 from appliance.names.topic_filters import common_filter
 from appliance.node.runtime import Node
+from appliance.state.alarms.availability import is_availability
 from appliance.state.broker.records import retained_key
 from appliance.state.descriptions.layer import EMPTY
 
 FOREIGN: Final = "is fed from outside the user's filters"
+OF_OTHERS: Final = "would be a new series of a device that is fed from outside the user's filters"
 FULL: Final = "would be new, and the record of the topics that feed series is full"
 
 AGES_REMEMBERED_MAX: Final = 10_000
@@ -41,6 +45,9 @@ class Feeds:
         self._was_old = lru_cache(AGES_REMEMBERED_MAX)(self._is_old)
         """`_is_old` for each value of a topic. An answer that is out of date costs only a needless feed."""
 
+        self._joins_others: dict[tuple[str, bool], bool] = {}
+        """The answers of `_is_of_others` for the present message, by its arguments."""
+
         self.planned: dict[Series, str] = {}
         """The feeds that the series of the present message get, if their values are stored."""
 
@@ -52,6 +59,7 @@ class Feeds:
             return found.values
         scope = scope_of(state, message.limited_user)
         allowed = []
+        self._joins_others.clear()
         for count, value in enumerate(found.values, start=1):
             series = kept_name(state.keeps_spelling, *value.series)
             feed = self._store.feed_of(series)
@@ -67,7 +75,7 @@ class Feeds:
                 allowed.append(value)
                 if feed := self._next_feed(series, topic, naming, scope):
                     self.planned[series] = feed
-            if count % VALUES_PER_STEP == 0:
+            if count % VALUES_PER_STEP == 0 or (scope and not is_settled):
                 yield None
         return allowed
 
@@ -85,10 +93,36 @@ class Feeds:
         if source != series and self._exists(source) and self._refusal(source, topic, naming, scope):
             return FOREIGN
         if not self._exists(series):
+            is_status = is_availability(*series)
+            device = series[0].rpartition("/")[0] if is_status and series[1] == "state" else series[0]
+            if (device, is_status) not in self._joins_others:
+                self._joins_others[device, is_status] = self._is_of_others(
+                    device, is_status, topic, naming, scope
+                )
+            if self._joins_others[device, is_status]:
+                return OF_OTHERS
             return "" if self._store.fits(series, topic, limits.FEEDS_BYTES_MAX) else FULL
         feed = self._store.feed_of(series)
         is_allowed = scope.covers(feed) if feed else self._may_adopt(series, naming)
         return "" if is_allowed else FOREIGN
+
+    def _is_of_others(
+        self, device: str, is_status: bool, topic: str, naming: NameSource, scope: PublishScope
+    ) -> bool:
+        """Return whether a user may not add a series to a sensor, because only others feed that.
+
+        A status such as `online` speaks for the sensors below it too, so the user must feed all their series.
+        """
+        globs = [device, f"{device}/*"] if is_status else [device]
+        found = chain.from_iterable(
+            self._node.state.series(glob, "", include_text=True) for glob in globs if device
+        )
+        are_foreign = [
+            bool(self._refusal((each.sensor, each.metric), topic, naming, scope))
+            for each in islice(found, SIBLINGS_MAX)
+            if not is_roll_up(each.metric)
+        ]
+        return any(are_foreign) and (is_status or all(are_foreign))
 
     def _next_feed(self, series: Series, topic: str, naming: NameSource, scope: PublishScope | None) -> str:
         """Return the feed that a series has once a message is stored, or an empty text if it does not change."""

@@ -106,6 +106,31 @@ async def test_a_line_changes_no_series_of_another_topic(when: str, fed, forged,
     assert f"{name}' is fed from outside the user's filters (user 'wall')" in house.problem
 
 
+@pytest.mark.parametrize(
+    ("fed", "line"),
+    [
+        (FREEZER, "tamper,sensor=zigbee2mqtt/Freezer value=7"),
+        (FREEZER, "availability,sensor=zigbee2mqtt/Freezer value=0"),
+        (FREEZER, "state,sensor=zigbee2mqtt/Freezer/availability value=0"),
+        (("tele/plug/SENSOR", {"t": 3}), "LWT,sensor=tele/plug value=0"),
+    ],
+)
+async def test_a_line_adds_no_series_to_the_device_of_another_topic(fed, line: str) -> None:
+    house = House()
+    await house.send("", *fed)
+    assert not await house.send("wall", "wall/log", line)
+    assert "would be a new series of a device that is fed from outside" in house.problem
+
+
+async def test_a_line_adds_series_to_a_sensor_that_it_feeds_but_speaks_only_for_its_own_device() -> None:
+    house = House()
+    for line in ("a,sensor=pi value=1", "online,sensor=pi value=1"):
+        assert await house.send("telegraf", "telegraf/pi", line)
+    await house.send("", "pi/t", "4")
+    assert await house.send("telegraf", "telegraf/pi", "b,sensor=pi value=1")
+    assert not await house.send("telegraf", "telegraf/pi", "reachable,sensor=pi value=0")
+
+
 async def test_a_payload_that_names_a_device_changes_no_series_of_another_topic() -> None:
     house = House()
     await house.send("", "house/cellar/freezer", {"t": -18})
