@@ -80,9 +80,11 @@ class MqttService(Service):
     async def GetBroker(
         self, request: mqtt_pb2.GetBrokerRequest, context: Context
     ) -> mqtt_pb2.GetBrokerResponse:
-        settings = await self._settings(context)
+        is_alone = self._serves_alone()
+        settings = self._node.state.settings if is_alone else await self._settings(context)
         switches = settings.broker
         names = {member.member_id: member.name for member in self._node.state.members()}
+        serving = self._node.name if is_alone else names.get(settings.serving.member_id, "")
         response = mqtt_pb2.GetBrokerResponse(
             settings=mqtt_pb2.BrokerSettings(
                 on=switches.is_on,
@@ -90,7 +92,7 @@ class MqttService(Service):
                 topics=switches.topics,
                 acknowledge_alone=switches.acknowledges_alone,
             ),
-            node=names.get(settings.serving.member_id, "") if switches.is_on else "",
+            node=serving if switches.is_on else "",
             user_count=len(settings.users),
             can_acknowledge_alone=self._node.state.feature_level >= features.SPOOL,
             **self._position(),
@@ -221,6 +223,10 @@ class MqttService(Service):
         await self._node.read_barrier(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=deadline_ns(context))
         return self._node.state.settings
 
+    def _serves_alone(self) -> bool:
+        """Return whether this node's broker runs without a majority. It then shows what it has itself."""
+        return not self._node.has_quorum() and bool((self._describe() or {}).get("serving"))
+
     async def _ask_serving_node(
         self, method: methods.Method[Any, Any], request: Any, context: Context
     ) -> Message:
@@ -230,7 +236,8 @@ class MqttService(Service):
             raise InvalidArgument("page_size", f"give at most {limits.BROKER_LISTED_MAX}")
         if not method.is_read and not request.selection.ListFields():
             raise InvalidArgument("selection", "it has no condition: nothing was deleted")
-        settings = await self._settings(context)
+        is_local = method.is_read and self._serves_alone()
+        settings = self._node.state.settings if is_local else await self._settings(context)
         check_level("this", features.BROKER_CALLS, self._node.state.feature_level)
         if not settings.broker.is_on or self._ask_broker is None:
             raise ConditionFailed(

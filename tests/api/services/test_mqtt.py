@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from grpc import StatusCode, aio
 
 from appliance import features, limits
+from appliance.api.services.mqtt import MqttService
+from appliance.errors import NoLeader
 from appliance.node.access.passwords import PASSWORD_BYTES_MAX, parse_hash
 from appliance.rpc.methods import (
     GET_BROKER,
@@ -17,6 +20,8 @@ from appliance.rpc.methods import (
     SET_MQTT_USERS,
     Method,
 )
+from appliance.state.settings.operations import set_broker
+from appliance.state.settings.values import BrokerSwitches
 from raftberry.v1 import mqtt_pb2
 from tests.api.harness import Api, serving
 from tests.memory_node import memory_node
@@ -82,3 +87,21 @@ async def test_a_form_learns_whether_it_may_offer_to_acknowledge_alone(level: in
         is_offered = (await api.call(GET_BROKER)).can_acknowledge_alone
         await api.call(SET_BROKER, settings={"on": True, "acknowledge_alone": is_offered})
         assert node.state.settings.broker.acknowledges_alone == (level == features.SPOOL)
+
+
+async def test_a_node_that_serves_without_a_majority_shows_its_broker_and_deletes_nothing() -> None:
+    async with memory_node() as node:
+        await node.commit(set_broker(BrokerSwitches(is_on=True)), deadline_ns=None)
+        lone = Mock(state=node.state, read_barrier=AsyncMock(side_effect=NoLeader("no leader")))
+        lone.name, lone.has_quorum.return_value = "last", False
+        status = {"serving": True}
+        service = MqttService(lone, lambda: status, None, AsyncMock(return_value="listed"))
+        context = Mock(time_remaining=lambda: 5.0)
+        shown = await service.GetBroker(mqtt_pb2.GetBrokerRequest(), context)
+        assert (shown.node, shown.status.serving) == ("last", True)
+        assert await service.ListRetained(mqtt_pb2.ListRetainedRequest(), context) == "listed"
+        with pytest.raises(NoLeader):
+            await service.DeleteRetained(mqtt_pb2.DeleteRetainedRequest(selection={"filter": "#"}), context)
+        status["serving"] = False
+        with pytest.raises(NoLeader):
+            await service.GetBroker(mqtt_pb2.GetBrokerRequest(), context)
