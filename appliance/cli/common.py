@@ -17,7 +17,7 @@ from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX, ClientCredentials
 from appliance.client.failures import Unreachable
 from appliance.client.reasons import NO_PLAINTEXT
-from appliance.errors import ConfigurationError, InvalidArgument
+from appliance.errors import ConfigurationError, InvalidArgument, NoLeader
 from appliance.node.access.tokens import parse_token
 from appliance.util.addresses import split_address
 from appliance.util.units import DURATION_UNITS, Duration, format_duration, parse_duration
@@ -211,7 +211,18 @@ def output_option(command: Command) -> Command:
 
 
 def consistency_option(command: Command) -> Command:
-    """Add --consistency, as `consistency`, a key of CONSISTENCIES."""
+    """Add --consistency, as `consistency`, a key of CONSISTENCIES. An error for lack of a majority names it."""
+
+    @wraps(command)
+    def hinting(*arguments: Any, **options: Any) -> Any:
+        try:
+            return command(*arguments, **options)
+        except NoLeader as error:
+            # A subclass means that no node has answered. A group may have run a command with this option.
+            if type(error) is not NoLeader or "--consistency" in error.message:
+                raise
+            raise NoLeader(f"{error}; --consistency local reads the node's own copy") from error
+
     return click.option(
         "--consistency",
         type=click.Choice(list(CONSISTENCIES)),
@@ -219,7 +230,7 @@ def consistency_option(command: Command) -> Command:
         show_default=True,
         help="linearizable sees every acknowledged write. local reads the node's own copy, which needs no "
         "majority but may be behind.",
-    )(command)
+    )(cast(Command, hinting))
 
 
 def producer_options(command: Command) -> Command:

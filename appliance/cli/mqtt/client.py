@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import click
 
-from appliance.cli.common import DurationType, connect, connection_options, output_option, whole_seconds
+from appliance.cli.common import DurationType, connect, connection_options, note, output_option, whole_seconds
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.client.connection import Connection
@@ -87,6 +87,8 @@ def delete(yes: bool, endpoints: tuple[str, ...], timeout: Duration, output: str
     emit_one({"deleted_count": deleted_count}, output)
     if not deleted_count and selection.client_id:
         raise NotFound(f"no client {selection.client_id!r} matches; --search takes a part of an id")
+    if not deleted_count:
+        note("no absent client matches; a connected one is deleted only by its ID")
 
 
 def _confirm_delete(connection: Connection, selection: mqtt_pb2.MqttClientSelection) -> None:

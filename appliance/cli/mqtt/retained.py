@@ -8,6 +8,7 @@ from typing import Final
 import click
 
 from appliance.cli.common import connect, connection_options, note, output_option
+from appliance.cli.mqtt.filters import note_foreign_wildcards
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import confirm
 from appliance.cli.tables import readable
@@ -54,6 +55,8 @@ def list_retained(
     with connect(endpoints, timeout) as connection:
         first = connection.call(LIST_RETAINED, request)
         emit(_rows(connection, request, first), COLUMNS, output)
+    if not first.matched_count:
+        note_foreign_wildcards([topic_filter])
     if output == "table" and first.matched_count >= SUMMARY_FROM and first.branches:
         largest = ", ".join(f"{readable('', each.filter)} ({each.count:,})" for each in first.branches)
         note(f"most of these {first.matched_count:,} are in {largest}")

@@ -10,6 +10,7 @@ from typing import Any, BinaryIO, Final
 import click
 
 from appliance.cli.common import connect, connection_options, note, output_option
+from appliance.cli.mqtt.filters import note_foreign_wildcards
 from appliance.cli.mqtt.password_file import read_password_file
 from appliance.cli.output import Row, emit, emit_one
 from appliance.cli.questions import ask_password
@@ -188,6 +189,7 @@ def _store(connection: Connection, stored: mqtt_pb2.MqttUser, output: str, *, ha
     emit_one(_row(stored) | ({"password": made} if made else {}), output)
     if made:
         note("the password is shown this once")
+    note_foreign_wildcards([*stored.publish, *stored.subscribe])
     if bool(stored.publish) != bool(stored.subscribe):
         missing = "subscribe" if stored.publish else "publish"
         note(f"without --{missing}, {stored.name} may {missing} to no topic")
