@@ -24,7 +24,7 @@ from appliance.names.roll_ups import is_roll_up, rolled_from
 from appliance.names.spelling import kept_name
 from appliance.names.topic_filters import common_filter
 from appliance.node.runtime import Node
-from appliance.state.alarms.availability import is_availability
+from appliance.state.alarms.availability import has_availability_name
 from appliance.state.broker.records import retained_key
 from appliance.state.descriptions.layer import EMPTY
 
@@ -93,7 +93,7 @@ class Feeds:
         if source != series and self._exists(source) and self._refusal(source, topic, naming, scope):
             return FOREIGN
         if not self._exists(series):
-            is_status = is_availability(*series)
+            is_status = has_availability_name(*series)
             device = series[0].rpartition("/")[0] if is_status and series[1] == "state" else series[0]
             if (device, is_status) not in self._joins_others:
                 self._joins_others[device, is_status] = self._is_of_others(
