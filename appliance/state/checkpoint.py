@@ -10,12 +10,14 @@ thread, while nothing else writes to the store. `restore_tables` runs on any thr
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import chain
 
 from appliance import features
 from appliance.errors import CorruptData
 from appliance.model import Configuration, Position
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.records import stored_instance
+from appliance.state.broker.place_records import PlaceChanges
 from appliance.state.configuration import CONFIGURATION_KEY, decode_record, encode_record
 from appliance.state.layouts import (
     DELETES_KEY,
@@ -63,6 +65,7 @@ class CheckpointWork:
         alarms: Capture[AlarmInstance, Record],
         keys: dict[str, KeyRecord | None],
         encoded: dict[str, dict[bytes, bytes | None]],
+        places: PlaceChanges,
         configuration: Configuration | None,
         outcomes: list[EntryOutcome],
         gone: dict[int, tuple[SeriesKey, int]],
@@ -78,6 +81,7 @@ class CheckpointWork:
         self._encoded = encoded
         """The changed records of the tables that memory holds encoded. None: the record was deleted."""
 
+        self._places = places
         self._configuration = configuration
         self._outcomes = outcomes
         self._gone = gone
@@ -143,7 +147,12 @@ class CheckpointWork:
             prefixes = self._series.add_records(reader, puts, deletes)
         if self._configuration is not None:
             prefixes.append(("members", b""))
-        return StoreBatch(position=self.position, puts=puts, deletes=deletes, delete_prefixes=prefixes)
+        return StoreBatch(
+            position=self.position,
+            puts=chain(puts, (("broker", key, record) for key, record in self._places if record)),
+            deletes=chain(deletes, (("broker", key) for key, record in self._places if not record)),
+            delete_prefixes=prefixes,
+        )
 
     def release_some(self, tables: Tables) -> bool:
         """Release the memory of what the durable batch holds, one slice per turn. Return True when all is released."""
@@ -199,6 +208,7 @@ def begin_capture(tables: Tables, options: StateOptions) -> CheckpointWork:
             "broker": tables.broker.records.take_changes(),
             "descriptions": tables.descriptions.records.take_changes(),
         },
+        places=tables.broker.sessions.places.take_changes(),
         configuration=tables.configuration if tables.configuration_changed else None,
         outcomes=list(outcomes.fresh.values()),
         gone=gone,
@@ -217,6 +227,7 @@ def capture_cost(tables: Tables) -> int:
         tables.series.checkpoint_bytes(is_segmented=tables.feature_level >= features.SEGMENTS)
         + tables.keys.changed_bytes
         + tables.broker.records.changed_bytes
+        + tables.broker.sessions.places.changed_bytes
         + tables.descriptions.records.changed_bytes
         + 500 * len(tables.producers.dirty)
         + 50 * len(tables.outcomes.fresh)

@@ -7,7 +7,7 @@ marks are left out. It is prepared on the loop thread and runs on any thread.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from hashlib import sha256
 from operator import itemgetter
@@ -55,7 +55,7 @@ class PreparedHash:
     producers: Capture[Producer, tuple[str, bytes]]
     access: list[tuple[bytes, bytes]]
     settings: list[tuple[bytes, bytes]]
-    broker: dict[bytes, bytes]
+    broker: Iterator[tuple[bytes, bytes]]
     descriptions: dict[bytes, bytes]
     policies: list[tuple[bytes, bytes]]
     alarms: list[tuple[bytes, bytes]]
@@ -92,8 +92,8 @@ class PreparedHash:
                 digest.update(_framed(key, record_bytes))
             for key, record_bytes in self.settings:
                 digest.update(_framed(b"settings", key, record_bytes))
-            for key in sorted_in_runs(self.broker):
-                digest.update(_framed(b"broker", key, self.broker.pop(key)))
+            for key, record_bytes in self.broker:
+                digest.update(_framed(b"broker", key, record_bytes))
             for key in sorted_in_runs(self.descriptions):
                 digest.update(_framed(b"descriptions", key, self.descriptions.pop(key)))
             assert self.instances.is_over, "captured in part"
@@ -135,7 +135,7 @@ def begin_hash(tables: Tables, reader: StoreReader) -> PreparedHash:
         ),
         access=tables.access.records(),
         settings=tables.settings.records(),
-        broker=tables.broker.records.values.copy(),
+        broker=tables.broker.capture(),
         descriptions=tables.descriptions.records.values.copy(),
         policies=tables.retention.policies.records(),
         alarms=tables.alarms.records(),

@@ -29,7 +29,7 @@ def early_puback(patch: Patch) -> None:
 
 def queue_lost_at_a_move(patch: Patch) -> None:
     """Rebuild the sessions without their queues."""
-    mutate(patch, BrokerTable, "contents", "list(sessions.places)", "[]")
+    mutate(patch, BrokerTable, "contents", "sessions.places.capture()", "[]")
 
 
 def retained_lost_at_a_move(patch: Patch) -> None:

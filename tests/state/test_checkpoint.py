@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
@@ -211,6 +213,7 @@ def test_the_cost_estimates_what_a_checkpoint_writes() -> None:
             work = node.state.capture_checkpoint()
             node.apply(write(times, rng.normal(size=count).tolist(), name))
             (batch,) = work.batches(node.store.reader)
+            batch = replace(batch, puts=list(batch.puts))
             size_bytes = sum(len(value) for table, _, value in batch.puts if table != "series")
             assert size_bytes * 0.4 <= cost <= size_bytes * 2
             node.store.commit(batch)

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from enum import Enum, auto
 from functools import partial
+from itertools import chain
 
 from appliance.model import Position
 from appliance.node.parts import NodeParts
@@ -97,7 +98,7 @@ class CheckpointRun:
     def _commit(self, batch: StoreBatch) -> int:
         """Write a transaction and return the size of the store. Committer thread."""
         if self._work.is_encoded:
-            batch = replace(batch, puts=[*batch.puts, *self._own_records])
+            batch = replace(batch, puts=chain(batch.puts, self._own_records))
         self._store.commit(batch)
         return self._store.size_bytes()
 

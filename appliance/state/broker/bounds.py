@@ -13,7 +13,7 @@ from raftberry.internal.v1 import broker_pb2
 
 PLACE_BYTES: Final = 256
 """The size of a place in a queue, besides its message and its subscription identifiers. It bounds the number of places,
-each of which takes some 400 bytes in the memory of every node."""
+each of which takes some 40 bytes in the memory of every node, and 120 more in the serving one."""
 
 SUBSCRIPTIONS_MAX: Final = 100_000
 SUBSCRIPTION_BYTES_MAX: Final = 16 * limits.MIB

@@ -28,13 +28,13 @@ class RecordSet:
         if before is None and key not in self._changed:
             self._new.add(key)
         self.values[key] = value
-        self.size_bytes += _size(value) - _size(before)
-        self.changed_bytes += _size(value) - _size(self._changed.get(key))
+        self.size_bytes += stored_size(value) - stored_size(before)
+        self.changed_bytes += stored_size(value) - stored_size(self._changed.get(key))
         self._changed[key] = value
 
     def delete(self, key: bytes) -> None:
-        self.size_bytes -= _size(self.values.pop(key))
-        self.changed_bytes -= _size(self._changed.pop(key, None))
+        self.size_bytes -= stored_size(self.values.pop(key))
+        self.changed_bytes -= stored_size(self._changed.pop(key, None))
         if key in self._new:
             self._new.remove(key)
         else:
@@ -49,7 +49,7 @@ class RecordSet:
         return changed
 
 
-def _size(value: bytes | None) -> int:
+def stored_size(value: bytes | None) -> int:
     return 0 if value is None else _OVERHEAD_BYTES + len(value)
 
 

@@ -6,6 +6,8 @@ method that adds something returns the number of items that did not fit. Loop th
 
 from __future__ import annotations
 
+from array import array
+from bisect import bisect_left, insort
 from collections.abc import Iterable
 from typing import Final
 
@@ -13,6 +15,7 @@ from msgspec import Struct
 
 from appliance.state.broker import records
 from appliance.state.broker.bounds import BrokerBounds, place_bytes, size_of
+from appliance.state.broker.place_records import PlaceRecords
 from appliance.state.broker.record_set import BoundedRecords, RecordSet
 from raftberry.internal.v1 import broker_pb2
 
@@ -25,7 +28,8 @@ class _Session:
     def __init__(self) -> None:
         self.subscriptions: set[bytes] = set()
         self.held_ids: set[bytes] = set()
-        self.places: set[int] = set()
+        self.places = array("Q")
+        """The numbers of its places, ascending."""
 
 
 class _Message(Struct, gc=False):
@@ -44,9 +48,7 @@ class SessionTable:
             record_set, bounds.subscriptions_max, bounds.subscription_bytes_max
         )
         self.held_ids = BoundedRecords(record_set, bounds.held_ids_max, 0)
-        self.places: dict[int, tuple[int, int, int]] = {}
-        """The session, the message and the size of each place."""
-
+        self.places = PlaceRecords()
         self.queued_bytes = 0
         self.next_number = 1
 
@@ -79,7 +81,7 @@ class SessionTable:
             self.subscriptions.delete(key)
         for key in session.held_ids:
             self.held_ids.delete(key)
-        for place in list(session.places):
+        for place in session.places[::-1]:
             self.dequeue(place)
         del self._sessions[number]
         self._records.delete(records.session_key(number))
@@ -131,35 +133,34 @@ class SessionTable:
     def _add_place(self, message: _Message, place: broker_pb2.MqttPlace) -> bool:
         """Add a place, if it fits. The message's size counts from its first place on."""
         number = place.number
-        session_number = place.session
-        queue = self._sessions[session_number].places
+        queue = self._sessions[place.session].places
         size = place_bytes(len(place.subscription_identifiers))
         queued_bytes = self.queued_bytes + size + (0 if message.place_count else message.size_bytes)
         is_full = len(queue) >= self._bounds.queued_max or queued_bytes > self._bounds.queued_bytes_max
-        if is_full or number in self.places or not self._take(number):
+        if is_full or self.places.get(number) or not self._take(number):
             return False
-        queue.add(number)
-        self.places[number] = (session_number, message.number, size)
+        insort(queue, number)
         self.queued_bytes = queued_bytes
         message.place_count += 1
-        self._records.put(records.place_key(number), records.encode_place(message.number, place))
+        self.places.set(number, records.encode_place(message.number, place))
         return True
 
     def advance(self, progress: broker_pb2.MqttProgress) -> None:
-        if progress.place in self.places:
-            key = records.place_key(progress.place)
-            message_number, place = records.decode_place(key, self._records.values[key])
+        if record := self.places.get(progress.place):
+            message_number, place = records.decode_place(records.place_key(progress.place), record)
             place.packet_id = progress.packet_id
             place.is_released = progress.is_released
-            self._records.put(key, records.encode_place(message_number, place))
+            self.places.set(progress.place, records.encode_place(message_number, place))
 
     def dequeue(self, number: int) -> None:
-        if number not in self.places:
+        record = self.places.get(number)
+        if record is None:
             return
-        session_number, message_number, size = self.places.pop(number)
-        self._sessions[session_number].places.remove(number)
-        self._records.delete(records.place_key(number))
-        self.queued_bytes -= size
+        message_number, place = records.decode_place(records.place_key(number), record)
+        queue = self._sessions[place.session].places
+        del queue[bisect_left(queue, number)]
+        self.places.set(number, None)
+        self.queued_bytes -= place_bytes(len(place.subscription_identifiers))
         message = self._messages[message_number]
         message.place_count -= 1
         if not message.place_count:

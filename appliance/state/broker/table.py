@@ -6,6 +6,7 @@ Operations take effect in the order of their sequences, each once. Loop thread o
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
@@ -17,6 +18,7 @@ from appliance.state.broker.bounds import BrokerBounds, size_of
 from appliance.state.broker.record_set import BoundedRecords, RecordSet
 from appliance.state.broker.sessions import SessionTable
 from appliance.state.broker.stamps import RetainedStamps, SpoolCursors, Stamp, retained_topic
+from appliance.util.capture import sorted_in_runs
 from raftberry.internal.v1 import broker_pb2, command_pb2
 from raftberry.internal.v1.broker_pb2 import BrokerChange
 
@@ -39,6 +41,8 @@ class BrokerTable:
     def __init__(self, bounds: BrokerBounds | None = None) -> None:
         bounds = bounds or BrokerBounds()
         self.records = RecordSet()
+        """All records but those of places, which `sessions.places` has."""
+
         self.retained = BoundedRecords(self.records, bounds.retained_max, bounds.retained_bytes_max)
         self.wills = BoundedRecords(self.records, bounds.wills_max, bounds.will_bytes_max)
         self.sessions = SessionTable(self.records, bounds)
@@ -71,6 +75,10 @@ class BrokerTable:
     def next_number(self) -> int:
         """The lowest number above those of all sessions and places so far."""
         return self.sessions.next_number
+
+    def capture(self) -> Iterator[tuple[bytes, bytes]]:
+        """Return all present keys and records in their order, for any thread."""
+        return heapq.merge(_in_order(self.records.values.copy()), self.sessions.places.capture())
 
     def is_repeated(self, operation: command_pb2.ChangeBroker, epoch: int) -> bool:
         """Return whether an operation was applied before. Raises ConditionFailed if it must not be applied now."""
@@ -150,7 +158,7 @@ class BrokerTable:
             *sessions.held_ids.sizes,
         ]
         after = [*self.wills.sizes, *self.retained.sizes]
-        return _contents(self.records.values.copy(), before, list(sessions.places), after)
+        return _contents(self.records.values.copy(), before, sessions.places.capture(), after)
 
     def load(self, stored: Iterable[tuple[bytes, bytes]]) -> None:
         """Fill an empty table with the records of a checkpoint, in the order of their keys. Raises CorruptData."""
@@ -170,10 +178,17 @@ class BrokerTable:
             elif kind in _CHANGES:
                 name, content = _CHANGES[kind]
                 self._appliers[name](records.decode(content, key, record))
-            if key not in self.records.values:
+            if not self._has_record(key):
                 raise records.corrupt(key, "its kind is not known, or it does not fit the other records")
         self.sessions.check_loaded()
         self.records.take_changes()
+        self.sessions.places.take_changes()
+
+    def _has_record(self, key: bytes) -> bool:
+        if not key.startswith(records.PLACE):
+            return key in self.records.values
+        number = records.number_of(key)
+        return key == records.place_key(number) and self.sessions.places.get(number) is not None
 
     def _put_head(self) -> None:
         self.records.put(records.HEAD, records.encode_head(self.sequence, self.writer, self.next_number))
@@ -199,16 +214,20 @@ def grows(operation: command_pb2.ChangeBroker) -> bool:
     return operation.HasField("readings") or not kinds or not kinds <= FREEING_KINDS
 
 
+def _in_order(values: dict[bytes, bytes]) -> Iterator[tuple[bytes, bytes]]:
+    for key in sorted_in_runs(values):
+        yield key, values.pop(key)
+
+
 def _contents(
-    values: dict[bytes, bytes], before: list[bytes], places: list[int], after: list[bytes]
+    values: dict[bytes, bytes], before: list[bytes], places: Iterable[tuple[bytes, bytes]], after: list[bytes]
 ) -> Iterator[BrokerChange]:
     for key in before:
         yield _change_of(key, values[key])
-    places.sort()
     change = BrokerChange()
     last_number = 0
-    for key in map(records.place_key, places):
-        number, place = records.decode_place(key, values[key])
+    for key, record in places:
+        number, place = records.decode_place(key, record)
         if number != last_number:
             if last_number:
                 yield change

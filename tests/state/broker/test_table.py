@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -51,6 +52,7 @@ def checkpoint_writes(node: Cluster) -> tuple[list[int], list[int]]:
     """Make a checkpoint. Return the kinds of the broker's records that it put, and that it deleted."""
     work = node.state.capture_checkpoint()
     (batch,) = work.batches(node.store.reader)
+    batch = replace(batch, puts=list(batch.puts), deletes=list(batch.deletes))
     node.store.commit(batch)
     node.state.checkpoint_done(work)
     puts = [key[0] for table, key, _ in batch.puts if table == "broker"]
@@ -149,7 +151,7 @@ def test_changes_of_what_does_not_exist_do_nothing() -> None:
         c.end(1),
     ]
     changes += [c.unsubscribe(1, "a"), c.release(1, 1), c.clear("t"), c.no_will("c"), BrokerChange()]
-    assert (table.apply_changes(changes), table.records.values) == (0, {})
+    assert (table.apply_changes(changes), list(table.capture())) == (0, [])
 
 
 @pytest.mark.parametrize(
@@ -253,7 +255,7 @@ def golden_records() -> list[tuple[bytes, bytes]]:
 def test_the_records_have_their_golden_bytes() -> None:
     node = c.serving_cluster()
     apply_next(node, *c.one_of_each())
-    assert sorted(node.state.broker.records.values.items()) == golden_records()
+    assert list(node.state.broker.capture()) == golden_records()
     table = BrokerTable()
     table.load(golden_records())
     assert list(table.contents()) == c.one_of_each()

@@ -375,7 +375,7 @@ def test_whatever_becomes_of_its_operations_the_state_gets_what_was_added(seed: 
     if sent is not None:
         rig.commit(sent)
     rig.drain()
-    stored = {key: value for key, value in rig.node.state.broker.records.values.items() if key != b"\0"}
-    assert stored == expected.records.values
+    stored = {key: value for key, value in rig.node.state.broker.capture() if key != b"\0"}
+    assert stored == dict(expected.capture())
     assert rig.node.state.reading_count == reading_count
     assert committer.confirmed >= max(awaited)

@@ -1,0 +1,95 @@
+"""The records of all places in queues, packed, and which of them the next checkpoint must write.
+
+Full queues have 260,000 places. A key and a value for each would take seven times the memory of their bytes.
+
+Invariant: as in record_set.py, a record that comes and goes between two checkpoints is never written. Packs are
+immutable, so a copy of the dictionary is a capture, which any thread may read. All else is for the loop thread only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec import msgpack
+
+from appliance.state.broker.record_set import stored_size
+from appliance.state.broker.records import place_key
+
+PACK_PLACES: Final = 16
+"""The number of consecutive places in a pack, which is a list in MessagePack. None stands for no place."""
+
+_pack: Final = msgpack.Encoder().encode
+_unpack: Final = msgpack.Decoder(list[bytes | None]).decode
+_EMPTY: Final = _pack([None] * PACK_PLACES)
+
+
+@dataclass(frozen=True, slots=True)
+class PlaceChanges:
+    """The packs that changed between two checkpoints."""
+
+    before: dict[int, bytes]
+    after: dict[int, bytes]
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield keys and records in their order. None: the record was deleted."""
+        for index in sorted(self.before):
+            pairs = zip(_unpack(self.before[index]), _unpack(self.after.get(index, _EMPTY)), strict=True)
+            for number, (stored, record) in enumerate(pairs, index * PACK_PLACES):
+                if record != stored:
+                    yield place_key(number), record
+
+
+class PlaceRecords:
+    def __init__(self) -> None:
+        self._packs: dict[int, bytes] = {}
+        self._stored: dict[int, bytes] = {}
+        """The packs that have changed, as the last checkpoint has them."""
+
+        self._count = 0
+        self.changed_bytes = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def get(self, number: int) -> bytes | None:
+        pack = self._packs.get(number // PACK_PLACES)
+        return None if pack is None else _unpack(pack)[number % PACK_PLACES]
+
+    def set(self, number: int, record: bytes | None) -> None:
+        """Set the record of a place. None deletes it."""
+        index, slot = divmod(number, PACK_PLACES)
+        pack = self._packs.get(index, _EMPTY)
+        stored_pack = self._stored.setdefault(index, pack)
+        stored = None if stored_pack is _EMPTY else _unpack(stored_pack)[slot]
+        records = _unpack(pack)
+        before, records[slot] = records[slot], record
+        self._count += (record is not None) - (before is not None)
+        if record != stored:
+            self.changed_bytes += stored_size(record)
+        if before != stored:
+            self.changed_bytes -= stored_size(before)
+        pack = self._packs[index] = _pack(records)
+        if pack == _EMPTY:
+            del self._packs[index]
+        if pack == stored_pack:
+            del self._stored[index]
+
+    def capture(self) -> Iterator[tuple[bytes, bytes]]:
+        """Return the present keys and records in their order. Later changes do not change the result."""
+        return _records_in(self._packs.copy())
+
+    def take_changes(self) -> PlaceChanges:
+        """Return the records that changed since the last call."""
+        changes = PlaceChanges(self._stored, self._packs.copy())
+        self._stored = {}
+        self.changed_bytes = 0
+        return changes
+
+
+def _records_in(packs: dict[int, bytes]) -> Iterator[tuple[bytes, bytes]]:
+    for index in sorted(packs):
+        for number, record in enumerate(_unpack(packs.pop(index)), index * PACK_PLACES):
+            if record is not None:
+                yield place_key(number), record
