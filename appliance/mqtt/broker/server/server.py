@@ -191,12 +191,16 @@ class BrokerServer:
             self._period.follow(duty.epoch)
             for name in outdated:
                 self._period.broker.drop_user(name)
-        elif is_serving:
+        elif is_serving and (duty.epoch or not self._is_replaying()):
             self._begin_period(duty.epoch)
         if not is_on:
             for link in [link for link in self._links if link.connection is None]:
                 link.abort()
         self._route_held()
+
+    def _is_replaying(self) -> bool:
+        """Return whether committed entries wait to be applied. Each might make a stand-in rebuild all its sessions."""
+        return self._core.engine.applied_index < self._core.engine.commit_index
 
     def _tick(self) -> None:
         self._ticker = None
