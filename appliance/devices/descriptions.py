@@ -42,14 +42,15 @@ class Descriptions:
         self._state = state
 
     @property
-    def stored_version(self) -> Hashable:
-        """A value that changes when the owner or a discovery message changes a description."""
-        return self._state.descriptions.version
+    def edited_version(self) -> Hashable:
+        """A value that changes when the owner changes a description."""
+        return self._state.descriptions.edited_version
 
     @property
     def version(self) -> Hashable:
         """A value that changes when any description may have changed, or a series was created or deleted."""
-        return self.stored_version, self._state.series_version, self._state.elapsed_ns // TEXTS_READ_EVERY_NS
+        state = self._state
+        return state.descriptions.version, state.series_version, state.elapsed_ns // TEXTS_READ_EVERY_NS
 
     def describe(self, sensor: str, metric: str, *, without_owner: bool = False) -> Description:
         """Return the description of a series, which need not exist. without_owner: as a reset would leave it."""

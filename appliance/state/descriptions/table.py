@@ -55,17 +55,20 @@ class DescriptionTable:
         self.version = next(_VERSIONS)
         """A number that rises with each operation on these layers or on a unit. It is not replicated."""
 
+        self.edited_version = self.version
+        """The same without discovery messages, which keep coming in a busy street."""
+
     def apply(self, operation: command_pb2.Operation) -> int:
         """Apply an operation. Return the number of topics or feeds that did not fit. Raises NotApplied."""
         if operation.HasField("set_feeds"):
             return self.feeds.apply(operation.set_feeds)
-        skipped_count = 0
         if operation.HasField("set_discovery"):
             skipped_count = self.discovery.apply(operation.set_discovery)
-        else:
-            self.owner.apply(operation.set_owner_fields)
+            self.version = next(_VERSIONS)
+            return skipped_count
+        self.owner.apply(operation.set_owner_fields)
         self.raise_version()
-        return skipped_count
+        return 0
 
     def series_deleted(self, sensor: str, metric: str) -> None:
         """Remove the owner's fields of the series that two globs match."""
@@ -73,7 +76,7 @@ class DescriptionTable:
             self.raise_version()
 
     def raise_version(self) -> None:
-        self.version = next(_VERSIONS)
+        self.version = self.edited_version = next(_VERSIONS)
 
     def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """Load the records of a checkpoint. Raises CorruptData, WrittenByNewer."""

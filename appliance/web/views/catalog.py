@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from itertools import chain
+from itertools import islice
 from typing import Final
 
 import numpy as np
@@ -27,16 +27,17 @@ from appliance.devices.descriptions import Descriptions
 from appliance.names.roll_ups import rolled_from
 from appliance.node.standby import AnyNode
 from appliance.state import StateMachine
-from appliance.tsdb.encoding.series_keys import key_of
-from appliance.tsdb.series.limit import family_key
+from appliance.tsdb.encoding.series_keys import names_of
+from appliance.tsdb.series.limit import family_key, is_roll_up_key
 from appliance.web.views.names import Indexes, Name, Names, SortedNames
-from appliance.web.views.sliced import AT_ONCE, in_order, slices
+from appliance.web.views.packed_lines import PackedLines, lines_in_order
+from appliance.web.views.sliced import AT_ONCE, slices
 
 SMALL_COUNT: Final = 8 * AT_ONCE
 """The most series for which a request waits until they are described."""
 
 DESCRIBED_AT_ONCE: Final = 25
-"""The number of series that are described in one turn. It divides AT_ONCE."""
+"""The number of series that are described between two looks at the clock."""
 
 KEPT_FOR_EACH_S: Final = 20.0
 ROOMS_MAX: Final = 100
@@ -107,13 +108,13 @@ class Cards:
 class SeriesCatalog:
     """A label and a grade for each of the names, in their order, and the cards that follow from these.
 
-    `labels` are texts of AT_ONCE lines. A line holds room, device name, device and display name, separated by tabs.
+    A label holds room, device name, device and display name, separated by tabs.
     `shown` and `hidden` have no roll-ups, and `shown` has no card of a status alone.
     `rooms` names the first ROOMS_MAX rooms.
     """
 
     names: SortedNames
-    labels: Sequence[str]
+    labels: PackedLines
     grades: NDArray[np.uint32]
     shown: Cards
     hidden: Cards
@@ -148,7 +149,7 @@ class SeriesCatalog:
     async def of_device(self, device: str) -> Indexes:
         """Return the series of a device: main values first, hidden ones last, without roll-ups."""
         found = array("I")
-        async for part in slices(enumerate(self.labels), 4):
+        async for part in slices(enumerate(self.labels.texts()), 4):
             for number, text in part:
                 if f"\t{device}\t" in text:
                     lines = enumerate(text.split("\n"), number * AT_ONCE)
@@ -167,16 +168,16 @@ class Catalogs:
         self._kept: SeriesCatalog | None = None
         self._first: SeriesCatalog | None = None
         self._version: Hashable = None
-        self._stored_version: Hashable = None
+        self._edited_version: Hashable = None
         self._made_s = 0.0
         self._took_s = 0.0
         self._renewal: asyncio.Task[None] | None = None
         self._extending = asyncio.Lock()
 
     def is_behind(self, catalog: SeriesCatalog) -> bool:
-        """Tell whether a catalog is incomplete, or lacks a change that the owner or a discovery message has made."""
+        """Tell whether a catalog is incomplete, or lacks a change that the owner has made."""
         return (
-            catalog is not self._kept or Descriptions(self._node.state).stored_version != self._stored_version
+            catalog is not self._kept or Descriptions(self._node.state).edited_version != self._edited_version
         )
 
     async def complete(self) -> SeriesCatalog:
@@ -185,14 +186,12 @@ class Catalogs:
 
     async def at_once(self) -> SeriesCatalog:
         """Return a catalog without a long wait. The first one of many series holds only some of them."""
-        names = (await self._names.by_name()).names
-        if self._kept is None and names.count > SMALL_COUNT:
-            self._renew(names)
-            state = self._node.state
-            self._first = self._first or await _catalog(await _first_names(names, state), state)
-            return self._first
-        self._first = None
-        return await self.of(names)
+        state = self._node.state
+        if self._kept is None and state.series_count + state.text_series_count > SMALL_COUNT:
+            first = self._first = self._first or await _catalog(await _first_names(state), state)
+            self._renew()
+            return first
+        return await self.complete()
 
     async def of(self, names: SortedNames) -> SeriesCatalog:
         """Return a catalog of these names. If they are many, their descriptions may be some seconds old."""
@@ -222,37 +221,39 @@ class Catalogs:
         is_changed = descriptions.version != self._version
         if is_small:
             return is_changed or names is not self._kept.names
-        if descriptions.stored_version != self._stored_version:
+        if descriptions.edited_version != self._edited_version:
             # The owner waits to see the change, so this may take half of the time.
             return age_s >= self._took_s
         return is_changed and age_s >= KEPT_FOR_EACH_S * self._took_s
 
-    def _renew(self, names: SortedNames) -> asyncio.Task[None]:
+    def _renew(self, names: SortedNames | None = None) -> asyncio.Task[None]:
         if self._renewal is None or self._renewal.done():
             self._renewal = asyncio.create_task(self._make(names), name="catalog of series")
         return self._renewal
 
-    async def _make(self, names: SortedNames) -> None:
+    async def _make(self, names: SortedNames | None) -> None:
+        names = names or (await self._names.by_name()).names
         descriptions = Descriptions(self._node.state)
-        versions = descriptions.version, descriptions.stored_version
+        versions = descriptions.version, descriptions.edited_version
         begun_s = time.monotonic()
         self._kept = await _catalog(names, self._node.state)
-        self._version, self._stored_version = versions
+        self._first = None
+        self._version, self._edited_version = versions
         self._made_s = time.monotonic()
         self._took_s = self._made_s - begun_s
 
 
-async def _first_names(names: SortedNames, state: StateMachine) -> SortedNames:
+async def _first_names(state: StateMachine) -> SortedNames:
     """Return SMALL_COUNT names or fewer. A house comes before the large families of its street."""
     sizes = state.series_limit.family_sizes
-    found: list[Name] = []
-    async for part in slices(names, AT_ONCE // 2):
-        found += [
-            name for name in part if "@" not in name[1] and sizes[family_key(key_of(*name))] <= SMALL_COUNT
-        ]
+    found: dict[Name, None] = {}
+    async for part in slices(state.series_keys(include_text=True), AT_ONCE // 2):
+        for key in part:
+            if not is_roll_up_key(key) and sizes[family_key(key)] <= SMALL_COUNT:
+                found[names_of(key)] = None
         if len(found) >= SMALL_COUNT:
             break
-    return await SortedNames.of(found[:SMALL_COUNT]) if found else names.first(SMALL_COUNT)
+    return await SortedNames.of(islice(found or state.series_names(include_text=True), SMALL_COUNT))
 
 
 def shelf_of(description: Description) -> Shelf:
@@ -298,10 +299,6 @@ def _label(description: Description) -> str:
     return "\t".join(_SEPARATORS.sub(" ", field) for field in fields)
 
 
-def _lines(texts: Sequence[str]) -> Iterator[str]:
-    return chain.from_iterable(text.split("\n") for text in texts)
-
-
 def _entries(
     names: SortedNames, state: StateMachine, earlier: SeriesCatalog | None
 ) -> Iterator[tuple[str, int] | None]:
@@ -311,7 +308,7 @@ def _entries(
     """
     descriptions = Descriptions(state)
     known: Iterator[tuple[Name, str, int]] = (
-        zip(earlier.names, _lines(earlier.labels), earlier.grades.data, strict=True) if earlier else iter(())
+        zip(earlier.names, earlier.labels, earlier.grades.data, strict=True) if earlier else iter(())
     )
     head = next(known, None)
     source: Name | None = None
@@ -336,7 +333,7 @@ def _entries(
 async def _catalog(
     names: SortedNames, state: StateMachine, earlier: SeriesCatalog | None = None
 ) -> SeriesCatalog:
-    labels: list[str] = []
+    labels = PackedLines()
     lines: list[str] = []
     graded = array("I")
     async for part in slices(_entries(names, state, earlier), DESCRIBED_AT_ONCE):
@@ -344,7 +341,7 @@ async def _catalog(
             lines.append(label)
             graded.append(grade)
             if len(lines) == AT_ONCE or len(graded) == names.count:
-                labels.append("\n".join(lines))
+                labels.extend(lines)
                 lines.clear()
     grades = np.array(graded, np.uint32)
     cards, rooms = await _cards(labels, graded)
@@ -354,28 +351,30 @@ async def _catalog(
     return SeriesCatalog(names, labels, grades, shown, await cards.where(is_hidden), pinned, rooms)
 
 
-async def _cards(labels: Sequence[str], grades: array[int]) -> tuple[Cards, list[str]]:
+async def _cards(labels: PackedLines, grades: array[int]) -> tuple[Cards, list[str]]:
     """Return the cards, by room and then by name, and the rooms. Devices without a room come last."""
 
-    def keys() -> Iterator[tuple[bool, str, str, str, str, int, int] | None]:
-        for place, (label, grade) in enumerate(zip(_lines(labels), grades, strict=True)):
+    def keys() -> Iterator[str | None]:
+        for place, (label, grade) in enumerate(zip(labels, grades, strict=True)):
             if grade >> _SHELF_SHIFT == Shelf.ROLL_UP:
                 yield None
                 continue
             room, name, device, _ = label.split("\t")
-            yield not room, room.casefold(), room, name.casefold(), device, grade >> _KIND_SHIFT, place
+            order = f"{grade >> _KIND_SHIFT:03x}{place:06x}"
+            yield f"{not room:d}{room.casefold()}\t{room}\t{name.casefold()}\t{device}\t{order}"
 
     places = array("I")
     begins = array("I")
     rooms: dict[str, None] = {}
     last_device = None
-    async for part in in_order(keys()):
-        for _, _, room, _, device, _, place in part:
+    async for part in lines_in_order(keys()):
+        for key in part:
+            _, room, _, device, order = key.split("\t")
             if device != last_device:
                 last_device = device
                 begins.append(len(places))
                 if room and len(rooms) < ROOMS_MAX:
                     rooms[room] = None
-            places.append(place)
+            places.append(int(order[3:], 16))
     begins.append(len(places))
     return Cards(np.array(places, np.uint32), np.array(begins, np.uint32)), list(rooms)

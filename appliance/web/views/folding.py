@@ -11,7 +11,6 @@ import asyncio
 import time
 from collections.abc import Hashable
 from dataclasses import dataclass
-from itertools import chain
 from typing import Any, Final
 
 import numpy as np
@@ -25,6 +24,7 @@ from appliance.state import StateMachine
 from appliance.times.nanoseconds import DAY_NS, SECOND_NS
 from appliance.web.views.catalog import Cards, Catalogs, SeriesCatalog
 from appliance.web.views.curves import AHEAD_NS
+from appliance.web.views.names import Indexes
 from appliance.web.views.sliced import slices
 
 LONG_AGO_NS: Final = 30 * DAY_NS
@@ -54,13 +54,13 @@ _FACTS: Final = np.dtype(
 
 @dataclass(frozen=True, slots=True)
 class CardLists:
-    """The cards of a catalog. `is_behind` and `stored_version` are as of the time at which they were sorted."""
+    """The cards of a catalog. `is_behind` and `edited_version` are as of the time at which they were sorted."""
 
     catalog: SeriesCatalog
     listed: Cards
     folded: Cards
     is_behind: bool
-    stored_version: Hashable
+    edited_version: Hashable
 
 
 class Folding:
@@ -84,11 +84,22 @@ class Folding:
         assert kept is not None
         age_s = time.monotonic() - self._made_s
         is_behind = (
-            kept.is_behind or kept.stored_version != Descriptions(state).stored_version or age_s > STALE_S
+            kept.is_behind or kept.edited_version != Descriptions(state).edited_version or age_s > STALE_S
         )
-        if is_behind or age_s >= RESTS_PER_WORK * self._took_s:
+        # The owner waits for lists that are behind, so they may take half of the time.
+        if age_s >= (1 if is_behind else RESTS_PER_WORK) * self._took_s:
             self._renew()
         return kept, is_behind
+
+    async def device(self, device: str) -> tuple[SeriesCatalog, Indexes]:
+        """Return a catalog, and the series of a device in it. A card of Home opens without a wait for new names."""
+        state = self._node.state
+        if self._kept and state.series_count + state.text_series_count > AWAITED_SERIES_MAX:
+            catalog = (await self.lists())[0].catalog
+            if len(places := await catalog.of_device(device)):
+                return catalog, places
+        catalog = await self._catalogs.complete()
+        return catalog, await catalog.of_device(device)
 
     def _renew(self) -> asyncio.Task[CardLists]:
         if self._renewal is None or self._renewal.done():
@@ -100,9 +111,9 @@ class Folding:
         catalog = await self._catalogs.at_once()
         is_behind = self._catalogs.is_behind(catalog)
         state = self._node.state
-        stored_version = Descriptions(state).stored_version
+        edited_version = Descriptions(state).edited_version
         listed, folded = await _fold(catalog.shown, await _facts_of(catalog, state))
-        self._kept = CardLists(catalog, listed, folded, is_behind, stored_version)
+        self._kept = CardLists(catalog, listed, folded, is_behind, edited_version)
         self._made_s = time.monotonic()
         self._took_s = self._made_s - begun_s
         return self._kept
@@ -111,9 +122,8 @@ class Folding:
 async def _facts_of(catalog: SeriesCatalog, state: StateMachine) -> NDArray[np.void]:
     """Return the facts of each name, of its numbers and its text together."""
     facts = np.empty(catalog.names.count, _FACTS)
-    labels = chain.from_iterable(text.split("\n") for text in catalog.labels)
     begin = 0
-    async for part in slices(zip(catalog.names, labels, strict=True), EXAMINED_AT_ONCE):
+    async for part in slices(zip(catalog.names, catalog.labels, strict=True), EXAMINED_AT_ONCE):
         rows = []
         for name, label in part:
             first_ns, last_ns, count = np.inf, -np.inf, 0

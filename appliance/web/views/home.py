@@ -176,9 +176,8 @@ async def get_home(request: Request) -> HomeAnswer:
 
 async def get_device(request: Request) -> DeviceAnswer:
     """Answer GET /api/v1/device?id=DEVICE."""
-    catalog = await request.app.state.catalogs.complete()
     device = request.query_params.get("id", "")
-    places = await catalog.of_device(device)
+    catalog, places = await request.app.state.folding.device(device)
     page = await _Page.of(request, catalog)
     return DeviceAnswer(
         now_ms=time.time() * 1_000,

@@ -1,7 +1,7 @@
 """Keeps the names of all series, sorted.
 
 Invariant: one turn of the event loop never reads, sorts or frees more than a slice of names. So no object is kept per
-series: names are joined to texts, and each order or selection of them is an array of their places.
+series: names are packed as lines, and each order or selection of them is an array of their places.
 """
 
 from __future__ import annotations
@@ -9,9 +9,8 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from itertools import groupby
 from typing import Final
 
 import numpy as np
@@ -19,7 +18,8 @@ from numpy.typing import NDArray
 
 from appliance.node.budget import Budget
 from appliance.node.standby import AnyNode
-from appliance.web.views.sliced import AT_ONCE, in_order, slices
+from appliance.web.views.packed_lines import PackedLines, lines_in_order
+from appliance.web.views.sliced import AT_ONCE, slices
 
 Name = tuple[str, str]
 """Sensor and metric."""
@@ -28,47 +28,44 @@ Indexes = NDArray[np.uint32]
 
 NAMES_KEPT_S: Final = 5.0
 SEARCHED_TEXTS: Final = 2
-"""The number of texts that are searched in one turn of the event loop."""
+"""The number of texts that are searched at once."""
 
 
 class SortedNames:
-    """Names in their order, as texts of AT_ONCE lines.
+    """Names in their order.
 
     A line is a sensor, a tab and a metric. Names hold no control characters, so lines sort as names do.
     """
 
-    def __init__(self, texts: Sequence[str] = ()) -> None:
-        self._texts = texts
-        self.count = (len(texts) - 1) * AT_ONCE + texts[-1].count("\n") + 1 if texts else 0
+    def __init__(self, lines: PackedLines) -> None:
+        self._lines = lines
+        self.count = lines.count
 
     @classmethod
     async def of(cls, names: Iterable[Name]) -> SortedNames:
         """Return the names sorted."""
-        return cls(["\n".join(lines) async for lines in in_order(map("\t".join, names))])
+        lines = PackedLines()
+        async for part in lines_in_order(map("\t".join, names)):
+            lines.extend(part)
+        return cls(lines)
 
     def __iter__(self) -> Iterator[Name]:
-        return (_name_in(line) for text in self._texts for line in text.split("\n"))
+        return map(_name_in, self._lines)
 
     def at(self, indexes: Indexes) -> Iterator[Name]:
         """Yield the names at these places."""
-        for number, within in groupby(indexes.tolist(), lambda index: index // AT_ONCE):
-            lines = self._texts[number].split("\n")
-            yield from (_name_in(lines[index % AT_ONCE]) for index in within)
+        return map(_name_in, self._lines.at(indexes.tolist()))
 
-    def first(self, count: int) -> SortedNames:
-        """Return the first names. `count` is a multiple of AT_ONCE."""
-        return SortedNames(self._texts[: count // AT_ONCE])
-
-    async def containing(self, wanted: str, labels: Sequence[str]) -> NDArray[np.bool_]:
+    async def containing(self, wanted: str, labels: PackedLines) -> NDArray[np.bool_]:
         """Return which names contain each word of `wanted`, themselves or in their label. Case does not matter.
 
-        `labels` has a line for each name, in texts of AT_ONCE lines.
+        `labels` has a line for each name.
         """
         words = set(wanted.casefold().split())
         found = np.ones(self.count, np.bool_)
         budget = Budget()
         begin = 0
-        async for pairs in slices(zip(self._texts, labels, strict=True), SEARCHED_TEXTS):
+        async for pairs in slices(zip(self._lines.texts(), labels.texts(), strict=True), SEARCHED_TEXTS):
             part = found[begin : begin + len(pairs) * AT_ONCE]
             begin += len(part)
             stored = "\n".join(names for names, _ in pairs).casefold().replace("\t", "/")
@@ -106,12 +103,12 @@ class NameSelection:
 class Names:
     """The names of all series.
 
-    They are read again when a series was added or deleted, at most once per NAMES_KEPT_S.
+    They are read again when a series was added or deleted, but not within NAMES_KEPT_S after the last time.
     """
 
     def __init__(self, node: AnyNode) -> None:
         self._node = node
-        self._all = NameSelection(SortedNames(), np.empty(0, np.uint32))
+        self._all = NameSelection(SortedNames(PackedLines()), np.empty(0, np.uint32))
         self._made_s = -math.inf
         self._version = (-1, -1)
         self._sorting = asyncio.Lock()
@@ -119,12 +116,11 @@ class Names:
     async def by_name(self) -> NameSelection:
         """Return all names, sorted."""
         async with self._sorting:
-            now_s = time.monotonic()
             version = self._node.state.series_version
-            if version != self._version and now_s - self._made_s >= NAMES_KEPT_S:
+            if version != self._version and time.monotonic() - self._made_s >= NAMES_KEPT_S:
                 names = await SortedNames.of(self._node.state.series_names(include_text=True))
                 self._all = NameSelection(names, np.arange(names.count, dtype=np.uint32))
-                self._made_s = now_s
+                self._made_s = time.monotonic()
                 self._version = version
             return self._all
 

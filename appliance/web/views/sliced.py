@@ -11,28 +11,36 @@ from typing import Any, Final, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
+from appliance.times.time_slice import begin_slice
+
 Item = TypeVar("Item")
 
 AT_ONCE: Final = 250
-"""The number of items in one turn of the event loop. They take about half a millisecond."""
+"""The number of items between two looks at the clock. They take about half a millisecond."""
 
 RUNS_AT_ONCE: Final = 50
-"""The number of sorted runs that are opened in one turn."""
+"""The number of sorted runs that are opened at once."""
 
 ROWS_AT_ONCE: Final = 10
-"""The number of rows of an answer that are made in one turn."""
+"""The number of rows of an answer that are made at once."""
 
 
 async def slices(items: Iterable[Item], size: int = AT_ONCE) -> AsyncIterator[list[Item]]:
-    """Yield `size` items per turn of the event loop."""
+    """Yield `size` items at a time. Give the event loop back after each slice of time, and after the last few items.
+
+    On a busy node each turn waits for other work, so a turn for each part would take many times as long.
+    """
     rest = iter(items)
+    is_slice_over = begin_slice()
     while part := list(islice(rest, size)):
         yield part
-        await asyncio.sleep(0)
+        if len(part) < size or is_slice_over():
+            await asyncio.sleep(0)
+            is_slice_over = begin_slice()
 
 
 async def in_order(items: Iterable[Any]) -> AsyncIterator[list[Any]]:
-    """Yield texts or tuples sorted. One turn of the event loop takes or yields AT_ONCE of them.
+    """Yield texts or tuples sorted, AT_ONCE at a time.
 
     None is left out. A source that skips items yields it in their place, so that they count for the turn.
     """

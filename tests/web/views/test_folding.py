@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterable
 
 import httpx
@@ -13,7 +14,7 @@ from appliance.names.families import MANY_IDS
 from appliance.web.views import catalog, folding, names
 from appliance.web.views.sliced import AT_ONCE
 from tests.memory_node import NOW_NS, MemoryNode
-from tests.state.descriptions.changes import own_device
+from tests.state.descriptions.changes import discover, own_device
 from tests.web.web_port import get, store_each
 
 MINUTE_NS = 60 * 10**9
@@ -80,3 +81,22 @@ async def test_with_many_series_the_house_comes_first_and_a_request_waits_for_no
         assert await devices(http, limit=1) == ["hall"]
         while await devices(http, limit=1) != ["attic"]:
             pass
+
+
+async def test_with_many_series_new_devices_delay_neither_home_nor_a_card(
+    node, http, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(folding, "AWAITED_SERIES_MAX", 0)
+    monkeypatch.setattr(folding, "RESTS_PER_WORK", math.inf)
+    monkeypatch.setattr(folding, "STALE_S", math.inf)
+    await hear(node, ["hall"], 0)
+    assert await devices(http) == ["hall"]
+    await hear(node, ["phone"], 0)
+    await node.commit(discover("t", {("phone", "m"): Layer(name="Signal")}))
+    with monkeypatch.context() as patch:
+        patch.delattr(names.Names, "by_name")
+        assert not (await get(http, "home"))["is_behind"]
+        assert (await get(http, "device", id="hall"))["series_count"] == 1
+    assert (await get(http, "device", id="phone"))["series_count"] == 1
+    await node.commit(own_device("hall", Layer(room="Loft")))
+    assert (await get(http, "home"))["is_behind"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from appliance.web.views import catalog, names, series
+from appliance.web.views import catalog, names, series, sliced
 from tests.web.loop_work import counted_turns
 from tests.web.web_port import (
     store,
@@ -35,6 +35,8 @@ async def test_no_turn_of_the_loop_looks_at_every_series(
     http, node, path: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(names, "NAMES_KEPT_S", 0.0)
+    # So the work between two looks at the clock is counted.
+    monkeypatch.setattr(sliced, "begin_slice", lambda: lambda: True)
     # So the request waits for the catalog, and every turn that makes it is counted.
     monkeypatch.setattr(catalog, "SMALL_COUNT", 2 * SENSORS * METRICS)
     monkeypatch.setattr(series, "KEPT_S_MIN", 0.0)
