@@ -17,9 +17,11 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+import traceback
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final, Self, TypeVar
 
 from appliance.errors import NotApplied, Overloaded
@@ -31,6 +33,9 @@ Item = TypeVar("Item")
 
 UNPOOLED_BYTES: Final = 256 * KIB
 """The memory that each request may use outside the pool, so that large requests never keep small ones out."""
+
+FREED_BYTES_MAX: Final = 8 * MIB
+"""The most freed memory that a pool leaves to the C library, which reuses it only for the same thread."""
 
 THREAD_SLICE_NS: Final = 5_000_000
 LOOP_WAIT_S: Final = 1.0
@@ -56,8 +61,15 @@ class Limit:
 class MemoryPool:
     """The memory that the requests of one kind share."""
 
-    def __init__(self, size_bytes: int, users: str) -> None:
-        """Create a pool. `users` names its requests in a refusal, as in "queries"."""
+    def __init__(self, size_bytes: int, users: str, trim: Callable[[], None] = lambda: None) -> None:
+        """Create a pool. `users` names its requests in a refusal, as in "queries".
+
+        `trim` returns free memory to the system.
+        """
+        self._trim = trim
+        self._peak_bytes = 0
+        """The most memory in use since the last trim."""
+
         self.size_bytes = size_bytes
         self.used_bytes = 0
         self._users = users
@@ -76,6 +88,24 @@ class MemoryPool:
                     "try again, or another node"
                 )
             self.used_bytes += wanted_bytes - own_bytes
+            self._peak_bytes = max(self._peak_bytes, self.used_bytes)
+
+    def run(self, work: Callable[[], Result]) -> Result:
+        """Run `work`, and trim before and after it if much memory was given back. Not on the loop."""
+        self._trim_if_due()
+        try:
+            return work()
+        except NotApplied as error:
+            # The frames hold what `work` has given back.
+            traceback.clear_frames(error.__traceback__)
+            raise
+        finally:
+            self._trim_if_due()
+
+    def _trim_if_due(self) -> None:
+        if self._peak_bytes - self.used_bytes > FREED_BYTES_MAX:
+            self._peak_bytes = self.used_bytes
+            self._trim()
 
 
 class Budget:
@@ -159,7 +189,8 @@ class Budget:
         """
         self._loop_of_thread = asyncio.get_running_loop()
         self._is_slice_over = begin_slice(THREAD_SLICE_NS)
-        running = self._loop_of_thread.run_in_executor(None, work)
+        job = work if self._memory is None else partial(self._memory.run, work)
+        running = self._loop_of_thread.run_in_executor(None, job)
         try:
             return await asyncio.shield(running)
         except asyncio.CancelledError:

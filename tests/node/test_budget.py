@@ -5,12 +5,21 @@ from __future__ import annotations
 import asyncio
 import itertools
 import threading
+import weakref
 
 import pytest
 
 from appliance.errors import Overloaded
 from appliance.limits import MIB
-from appliance.node.budget import UNPOOLED_BYTES, Budget, Limit, MemoryPool, OverBudget, RequestEnded
+from appliance.node.budget import (
+    FREED_BYTES_MAX,
+    UNPOOLED_BYTES,
+    Budget,
+    Limit,
+    MemoryPool,
+    OverBudget,
+    RequestEnded,
+)
 
 ROWS = Limit(10, "too many rows")
 
@@ -110,3 +119,32 @@ async def test_a_thread_waits_for_the_loop_after_each_slice(monkeypatch: pytest.
             assert turns[-1:] == [step]
 
     await budget.in_thread(compute)
+
+
+@pytest.mark.parametrize(("size_bytes", "trim_count"), [(FREED_BYTES_MAX, 0), (FREED_BYTES_MAX + 1, 1)])
+async def test_refused_work_is_freed_and_then_trimmed(size_bytes: int, trim_count: int) -> None:
+    events: list[str] = []
+    pool = MemoryPool(2 * FREED_BYTES_MAX, "tests", lambda: events.append("trimmed"))
+
+    def work() -> None:
+        with budget.reservation() as memory:
+            memory.add(UNPOOLED_BYTES + size_bytes)
+            result = {0}
+            weakref.finalize(result, events.append, "freed")
+            memory.add(pool.size_bytes)
+
+    with Budget(memory=pool) as budget:
+        with pytest.raises(OverBudget):
+            await budget.in_thread(work)
+        await budget.in_thread(lambda: None)
+    assert events == ["freed", *["trimmed"] * trim_count]
+
+
+async def test_an_answer_that_was_sent_is_trimmed_before_the_next_work() -> None:
+    events: list[str] = []
+    pool = MemoryPool(2 * FREED_BYTES_MAX, "tests", lambda: events.append("trimmed"))
+    with Budget(memory=pool) as budget:
+        await budget.in_thread(lambda: budget.reserve(pool.size_bytes))
+    with Budget(memory=pool) as budget:
+        await budget.in_thread(lambda: events.append("worked"))
+    assert events == ["trimmed", "worked"]

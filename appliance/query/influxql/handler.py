@@ -18,6 +18,7 @@ from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from appliance.errors import NotApplied, Overloaded, PermissionDenied, Unauthenticated
+from appliance.host.memory import give_back
 from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
 from appliance.node.interfaces import Authorizer
 from appliance.query.influxql import costs
@@ -64,7 +65,7 @@ class Queries:
         self._headers = headers
         self._wall_ns = wall_ns
         self._turns = asyncio.Semaphore(QUERIES_AT_ONCE)
-        self._memory = MemoryPool(costs.MEMORY_BYTES, "queries")
+        self._memory = MemoryPool(costs.MEMORY_BYTES, "queries", give_back)
 
     async def respond(self, request: Request) -> Response:
         """Answer one request."""
