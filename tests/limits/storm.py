@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from concurrent.futures import ProcessPoolExecutor, wait
 from multiprocessing import get_context
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import grpc
 
@@ -42,6 +42,12 @@ WAYS: Final[dict[str, Sequence[Case]]] = {
     "InfluxQL, backwards": reads.INFLUXQL[::-1],
     "other reads": [*reads.GRPC, *reads.WEB],
 }
+
+
+class SentCase(NamedTuple):
+    name: str
+    outcome: str
+    ended_s: float
 
 
 class Sensor(threading.Thread):
@@ -68,16 +74,16 @@ class Sensor(threading.Thread):
             self.write()
 
 
-def send(way: str, addresses: tuple[str, str], broker_port: int, seconds: float) -> Counter[str]:
-    """Send all cases of a way in their largest size, and go on until the time is over. Return the outcomes."""
+def send(way: str, addresses: tuple[str, str], broker_port: int, seconds: float) -> list[SentCase]:
+    """Send all cases of a way in their largest size, and go on until the time is over."""
     target = Target(Node("", Path(), client_address=addresses[0], web_address=addresses[1]), broker_port)
     end = time.monotonic() + seconds
-    outcomes: Counter[str] = Counter()
+    sent: list[SentCase] = []
     for case in itertools.cycle(WAYS[way]):
-        if outcomes.total() >= len(WAYS[way]) and time.monotonic() > end:
+        if len(sent) >= len(WAYS[way]) and time.monotonic() > end:
             break
-        outcomes[case.send(target, case.size)] += 1
-    return outcomes
+        sent.append(SentCase(case.name, case.send(target, case.size), time.monotonic()))
+    return sent
 
 
 def storm(cluster: Cluster, broker: Mosquitto, seconds: float) -> list[str]:
@@ -93,21 +99,25 @@ def storm(cluster: Cluster, broker: Mosquitto, seconds: float) -> list[str]:
     with ProcessPoolExecutor(len(WAYS), get_context("spawn")) as senders:
         sent = {way: senders.submit(send, way, addresses, broker.port, seconds) for way in WAYS}
         own = [0] * len(cluster.nodes)
+        peak_s = 0.0
         while wait(sent.values(), INTERVAL_S).not_done:
-            own = list(map(max, own, map(own_mib, cluster)))
-        outcomes = {way: future.result() for way, future in sent.items()}
+            now = list(map(own_mib, cluster))
+            if max(now) > max(own):
+                peak_s = time.monotonic()
+            own = list(map(max, own, now))
+        print(f"most memory of each node: {own} MiB; with the pages of files {[*map(peak_mib, cluster)]} MiB")
+        cases = {way: future.result() for way, future in sent.items()}
     sensor.stopping.set()
     sensor.join()
-    for way, counts in outcomes.items():
-        print(f"{way}: {dict(counts)}")
+    for way, each in cases.items():
+        at_peak = next((case.name for case in each if case.ended_s >= peak_s), "nothing")
+        print(f"{way}: {dict(Counter(case.outcome for case in each))}; at the peak of memory: {at_peak}")
     elections = max(node.status(timeout_s=READY_TIMEOUT_S).term for node in cluster) - term
-    peaks = [peak_mib(node) for node in cluster]
     took_ms = [1_000 * took_s for took_s in sensor.took_s]
     print(
         f"{len(took_ms)} writes acknowledged: median {statistics.median(took_ms):.0f} ms, "
         f"longest {max(took_ms):.0f} ms; {elections} elections"
     )
-    print(f"most memory of each node: {own} MiB; with the pages of files {peaks} MiB")
     stored = [[value for _, value in readings_of(node.channel, "steady", "count")] for node in cluster]
     checks = {
         "there was an election": elections > 0,
