@@ -8,15 +8,19 @@ import re
 import shutil
 import statistics
 import subprocess
+import threading
 import time
-from contextlib import closing
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
 import httpx
 from playwright.sync_api import Page, expect, sync_playwright
 
-from appliance.limits import SERIES_MAX
+from appliance.limits import PERSISTENT_SESSIONS_MAX, QUEUED_BYTES_MAX, SERIES_MAX
+from appliance.state.broker.bounds import PLACE_BYTES
 from tests.process.support.mqtt import Device, answer_to_connect
 from tests.system.browser.cluster import Dev, dev_cluster, raftberry, wait_for
 from tests.system.browser.pages import Tour, launch
@@ -24,6 +28,7 @@ from tests.system.browser.readings import card_of
 from tests.system.browser.settings import answer_of, part, press
 from tests.system.browser.street_traffic import (
     BLUETOOTH,
+    REPORT_S,
     ROOMS,
     THERMOMETERS,
     Gateway,
@@ -34,6 +39,10 @@ from tests.system.browser.street_traffic import (
 
 HOURS: Final = 7 * 24
 MEMORY_MB_MAX: Final = 300
+SAMPLE_S: Final = 0.02
+HOME_S_MAX: Final = 10
+"""A third of the time after which the page gives up."""
+
 SLOW_MS: Final = 600_000
 """The longest wait for a step that goes through all series."""
 
@@ -45,29 +54,71 @@ def get(dev: Dev, path: str) -> Any:
     return httpx.get(f"{dev.web(1)}/api/v1/{path}", timeout=SLOW_MS / 1_000).raise_for_status().json()
 
 
-def memory_mb(dev: Dev, field: str) -> int:
-    """Return a figure of the node's process: `VmHWM` is its peak with mapped files, `RssAnon` its own memory now."""
-    status = Path(f"/proc/{dev.pid('node-1')}/status").read_text()
+def memory_mb(pid: int, field: str) -> int:
+    status = Path(f"/proc/{pid}/status").read_text()
     return int(re.findall(rf"{field}:\s+(\d+)", status)[0]) * 1_024 // 10**6
+
+
+@contextmanager
+def bounded_memory(dev: Dev) -> Iterator[None]:
+    """Check the most memory that the node allocates, without the pages of files, which the kernel can drop."""
+    pid = dev.pid("node-1")
+    is_over = threading.Event()
+
+    def most_mb() -> int:
+        size_mb = 0
+        while not is_over.wait(SAMPLE_S):
+            size_mb = max(size_mb, memory_mb(pid, "RssAnon"))
+        return size_mb
+
+    with ThreadPoolExecutor(1) as pool:
+        most = pool.submit(most_mb)
+        try:
+            yield
+        finally:
+            is_over.set()
+            print(f"most memory: {most.result()} MB; with the pages of files {memory_mb(pid, 'VmHWM')} MB")
+    assert most.result() < MEMORY_MB_MAX
+
+
+def say(dev: Dev, phase: str) -> None:
+    """Print the phase, with the node's memory."""
+    print(f"{time.strftime('%T')} {phase} [{memory_mb(dev.pid('node-1'), 'RssAnon')} MB]", flush=True)
+
+
+def queued_count(dev: Dev) -> int:
+    metrics = httpx.get(f"{dev.web(1)}/metrics", timeout=SLOW_MS / 1_000).text
+    return int(float(re.findall(r"^\w+_queued_messages\S* (\S+)$", metrics, re.MULTILINE)[0]))
 
 
 def send_week(dev: Dev, port: int, device_count: int, session_count: int) -> None:
     """Send hour after hour, and ask for Home once a day."""
     rng = random.Random(1)
     begin_s = time.time() - HOURS * 3_600
-    waits_s = []
+    waits_s, queued_counts = [], []
     with closing(Gateway(port)) as gateway:
         for hour in range(HOURS):
             count = device_count * (hour + 1) // HOURS - device_count * hour // HOURS
             times_s = [round(begin_s + 3_600 * (hour + number / count)) for number in range(count)]
             passing = [message for time_s in times_s for message in passer(rng, time_s)]
-            gateway.send([*passing, *house(round(begin_s + 3_600 * (hour + 1)))])
+            hour_s = round(begin_s + 3_600 * hour)
+            reports_s = range(hour_s + REPORT_S, hour_s + 3_601, REPORT_S)
+            gateway.send([*passing, *(message for time_s in reports_s for message in house(time_s))])
             forget_sessions(port, range(session_count * hour // HOURS, session_count * (hour + 1) // HOURS))
             if hour % 24 == 23:
                 asked_s = time.monotonic()
                 get(dev, "home")
                 waits_s.append(time.monotonic() - asked_s)
-    print(f"Home answered in {statistics.median(waits_s):.2f} s, at most in {max(waits_s):.2f} s")
+                queued_counts.append(queued_count(dev))
+                series_count = get(dev, "cluster")["status"]["series_count"]
+                say(
+                    dev,
+                    f"sent day {len(waits_s)}: {series_count} series, {queued_counts[-1]} queued messages",
+                )
+    print(f"Home answered in {statistics.median(waits_s):.2f} s, at most in {max(waits_s):.2f} s", flush=True)
+    assert max(waits_s) < HOME_S_MAX
+    if session_count >= PERSISTENT_SESSIONS_MAX:
+        assert max(queued_counts) * PLACE_BYTES > 0.9 * QUEUED_BYTES_MAX, "the queues did not fill"
 
 
 def check_new_sensor(dev: Dev, port: int) -> None:
@@ -82,21 +133,40 @@ def check_new_sensor(dev: Dev, port: int) -> None:
         assert f"{BLUETOOTH}/#" in status.stderr, "the status does not name the largest family"
 
 
+def shoot(tour: Tour, page: Page, name: str, *, full: bool = False) -> None:
+    """Take a picture of a page, which must fit the phone's width."""
+    tour.shoot(page, name, full=full)
+    assert page.evaluate("document.documentElement.scrollWidth <= document.documentElement.clientWidth"), name
+
+
+def is_home_current(dev: Dev, deleted_prefixes: tuple[str, ...]) -> bool:
+    """Return whether the folded cards begin with a device that stays, or are none."""
+    home = get(dev, "home?folded=1&limit=1")
+    sensors = [row["sensor"] for card in home["groups"] for row in card["series"]]
+    is_current = not home["folded_count"] or any(not each.startswith(deleted_prefixes) for each in sensors)
+    return is_current and not home["is_behind"]
+
+
 def ignore_families(tour: Tour, page: Page) -> None:
     """Ignore the devices like the first folded one, until none is left."""
-    while count := get(tour.dev, "home")["folded_count"]:
+    prefixes: list[str] = []
+    while True:
+        wait_for("Home to be current", lambda: is_home_current(tour.dev, tuple(prefixes)))
+        if not get(tour.dev, "home")["folded_count"]:
+            return
         page.get_by_role("link", name=FOLDED).tap()
         expect(page.get_by_role("heading", name="Heard once or long ago")).to_be_visible()
         page.get_by_role("button", name="All of").first.tap()
         page.get_by_role("button", name="Ignore devices like this").tap()
         page.get_by_label(re.compile("Delete these")).check(timeout=SLOW_MS)
         topic_filter = page.get_by_label("Topics").input_value()
-        tour.shoot(page, f"ignore-{topic_filter.split('/')[0]}")
+        shoot(tour, page, f"ignore-{topic_filter.split('/')[0]}")
         page.get_by_role("button", name="Ignore and delete").tap()
-        expect(page.get_by_text("This device has no series any more.")).to_be_visible(timeout=SLOW_MS)
+        expect(page.get_by_role("dialog", name="Ignore devices like this")).to_be_hidden(timeout=SLOW_MS)
+        expect(page.get_by_text("This device has no series any more.")).to_be_visible()
         press(page, "Close")
-        wait_for("Home to lose these devices", lambda: get(tour.dev, "home")["folded_count"] < count)
-        print(f"ignored {topic_filter}", flush=True)
+        prefixes.append(topic_filter.removesuffix("/#"))
+        say(tour.dev, f"ignored {topic_filter}")
         page.get_by_role("link", name="Back to Home").tap()
 
 
@@ -115,8 +185,8 @@ def clean_up(tour: Tour) -> None:
         for name in ("Cellar", *ROOMS):
             expect(card_of(page, name)).to_be_visible(timeout=SLOW_MS)
         expect(page.get_by_role("link", name=FOLDED)).to_be_visible(timeout=SLOW_MS)
-        print(page.get_by_role("link", name=FOLDED).inner_text(), flush=True)
-        tour.shoot(page, "home")
+        say(tour.dev, f"Home shows the house, and {page.get_by_role('link', name=FOLDED).inner_text()}")
+        shoot(tour, page, "home")
         ignore_families(tour, page)
         page.get_by_role("link", name="Settings").tap()
         expect(part(page, "Ignored topics")).to_contain_text(THERMOMETERS[0])
@@ -125,12 +195,12 @@ def clean_up(tour: Tour) -> None:
         with page.expect_response(lambda answer: "script_" in (answer.request.post_data or "")):
             page.get_by_label("Search").fill("script_")
         delete_matching(page, "^Delete the .* away", "^0 clients")
+        say(tour.dev, "deleted the sessions")
         page.get_by_role("button", name="Show retained messages").tap()
         page.get_by_label("Search").fill("homeassistant/#")
         delete_matching(page, "^Delete these", "^0 messages")
         expect(part(page, "MQTT")).to_contain_text("Persistent sessions: 1.")
-        tour.shoot(page, "settings", full=True)
-        assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+        shoot(tour, page, "settings", full=True)
     assert tour.troubles == []
 
 
@@ -141,12 +211,14 @@ def check_quiet(dev: Dev, port: int) -> None:
         listener.subscribe("#", 0)
         passing = [message for _ in range(100) for message in passer(rng, round(time.time()))]
         gateway.send(passing)
-        expected = {topic for topic, _, _ in passing}
+        expected = {message.topic for message in passing}
         while expected:
             expected.discard(listener.receive()[0])
     series: Any = answer_of("series", "list", "-e", dev.endpoints)
-    assert {each["sensor"] for each in series} == {LEAK, *(topic for topic, _, _ in house(0))}
-    assert [each["code"] for each in get(dev, "cluster")["status"]["problems"]] == ["no_copy"]
+    assert {each["sensor"] for each in series} == {LEAK, *(message.topic for message in house(0))}
+    problems = get(dev, "cluster")["status"]["problems"]
+    # The status names the sessions that gave way for an hour.
+    assert {each["code"] for each in problems} - {"broker_limit"} == {"no_copy"}, problems
 
 
 def main() -> None:
@@ -161,6 +233,7 @@ def main() -> None:
         dev_cluster(options.folder, series=(), own_sensors=False, node_count=1) as dev,
         sync_playwright() as playwright,
         launch(playwright) as browser,
+        bounded_memory(dev),
     ):
         tour = Tour(browser, dev, options.folder)
         # The link to log in expires after ten minutes, which the week may outlast.
@@ -169,21 +242,16 @@ def main() -> None:
         answer_of("mqtt", "broker", "on", "-e", dev.endpoints)
         port = int(re.findall(r"mqtt 127\.0\.0\.1:(\d+)", dev.log.read_text())[0])
         wait_for("the broker", lambda: bool(answer_to_connect(f"127.0.0.1:{port}")))
-        begun_s = time.monotonic()
+        # The second alarm is meant for the thermometers, and also watches each phone.
+        for name, sensors in (("rooms", "zigbee2mqtt/*/*"), ("outdoors", f"{BLUETOOTH}/*/*")):
+            answer_of("alarm", "set", name, sensors, "--silent", "2h", "-e", dev.endpoints)
+        say(dev, "sending the week")
         send_week(dev, port, options.devices, options.sessions)
-        print(
-            f"sent in {time.monotonic() - begun_s:.0f} s; the node has {memory_mb(dev, 'RssAnon')} MB",
-            flush=True,
-        )
         check_new_sensor(dev, port)
-        begun_s = time.monotonic()
+        say(dev, "the new sensor is stored; cleaning up on the phone")
         clean_up(tour)
-        peak_mb = memory_mb(dev, "VmHWM")
-        print(
-            f"cleaned up in {time.monotonic() - begun_s:.0f} s; the node's peak was {peak_mb} MB with mapped files"
-        )
         check_quiet(dev, port)
-        assert peak_mb < MEMORY_MB_MAX
+        say(dev, "only the house is left")
     print("ok")
 
 

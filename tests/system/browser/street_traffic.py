@@ -6,7 +6,7 @@ import json
 import random
 import socket
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from tests.mqtt.broker.codec import client_packets as wire
 
@@ -17,15 +17,23 @@ TYRES: Final = ("Toyota", "Renault", "Schrader-EG53MA4")
 ANNOUNCED_SHARE: Final = 0.1
 """The share of Bluetooth devices for which the gateway retains a discovery message."""
 
-Message = tuple[str, dict[str, object], bool]
-"""Topic, payload, and whether it is retained."""
+REPORT_S: Final = 600
+"""The time between two messages of a sensor of the house."""
+
+
+class Message(NamedTuple):
+    topic: str
+    payload: dict[str, object]
+    is_retained: bool = False
+    qos: int = 0
 
 
 def house(time_s: float) -> Iterator[Message]:
+    """Yield a message of each sensor. The forgotten sessions queue those of the rooms."""
     for room in ROOMS:
-        yield f"zigbee2mqtt/{room}", {"temperature": 20 + time_s % 7 / 4, "last_seen": time_s}, False
+        yield Message(f"zigbee2mqtt/{room}", {"temperature": 20 + time_s % 7 / 4, "last_seen": time_s}, qos=1)
     for topic in THERMOMETERS:
-        yield topic, {"tempc": 5 + time_s % 11 / 4, "rssi": -70, "time": time_s}, False
+        yield Message(topic, {"tempc": 5 + time_s % 11 / 4, "rssi": -70, "time": time_s}, qos=1)
 
 
 def passer(rng: random.Random, time_s: float) -> Iterator[Message]:
@@ -39,8 +47,10 @@ def passer(rng: random.Random, time_s: float) -> Iterator[Message]:
                 "val_tpl": "{{ value_json.rssi }}",
                 "dev": {"ids": address, "name": address},
             }
-            yield f"homeassistant/sensor/{address}-rssi/config", {**config, "name": "Signal"}, True
-        yield topic, {"rssi": -rng.randrange(60, 99), "txpower": 12, "time": time_s}, False
+            yield Message(
+                f"homeassistant/sensor/{address}-rssi/config", {**config, "name": "Signal"}, is_retained=True
+            )
+        yield Message(topic, {"rssi": -rng.randrange(60, 99), "txpower": 12, "time": time_s})
     elif kind < 0.8:
         tyre = {
             "model": rng.choice(TYRES),
@@ -48,10 +58,10 @@ def passer(rng: random.Random, time_s: float) -> Iterator[Message]:
             "pressure_kPa": 230,
             "temperature_C": 9,
         }
-        yield "rtl_433/pi/events", {**tyre, "time": time_s}, False
+        yield Message("rtl_433/pi/events", {**tyre, "time": time_s})
     else:
         topic = f"espresense/devices/md:004c:{address[:8].lower()}/{rng.choice(ROOMS).lower()}"
-        yield topic, {"rssi": -88, "distance": 7.5, "time": time_s}, False
+        yield Message(topic, {"rssi": -88, "distance": 7.5, "time": time_s})
 
 
 class Gateway:
@@ -61,13 +71,15 @@ class Gateway:
         self._socket = _connected(port, wire.connect("gateway"))
 
     def send(self, messages: list[Message]) -> None:
-        """Return when all are stored. Only the last has QoS 1, and it is acknowledged after the others."""
+        """Return when all are stored. The last gets QoS 1, and it is acknowledged after the others."""
+        numbered = list(enumerate([*messages[:-1], messages[-1]._replace(qos=1)], 1))
         packets = [
-            wire.publish(topic, json.dumps(payload).encode(), qos=int(number == len(messages)), retain=retain)
-            for number, (topic, payload, retain) in enumerate(messages, 1)
+            wire.publish(topic, json.dumps(payload).encode(), qos=qos, packet_id=number, retain=is_retained)
+            for number, (topic, payload, is_retained, qos) in numbered
         ]
         self._socket.sendall(b"".join(packets))
-        assert self._socket.recv(4, socket.MSG_WAITALL) == b"\x40\x02\x00\x01"
+        expected = b"".join(b"\x40\x02" + number.to_bytes(2) for number, each in numbered if each.qos)
+        assert self._socket.recv(len(expected), socket.MSG_WAITALL) == expected
 
     def close(self) -> None:
         self._socket.close()
