@@ -112,6 +112,9 @@ class Reduction:
         open_window = None
         with Kept(self._workspace) as results, Kept(self._workspace) as waiting:
             for batch in batches:
+                # Merging will need this memory. So a window that is too large is refused before all is read.
+                with self._workspace.budget.reservation() as memory:
+                    memory.add(waiting.count * WORK_BYTES)
                 waiting.add(batch)
                 newest = batch.times.min() if self._workspace.is_descending else batch.times.max()
                 window = int(starts_of(np.array([newest]))[0])

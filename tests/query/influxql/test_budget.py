@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from starlette.requests import ClientDisconnect, Request
 
+from appliance.limits import MIB
 from appliance.node.budget import Budget, Limit, OverBudget
 from appliance.query.influxql import costs, select, stored
 from appliance.query.influxql.handler import QUERIES_AT_ONCE
@@ -105,6 +106,19 @@ async def test_too_many_readings_are_refused_before_all_are_read(monkeypatch: py
     counts = count_readings(monkeypatch)
     assert (await server.ask("SELECT value FROM t WHERE time < 900")).status_code == 400
     assert len(counts) < 20
+
+
+async def test_a_window_that_cannot_be_merged_is_refused_before_it_fills_the_memory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(costs, "MEMORY_BYTES", MIB)
+    monkeypatch.setattr(stored, "BATCH_READINGS", 1_000)
+    server = Server()
+    server.node.apply(write(list(range(30_000)), [1.0] * 30_000, "a", "t"))
+    assert (await server.ask("SELECT median(value) FROM t WHERE time < 10000")).status_code == 200
+    counts = count_readings(monkeypatch)
+    assert (await server.ask("SELECT median(value) FROM t")).status_code == 400
+    assert sum(count for count in counts if count <= stored.BATCH_READINGS) < 20_000
 
 
 @pytest.mark.parametrize(("order", "times"), [("ASC", [1, 2, 2]), ("DESC", [18, 17, 17])])
