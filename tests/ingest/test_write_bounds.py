@@ -150,7 +150,7 @@ async def test_full_caches_begin_anew_and_mix_up_no_series(monkeypatch: pytest.M
         numbers = [(step // 3 * 5 + offset) % 50 for offset in range(10)]
         await server.write("\n".join(f"s{number} x={number} {THEN + step}" for number in numbers))
         words, known = server.writing._cache.current()
-        assert len(words.heads_of(EVERYONE)) < 40
+        assert len(words.heads_of(EVERYONE)) < 20
         assert len(known._fields) <= 16
     for number in range(50):
         assert [value for _, value in server.node.readings(f"s{number}", "x")] == [number] * 12

@@ -25,6 +25,9 @@ VOCABULARY_BYTES_MAX: Final = 32 * MIB
 WORD_BYTES: Final = 140
 """The memory of a head or a name, besides its text."""
 
+WORD_BYTES_MIN: Final = 280
+"""The least that a word counts. So a vocabulary holds 120,000 words at most, which is enough for all series."""
+
 HEAD_BYTES_MAX: Final = 65_535
 """The length of measurement and tags together, as in InfluxDB."""
 
@@ -100,7 +103,7 @@ class Vocabulary:
         return Field(head.names.of(name), with_field(head.source, name, FIELD_TYPES[field & TYPE_MASK]))
 
     def _add(self, raw: bytes) -> int:
-        self._size_bytes += len(raw) + WORD_BYTES
+        self._size_bytes += max(len(raw) + WORD_BYTES, WORD_BYTES_MIN)
         self._spellings.append(raw)
         return len(self._spellings) - 1
 
