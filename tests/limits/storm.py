@@ -32,6 +32,7 @@ from tests.process.support.nodes import READY_TIMEOUT_S, Cluster, Node
 
 MEMORY_MIB_MAX: Final = 300
 INTERVAL_S: Final = 0.01
+NO_ANSWER: Final = "no answer"
 
 WAYS: Final[dict[str, Sequence[Case]]] = {
     "line protocol": line_bodies.CASES,
@@ -82,7 +83,11 @@ def send(way: str, addresses: tuple[str, str], broker_port: int, seconds: float)
     for case in itertools.cycle(WAYS[way]):
         if len(sent) >= len(WAYS[way]) and time.monotonic() > end:
             break
-        sent.append(SentCase(case.name, case.send(target, case.size), time.monotonic()))
+        try:
+            outcome = case.send(target, case.size)
+        except TimeoutError:
+            outcome = NO_ANSWER
+        sent.append(SentCase(case.name, outcome, time.monotonic()))
     return sent
 
 
@@ -119,7 +124,9 @@ def storm(cluster: Cluster, broker: Mosquitto, seconds: float) -> list[str]:
         f"longest {max(took_ms):.0f} ms; {elections} elections"
     )
     stored = [[value for _, value in readings_of(node.channel, "steady", "count")] for node in cluster]
+    unanswered = [case.name for each in cases.values() for case in each if case.outcome == NO_ANSWER]
     checks = {
+        f"inputs got no answer: {unanswered}": bool(unanswered),
         "there was an election": elections > 0,
         f"a node allocated more than {MEMORY_MIB_MAX} MiB": max(own) > MEMORY_MIB_MAX,
         f"writes failed: {sensor.failures[:1]}": bool(sensor.failures),
