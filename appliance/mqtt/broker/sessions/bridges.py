@@ -22,19 +22,23 @@ from appliance.times.nanoseconds import SECOND_NS
 REPLAY_PAUSE_NS: Final = 60 * SECOND_NS
 """The time without a repeated message after which a bridge has sent all its retained messages."""
 
+COPY_PAUSE_NS: Final = 10 * SECOND_NS
+"""The same for further copies. A Mosquitto with a persistent session queues one for each of its attempts to connect."""
+
 _BRIDGE_OPTIONS: Final = NO_LOCAL | RETAIN_AS_PUBLISHED
 
 
 class BridgeReplay:
     """Watches one connection. Only a bridge of MQTT 3 may say that it is one, so other signs count too."""
 
-    __slots__ = ("_clock", "_end_ns", "_retained", "_version", "is_bridge")
+    __slots__ = ("_clock", "_copies_end_ns", "_end_ns", "_retained", "_version", "is_bridge")
 
     def __init__(self, connect: Connect, retained: Retained, clock: Clock) -> None:
         self._retained = retained
         self._clock = clock
         self._version = retained.version
         self._end_ns = clock.monotonic_ns() + REPLAY_PAUSE_NS
+        self._copies_end_ns = clock.monotonic_ns() + COPY_PAUSE_NS
         self.is_bridge = connect.is_bridge or bool(
             connect.will and BRIDGE_STATE.fullmatch(connect.will.topic)
         )
@@ -47,10 +51,13 @@ class BridgeReplay:
         self.is_bridge |= not has_subscriptions
 
     def repeats(self, message: Publication) -> bool:
-        """Return whether a retained message only repeats the one from before this connection."""
+        """Return whether a retained message only repeats the one from before this connection, or is a copy."""
         if not self.is_bridge or (now_ns := self._clock.monotonic_ns()) >= self._end_ns:
             return False
-        if not self._retained.had(message, self._version):
+        if self._retained.had(message, self._version):
+            self._end_ns = now_ns + REPLAY_PAUSE_NS
+        # A copy may be a sensor's unchanged value, so it must not prolong the replay.
+        elif now_ns >= self._copies_end_ns or not self._retained.had(message, self._retained.version):
             return False
-        self._end_ns = now_ns + REPLAY_PAUSE_NS
+        self._copies_end_ns = now_ns + COPY_PAUSE_NS
         return True

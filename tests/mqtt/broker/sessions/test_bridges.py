@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from appliance.mqtt.broker.codec.packets import NO_LOCAL, RETAIN_AS_PUBLISHED
-from appliance.mqtt.broker.sessions.bridges import REPLAY_PAUSE_NS
+from appliance.mqtt.broker.sessions.bridges import COPY_PAUSE_NS, REPLAY_PAUSE_NS
 from tests.mqtt.broker.codec import client_packets as wire
 from tests.mqtt.broker.sessions.rig import Client, Rig, Will
 
@@ -39,10 +39,25 @@ def gives_reading(rig: Rig, client: Client, topic: str, payload: bytes = b"4", q
 
 @pytest.mark.parametrize("sign", ["flag", "will", "subscribe", "unsubscribe"])
 @pytest.mark.parametrize("qos", [0, 1])
-def test_only_the_first_equal_message_of_a_bridge_gives_no_reading(rig: Rig, sign: str, qos: int) -> None:
+def test_each_copy_of_a_bridge_s_replay_gives_no_reading(rig: Rig, sign: str, qos: int) -> None:
     client = bridge(rig, sign)
-    sent = [("shed", b"4"), ("shed", b"4"), ("attic", b"5"), ("new", b"4")]
-    assert [gives_reading(rig, client, *each, qos) for each in sent] == [False, True, True, True]
+    sent = [("shed", b"4"), ("shed", b"4"), ("attic", b"5"), ("attic", b"5"), ("new", b"4")]
+    assert [gives_reading(rig, client, *each, qos) for each in sent] == [False, False, True, False, True]
+
+
+def test_an_unchanged_value_after_the_copies_gives_a_reading(rig: Rig) -> None:
+    client = bridge(rig)
+    found = []
+    for share in (2, 0.7, 0.7, 1, 0):
+        rig.wait(share * COPY_PAUSE_NS / 1e9)
+        found.append(gives_reading(rig, client, "shed"))
+    assert found == [False, False, False, True, True]
+
+
+def test_a_fast_sensor_behind_a_bridge_does_not_prolong_the_replay(rig: Rig) -> None:
+    client = bridge(rig)
+    found = [gives_reading(rig, client, "shed") for _ in range(int(REPLAY_PAUSE_NS / 1.5e9) + 2)]
+    assert found[-1]
 
 
 def test_a_repeated_message_is_still_delivered(rig: Rig) -> None:
