@@ -23,7 +23,9 @@ MANY_KEYS: Final = 10
 """The number of different ids in the keys of one sensor from which its filter names only these keys."""
 
 _DIGIT: Final = re.compile(rb"\d")
-_LEVEL_WITH_DIGIT: Final = re.compile(rb"/[^/\d]*+\d[^/]*+")
+_ID_LEVEL: Final = re.compile(rb"/[^/\d]*+\d[^/]*+|/[A-Fa-f]{7,}+(?![^/])")
+"""A level with a digit, or a hexadecimal number that happens to have none. Six such letters may be a word: `facade`."""
+
 _MODEL_BEFORE_ID: Final = re.compile(rb"/(?![A-Fa-f]*+-)([A-Z][A-Za-z]{2,}+)-[^/\d]*+\d[^/]*+(?=/\D*+\d)")
 _NUMBERED: Final = re.compile(rb"\d{3}")
 _ID: Final = re.compile(r"(?=[a-f:-]{0,5}\d)[0-9a-f:-]{6}", re.IGNORECASE)
@@ -54,7 +56,7 @@ def _shape_of(sensor: bytes) -> bytes:
         first = first[: digit.start()].rstrip(b"abcdefABCDEF:-") + b"+"
     if not slash:
         return first
-    rest = _LEVEL_WITH_DIGIT.sub(b"/+", _MODEL_BEFORE_ID.sub(rb"/\1+", slash + rest))
+    rest = _ID_LEVEL.sub(b"/+", _MODEL_BEFORE_ID.sub(rb"/\1+", slash + rest))
     return first + (rest if rest.endswith(b"/+") else rest.rpartition(b"/")[0] + b"/*")
 
 

@@ -65,6 +65,8 @@ def test_a_filter_names_the_key_under_which_ids_are(count: int, proposed: str) -
         ("rtl_433/pi/events/Fineoffset-WH55/77 leak", b"rtl_+/pi/events/Fineoffset+/+"),
         ("rtl_433/devices/Acurite-5n1/A/12 wind", b"rtl_+/devices/Acurite+/A/+"),
         ("rtl_433/events/Nexus-TH/4/1 C", b"rtl_+/events/Nexus-TH/+/+"),
+        ("rtl_433/events/Citroen/abdcaffa kPa", b"rtl_+/events/Citroen/+"),
+        ("zigbee2mqtt/facade t", b"zig+/*"),
         ("ble/Abc-12/7 rssi", b"ble/+/+"),
         ("ble/Phone-12/hall rssi", b"ble/+/*"),
         ("zigbee2mqtt/Hall t", b"zig+/*"),
