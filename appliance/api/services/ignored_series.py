@@ -164,7 +164,16 @@ async def propose_rule(node: AnyNode, sensor: str, rules: dict[str, IgnoreRule])
             found = await find_matches(node, rule)
     del found.regular[sensor]
     kept = found.likeliest(limits.MQTT_FILTERS_MAX - len(rule.exceptions))
-    return IgnoreRule(rule.filter, tuple(map(_as_filter, kept))).with_exceptions_of(rule)
+    exceptions = dict.fromkeys(_as_filter(_without_place(each, rule.filter, sensor)) for each in kept)
+    return IgnoreRule(rule.filter, tuple(exceptions)).with_exceptions_of(rule)
+
+
+def _without_place(kept: str, topic_filter: str, ignored: str) -> str:
+    """Return a sensor without a word that follows its id, such as the room in `espresense/devices/phone/hall`."""
+    device, _, last = kept.rpartition("/")
+    has_id = device.count("/") >= topic_filter.count("/")
+    is_word = not any(map(str.isdigit, last))
+    return device if has_id and is_word and not f"{ignored}/".startswith(f"{device}/") else kept
 
 
 def _are_slots(sensor: str, topic_filter: str, found: IgnoredSeriesMatches) -> bool:

@@ -10,6 +10,7 @@ from appliance.api.services import mqtt_ignore
 from appliance.devices.description import Layer
 from appliance.devices.discovered import discovery_operations
 from appliance.devices.regulars import BRIEF_NS
+from appliance.names.families import MANY_IDS
 from appliance.names.origins import FieldType, Origin
 from appliance.rpc.methods import (
     ADD_IGNORE_RULE,
@@ -127,6 +128,7 @@ async def store_sensors(api: Api, sensors: list[str], *, are_regular: bool = Fal
     ("sensors", "are_regular", "proposed"),
     [
         (["z/0x00158d0001a2b3c4", "z/Cellar"], False, "z/0x00158d0001a2b3c4/#"),
+        (["r/Citroen/a0e99762", "r/Citroen/a3a65d88", "r/Citroen/abdcaffa"], False, "r/Citroen/#"),
         (["tele/plug1/SENSOR", "tele/plug2/SENSOR"], True, "tele/plug1/SENSOR/#"),
         ([f"tele/plug{number}/SENSOR" for number in range(60)], True, "tele/plug0/SENSOR/#"),
         ([f"evcc/site/forecast/solar/{slot}" for slot in range(60)], True, "evcc/site/forecast/solar/#"),
@@ -155,6 +157,25 @@ async def test_a_proposal_excepts_named_and_watched_devices_first(
     await node.commit(set_alarm(Rule("leak", "ble/8", "m", Condition.ABOVE, 5.0, 5.0)))
     rule = (await api.call(GET_IGNORE_PROPOSAL, sensor="ble/0")).rule
     assert (rule.filter, sorted(rule.exceptions)) == ("ble/#", ["ble/7/#", "ble/8/#", "ble/r4/#"])
+
+
+@pytest.mark.parametrize(
+    ("passing", "own", "excepted"),
+    [
+        ("e/md:{}/hall", ["e/anna/office", "e/anna/bath"], "e/anna/#"),
+        ("e/md:{}/hall", ["e/A/12"], "e/A/12/#"),
+        ("e/md:{}/hall", ["e/md:0/bath"], "e/md:0/bath/#"),
+        ("e/{}", ["e/shed"], "e/shed/#"),
+    ],
+)
+async def test_an_exception_holds_for_a_device_in_every_room(
+    api: Api, passing: str, own: list[str], excepted: str
+) -> None:
+    await store_sensors(api, [passing.format(number) for number in range(MANY_IDS + 1)])
+    await store_sensors(api, ["e/md:99/attic"])
+    await store_sensors(api, own, are_regular=True)
+    proposal = await api.call(GET_IGNORE_PROPOSAL, sensor=passing.format(0))
+    assert proposal.rule.exceptions == [excepted]
 
 
 async def test_no_rule_is_proposed_for_what_mqtt_does_not_write(api: Api) -> None:
