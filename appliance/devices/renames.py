@@ -20,23 +20,26 @@ def following_operations(owner: OwnerLayer, before: Described, after: Described)
 
     Wait for each before taking the next, and stop if one is refused.
     """
+    for names, described in after.items():
+        # An earlier version stored the id of the hardware, because it had no well-known one.
+        if described.hardware and before.get(names, EMPTY).device == described.hardware:
+            yield from _moving(owner, described.hardware, described.device or "")
     gone = _by_hardware_and_metric(before, without=after)
     for key, new in _by_hardware_and_metric(after, without=before).items():
         if (old := gone.get(key)) is None:
             continue
-        old_device, new_device = before[old].device or "", after[new].device or ""
-        if (layer := owner.of_device(old_device)) is not EMPTY and owner.of_device(new_device) is EMPTY:
-            yield Operation(
-                set_owner_fields=SetOwnerFields(devices=[new_device], device_edit=_setting(layer))
-            )
-            yield Operation(
-                set_owner_fields=SetOwnerFields(devices=[old_device], device_edit=_resetting(layer))
-            )
+        yield from _moving(owner, before[old].device or "", after[new].device or "")
         if (layer := owner.of_series(old)) is not EMPTY and owner.of_series(new) is EMPTY:
             yield Operation(set_owner_fields=SetOwnerFields(series=[_name(new)], series_edit=_setting(layer)))
             yield Operation(
                 set_owner_fields=SetOwnerFields(series=[_name(old)], series_edit=_resetting(layer))
             )
+
+
+def _moving(owner: OwnerLayer, old_device: str, new_device: str) -> Iterator[Operation]:
+    if (layer := owner.of_device(old_device)) is not EMPTY and owner.of_device(new_device) is EMPTY:
+        yield Operation(set_owner_fields=SetOwnerFields(devices=[new_device], device_edit=_setting(layer)))
+        yield Operation(set_owner_fields=SetOwnerFields(devices=[old_device], device_edit=_resetting(layer)))
 
 
 def _by_hardware_and_metric(described: Described, *, without: Described) -> dict[tuple[str, str], Names]:

@@ -9,7 +9,7 @@ from typing import Final
 NAME_CHARACTERS_MAX: Final = 100
 
 _BETWEEN_WORDS: Final = re.compile(r"[\W_]+|(?<=[a-z])(?=[A-Z])")
-_SEPARATORS: Final = re.compile(r"[_/ ]+|(?<!\d)\.|\.(?!\d)|(?<=[a-z]{2})(?=[A-Z][a-z])")
+_SEPARATORS: Final = re.compile(r"[_/ ]+|(?<!\d)\.|\.(?!\d)|(?:(?<=[a-z]{2})|(?<=\d))(?=[A-Z][a-z])")
 _CHANNEL: Final = re.compile(r"[a-zA-Z]?\d+|[a-z]")
 _SPELLINGS: Final = {
     "co2": "CO₂",

@@ -175,7 +175,7 @@ def _layer(series: Series, value: _Value, node: str, entity: ConfigObject, devic
         room=device.text("suggested_area") or None,
     )
     if not value.shown.is_plain:
-        if known is not None:
+        if known is not None and known.rank is not None:
             return layer
         kind = row.kind if row.kind is Kind.METER or row.kind is Kind.STATE else None
         return replace(layer, name=value.name or row.name, kind=kind, diagnostic=is_minor)

@@ -56,6 +56,40 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
         ["Hall/Door: Contact open/closed", "Hall/Door: Battery voltage mV *", "Hall/Door: Battery % *",
          "Hall/Door: Connection offline/online *"],
     ),
+    "a Z-Wave node": (
+        [("zwave/Hall/40/49/0/Air_temperature", {"value": 21}), ("zwave/Hall/40/50/2/value/65537", {"value": 9}),
+         ("zwave/Hall/40/112/0/3/255", {"value": 1}), ("zwave/Hall/40/lastActive", {"value": 1798302499000}),
+         ("zwave/Hall/40/status", {"value": False, "nodeId": 40})],
+        ["Hall/40: Air temperature", "Hall/40: Energy 2 kWh meter", "Hall/40: 3 255", "Hall/40: Last active *",
+         "Hall/40: Connection offline/online *"],
+    ),
+    "a Z-Wave node with named topics": (
+        [("zwave/Door/battery/endpoint_0/level", {"value": 80}), ("zwave/Door/status", {"value": True})],
+        ["Door: Level", "Door: Connection offline/online *"],
+    ),
+    "a plug with OpenBeken": (
+        [("obk8C1/power/get", 5), ("obk8C1/energycounter/get", 9), ("obk8C1/energycounter_last_hour/get", 1),
+         ("obk8C1/1/get", 1), ("obk8C1/freeheap", 80000), ("obk8C1/connected", "offline")],
+        ["obk8C1: Power W", "obk8C1: Energy Wh meter", "obk8C1: Energy last hour Wh *", "obk8C1: Channel 1",
+         "obk8C1: Freeheap *", "obk8C1: Connection offline/online *"],
+    ),
+    "a Bluetooth sensor behind a Shelly": (
+        [("gw/events/rpc", {"params": {"events": [{"data": {
+            "encryption": False, "pid": 9, "Battery": 90, "window": 1, "illuminance": 4, "address": "38:39:8f:74:b1:4f",
+        }}]}})],
+        [f"BLU 38:39:8f:74:b1:4f: {each}"
+         for each in ("Encryption *", "Pid *", "Battery % *", "Window closed/open", "Illuminance lx")],
+    ),
+    "a value with its time": ([("a", {"value": 1, "last_updated_ts": 1798302499})], ["a: Value", "a: Last updated ts *"]),
+    "keys with numbered words": ([("solar", {"PV1InputCurrent": 1})], ["solar: PV1 input current"]),
+    "measured and estimated CO₂": (
+        [("tele/air/SENSOR", {"SCD40": {"CarbonDioxide": 812, "eCO2": 800}})],
+        ["Air: CO₂ (SCD40) ppm", "Air: Estimated CO₂ (SCD40) ppm"],
+    ),
+    "a water meter of rtl_433": (
+        [("rtl_433/events", {"model": "Neptune-R900", "id": 154, "consumption": 488})],
+        ["Neptune-R900 154: Consumption meter"],
+    ),
     "the site of evcc": (
         [("evcc/status", "online"), ("evcc/site/currency", "CHF"), ("evcc/site/tariffGrid", 0.3),
          ("evcc/site/gridCurrents/2", 4), ("evcc/site/pvEnergy", 9)],
@@ -83,9 +117,10 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
     ),
     "DSMR-reader": (
         [("dsmr/reading/electricity_returned_2", 9), ("dsmr/reading/phase_currently_delivered_l3", 1),
-         ("dsmr/consumption/gas/delivered", 9), ("dsmr/current-month/gas_cost", 9)],
+         ("dsmr/consumption/gas/delivered", 9), ("dsmr/current-month/gas_cost", 9), ("dsmr/day-consumption/gas", 1)],
         ["DSMR-reader: High tariff returned kWh meter", "DSMR-reader: Current power usage L3 kW",
-         "DSMR-reader: Gas usage m³ meter", "DSMR-reader: Gas cost (month) € *"],
+         "DSMR-reader: Gas usage m³ meter", "DSMR-reader: Gas cost (month) € *",
+         "DSMR-reader: Gas usage (daily) m³ meter *"],
     ),
     "a Zigbee plug under another base topic": (
         [("z2m/Plug", {"state_l2": "ON", "voltage": 231, "energy": 3.5, "linkquality": 80})],

@@ -17,7 +17,7 @@ from appliance.devices.descriptions import Descriptions
 from appliance.errors import NotApplied, OutcomeUnknown
 from appliance.ingest.left_out import METADATA, LeftOut
 from appliance.mqtt.discovery import keeper
-from appliance.mqtt.discovery.configs import UnreadableConfig
+from appliance.mqtt.discovery.configs import PREFIX, UnreadableConfig
 from appliance.mqtt.discovery.templates import TEMPLATE_CHARACTERS_MAX, shown_by
 from appliance.mqtt.source.reader import SourceConnector, SourceSettings
 from appliance.state.operations import raise_feature_level
@@ -26,7 +26,7 @@ from tests.fuzz.discovery_messages import MESSAGES, describe_message
 from tests.memory_node import memory_node, until
 from tests.mqtt.mosquitto import Mosquitto
 from tests.mqtt.recording import FakeNode, received, recorder_for, serving
-from tests.state.descriptions.changes import own, own_device
+from tests.state.descriptions.changes import discover, own, own_device
 from tests.system.browser.discovered_house import configs, payload_of, states
 
 CONFIG = "homeassistant/sensor/a/config"
@@ -287,6 +287,17 @@ async def test_the_owners_fields_follow_a_rename(is_removed_first: bool) -> None
         await reader.send((CONFIG, ""))
     await reader.send(door("New"))
     assert (owned(reader, "Old"), owned(reader, "New")) == (("Old", "", False), ("Back door", "Hall", True))
+
+
+async def test_the_owners_fields_follow_a_device_that_has_become_well_known() -> None:
+    reader = Reader()
+    dimmer = "zwave/Lamp/38/0/currentValue", "value"
+    reader.node.apply(discover(CONFIG, {dimmer: Layer(device=f"{PREFIX}node9")}))
+    reader.node.apply(own_device(f"{PREFIX}node9", Layer(room="Hall")))
+    config = {"stat_t": dimmer[0], "val_tpl": "{{ value_json.value * 2 }}", "name": "Dimmer"}
+    await reader.send((CONFIG, config | {"dev": {"ids": "node9"}}))
+    assert (reader.describe(*dimmer).name, reader.describe(*dimmer).room) == ("Dimmer", "Hall")
+    assert reader.describe("zwave/Lamp/status", "value").room == "Hall"
 
 
 async def test_the_owners_fields_do_not_go_to_another_device() -> None:
