@@ -31,6 +31,9 @@ LONG_AGO_NS: Final = 30 * DAY_NS
 PASSED_NS: Final = 900 * SECOND_NS
 """The silence after which a device of a crowd has passed."""
 
+FEW_IDS: Final = 4
+"""The number of brief devices above which a family may be part of a crowd, as the tyres of one maker are."""
+
 AWAITED_SERIES_MAX: Final = 10_000
 """The most series for which a request waits for current lists."""
 
@@ -166,12 +169,17 @@ async def _fold(cards: Cards, facts: NDArray[np.void]) -> tuple[Cards, Cards]:
     )
     in_crowd = np.zeros(len(cards), np.bool_)
     in_crowd[is_brief] = (sizes > np.where(families % 2, MANY_IDS, MANY_NAMES))[places]
+    # Smaller families that are a crowd only together may be the owner's, so they are not folded.
+    is_several = (families % 2 == 1) & (sizes > FEW_IDS)
+    is_last = in_crowd.copy()
+    if sizes[is_several].sum() > MANY_IDS:
+        is_last[is_brief] |= is_several[places]
     is_folded = in_crowd & ((counts == 1) | (silent_ns > PASSED_NS))
     is_folded |= (is_brief & (silent_ns > GONE_NS)) | (may_fold & (silent_ns > LONG_AGO_NS))
     is_listed = ~is_folded & (counts > 0)
     if not is_listed.any():
         is_listed, is_folded = is_folded, is_listed
-    first = await chosen(is_listed & ~in_crowd)
-    last = await chosen(is_listed & in_crowd)
+    first = await chosen(is_listed & ~is_last)
+    last = await chosen(is_listed & is_last)
     begins = np.concatenate([first.begins[:-1], last.begins + len(first.places)])
     return Cards(np.concatenate([first.places, last.places]), begins), await chosen(is_folded)

@@ -62,6 +62,15 @@ async def test_a_crowd_does_not_push_a_new_sensor_off_home(node, http) -> None:
     assert (await get(http, "home"))["folded_count"] == MANY_IDS
 
 
+@pytest.mark.parametrize(("count", "is_last"), [(MANY_IDS, False), (MANY_IDS + 1, True)])
+async def test_many_small_crowds_are_listed_last(node, http, count: int, is_last: bool) -> None:
+    cars = [f"cars/{'uvwxyz'[number % 6]}/{number}" for number in range(count)]
+    own = [*(f"rain/{number}" for number in range(folding.FEW_IDS)), "shed"]
+    await hear(node, [*cars, *own], 0)
+    listed = await devices(http)
+    assert (len(listed), listed[: len(own)] == own) == (count + len(own), is_last)
+
+
 async def test_home_is_not_folded_empty(node, http) -> None:
     await hear(node, [f"cars/{number}" for number in range(MANY_IDS + 1)], 0)
     assert len(await devices(http)) == MANY_IDS + 1
