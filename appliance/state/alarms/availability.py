@@ -25,13 +25,13 @@ _ZIGBEE2MQTT_TOPICS: Final = ("/availability", "/bridge", "/bridge/state")
 
 def has_availability_name(sensor: str, metric: str) -> bool:
     """Return whether the names of a series are those of a topic for `online` and `offline`."""
-    return _name_of(sensor, metric) in _NAMES or _is_of_zigbee2mqtt(sensor, metric)
+    return _name_of(sensor, metric) in _NAMES or _is_of_gateway(sensor, metric)
 
 
 def may_be_availability(series: Series) -> bool:
     """Return whether a series has such names and comes by MQTT. An older series shows that only by its names."""
     names = series.names
-    is_from_mqtt = series.is_from_mqtt or names[1] == "LWT" or _is_of_zigbee2mqtt(*names)
+    is_from_mqtt = series.is_from_mqtt or names[1] == "LWT" or _is_of_gateway(*names)
     return is_from_mqtt and has_availability_name(*names)
 
 
@@ -49,7 +49,7 @@ def is_announcement(series: Series, span_ns: int) -> bool:
         return False
     gap_count = series.reading_count - 1
     is_regular = 0 < series.last_time - series.first_time <= gap_count * span_ns * HEARTBEAT_GAP_FACTOR
-    return not is_regular or _is_of_zigbee2mqtt(*series.names)
+    return not is_regular or _is_of_gateway(*series.names)
 
 
 def asks_for_availability(rule: Rule) -> bool:
@@ -66,5 +66,8 @@ def _name_of(sensor: str, metric: str) -> str:
     return (sensor.rpartition("/")[2] if metric == "state" else metric).lower()
 
 
-def _is_of_zigbee2mqtt(sensor: str, metric: str) -> bool:
+def _is_of_gateway(sensor: str, metric: str) -> bool:
+    """Return whether Zigbee2MQTT or Z-Wave JS UI says in a series which devices it takes for alive."""
+    if metric == "value":
+        return sensor.startswith("zwave") and sensor.endswith("/status")
     return metric == "state" and sensor.endswith(_ZIGBEE2MQTT_TOPICS)

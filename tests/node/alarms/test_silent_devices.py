@@ -27,6 +27,7 @@ DEVICES = {
                     "zigbee2mqtt/bridge/state state"),
     "Tasmota": ("tele/plug/SENSOR ENERGY.Power", "tele/plug LWT", "tele/plug/INFO3 Info3.BootCount", "stat/plug POWER"),
     "ESPHome": ("shed/sensor/air state", "shed status", "shed/binary_sensor/door state"),
+    "Z-Wave JS UI": ("zwave/Smoke/128/0/level value", "zwave/Smoke/status value", "zwave/Smoke/lastActive value"),
     "Shelly": ("shellies/shelly1-AB/relay/0 power", "shellies/shelly1-AB online", "shellies/shelly1-AB/input 0"),
 }  # fmt: skip
 """For each program: a series that repeats, that of its will, and those that come once."""
