@@ -21,6 +21,7 @@ from appliance.node.reads.scan import capture
 from appliance.node.standby import AnyNode
 from appliance.state.alarms.availability import is_announcement
 from appliance.state.alarms.rules import Condition, Rule
+from appliance.state.alarms.texts import Wording
 from appliance.tsdb.encoding.series_keys import Names
 from appliance.tsdb.query.spec import QuerySpec
 from appliance.util.quoting import quoted
@@ -87,7 +88,7 @@ class RulePreview:
                     f"{stored}, but {'/'.join(names)} {other}: nothing was changed; use a narrower pattern",
                 )
         wording = self._wordings.of_series(*first)
-        condition, limit = self._limit_for(meanings[first] or 0.0, wording.state_numbers, stored)
+        condition, limit = self._limit_for(meanings[first] or 0.0, wording, stored)
         is_negated = self.rule.condition is Condition.IS_NOT
         self.rule = replace(self.rule, condition=condition, limit=limit, until=limit, text="")
         self._note = f"{stored}, so the alarm rings {condition.name.lower()} {limit:g}"
@@ -98,17 +99,20 @@ class RulePreview:
                 f"numbers {'above' if condition is Condition.BELOW else 'below'} {limit:g} do not ring"
             )
 
-    def _limit_for(self, number: float, numbers: list[float], stored: str) -> tuple[Condition, float]:
+    def _limit_for(self, number: float, wording: Wording, stored: str) -> tuple[Condition, float]:
         """Return the condition and the limit that tell one state from the others. Raises InvalidArgument."""
         is_equal = self.rule.condition is Condition.IS
+        numbers = wording.state_numbers
         if len(numbers) > 1 and number == numbers[-1]:
             return (Condition.ABOVE, float(numbers[-2])) if is_equal else (Condition.BELOW, float(number))
         if len(numbers) > 1 and number == numbers[0]:
             return (Condition.BELOW, float(numbers[1])) if is_equal else (Condition.ABOVE, float(number))
+        lowest = wording.all_words.get(numbers[0]) if is_equal and len(numbers) > 1 else None
+        other = f", or ring when it is not {quoted(lowest)}" if lowest else ""
         raise InvalidArgument(
             "alarm.is_text" if is_equal else "alarm.is_not_text",
             f"{stored}, and no single limit tells that from its other states: nothing was changed; use a limit above "
-            "or below it",
+            f"or below it{other}",
         )
 
     async def add_warning(self) -> None:

@@ -122,7 +122,7 @@ async def test_an_alarm_takes_and_says_the_word_of_any_number(api: Api) -> None:
     other = await preview(api, "shed", "lock", is_not_text="jammed")
     assert other.remark_warns
     assert "numbers above 254 do not ring" in other.remark
-    with pytest.raises(aio.AioRpcError, match="no single limit"):
+    with pytest.raises(aio.AioRpcError, match=r"no single limit.*when it is not .open."):
         await preview(api, "shed", "lock", is_text="shut")
 
 

@@ -80,7 +80,7 @@ DEVICES: dict[str, tuple[list[tuple[str, Any]], list[str]]] = {
         [f"BLU 38:39:8f:74:b1:4f: {each}"
          for each in ("Encryption *", "Pid *", "Battery % *", "Window closed/open", "Illuminance lx")],
     ),
-    "a value with its time": ([("a", {"value": 1, "last_updated_ts": 1798302499})], ["a: Value", "a: Last updated ts *"]),
+    "a value with its time": ([("a", {"value": 1, "last_updated_ts": 17983})], ["a: Value", "a: Last updated ts *"]),
     "keys with numbered words": ([("solar", {"PV1InputCurrent": 1})], ["solar: PV1 input current"]),
     "measured and estimated CO₂": (
         [("tele/air/SENSOR", {"SCD40": {"CarbonDioxide": 812, "eCO2": 800}})],
