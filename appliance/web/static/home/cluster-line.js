@@ -45,7 +45,10 @@ export function clusterLine(live) {
   return { text: "Your readings are on this Pi only. Add a Pi, or download a backup.", link: "#/settings" };
 }
 
-/** Say what a node without a majority does with new readings. @param {{ name: string, problems?: Problem[] }} own */
+/**
+ * Say what a node without a majority does with new readings.
+ * @param {{ name: string, problems?: Problem[] | null }} own
+ */
 function fateOfReadings({ name, problems }) {
   const codes = new Set(problems?.map((problem) => problem.code));
   if (!codes.has("spool_waiting") && !codes.has("broker_alone")) return "nothing is stored.";
