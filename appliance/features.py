@@ -115,6 +115,9 @@ QUIET_HOURS: Final = 12
 METER_ALARMS: Final = 12
 """Alarms may judge what a meter counted: see state/alarms/meter_window.py."""
 
+ALARM_RESERVE: Final = 12
+"""Small alarms have a reserve beyond the limits on watched series: see state/alarms/instance_table.py."""
+
 SPOOL: Final = 12
 """A node merges what it took without a majority, and may acknowledge it alone: see ingest/spool/DESIGN.md."""
 

@@ -61,7 +61,8 @@ SERIES_MAX: Final = 100_000
 """All series are kept in memory."""
 
 SERIES_PER_RESERVED: Final = 10
-"""For this number of series in SERIES_MAX, there is one more place that only small families get."""
+"""For this number of series in SERIES_MAX, there is one more place that only small families get. The limits on
+watched series have such a reserve for small alarms."""
 
 EXEMPT_SERIES_PER_SERIES: Final = 4
 SERIES_WITH_ROLL_UPS_MAX: Final = (1 + EXEMPT_SERIES_PER_SERIES) * SERIES_MAX

@@ -105,7 +105,9 @@ ROWS: Final = (
     (
         "Alarms",
         f"{limits.ALARM_RULES_MAX} alarms, {limits.ALARM_TARGETS_MAX} targets and "
-        f"{limits.ALARM_INSTANCES_MAX:,} watched series, {limits.ALARM_METERS_MAX} of them with `--counts-above`",
+        f"{limits.ALARM_INSTANCES_MAX:,} watched series, {limits.ALARM_METERS_MAX} of them with `--counts-above`. "
+        f"[Small alarms](alarms.md#limits) get {limits.ALARM_INSTANCES_MAX // limits.SERIES_PER_RESERVED:,} and "
+        f"{limits.ALARM_METERS_MAX // limits.SERIES_PER_RESERVED} more",
     ),
     (
         "Tokens",

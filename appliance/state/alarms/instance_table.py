@@ -7,6 +7,7 @@ only.
 from __future__ import annotations
 
 import math
+from collections import Counter
 
 import numpy as np
 
@@ -36,16 +37,47 @@ class InstanceTable:
         self.dirty: dict[InstanceKey, None] = {}
         """The instances that changed since the last checkpoint."""
 
+        self.has_reserve = False
+        self._counts: Counter[str] = Counter()
+        """The number of instances by the name of their rule."""
+
         self.meter_count = 0
+        self._meter_counts: Counter[str] = Counter()
+
+    def series_allowed(self, rule: Rule) -> int:
+        """Return the most instances that a rule may have beside those of other rules."""
+        return self._allowed(limits.ALARM_INSTANCES_MAX, len(self.by_key), self._counts[rule.name])
+
+    def meters_allowed(self, rule: Rule) -> int:
+        """Return the most meters that a rule may have beside those of other rules."""
+        return self._allowed(limits.ALARM_METERS_MAX, self.meter_count, self._meter_counts[rule.name])
+
+    def _allowed(self, limit: int, total_count: int, own_count: int) -> int:
+        """Return the most places for one rule. It keeps those that it has.
+
+        A rule gets a place in the reserve only while it has fewer than are left, so no rule takes the last ones.
+        """
+        free_count = limit - (total_count - own_count)
+        reserve = limit // limits.SERIES_PER_RESERVED if self.has_reserve else 0
+        return max(own_count, free_count, (free_count + reserve + 1) // 2)
 
     def has_space(self, rule: Rule) -> bool:
         """Return whether the limits allow one more instance of a rule."""
-        is_full = rule.is_on_count and self.meter_count >= limits.ALARM_METERS_MAX
-        return not is_full and len(self.by_key) < limits.ALARM_INSTANCES_MAX
+        count = self._counts[rule.name]
+        return count < self.series_allowed(rule) and (
+            not rule.is_on_count or count < self.meters_allowed(rule)
+        )
+
+    def _count(self, rule: Rule, change: int) -> None:
+        self._counts[rule.name] += change
+        self._meter_counts[rule.name] += change * rule.is_on_count
+        self.meter_count += change * rule.is_on_count
+        if not self._counts[rule.name]:
+            del self._counts[rule.name], self._meter_counts[rule.name]
 
     def add(self, instance: AlarmInstance) -> AlarmInstance:
         self.by_key[instance.key] = instance
-        self.meter_count += instance.rule.is_on_count
+        self._count(instance.rule, 1)
         self.bounds.add(instance)
         self.dirty[instance.key] = None
         self.schedule.changed(instance)
@@ -59,7 +91,7 @@ class InstanceTable:
         """Remove an instance. The caller must call `AlarmLinks.forget_watched` afterwards."""
         self.change(instance)
         del self.by_key[instance.key]
-        self.meter_count -= instance.rule.is_on_count
+        self._count(instance.rule, -1)
         self.bounds.remove(instance)
         self.schedule.removed(instance)
 

@@ -113,6 +113,9 @@ class AlarmTable:
         self._ringing.marks_events = level >= features.REMINDERS
         self._ringing.tells_withdrawals = self._keeps_mutes = level >= features.EDITED_ALARMS
         self._links.ignores_offline = level >= features.SILENT_DEVICES
+        if self._instances.has_reserve != (level >= features.ALARM_RESERVE):
+            self._instances.has_reserve = level >= features.ALARM_RESERVE
+            self._forget_links()
 
     def apply(self, operation: command_pb2.Operation, now: Now) -> None:
         """Apply an operation. Raises NotApplied, with nothing changed."""
@@ -226,18 +229,13 @@ class AlarmTable:
 
     def check_watched_count(self, rule: Rule, count: int) -> None:
         """Check that a rule may watch so many series. Raises Overloaded."""
-        kept_count = sum(1 for key in self.instances if key[0] != rule.name)
-        if kept_count + count > limits.ALARM_INSTANCES_MAX:
-            raise Overloaded(
-                f"this alarm would watch {count} series, and there is room for "
-                f"{limits.ALARM_INSTANCES_MAX - kept_count}: nothing was changed; use a narrower pattern"
-            )
+        allowed = {"series": self._instances.series_allowed(rule)}
         if rule.is_on_count:
-            others = (one.rule for one in self.instances.values() if one.rule.name != rule.name)
-            free_count = limits.ALARM_METERS_MAX - sum(one.is_on_count for one in others)
-            if count > free_count:
+            allowed["meters"] = self._instances.meters_allowed(rule)
+        for noun, count_max in allowed.items():
+            if count > count_max:
                 raise Overloaded(
-                    f"this alarm would watch {count} meters, and there is room for {free_count}: nothing was "
+                    f"this alarm would watch {count} {noun}, and there is room for {count_max}: nothing was "
                     "changed; use a narrower pattern"
                 )
 

@@ -152,6 +152,16 @@ def test_the_meters_of_all_alarms_have_a_limit(monkeypatch: pytest.MonkeyPatch) 
     home.done(home.apply(set_alarm(replace(TAP, sensor="water[01]"))))
 
 
+def test_one_alarm_cannot_take_the_last_meters(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ALARM_METERS_MAX", 10)
+    home = Meter(TAP)
+    home.done(home.apply(set_alarm(replace(TAP, name="gas", sensor="gas*"))))
+    for sensor in (*(f"water{number}" for number in range(11)), "gas0", "gas1"):
+        home.done(home.apply(write([NOW], [1.0], sensor, "total")))
+    assert home.state.alarms.rules["tap"].left_out == ("water10", "total")
+    assert home.state.alarms.rules["gas"].left_out == ("gas1", "total")
+
+
 @pytest.mark.parametrize(
     ("changes", "is_taken"),
     [

@@ -28,7 +28,7 @@ from appliance.state.operations import delete_series, raise_feature_level, write
 from appliance.state.retention.policies import drop_readings
 from appliance.state.tables import Tables
 from raftberry.internal.v1 import command_pb2
-from tests.state.alarms.home import FREEZER, LEADER, MINUTE, PHONE, SECOND, SILENT, Home
+from tests.state.alarms.home import FREEZER, LEADER, MINUTE, PHONE, SECOND, SILENT, DatedHome, Home
 from tests.state.fakes import Cluster, columns, write
 
 
@@ -281,6 +281,74 @@ def test_series_beyond_the_limit_are_named_and_watched_when_there_is_capacity(
     assert state.left_out is None
     home.read(-18, "d")
     assert [key[1] for key in home.state.alarms.instances] == ["b", "d"]
+
+
+PHONES = replace(FREEZER, name="phones", sensor="phone*")
+ROOMS = replace(FREEZER, name="rooms", sensor="room*")
+
+
+def street(monkeypatch: pytest.MonkeyPatch, *rules: Rule, level: int = features.LEVEL) -> DatedHome:
+    """Return a home in which one alarm has used up a limit of 60, beside a reserve of 6."""
+    monkeypatch.setattr(limits, "ALARM_INSTANCES_MAX", 60)
+    home = DatedHome(PHONES, *rules, level=level)
+    hear(home, "phone", 70)
+    assert watched_count(home, PHONES) == 60
+    return home
+
+
+def hear(home: Home, prefix: str, count: int) -> None:
+    for number in range(count):
+        home.read(-18, f"{prefix}{number}")
+
+
+def watched_count(home: Home, rule: Rule) -> int:
+    return sum(key[0] == rule.name for key in home.state.alarms.instances)
+
+
+@pytest.mark.parametrize("count", [2, 3, 4])
+def test_a_small_alarm_gets_half_of_the_reserve(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+    home = street(monkeypatch, ROOMS)
+    hear(home, "room", count)
+    assert watched_count(home, ROOMS) == min(count, 3)
+    assert (home.state.alarms.rules["rooms"].left_out is None) == (count <= 3)
+
+
+@pytest.mark.parametrize("count", [2, 3, 4])
+def test_a_new_alarm_gets_half_of_the_reserve(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+    home = street(monkeypatch)
+    hear(home, "room", count)
+    home.apply(set_alarm(ROOMS))
+    assert watched_count(home, ROOMS) == (count if count <= 3 else 0)
+
+
+def test_an_edited_alarm_keeps_its_places_while_others_use_the_reserve(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    home = street(monkeypatch, ROOMS, FREEZER)
+    hear(home, "room", 3)
+    home.read(-18)
+    assert watched_count(home, FREEZER) == 1
+    home.done(home.apply(set_alarm(replace(ROOMS, limit=0.0))))
+
+
+def test_the_reserve_begins_with_its_feature_level(monkeypatch: pytest.MonkeyPatch) -> None:
+    home = street(monkeypatch, ROOMS, level=features.ALARM_RESERVE - 1)
+    hear(home, "room", 1)
+    assert watched_count(home, ROOMS) == 0
+    home.done(home.apply(raise_feature_level(features.ALARM_RESERVE)))
+    hear(home, "room", 1)
+    assert watched_count(home, ROOMS) == 1
+    assert home.state.alarms.rules["rooms"].left_out is None
+
+
+def test_a_restart_changes_nothing_about_the_reserve(monkeypatch: pytest.MonkeyPatch) -> None:
+    home = street(monkeypatch, ROOMS)
+    hear(home, "room", 2)
+    home.checkpoint()
+    hear(home, "room", 4)
+    before = home.hash()
+    home.restart()
+    assert home.hash() == before
 
 
 @pytest.mark.parametrize(

@@ -129,6 +129,7 @@ def check_new_sensor(dev: Dev, port: int) -> None:
         raftberry("status", "-e", dev.endpoints), capture_output=True, text=True, check=False
     )
     print(status.stderr, end="")
+    assert "alarm rooms does not watch" not in status.stderr, "the new sensor is not watched"
     if get(dev, "cluster")["status"]["series_count"] >= SERIES_MAX * 0.8:
         assert f"{BLUETOOTH}/#" in status.stderr, "the status does not name the largest family"
 
