@@ -144,6 +144,10 @@ class InDoubt(DataDirectoryRefused):
     """No node may vote with this directory any more: it was moved to another machine, partly erased or damaged."""
 
 
+class OnOtherMachine(InDoubt):
+    """The directory is whole, but belongs to another machine: its card was moved or cloned."""
+
+
 class WrittenByNewer(DataDirectoryRefused):
     """A later version wrote the data. It is sound, and that version can read it."""
 

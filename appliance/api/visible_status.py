@@ -16,6 +16,7 @@ from raftberry.v1 import cluster_pb2
 PUBLIC_PROBLEMS: Final = frozenset(
     {
         "backup",
+        "board_changed",
         "broker_alone",
         "broker_port_closed",
         "clock_not_set",

@@ -20,22 +20,34 @@ from appliance.daemon.assembly import Parts, Serving
 from appliance.daemon.joining import Intent, Joiner, endpoint_of, read_intent, write_intent
 from appliance.daemon.rebuilding import Rebuilder, rebuild_intent
 from appliance.errors import ConditionFailed, ConfigurationError, InvalidArgument
-from appliance.host.machine_id import advertised_host, present_host, primary_address
+from appliance.host.machine_id import advertised_host, machine_id, present_host, primary_address
 from appliance.host.notify import Notifier
+from appliance.host.start_timeout import more_time
 from appliance.ingest.spool.keeper import SpoolKeeper
 from appliance.ingest.wired.carried import holds_only_wired
 from appliance.ingest.wired.recorder import WiredRecorder
+from appliance.model import ClusterId, hex_id
 from appliance.node.access.tokens import parse_invite
+from appliance.node.recovery.moved_card import adopt_if_alone
+from appliance.node.status.status import Problem
 from appliance.security.keyring import Keyring
 from appliance.security.proof import make_request
 from appliance.state import StateMachine
+from appliance.storage.directory import DataDirectory
 from appliance.times.clock import system_clock
+from appliance.times.nanoseconds import SECOND_NS
 from appliance.util.addresses import check_host, is_loopback, split_address
 
 log = logging.getLogger(__name__)
 
 HOST_TIMEOUT_S: Final = 3.0
 """The limit for looking up this machine's own name. A resolver may take minutes."""
+
+BOARD_CHANGE_SHOWN_NS: Final = 3_600 * SECOND_NS
+BOARD_CHANGED: Final = (
+    "the board changed: this node goes on with the readings of its card, under a new cluster id; if the card is a "
+    "copy and its original still runs, stop one of them"
+)
 
 
 class Life:
@@ -65,6 +77,7 @@ class Life:
         )
         self._joiner: Joiner | None = None
         self._join_failure = ""
+        self._board_changed_ns: int | None = None
         self.rebuild_refusal = ""
         """The reason why the peers refuse for ever to rebuild this node."""
 
@@ -94,6 +107,26 @@ class Life:
         if host != known:
             log.warning("this machine was renamed: other nodes are told host=%s instead of %s", host, known)
             keyring.open_door(host)
+
+    def adopt_card(self) -> bool:
+        """Take over the data directory of another machine, if it is a cluster of one. Return whether it is."""
+        cluster_id = ClusterId(self.rng.getrandbits(64) or 1)
+        with (
+            more_time(self.notifier, "reading the card of another board"),
+            DataDirectory.open_as_found(self.config.data) as directory,
+        ):
+            old_id = directory.identity.cluster_id
+            if not adopt_if_alone(directory, machine_id=machine_id(), cluster_id=cluster_id):
+                return False
+        log.warning("%s cluster=%s was=%s", BOARD_CHANGED, hex_id(cluster_id), hex_id(old_id))
+        self._board_changed_ns = system_clock.monotonic_ns()
+        return True
+
+    def problems(self) -> list[Problem]:
+        """Return the notice that the board changed, while it is new."""
+        changed_ns = self._board_changed_ns
+        is_new = changed_ns is not None and system_clock.monotonic_ns() - changed_ns < BOARD_CHANGE_SHOWN_NS
+        return [Problem("board_changed", BOARD_CHANGED)] if is_new else []
 
     def start_joiner(self, intent: Intent) -> Joiner:
         self._joiner = Joiner(self.config, intent, self.rng)

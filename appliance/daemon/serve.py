@@ -16,7 +16,7 @@ import logging
 import signal
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -38,9 +38,17 @@ from appliance.daemon.joining import Intent, complete, read_intent, save_wired_r
 from appliance.daemon.lifecycle import Life
 from appliance.daemon.port_security import Trust, socket_path
 from appliance.daemon.shared_address import address_service
+from appliance.daemon.standby_backups import StandbyBackups
 from appliance.daemon.systemd import Reload, ailment_of, beating, describe
 from appliance.daemon.web_port import make_observing, open_web
-from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, RaftberryError, WrittenByNewer
+from appliance.errors import (
+    CorruptData,
+    DataDirectoryRefused,
+    InDoubt,
+    OnOtherMachine,
+    RaftberryError,
+    WrittenByNewer,
+)
 from appliance.host.journald import configure_logging
 from appliance.host.machine_id import machine_id
 from appliance.host.memory import bound_memory
@@ -76,6 +84,11 @@ LOCAL_GRACE_S = 1.0
 STOP_BOUND_NS = 5_000_000_000
 """The limit for a leadership transfer at the stop. It takes two round trips, or fails without a majority."""
 
+KEEP_READINGS = (
+    "`sudo raftberry backup --local FILE` saves its readings, and if no other node is left, "
+    "`sudo raftberry recover --force-new-cluster` goes on with them"
+)
+
 
 async def serve(
     config: Config, *, failpoint: str = "", read_again: Callable[[], Config] | None = None
@@ -107,11 +120,18 @@ async def _live(life: Life, failpoints: Failpoints | None) -> None:
         if await _is_settled(life):
             try:
                 await _one_life(life, failpoints)
+            except OnOtherMachine as error:
+                if not life.adopt_card():
+                    await _stand_by_in_doubt(life, f"{error}; {KEEP_READINGS}")
             except InDoubt as error:
-                # Its peers do not rebuild it: a cloned card would replace the node that it was cloned from.
-                reason = f"quarantined: {error}; {REUSE}"
-                log.critical("%s", reason)
-                await _stand_by(life, life.config, _standby_status(life, Role.QUARANTINED, reason))
+                await _stand_by_in_doubt(life, str(error))
+
+
+async def _stand_by_in_doubt(life: Life, doubt: str) -> None:
+    """Stand by, and ask for no rebuild: a cloned card would replace the node that it was cloned from."""
+    reason = f"quarantined: {doubt}; {REUSE}"
+    log.critical("%s", reason)
+    await _stand_by(life, life.config, _standby_status(life, Role.QUARANTINED, reason))
 
 
 async def _is_settled(life: Life) -> bool:
@@ -302,8 +322,10 @@ def _standby_status(life: Life, role: Role, reason: str) -> NodeStatus:
 
 
 async def _stand_by(life: Life, config: Config, status: NodeStatus) -> None:
-    """Serve only the status until stopped. All other requests are refused."""
-    node = StandbyNode(life.wired.fill_in(status))
+    """Serve only the status until stopped, and on the local socket a backup. All other requests are refused."""
+    status = life.wired.fill_in(status)
+    node = StandbyNode(status)
+    backups = StandbyBackups(config.data, life.serving.directory if life.serving else None)
     reason = "; ".join(status.alarms)
     trust = life.serving.trust if life.serving else None
     access = Access(
@@ -312,7 +334,8 @@ async def _stand_by(life: Life, config: Config, status: NodeStatus) -> None:
     # A joining node has closed its old ports and does not know the new ones yet. It answers on loopback.
     settled = config.listening("")
     client = ClientServer(node, settled.client.address, credentials=_client_credentials(trust), access=access)
-    async with _local_socket(config, _local_server(life, config, node)):
+    local_server = _local_server(life, config, StandbyNode(status, backups.stream))
+    async with aclosing(backups), _local_socket(config, local_server):
         try:
             process_info = ProcessInfo(
                 settled.data,
@@ -451,6 +474,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
 async def _run_until_stopped(life: Life, serving: Serving, parts: Parts) -> None:
     parts.node.start()
     parts.node.other_problems.append(parts.broker.problems)
+    parts.node.other_problems.append(life.problems)
     parts.broker.start()
     await parts.links.start()
     log.info(

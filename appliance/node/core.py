@@ -87,7 +87,7 @@ class NodeCore:
         self.me = me
         self.options = options
         self.clock = clock
-        self._journal = journal
+        self.journal = journal
         self.store = store
         self._hooks = hooks
         self._pacing = UpkeepPacing(clock)

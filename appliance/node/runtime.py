@@ -28,6 +28,7 @@ from appliance.node.reads.live_watches import LiveWatches, Watcher
 from appliance.node.reads.scan import Reservation, RunningScan, ScanCapacity, capture
 from appliance.node.reads.watches import Watches
 from appliance.node.recovery.backup_file import encode_backup
+from appliance.node.recovery.stored_backup import backup_with_log
 from appliance.node.serving.keeper import ServingKeeper
 from appliance.node.status.arrival_reports import ArrivalReports
 from appliance.node.status.arrivals import Arrivals
@@ -498,14 +499,17 @@ class Node:
             raise Overloaded("this node is giving a backup already: wait for it, or ask another node")
         self._is_backup_begun = True
         try:
-            await self.read_barrier(consistency, deadline_ns=deadline_ns)
-            await self.checkpoint()
-            self._backup = self._begin_backup()
+            # A node in quarantine writes no checkpoint, so its own copy is the last one and the log.
+            needs_log = consistency == LOCAL and bool(self._core.quarantine_reason)
+            if not needs_log:
+                await self.read_barrier(consistency, deadline_ns=deadline_ns)
+                await self.checkpoint()
+            self._backup = self._begin_backup(needs_log=needs_log)
         finally:
             self._is_backup_begun = False
         return self._backup
 
-    def _begin_backup(self) -> RunningScan[bytes]:
+    def _begin_backup(self, *, needs_log: bool) -> RunningScan[bytes]:
         reader = self._core.store.snapshot()
         header = backup_pb2.BackupHeader(
             cluster_id=self._core.me.cluster_id,
@@ -515,9 +519,12 @@ class Node:
             version=self._core.me.version,
             node=self.name,
         )
-        return RunningScan(
-            encode_backup(header, reader), reader, self._workers, position=reader.position, at_once=1
+        chunks = (
+            backup_with_log(header, reader, self._core.journal, self._core.store.page_bytes())
+            if needs_log
+            else encode_backup(header, reader)
         )
+        return RunningScan(chunks, reader, self._workers, position=reader.position, at_once=1)
 
     def _deadline(self, deadline_ns: int | None) -> int:
         if deadline_ns is not None:

@@ -1,13 +1,14 @@
 """A node that takes no part, because it waits for the other founders or its data is in doubt.
 
-Invariant: it reports its status and refuses everything else with the reason. It has no journal and no vote.
+Invariant: it reports its status and refuses everything else with the reason. It has no journal and no vote. Only on
+the local socket it also gives a backup of its own copy.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NoReturn, TypeAlias
 
@@ -31,14 +32,19 @@ from appliance.state.membership import Change
 from appliance.storage.store import StoreReader
 from appliance.tsdb.query.spec import QueryChunk, QuerySpec
 from raftberry.internal.v1 import command_pb2
+from raftberry.v1 import reading_pb2
+
+BackupStream: TypeAlias = AsyncGenerator[Sequence[bytes], None]
 
 
 class StandbyNode:
     """The methods of Node that the ports call, without a running node."""
 
-    def __init__(self, status: NodeStatus) -> None:
+    def __init__(self, status: NodeStatus, own_backup: Callable[[], BackupStream] | None = None) -> None:
+        """Take `own_backup` only for the local socket: this node knows no tokens, and a backup holds secrets."""
         assert status.role in (Role.FOUNDING, Role.QUARANTINED, Role.REMOVED, Role.JOINING)
         self._status = status
+        self._own_backup = own_backup
         self.state = StateMachine()
         self.arrivals = Arrivals()
         self.arrival_reports = ArrivalReports(status.name, self.arrivals)
@@ -105,8 +111,10 @@ class StandbyNode:
     async def checkpoint(self) -> Position:
         self._refuse()
 
-    async def backup(self, consistency: int, *, deadline_ns: int | None) -> RunningScan[bytes]:
-        self._refuse()
+    async def backup(self, consistency: int, *, deadline_ns: int | None) -> BackupStream:
+        if self._own_backup is None or consistency != reading_pb2.CONSISTENCY_LOCAL:
+            self._refuse()
+        return self._own_backup()
 
     async def verify(
         self, *, deadline_ns: int | None, index: int = 0, reports_progress: bool = False

@@ -26,7 +26,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
-from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt
+from appliance.errors import CorruptData, DataDirectoryRefused, InDoubt, OnOtherMachine
 from appliance.limits import SUPERSEDED_MAX
 from appliance.model import ClusterId, Configuration, Member, MemberId, hex_id
 from appliance.storage.files import remove, sync_directory, write_file
@@ -112,6 +112,24 @@ class DataDirectory:
             raise
         return cls(directory, lock=lock, identity=identity, options=options)
 
+    @classmethod
+    def open_as_found(cls, path: Path, *, name: str = "") -> DataDirectory:
+        """Open the directory of any machine, to read it or to make a new cluster of it. No node may run on it.
+
+        `name` is the node's, or empty for any. Raises DataDirectoryRefused, also if the directory holds no node.
+        """
+        check_holds_node(path)
+        _ensure_directory(path)
+        lock = _take_lock(path)
+        try:
+            identity = _read_identity(path)
+            _check_parts(path)
+            _check_name(path, identity, name or identity.name)
+        except BaseException:
+            os.close(lock)
+            raise
+        return cls(path, lock=lock, identity=identity, options=DEFAULT_OPTIONS)
+
     @property
     def path(self) -> Path:
         return self._path
@@ -173,13 +191,20 @@ class DataDirectory:
         assert member is not None, "a cluster that has not taken this member in can't be joined"
         self.set_cluster(cluster_id, configuration.members, configuration.version)
 
-    def renew_cluster(self, cluster_id: ClusterId, members: Sequence[Member], version: int) -> None:
-        """Bind the node to a new cluster. Members of the old one refuse it, and it tells them why."""
+    def move(self, machine_id: str, cluster_id: ClusterId) -> None:
+        """Bind the node to another machine and a new cluster, in one write. The old cluster is not told."""
+        self._write_identity(replace(self._identity, machine=machine_id, cluster_id=cluster_id, outlived=()))
+
+    def renew_cluster(
+        self, cluster_id: ClusterId, members: Sequence[Member], version: int, *, machine_id: str
+    ) -> None:
+        """Bind the node to a new cluster, on this machine. Members of the old one refuse it, and it tells them why."""
         remove(self._path / REMOVED_FILE)
         superseded = (*self._identity.superseded, self._identity.cluster_id)[-SUPERSEDED_MAX:]
         self._write_identity(
             replace(
                 self._identity,
+                machine=machine_id,
                 cluster_id=cluster_id,
                 members=tuple(members),
                 members_version=version,
@@ -399,13 +424,17 @@ def _check_parts(path: Path) -> None:
             )
 
 
-def _check_identity(path: Path, found: Identity, expected: Identity) -> None:
-    if found.name != expected.name:
+def _check_name(path: Path, found: Identity, name: str) -> None:
+    if found.name != name:
         raise DataDirectoryRefused(
-            f"{path} belongs to node {found.name!r}, this is {expected.name!r}; check --name and --data"
+            f"{path} belongs to node {found.name!r}, this is {name!r}; check --name and --data"
         )
+
+
+def _check_identity(path: Path, found: Identity, expected: Identity) -> None:
+    _check_name(path, found, expected.name)
     if found.machine != expected.machine:
-        raise InDoubt(
+        raise OnOtherMachine(
             f"{path} belongs to machine {found.machine!r}, this is {expected.machine!r}: a cloned or moved "
             f"card, and two nodes with one identity would vote twice: {_DOUBT}; put the card back into its machine"
         )

@@ -45,12 +45,17 @@ def recover(journal: Journal, store: Store) -> tuple[RecoveredJournal, RecoveryP
 
     The journal's facts about peers and boots are returned too.
     """
-    recovered = journal.recover()
-    checkpoint = store.checkpoint()
-    plan = plan_recovery(recovered, checkpoint, term_at_checkpoint=_term_at(journal, recovered, checkpoint))
+    recovered, plan = read_plan(journal, store.checkpoint())
     if plan.operations:
         journal.commit(plan.operations)
     return recovered, plan
+
+
+def read_plan(journal: Journal, checkpoint: Position) -> tuple[RecoveredJournal, RecoveryPlan]:
+    """Verify the journal and plan the recovery. Writes nothing."""
+    recovered = journal.recover()
+    term = _term_at(journal, recovered, checkpoint)
+    return recovered, plan_recovery(recovered, checkpoint, term_at_checkpoint=term)
 
 
 def plan_recovery(

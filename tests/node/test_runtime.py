@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import random
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -20,13 +21,16 @@ from appliance.node.identity import Self
 from appliance.node.options import NodeOptions
 from appliance.node.reads import scan
 from appliance.node.reads.scan import RunningScan
+from appliance.node.recovery.backup_file import BackupReader
 from appliance.node.runtime import Node
 from appliance.node.workers import ThreadWorkers
 from appliance.state import Applied, StateOptions
 from appliance.state.membership import RemoveMember
+from appliance.state.operations import put_key
 from appliance.storage.memory import MemoryDisk, MemoryJournal, MemoryStore
 from appliance.times.clock import system_clock
 from appliance.tsdb.query.spec import QuerySpec
+from raftberry.v1 import reading_pb2
 from tests.node.harness import MILLISECOND_NS, put
 
 ME = MemberId(1)
@@ -317,6 +321,16 @@ async def test_watches_and_queries_of_a_node_in_quarantine_are_refused(alone: Al
         await alone.node.query(QuerySpec("*", "*"))
     with pytest.raises(Quarantined):
         await alone.node.checkpoint()
+
+
+async def test_a_node_in_quarantine_gives_a_backup_of_its_own_copy_only(alone: Alone) -> None:
+    await alone.node.commit(put_key("kept", b"1"), deadline_ns=None)
+    alone.core.quarantine("its peers say that it lost data")
+    with pytest.raises(Quarantined):
+        await alone.node.backup(reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=None)
+    backup = await alone.node.backup(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
+    data = b"".join([chunk async for chunks in backup for chunk in chunks])
+    assert ("keys", b"kept") in [record[:2] for record in BackupReader(io.BytesIO(data)).records()]
 
 
 async def test_a_cancelled_watch_leaves_nothing_behind(alone: Alone) -> None:

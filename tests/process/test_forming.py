@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from appliance.daemon.joining import JOIN_FILE
+from appliance.model import Member, MemberId
 from appliance.security.keyring import SECURITY_DIRECTORY
 from appliance.storage.directory import IDENTITY_FILE
 from appliance.storage.identity import decode_identity, encode_identity
@@ -106,7 +107,10 @@ def test_a_node_with_the_data_of_another_machine_joins_with_one_command(
     assert second.terminate() == 0
     identity_file = second.data / IDENTITY_FILE
     identity = decode_identity(identity_file.read_bytes())
-    identity_file.write_bytes(encode_identity(replace(identity, machine="another")))
+    # A card that has heard of another member does not go on by itself.
+    members = (*identity.members, Member(MemberId(9), "n9", 2, "127.0.0.1:9"))
+    moved = replace(identity, machine="another", members=members, members_version=99)
+    identity_file.write_bytes(encode_identity(moved))
     second.start()
     status = wait_for("n2 to say what it is", second.status)
     assert status.role == cluster_pb2.ROLE_QUARANTINED

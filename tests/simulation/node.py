@@ -127,6 +127,9 @@ class Machine:
         self.known = Configuration(1, cluster.members)
         """The members in the identity file: those that it was told when it joined, and later changes."""
 
+        self.superseded: tuple[ClusterId, ...] = ()
+        """The clusters that it tells to stand by, from the identity file."""
+
         self.is_gone = False
         """True if the board is dead."""
 
@@ -203,6 +206,7 @@ class Process:
                 "simulation",
                 machine.known.version,
                 machine.address,
+                superseded=machine.superseded,
             ),
             journal,
             store,

@@ -149,6 +149,9 @@ class World:
         size = plan.size or rng.choices((1, 2, 3, 5, 7), (2, 1, 6, 4, 1))[0]
         is_tiny = rng.random() < 0.8 if plan.is_tiny is None else plan.is_tiny
         cluster = _cluster(rng, size, is_tiny=is_tiny and not self.has_real_limits)
+        self.cluster_id = cluster.cluster_id
+        """The cluster that the checkers watch. A script may start a node of another (boards.py)."""
+
         self.machines = [self._machine(member, cluster, rng) for member in cluster.members]
         self._by_id = {machine.member_id: machine for machine in self.machines}
         self.reference = Reference()
@@ -384,7 +387,7 @@ class World:
         ordered = [*known, *(member for member in peers if member not in known)]
         addresses = {member: peers[member].peer_address for member in ordered}
         self.network.join(process, process.machine.address, addresses)
-        for checker in self.checkers:
+        for checker in self._checkers_of(process):
             checker.started(process)
 
     def peers_changed(self, process: Process, peers: Sequence[Member]) -> None:
@@ -393,17 +396,17 @@ class World:
     def stepped(self, process: Process) -> None:
         if process.core.quarantine_reason:
             return
-        for checker in self.checkers:
+        for checker in self._checkers_of(process):
             checker.stepped(process)
 
     def sending(self, process: Process, member: MemberId, frame: peer_pb2.Frame, *, is_bulk: bool) -> bool:
-        for checker in self.checkers:
+        for checker in self._checkers_of(process):
             checker.sending(process, member, frame)
         data = self.faults.maul(frame).SerializeToString(deterministic=True)
         return self.network.send(process.station, member, data, "bulk" if is_bulk else "live")
 
     def applied(self, process: Process, applied: Applied) -> None:
-        for checker in self.checkers:
+        for checker in self._checkers_of(process):
             checker.applied(process, applied)
 
     def address_setter(self, process: Process) -> AddressSetter:
@@ -510,6 +513,9 @@ class World:
     def leader(self) -> Machine | None:
         leaders = [m for m in self.machines if m.process is not None and m.process.core.engine.is_leader]
         return max(leaders, key=lambda m: m.process.core.engine.term if m.process else 0, default=None)
+
+    def _checkers_of(self, process: Process) -> Sequence[Checker]:
+        return self.checkers if process.machine.cluster.cluster_id == self.cluster_id else ()
 
     def _is_at_rest(self) -> bool:
         taking_part = [machine for machine in self.machines if self._takes_part(machine)]

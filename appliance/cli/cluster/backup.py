@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import IO
 
@@ -18,7 +19,8 @@ from appliance.host.machine_id import machine_id
 from appliance.host.whole_file import whole_file
 from appliance.model import hex_id
 from appliance.node.recovery.backup_file import BackupReader
-from appliance.node.recovery.restoring import NewNode, restore
+from appliance.node.recovery.restoring import NewNode, opened_for_its_owner, restore
+from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.peers.founding import derive_cluster_id
 from appliance.rpc.methods import BACKUP
 from appliance.state.alarms.urls import shown
@@ -30,9 +32,9 @@ from raftberry.v1 import maintenance_pb2, reading_pb2
 
 
 class _Received:
-    """The chunks of a call as a source for BackupReader, which also keeps them in a file."""
+    """The chunks of a backup as a source for BackupReader, which also keeps them in a file."""
 
-    def __init__(self, chunks: Iterator[maintenance_pb2.BackupResponse], kept: IO[bytes]) -> None:
+    def __init__(self, chunks: Iterator[bytes], kept: IO[bytes]) -> None:
         self._chunks = chunks
         self._kept = kept
         self._buffer = bytearray()
@@ -40,12 +42,12 @@ class _Received:
 
     def read(self, size: int, /) -> bytes:
         while len(self._buffer) < size:
-            response = next(self._chunks, None)
-            if response is None:
+            chunk = next(self._chunks, None)
+            if chunk is None:
                 break
-            self._buffer += response.data
-            self.size_bytes += len(response.data)
-            self._kept.write(response.data)
+            self._buffer += chunk
+            self.size_bytes += len(chunk)
+            self._kept.write(chunk)
         data = bytes(self._buffer[:size])
         del self._buffer[:size]
         return data
@@ -53,11 +55,21 @@ class _Received:
 
 @click.command("backup")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@click.option("--local", is_flag=True, help="Back up the asked node's own copy. This needs no majority.")
+@click.option(
+    "--local",
+    is_flag=True,
+    help="Back up the asked node's own copy. This needs no majority.",
+)
+@click.option(
+    "--data",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Ask no node, and read this data directory: that of a stopped node, or of another machine's card.",
+)
 @connection_options
 @output_option
 def backup_command(
-    file: Path, local: bool, endpoints: tuple[str, ...], timeout: Duration, output: str
+    file: Path, local: bool, data: Path | None, endpoints: tuple[str, ...], timeout: Duration, output: str
 ) -> None:
     """Write a backup of the whole cluster to FILE. The cluster keeps taking writes meanwhile.
 
@@ -69,14 +81,27 @@ def backup_command(
     """
     consistency = reading_pb2.CONSISTENCY_LOCAL if local else reading_pb2.CONSISTENCY_LINEARIZABLE
     request = maintenance_pb2.BackupRequest(consistency=consistency)
-    with connect(endpoints, timeout) as connection, whole_file(file) as kept:
-        received = _Received(connection.stream(BACKUP, request), kept)
+    source = _of_directory(data) if data else _of_node(endpoints, timeout, request)
+    with closing(source), whole_file(file) as kept:
+        received = _Received(source, kept)
         reader = BackupReader(received)
         tables = Counter(table for table, _, _ in reader.records())
     emit_one(
         _described(reader, tables) | {"file": click.format_filename(file), "size_bytes": received.size_bytes},
         output,
     )
+
+
+def _of_node(
+    endpoints: tuple[str, ...], timeout: Duration, request: maintenance_pb2.BackupRequest
+) -> Generator[bytes, None, None]:
+    with connect(endpoints, timeout) as connection:
+        yield from (response.data for response in connection.stream(BACKUP, request))
+
+
+def _of_directory(data: Path) -> Generator[bytes, None, None]:
+    with opened_for_its_owner(data) as directory:
+        yield from backup_of_directory(directory, wall_ns=time.time_ns())
 
 
 @click.command("restore")

@@ -14,8 +14,7 @@ from appliance.host.machine_id import machine_id
 from appliance.model import hex_id
 from appliance.node.recovery.force_new_cluster import examine
 from appliance.node.recovery.force_new_cluster import force_new_cluster as found_anew
-from appliance.node.recovery.restoring import give, owner_of
-from appliance.storage.directory import DataDirectory, check_holds_node
+from appliance.node.recovery.restoring import opened_for_its_owner
 from appliance.times.clock import system_random
 
 
@@ -52,15 +51,7 @@ def recover(
     flags = {"node.name": name, "storage.data": data, "peer.address": peer_address}
     config = load(path=None, environment=os.environ, flags=flags)
     rng = system_random()
-    owner = owner_of(config.data)
-    check_holds_node(config.data)
-    with DataDirectory.open(
-        config.data,
-        name=config.node.name,
-        machine_id=machine_id(),
-        founders=(),
-        draw_member_id=lambda: rng.getrandbits(64) or 1,
-    ) as directory:
+    with opened_for_its_owner(config.data, name=config.node.name) as directory:
         holding = examine(directory)
         row = {
             "data": str(directory.path),
@@ -81,8 +72,8 @@ def recover(
             directory,
             draw_cluster_id=lambda: rng.getrandbits(64) or 1,
             peer_address=config.advertised_peer_address,
+            machine_id=machine_id(),
         )
-        give(directory.path, owner)
         emit_one(row | {"cluster_id": hex_id(directory.identity.cluster_id)}, output)
     note(
         "start the node now; the other machines join again: `sudo raftberry invite` here, and there the line that it "

@@ -12,7 +12,7 @@ import os
 import shutil
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
@@ -174,6 +174,17 @@ def _hashed(records: Iterable[Record], update: Callable[[bytes], None]) -> Itera
         table, key, value = record
         update(b"%d:%d:%d:" % (len(table), len(key), len(value)) + table.encode() + key + value)
         yield record
+
+
+@contextmanager
+def opened_for_its_owner(path: Path, *, name: str = "") -> Iterator[DataDirectory]:
+    """Open the directory of any machine for a command. The files that root makes there go to the directory's owner."""
+    owner = owner_of(path)
+    with DataDirectory.open_as_found(path, name=name) as directory:
+        try:
+            yield directory
+        finally:
+            give(path, owner)
 
 
 def owner_of(path: Path) -> tuple[int, int] | None:

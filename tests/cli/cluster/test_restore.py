@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
 from tests.cli.conftest import Raftberry
 from tests.node.recovery.test_backup_file import a_backup, an_alarmed_state
+from tests.node.recovery.test_force_new_cluster import LAST, make_founder
 
 
 def test_restore_names_the_alarm_targets_but_not_their_secret_addresses(
@@ -35,3 +37,13 @@ def test_restore_names_the_spool_that_it_sets_aside(
     (kept,) = tmp_path.glob(f"data.replaced-*/{name}")
     assert kept.read_bytes() == b"waiting"
     assert ("has unstored messages" in done.err, str(kept) in done.err) == (has_spool, has_spool)
+
+
+def test_a_backup_is_read_from_the_directory_of_another_machine(raftberry: Raftberry, tmp_path: Path) -> None:
+    make_founder(tmp_path)
+    file = tmp_path / "card.backup"
+    done = raftberry("backup", str(file), "--data", str(tmp_path / "data"), "-o", "json")
+    assert done.status == 0, done.err
+    assert (json.loads(done.out)["index"], json.loads(done.out)["keys"]) == (LAST, 6)
+    missing = raftberry("backup", str(tmp_path / "other.backup"), "--data", str(tmp_path / "missing"))
+    assert (missing.status, sorted(path.name for path in tmp_path.iterdir())) == (1, ["card.backup", "data"])

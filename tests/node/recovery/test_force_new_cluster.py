@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from appliance.consensus import LogImage
 from appliance.errors import DataDirectoryRefused
 from appliance.model import NO_OP, ClusterId, Entry, HardState, Member, MemberId
 from appliance.node.recovery import force_new_cluster
+from appliance.node.recovery.moved_card import adopt_if_alone
 from appliance.node.writes.next_entry import NextEntry
 from appliance.state.operations import found_cluster, put_key
 from appliance.storage.batch import Append, SetHardState
@@ -63,7 +65,7 @@ def make_founder(tmp_path: Path, *, has_log: bool = True) -> None:
 def force(tmp_path: Path, cluster_id: ClusterId) -> force_new_cluster.Holding:
     with open_directory(tmp_path) as directory:
         return force_new_cluster.force_new_cluster(
-            directory, draw_cluster_id=lambda: cluster_id, peer_address="10.0.0.1:7441"
+            directory, draw_cluster_id=lambda: cluster_id, peer_address="10.0.0.1:7441", machine_id="m1"
         )
 
 
@@ -132,3 +134,18 @@ def test_the_spool_survives_a_recovery_and_a_rebuild(tmp_path: Path) -> None:
     discard(tmp_path / "data")
     with open_directory(tmp_path):
         assert spool.read_bytes() == b"waiting"
+
+
+@pytest.mark.parametrize("mark", [None, DataDirectory.quarantine, DataDirectory.mark_removed])
+def test_the_only_member_goes_on_in_another_board_unless_it_was_put_out(
+    tmp_path: Path, mark: Callable[[DataDirectory, str], None] | None
+) -> None:
+    make_founder(tmp_path)
+    force(tmp_path, HALF)
+    with DataDirectory.open_as_found(tmp_path / "data") as directory:
+        if mark is not None:
+            mark(directory, "a reason")
+        assert adopt_if_alone(directory, machine_id="m2", cluster_id=NEW) == (mark is None)
+        identity = directory.identity
+    assert (identity.machine, identity.cluster_id) == (("m1", HALF) if mark else ("m2", NEW))
+    assert identity.superseded == (OLD,)

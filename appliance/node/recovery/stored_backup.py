@@ -1,0 +1,61 @@
+"""A backup from journal and store, for a node that takes no part and so writes no checkpoint.
+
+Invariant: the backup holds the whole log, as a recovery does, because the commit index on disk is only a hint. The
+store is not written: the cluster may never commit the last entries. Any thread, one at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from dataclasses import replace
+
+from appliance import __version__
+from appliance.errors import DataDirectoryRefused
+from appliance.limits import MIB
+from appliance.node.recovery.backup_file import encode_backup
+from appliance.state import StateMachine, StateOptions
+from appliance.storage.directory import DataDirectory
+from appliance.storage.journal import Journal
+from appliance.storage.overlay import Overlay
+from appliance.storage.recovery import read_plan
+from appliance.storage.store import StoreReader
+from raftberry.internal.v1 import backup_pb2
+
+
+def backup_of_directory(directory: DataDirectory, *, wall_ns: int) -> Generator[bytes, None, None]:
+    """Yield the bytes of a backup of a directory in which no node runs. Raises CorruptData, DataDirectoryRefused."""
+    identity = directory.identity
+    if not identity.cluster_id:
+        raise DataDirectoryRefused(
+            f"{directory.path} belongs to no cluster yet, so it holds nothing to back up"
+        )
+    header = backup_pb2.BackupHeader(
+        cluster_id=identity.cluster_id, time_unix_nano=wall_ns, version=__version__, node=identity.name
+    )
+    with directory.store.snapshot() as checkpoint:
+        yield from backup_with_log(header, checkpoint, directory.journal, directory.store.page_bytes())
+
+
+def backup_with_log(
+    header: backup_pb2.BackupHeader, checkpoint: StoreReader, journal: Journal, page_bytes: int | None
+) -> Generator[bytes, None, None]:
+    """Yield the bytes of a backup of the checkpoint and all entries after it. Sets the header's position."""
+    options = StateOptions()
+    state = StateMachine.restore(checkpoint, replace(options, page_bytes=page_bytes or options.page_bytes))
+    _, plan = read_plan(journal, checkpoint.position)
+    while state.position.index < plan.last.index:
+        entries = journal.read(state.position.index + 1, count_max=1_024, bytes_max=MIB)
+        assert entries, "the journal was verified"
+        for entry, index, term in entries:
+            state.apply_entry(index, term, entry)
+    overlay = Overlay.over(checkpoint)
+
+    def latest() -> Overlay:
+        return overlay
+
+    if state.position != checkpoint.position:
+        for batch in state.capture_checkpoint().batches(latest):
+            overlay = overlay.after(batch)
+    header.index = overlay.position.index
+    header.term = overlay.position.term
+    yield from encode_backup(header, overlay)

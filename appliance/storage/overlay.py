@@ -1,0 +1,94 @@
+"""A reader of a store as it would be after further batches, which stay in memory.
+
+Invariant: the store is not written, and an overlay never changes. It shows what `Store.commit` would have stored.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator, Mapping
+from types import TracebackType
+from typing import Self
+
+from appliance.model import Position
+from appliance.storage.store import TABLES, Record, StoreBatch, StoreReader
+
+
+class Overlay:
+    """A StoreReader over another one. Closing it closes nothing: the base belongs to the caller."""
+
+    def __init__(
+        self,
+        base: StoreReader,
+        position: Position,
+        changes: Mapping[tuple[str, bytes], bytes | None],
+        deleted_prefixes: Mapping[str, tuple[bytes, ...]],
+    ) -> None:
+        """Take the changed values by table and key, where None is a deletion, and the deleted prefixes by table."""
+        self._base = base
+        self._position = position
+        self._changes = changes
+        self._deleted_prefixes = deleted_prefixes
+
+    @classmethod
+    def over(cls, base: StoreReader) -> Overlay:
+        return cls(base, base.position, {}, {})
+
+    def after(self, batch: StoreBatch) -> Overlay:
+        """Return the overlay that has this batch, too."""
+        added: dict[str, list[bytes]] = {table: [] for table in TABLES}
+        for table, prefix in batch.delete_prefixes:
+            added[table].append(prefix)
+        new = {table: tuple(prefixes) for table, prefixes in added.items()}
+        changes = {
+            (table, key): value
+            for (table, key), value in self._changes.items()
+            if not key.startswith(new[table])
+        }
+        changes.update(dict.fromkeys(batch.deletes))
+        changes.update(((table, key), bytes(value)) for table, key, value in batch.puts)
+        deleted = {table: self._deleted_prefixes.get(table, ()) + new[table] for table in TABLES}
+        return Overlay(self._base, batch.position, changes, deleted)
+
+    @property
+    def position(self) -> Position:
+        return self._position
+
+    def get(self, table: str, key: bytes) -> bytes | None:
+        return (
+            self._base.get(table, key) if self._is_unchanged(table, key) else self._changes.get((table, key))
+        )
+
+    def scan(
+        self, table: str, start: bytes = b"", stop: bytes | None = None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        kept = (pair for pair in self._base.scan(table, start, stop) if self._is_unchanged(table, pair[0]))
+        put = sorted(
+            (key, value)
+            for (name, key), value in self._changes.items()
+            if name == table and value is not None and start <= key and (stop is None or key < stop)
+        )
+        return iter(heapq.merge(kept, put))
+
+    def keys(self, table: str) -> Iterator[bytes]:
+        return (key for key, _ in self.scan(table))
+
+    def records(self) -> Iterator[Record]:
+        return ((table, key, value) for table in TABLES for key, value in self.scan(table))
+
+    def _is_unchanged(self, table: str, key: bytes) -> bool:
+        return (table, key) not in self._changes and not key.startswith(self._deleted_prefixes.get(table, ()))
+
+    def close(self) -> None:
+        """Do nothing."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.close()
