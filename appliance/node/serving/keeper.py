@@ -152,7 +152,7 @@ class ServingKeeper:
     def on_claim(self, member_id: MemberId, frame: peer_pb2.Frame) -> None:
         message = frame.address_claim
         member = self._node.members.get(member_id)
-        if member is None or not self.address or message.address != self.address:
+        if member is None or message.address != self.address:
             return
         claim = Claim(
             member_id=member_id,
@@ -240,10 +240,12 @@ class ServingKeeper:
         node = self._node
         has_majority = self._has_majority(now_ns)
         own = node.members.get(node.me.member_id)
+        if not has_majority and node.state.settings.needs_serving_node and now_ns >= self._claim_due_ns:
+            # The claim is a sign of life. A connection is none: a process that hangs keeps it.
+            self._claim_due_ns = now_ns + CLAIM_EVERY_NS
+            self._send(self._claim(is_able=False, held_epoch=None))
         is_first = own is not None and not any(
-            member_id == named.member_id or member.number < own.number
-            for member_id, member in node.members.items()
-            if member_id in node.engine.connected_members
+            claim.member_id == named.member_id or claim.number < own.number for claim in self._others(now_ns)
         )
         if has_majority or not is_first or now_ns - self._looked_ns > SETTLE_NS:
             self._alone_ns = now_ns

@@ -87,6 +87,18 @@ def test_without_an_address_one_node_of_a_minority_serves(size: int, is_leader_l
     assert [one for one in machines if one.keeper.duty.is_serving] == [world.leader]
 
 
+def test_without_an_address_a_follower_serves_while_the_others_hang() -> None:
+    world = World(3)
+    world.log.append(BROKER_ON)
+    world.run(2)
+    assert world.leader is not None
+    *hanging, last = world.leader, *others_of(world, world.leader)
+    for machine in hanging:
+        machine.is_hanging = True
+    world.run(8)
+    assert last.keeper.duty == Duty(True, 0)
+
+
 def test_without_an_address_a_follower_stands_in_only_while_it_runs_and_is_cut_off() -> None:
     world = World(3)
     world.log.append(BROKER_ON)

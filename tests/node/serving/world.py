@@ -115,11 +115,6 @@ class Machine:
     is_leader = has_committed_in_term
 
     @property
-    def connected_members(self) -> frozenset[MemberId]:
-        others = [one for one in self.world.machines if one is not self]
-        return frozenset(one.me.member_id for one in others if one.is_awake and self.reaches(one))
-
-    @property
     def term(self) -> int:
         return self.world.term
 
