@@ -11,6 +11,11 @@ import click
 LINE_BYTES_MAX: Final = 4_096
 
 
+def is_at_terminal() -> bool:
+    """Return whether a person types and reads: standard input and output are both terminals."""
+    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout))
+
+
 def confirm(question: str) -> None:
     """Return after a yes. Raises Abort after a no, and UsageError if there is no terminal to answer on."""
     click.echo(f"{question} [y/N]: ", nl=False, err=True)

@@ -86,7 +86,7 @@ STOP_BOUND_NS = 5_000_000_000
 
 KEEP_READINGS = (
     "`sudo raftberry backup --local FILE` saves its readings, and if no other node is left, "
-    "`sudo raftberry recover --force-new-cluster` goes on with them"
+    "`sudo raftberry recover` goes on with them"
 )
 
 

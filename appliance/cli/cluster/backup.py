@@ -7,28 +7,35 @@ import time
 from collections import Counter
 from collections.abc import Generator, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import IO
 
 import click
 
+from appliance.cli.cluster.login import print_link
+from appliance.cli.cluster.own_service import OwnService
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import emit_one
-from appliance.config.load import load
-from appliance.host.machine_id import machine_id
+from appliance.cli.questions import confirm, is_at_terminal
+from appliance.config.load import Config, load
+from appliance.errors import RaftberryError
+from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, machine_id
 from appliance.host.whole_file import whole_file
 from appliance.model import hex_id
 from appliance.node.recovery.backup_file import BackupReader
-from appliance.node.recovery.restoring import NewNode, opened_for_its_owner, restore
+from appliance.node.recovery.restoring import NewNode, is_occupied, opened_for_its_owner, restore
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.peers.founding import derive_cluster_id
 from appliance.rpc.methods import BACKUP
+from appliance.security.keyring import Keyring
 from appliance.state.alarms.urls import shown
 from appliance.storage.spool_file import SPOOL_FILE
 from appliance.times.clock import system_random
 from appliance.times.text import Instant
+from appliance.util.addresses import is_loopback, split_address
 from appliance.util.units import Duration
-from raftberry.v1 import maintenance_pb2, reading_pb2
+from raftberry.v1 import login_pb2, maintenance_pb2, reading_pb2
 
 
 class _Received:
@@ -116,13 +123,16 @@ def _of_directory(data: Path) -> Generator[bytes, None, None]:
 def restore_command(
     file: Path, name: str | None, data: str | None, replace: bool, check: bool, output: str
 ) -> None:
-    """Make a new cluster of one from the backup FILE. Stop the node first.
+    """Make a new cluster of one from the backup FILE.
+
+    At a terminal the command asks before it replaces a node, stops and starts the service itself, and prints a login.
+    In a script, stop the node first, and give --replace. The node is open to the network if the old cluster was.
 
     The command checks the restored data before it puts the data directory in place. The cluster gets a new id, so old
     nodes cannot join it by accident. Add nodes with `raftberry invite`.
 
     \b
-    Example: raftberry restore raftberry.backup --replace
+    Example: raftberry restore raftberry.backup
     """
     with file.open("rb") as source:
         reader = BackupReader(source, where=click.format_filename(file))
@@ -131,20 +141,19 @@ def restore_command(
             emit_one(_described(reader, tables) | {"file": click.format_filename(file)}, output)
             return
         config = load(path=None, environment=os.environ, flags={"node.name": name, "storage.data": data})
-        rng = system_random()
-        node = NewNode(
-            name=config.node.name,
-            machine_id=machine_id(),
-            peer_address=config.listening("").peer.address,
-            draw_member_id=lambda: rng.getrandbits(64) or 1,
-            cluster_id_of=lambda member: derive_cluster_id({config.node.name: member}),
-        )
+        service = OwnService(config)
+        if service.is_managed or (is_at_terminal() and not replace and is_occupied(config.data)):
+            _ask_to_replace(config, service, reader)
+            replace = True
         aside = config.data.with_name(f"{config.data.name}.replaced-{int(time.time())}") if replace else None
-        restored = restore(reader, config.data, node, set_aside=aside)
+        with service.stopped():
+            restored = restore(reader, config.data, _new_node(config), set_aside=aside)
     if aside is not None and aside.exists():
         note(f"the directory that was there is now {aside}; remove it when nothing in it is missed")
         if (spool := aside / SPOOL_FILE).exists():
-            note(f"{spool} has unstored messages; to keep them, move it into {config.data} before the start")
+            note(
+                f"{spool} has unstored messages; to keep them, move it into {config.data} while the node is stopped"
+            )
     emit_one(
         {
             "data": str(config.data),
@@ -158,6 +167,57 @@ def restore_command(
     )
     for target in restored.alarm_targets:
         note(f"the new cluster sends messages about alarms to {target.name} ({shown(target.url)})")
+    if restored.is_opened:
+        note(
+            "the node listens for other machines, encrypted, as the old cluster did. Programs need new tokens"
+        )
+    if service.is_managed:
+        _print_login(service)
+    else:
+        note("start the node now; `sudo raftberry login` then logs a phone in")
+
+
+def _ask_to_replace(config: Config, service: OwnService, backup: BackupReader) -> None:
+    made = Instant(backup.header.time_unix_nano)
+    note(f"the backup was made by {backup.header.node} at {made}")
+    if status := service.status():
+        note(f"this node has {status.reading_count:,} readings now, in a cluster of {len(status.peers)}")
+    confirm(
+        f"Make a new cluster of one from the backup? What is in {config.data} is kept under another name."
+    )
+
+
+def _new_node(config: Config) -> NewNode:
+    rng = system_random()
+    return NewNode(
+        name=config.node.name,
+        machine_id=machine_id(),
+        peer_address=config.listening("").peer.address,
+        draw_member_id=lambda: rng.getrandbits(64) or 1,
+        cluster_id_of=lambda member: derive_cluster_id({config.node.name: member}),
+        open_to_network=partial(_open_to_network, config),
+    )
+
+
+def _open_to_network(config: Config, data: Path) -> str:
+    """Open the restored node as `login` would, unless its configuration forbids it. Return its peer address if so."""
+    opened = config.listening("anywhere")
+    hosts = [split_address(one.address, what="address")[0] for one in (opened.client, opened.peer)]
+    if config.security.insecure or any(map(is_loopback, hosts)):
+        return ""
+    # A machine that has no address yet will answer to its name.
+    host = advertised_host() or f"{host_name()}{MDNS_DOMAIN}"
+    Keyring(data).open_door(host)
+    return config.listening(host).advertised_peer_address
+
+
+def _print_login(service: OwnService) -> None:
+    try:
+        with service.connect() as connection:
+            print_link(connection, login_pb2.CreateLoginRequest())
+    except RaftberryError as error:
+        # The exit status is that of the restore, which must not be repeated for this.
+        note(f"the backup is restored, but no login was made ({error}); type `sudo raftberry login`")
 
 
 def _described(reader: BackupReader, tables: Counter[str]) -> dict[str, object]:

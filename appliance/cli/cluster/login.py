@@ -76,9 +76,13 @@ def login(
         dashboard = connection.call(GET_DASHBOARD, login_pb2.GetDashboardRequest(host=host))
         if dashboard.can_open and not local and (yes or asks_to_open()):
             open_to_network(connection, "", timeout)
-        request = login_pb2.CreateLoginRequest(name=name, read_only=read_only, host=host)
-        made = connection.call(CREATE_LOGIN, request, is_repeatable=False)
-    _explain(made.dashboard, is_read_only=read_only)
+        print_link(connection, login_pb2.CreateLoginRequest(name=name, read_only=read_only, host=host))
+
+
+def print_link(connection: Connection, request: login_pb2.CreateLoginRequest) -> None:
+    """Make a link, and print it with its QR code."""
+    made = connection.call(CREATE_LOGIN, request, is_repeatable=False)
+    _explain(made.dashboard, is_read_only=request.read_only)
     click.echo("\n".join([*qr_lines(made.link, sys.stdout.encoding), made.link]), file=unescaped_output())
 
 

@@ -3,29 +3,39 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 
 import click
 
+from appliance.cli.cluster.own_service import OwnService
 from appliance.cli.common import note, output_option
 from appliance.cli.main import EXIT_ERROR, EXIT_OK
 from appliance.cli.output import emit_one
-from appliance.config.load import load
+from appliance.cli.questions import confirm, is_at_terminal
+from appliance.config.load import Config, load
+from appliance.errors import ConditionFailed
 from appliance.host.machine_id import machine_id
 from appliance.model import hex_id
-from appliance.node.recovery.force_new_cluster import examine
+from appliance.node.recovery.force_new_cluster import Holding, examine
 from appliance.node.recovery.force_new_cluster import force_new_cluster as found_anew
 from appliance.node.recovery.restoring import opened_for_its_owner
+from appliance.security.keyring import Keyring
 from appliance.times.clock import system_random
+from raftberry.v1 import cluster_pb2
 
 
 @click.command()
-@click.option("--force-new-cluster", is_flag=True, help="Confirm that you want a new cluster. Required.")
+@click.option(
+    "--force-new-cluster",
+    is_flag=True,
+    help="Confirm that you want a new cluster. Required without a terminal.",
+)
 @click.option("--name", help="Name of this node.  [default: as configured, or the host name]")
 @click.option("--data", metavar="DIR", help="Data directory.  [default: as configured]")
 @click.option(
     "--peer-address", metavar="HOST:PORT", help="Address for other nodes.  [default: as configured]"
 )
-@click.option("--yes", is_flag=True, help="Carry out the recovery. The node leaves its old cluster for good.")
+@click.option("--yes", is_flag=True, help="Recover without asking. The node leaves its old cluster for good.")
 @output_option
 def recover(
     force_new_cluster: bool,
@@ -35,48 +45,90 @@ def recover(
     yes: bool,
     output: str,
 ) -> int:
-    """Make this node the only member of a new cluster, after a majority is lost for good. Stop the node first.
+    """Make this node the only member of a new cluster, after a majority is lost for good.
 
-    Without --yes, the command only says what the node holds and what may be lost. Acknowledged writes that never
-    reached this node are lost, so run it on the node with the highest last index.
+    The command first says what the node holds and what may be lost. Acknowledged writes that never reached this node
+    are lost, so run it on the node with the highest last index.
+
+    At a terminal it then asks, and stops and starts the service itself. In a script, stop the node first, and give
+    --force-new-cluster and --yes.
 
     The cluster gets a new id. An old member that meets this node stops serving, until you let it join again with
     `raftberry join ... --discard-data`.
 
     \b
-    Example: raftberry recover --force-new-cluster --data /var/lib/raftberry
+    Example: raftberry recover
     """
-    if not force_new_cluster:
+    if not force_new_cluster and not is_at_terminal():
         raise click.UsageError("say --force-new-cluster; with a majority alive nothing has to be recovered")
     flags = {"node.name": name, "storage.data": data, "peer.address": peer_address}
     config = load(path=None, environment=os.environ, flags=flags)
-    rng = system_random()
-    with opened_for_its_owner(config.data, name=config.node.name) as directory:
-        holding = examine(directory)
-        row = {
-            "data": str(directory.path),
-            "last_index": holding.last.index,
-            "last_term": holding.last.term,
-            "known_committed_index": holding.committed_index,
-            "members": ", ".join(sorted(member.name for member in holding.configuration.members)),
-        }
-        if not yes:
-            emit_one(row, output)
-            note(
-                f"Everything up to index {holding.last.index} is kept, acknowledged or not. What was acknowledged "
-                "behind it, by nodes that are lost now, is lost. If another node of the old cluster still runs or "
-                "holds a higher index, stop here and use that one. Nothing was changed; add --yes to go on."
-            )
-            return EXIT_ERROR
-        found_anew(
-            directory,
-            draw_cluster_id=lambda: rng.getrandbits(64) or 1,
-            peer_address=config.advertised_peer_address,
-            machine_id=machine_id(),
+    service = OwnService(config)
+    if not yes:
+        row = _preview(config, service)
+        emit_one(row, output)
+        warning = (
+            f"Everything up to index {row['last_index']} is kept, acknowledged or not. What was acknowledged "
+            "behind it, by nodes that are lost now, is lost. If another node of the old cluster still runs or "
+            "holds a higher index, stop here and use that one."
         )
-        emit_one(row | {"cluster_id": hex_id(directory.identity.cluster_id)}, output)
+        if not is_at_terminal():
+            note(f"{warning} Nothing was changed; add --yes to go on.")
+            return EXIT_ERROR
+        note(warning)
+        confirm(f"Are the other nodes gone for good, and shall {config.node.name} go on alone?")
+    # The others may have come back while the question was open.
+    _refuse_majority(service.status())
+    with service.stopped():
+        emit_one(_recover(config), output)
+    first = "the node runs again" if service.is_managed else "start the node now"
     note(
-        "start the node now; the other machines join again: `sudo raftberry invite` here, and there the line that it "
+        f"{first}; the other machines join again: `sudo raftberry invite` here, and there the line that it "
         "prints with --discard-data"
     )
     return EXIT_OK
+
+
+def _preview(config: Config, service: OwnService) -> dict[str, object]:
+    """Return what the node holds. A node that takes part keeps running, as its broker may be all that a house has."""
+    status = service.status()
+    _refuse_majority(status)
+    if status is not None:
+        names = (peer.name for peer in status.peers)
+        return {"data": str(config.data), "last_index": status.last_index, "members": _listed(names)}
+    with service.stopped(), opened_for_its_owner(config.data, name=config.node.name) as directory:
+        return _row(config, examine(directory))
+
+
+def _refuse_majority(status: cluster_pb2.GetStatusResponse | None) -> None:
+    if status is not None and status.has_quorum:
+        raise ConditionFailed(
+            "this node has a majority, so nothing has to be recovered: nothing was changed; remove a dead node with "
+            "`sudo raftberry members remove NAME`"
+        )
+
+
+def _recover(config: Config) -> dict[str, object]:
+    rng = system_random()
+    with opened_for_its_owner(config.data, name=config.node.name) as directory:
+        holding = found_anew(
+            directory,
+            draw_cluster_id=lambda: rng.getrandbits(64) or 1,
+            peer_address=config.listening(Keyring(config.data).advertised_host).advertised_peer_address,
+            machine_id=machine_id(),
+        )
+        return _row(config, holding) | {"cluster_id": hex_id(directory.identity.cluster_id)}
+
+
+def _row(config: Config, holding: Holding) -> dict[str, object]:
+    return {
+        "data": str(config.data),
+        "last_index": holding.last.index,
+        "last_term": holding.last.term,
+        "known_committed_index": holding.committed_index,
+        "members": _listed(member.name for member in holding.configuration.members),
+    }
+
+
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(sorted(names))

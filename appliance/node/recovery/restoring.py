@@ -25,12 +25,13 @@ from appliance.state.alarms.records import without_open_messages
 from appliance.state.alarms.rules import Target
 from appliance.state.broker.records import survives_restore
 from appliance.state.configuration import CONFIGURATION_KEY, encode_record, founding_configuration
-from appliance.state.layouts import encode_member
+from appliance.state.layouts import decode_member, encode_member
 from appliance.state.logins import LOGIN_KEY
 from appliance.storage.directory import LOCK_FILE, DataDirectory, kept_from_others
 from appliance.storage.files import file_errors, remove, sync_directory
 from appliance.storage.store import Record
 from appliance.tsdb.format.ids import encode_id
+from appliance.util.addresses import is_loopback
 
 _OWN_KEY = ("meta", CONFIGURATION_KEY)
 """The record that a new cluster does not take over, besides the table of members."""
@@ -38,13 +39,18 @@ _OWN_KEY = ("meta", CONFIGURATION_KEY)
 
 @dataclass(frozen=True, slots=True)
 class NewNode:
-    """The only member of the new cluster. cluster_id_of: returns the cluster's id for a member's id."""
+    """The only member of the new cluster. cluster_id_of: returns the cluster's id for a member's id.
+
+    open_to_network: is called with the new directory if other machines could reach the old cluster. It returns the
+    peer address that the node then has, or an empty text if the node stays as it is.
+    """
 
     name: str
     machine_id: str
     peer_address: str
     draw_member_id: Callable[[], int]
     cluster_id_of: Callable[[MemberId], ClusterId]
+    open_to_network: Callable[[Path], str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +65,8 @@ class Restored:
     alarm_targets: tuple[Target, ...]
     """The targets to which the new cluster sends messages about alarms."""
 
+    is_opened: bool
+
 
 def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: Path | None) -> Restored:
     """Make the data directory at path from a backup.
@@ -67,8 +75,8 @@ def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: Path 
     DataDirectoryRefused (the directory), StorageFailed.
     """
     owner = owner_of(path)
-    is_occupied = path.exists() and any(entry.name != LOCK_FILE for entry in path.iterdir())
-    if is_occupied and set_aside is None:
+    has_content = is_occupied(path)
+    if has_content and set_aside is None:
         raise DataDirectoryRefused(
             f"{path} is not empty: nothing was changed; name another directory with --data, or give --replace to "
             "keep what is there aside"
@@ -86,13 +94,18 @@ def restore(backup: BackupReader, path: Path, node: NewNode, *, set_aside: Path 
             shutil.rmtree(building, ignore_errors=True)
             raise
         with file_errors(f"putting {building} in the place of {path}"):
-            if is_occupied and set_aside is not None:
+            if has_content and set_aside is not None:
                 os.rename(path, set_aside)
             elif path.exists():
                 (path / LOCK_FILE).unlink(missing_ok=True)
             os.rename(building, path)
         sync_directory(path.parent)
     return restored
+
+
+def is_occupied(path: Path) -> bool:
+    """Return whether a restore would have to set this directory aside."""
+    return path.exists() and any(entry.name != LOCK_FILE for entry in path.iterdir())
 
 
 def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
@@ -106,23 +119,24 @@ def _build(backup: BackupReader, building: Path, node: NewNode) -> Restored:
         draw_member_id=node.draw_member_id,
     ) as directory:
         member_id = directory.identity.member_id
-        members = (Member(member_id, node.name, 1, node.peer_address),)
+        old_members: list[Member] = []
+        records = _noting_members(backup.records(), old_members.append)
         digest = sha256()
         installer = directory.store.begin_install(position)
-        installer.add(
-            _hashed(_silenced(_without_logins(_without_configuration(backup.records()))), digest.update)
-        )
+        installer.add(_hashed(_silenced(_without_logins(_without_configuration(records))), digest.update))
+        opened_address = node.open_to_network(building) if any(map(_is_reachable, old_members)) else ""
+        members = (Member(member_id, node.name, 1, opened_address or node.peer_address),)
         installer.add(_own_records(members))
         replaced = directory.store
         directory.replace_store(installer.finish())
         replaced.close()
         cluster_id = node.cluster_id_of(member_id)
         directory.set_cluster(cluster_id, members)
-        return _read_back(directory, position, cluster_id, digest.digest())
+        return _read_back(directory, position, cluster_id, digest.digest(), is_opened=bool(opened_address))
 
 
 def _read_back(
-    directory: DataDirectory, position: Position, cluster_id: ClusterId, written: bytes
+    directory: DataDirectory, position: Position, cluster_id: ClusterId, written: bytes, *, is_opened: bool
 ) -> Restored:
     """Check that the store holds what the backup held, and that the state machine understands it."""
     with directory.store.snapshot() as reader:
@@ -142,7 +156,20 @@ def _read_back(
         reading_count=state.reading_count,
         key_count=state.key_count,
         alarm_targets=tuple(target for _, target in sorted(state.alarms.targets.items())),
+        is_opened=is_opened,
     )
+
+
+def _noting_members(records: Iterable[Record], note: Callable[[Member], None]) -> Iterator[Record]:
+    for table, key, value in records:
+        if table == "members":
+            note(decode_member(key, value))
+        yield table, key, value
+
+
+def _is_reachable(member: Member) -> bool:
+    """Return whether the member listened for other machines. Until it does, its address is on loopback."""
+    return not is_loopback(member.peer_address.rpartition(":")[0].strip("[]"))
 
 
 def _without_configuration(records: Iterable[Record]) -> Iterator[Record]:

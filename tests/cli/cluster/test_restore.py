@@ -3,13 +3,51 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from appliance.cli.cluster import backup
+from appliance.security.keyring import Keyring
 from tests.cli.conftest import Raftberry
+from tests.node.recovery import test_backup_file
 from tests.node.recovery.test_backup_file import a_backup, an_alarmed_state
 from tests.node.recovery.test_force_new_cluster import LAST, make_founder
+
+
+@pytest.fixture(autouse=True)
+def _own_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backup, "advertised_host", lambda: "pi-9.local")
+
+
+@pytest.mark.parametrize(
+    ("old_address", "setting", "host"),
+    [
+        ("pi-1.local:7441", {}, "pi-9.local"),
+        ("pi-1.local:7441", {"RAFTBERRY_SECURITY__INSECURE": "true"}, ""),
+        ("pi-1.local:7441", {"RAFTBERRY_CLIENT__ADDRESS": "127.0.0.1:7440"}, ""),
+        ("127.0.0.1:7441", {}, ""),
+        ("[::1]:7441", {}, ""),
+    ],
+)
+def test_a_restored_node_is_as_open_as_the_old_cluster_was(
+    raftberry: Raftberry,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    old_address: str,
+    setting: dict[str, str],
+    host: str,
+) -> None:
+    monkeypatch.setattr(test_backup_file, "OLD", replace(test_backup_file.OLD, peer_address=old_address))
+    for variable, value in setting.items():
+        monkeypatch.setenv(variable, value)
+    file, data = tmp_path / "home.backup", tmp_path / "data"
+    file.write_bytes(a_backup(an_alarmed_state()))
+    done = raftberry("restore", str(file), "--data", str(data), "--name", "new")
+    assert done.status == 0, done.err
+    assert Keyring(data).advertised_host == host
+    assert ("listens for other machines" in done.err) == bool(host)
 
 
 def test_restore_names_the_alarm_targets_but_not_their_secret_addresses(

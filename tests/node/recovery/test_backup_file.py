@@ -83,7 +83,7 @@ def read(data: bytes) -> list[Record]:
 
 
 def a_node(name: str = "new") -> NewNode:
-    return NewNode(name, "machine", "new:7441", lambda: 9, lambda member: ClusterId(member + 1))
+    return NewNode(name, "machine", "new:7441", lambda: 9, lambda member: ClusterId(member + 1), lambda _: "")
 
 
 def test_a_backup_is_read_back_unchanged() -> None:

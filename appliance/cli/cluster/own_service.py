@@ -1,0 +1,64 @@
+"""The service of this machine, which `recover` and `restore` stop and start for a person at a terminal.
+
+Invariant: without a terminal, or for another data directory than the service's, the service is left alone.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import AbstractContextManager, nullcontext
+from typing import Final
+
+from appliance.cli import common
+from appliance.cli.questions import is_at_terminal
+from appliance.client.connection import Connection
+from appliance.client.credentials import UNIX_PREFIX
+from appliance.config.load import RUNTIME_DIRECTORY, Config, load
+from appliance.errors import PermissionDenied, RaftberryError
+from appliance.host import service
+from appliance.rpc.methods import GET_STATUS
+from raftberry.v1 import cluster_pb2
+
+STATUS_TIMEOUT_S: Final = 5.0
+START_TIMEOUT_S: Final = 60.0
+"""The time for a node that has started to apply its log and take a write."""
+
+
+class OwnService:
+    def __init__(self, config: Config) -> None:
+        """Find out whether the service runs on the data directory of `config`. Raises PermissionDenied."""
+        self._endpoint = ""
+        if not (is_at_terminal() and service.is_running()):
+            return
+        # The service gets neither this command's options nor its environment.
+        own = load(path=None, environment={RUNTIME_DIRECTORY: str(common.LOCAL_SOCKET.parent)}, flags={})
+        if own.data.resolve() != config.data.resolve():
+            return
+        if not os.access(own.data, os.W_OK):
+            raise PermissionDenied(f"use sudo: {own.data} belongs to the service. Nothing was changed")
+        self._endpoint = f"{UNIX_PREFIX}{own.client.socket}"
+
+    @property
+    def is_managed(self) -> bool:
+        """Whether the command stops and starts it."""
+        return bool(self._endpoint)
+
+    def stopped(self) -> AbstractContextManager[None]:
+        """Return a context in which a managed service is stopped."""
+        return service.stopped() if self.is_managed else nullcontext()
+
+    def status(self) -> cluster_pb2.GetStatusResponse | None:
+        """Return the status of a managed service that takes part in a cluster, else None."""
+        if not self.is_managed:
+            return None
+        try:
+            with Connection([self._endpoint], timeout_s=STATUS_TIMEOUT_S) as connection:
+                status = connection.call(GET_STATUS, cluster_pb2.GetStatusRequest())
+        except RaftberryError:
+            # A node that hangs, or fails at each start, is a usual reason for these commands.
+            return None
+        return status if status.peers else None
+
+    def connect(self) -> Connection:
+        """Return a connection to the managed service, which may still be starting."""
+        return Connection([self._endpoint], timeout_s=START_TIMEOUT_S, waits_for_node=True)

@@ -1,0 +1,51 @@
+"""The node that systemd runs on this machine, for commands that need its data directory to themselves."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from appliance.errors import RaftberryError
+
+UNIT: Final = "raftberry"
+
+_RUNNING: Final = ("active", "activating", "reloading")
+"""The states in which a node runs, or is about to. One that fails at each start is `activating`."""
+
+
+def is_running() -> bool:
+    """Return whether systemd runs the node. False on a machine without systemd."""
+    try:
+        return _systemctl("is-active").stdout.strip() in _RUNNING
+    except OSError:
+        return False
+
+
+@contextmanager
+def stopped() -> Iterator[None]:
+    """Stop the service while the body runs. It starts again however the body ends. Raises RaftberryError."""
+    try:
+        _must("stop", "nothing was changed")
+        yield
+    finally:
+        _must("start", f"`journalctl -u {UNIT}` says why")
+
+
+def _must(verb: str, advice: str) -> None:
+    done = _systemctl(verb)
+    if done.returncode:
+        raise RaftberryError(f"`systemctl {verb} {UNIT}` failed ({done.stderr.strip()}): {advice}")
+
+
+def _systemctl(verb: str) -> subprocess.CompletedProcess[str]:
+    """Run systemctl to its end. The unit's own time limits bound a stop and a start."""
+    return subprocess.run(
+        ["systemctl", "--no-ask-password", verb, UNIT],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        errors="replace",
+        check=False,
+    )
