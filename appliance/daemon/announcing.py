@@ -25,8 +25,6 @@ LOOK_EVERY_S: Final = 0.5
 
 
 class Announced(Protocol):
-    address: str
-
     async def start(self) -> None: ...
 
     async def stop(self) -> None: ...
@@ -41,16 +39,20 @@ class Announcer:
         *,
         is_leading: Callable[[], bool],
         find: Callable[[], str],
-        make: Callable[[str], Announced],
+        find_own: Callable[[], str],
+        make: Callable[[str, str], Announced],
     ) -> None:
         """Prepare the announcer. `find` returns the address that the name leads to, or an empty string.
 
-        `make` creates an announcement of an address and may raise OSError.
+        `find_own` returns the machine's address to announce it from. `make` creates an announcement from these two,
+        and may raise OSError.
         """
         self._name = name
         self._is_leading = is_leading
         self._find = find
+        self._find_own = find_own
         self._make = make
+        self._addresses = ("", "")
         self._current: Announced | None = None
         self._problem = ""
 
@@ -63,11 +65,13 @@ class Announcer:
     async def look(self) -> None:
         """Announce, withdraw or move the name if necessary."""
         address = self._find() if self._is_leading() else ""
-        if self._current is not None and self._current.address != address:
+        addresses = (address, address and (self._find_own() or address))
+        if addresses != self._addresses:
+            self._addresses = addresses
             await self.withdraw()
         if address and self._current is None:
             try:
-                self._current = self._make(address)
+                self._current = self._make(*addresses)
                 await self._current.start()
             except OSError as error:
                 await self.withdraw()
@@ -108,18 +112,17 @@ async def announcing(
 ) -> AsyncIterator[None]:
     """Announce node.shared_name while the body runs and it is this node's turn."""
     name = config.node.shared_name
-    _, port = split_address(config.web.address, what="web.address")
+    host, port = split_address(config.web.address, what="web.address")
     # A machine with that name announces it itself. A second announcement would make it change its name.
-    if not name or name.lower() == host_name().lower() or not announced_address(config):
+    if not name or name.lower() == host_name().lower() or is_loopback(host):
         yield
         return
     announcer = Announcer(
         name,
         is_leading=lambda: serving.is_holder or (not serving.holder_name() and is_leading()),
         find=lambda: serving.address if serving.is_holder else announced_address(config),
-        make=lambda address: Announcement(
-            service_info(name, address, port, cluster_id), announced_address(config) or address
-        ),
+        find_own=lambda: announced_address(config),
+        make=lambda address, own: Announcement(service_info(name, address, port, cluster_id), own),
     )
     task = asyncio.create_task(announcer.run(), name="shared name")
     try:

@@ -49,7 +49,7 @@ class Trust:
         self._cluster_id = identity.cluster_id
         self._member_id = identity.member_id
         self._superseded = identity.superseded
-        self._shared_address = _shared_address_in(keyring)
+        self._shared_address = shared_address_in(keyring)
         is_meant_for_others = config.is_reachable or bool(keyring.advertised_host)
         self.is_secured = is_meant_for_others and not config.security.insecure
         self.peer_credentials: PeerCredentials | None = None
@@ -122,11 +122,15 @@ class Trust:
         if address == self._shared_address:
             return
         self._shared_address = address
+        self.renew_or_log("the shared address")
+
+    def renew_or_log(self, cause: str) -> None:
+        """Renew the certificate after a change of `cause`. A failed write ends nothing."""
         try:
             self.renew()
         except StorageFailed as error:
             # The old certificate is whole, and the next renewal tries again.
-            log.error("this node's certificate does not follow the shared address: %s", error)
+            log.error("this node's certificate does not follow %s: %s", cause, error)
 
     def reload(self) -> None:
         """Read the files again, for `systemctl reload`."""
@@ -233,7 +237,7 @@ def host_names(config: Config) -> list[str]:
     return sorted(name for name in wanted - {"", "0.0.0.0", "::"} if _is_host(name))
 
 
-def _shared_address_in(keyring: Keyring) -> str:
+def shared_address_in(keyring: Keyring) -> str:
     """Return the shared address that the certificate names, so that a start need not make a new one.
 
     It is the last host. Without it the last one is a name, because `host_names` sorts digits before `localhost`.

@@ -4,8 +4,8 @@
 locked, or refused. 2. The peer port opens. Founders find each other, once in the life of a cluster. 3. Journal and
 store are recovered. A node that finds damage serves only its status. 4. The web and the client port open, systemd
 gets READY=1, and peers are dialled. 5. On SIGTERM the received MQTT messages are stored, leadership is transferred, a
-checkpoint is written, and the ports are closed. When the ports must change (invite, join), all steps are repeated in
-the same process.
+checkpoint is written, and the ports are closed. When the ports must change (invite, join, a new address), all steps
+are repeated in the same process.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from appliance.daemon.dashboard_link import find_dashboard
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.joining import Intent, complete, read_intent, save_wired_readings
 from appliance.daemon.lifecycle import Life
+from appliance.daemon.own_addresses import AddressFollower, move_advertised
 from appliance.daemon.port_security import Trust, socket_path
 from appliance.daemon.shared_address import address_service
 from appliance.daemon.standby_backups import StandbyBackups
@@ -50,7 +51,7 @@ from appliance.errors import (
     WrittenByNewer,
 )
 from appliance.host.journald import configure_logging
-from appliance.host.machine_id import machine_id
+from appliance.host.machine_id import machine_id, own_addresses
 from appliance.host.memory import bound_memory
 from appliance.host.notify import from_environment as notifier_from_environment
 from appliance.host.start_timeout import more_time
@@ -185,6 +186,7 @@ async def _one_life(life: Life, failpoints: Failpoints | None) -> None:
     """Run one serving phase, from opening the data directory to closing the ports."""
     keyring = Keyring(life.config.data)
     await life.follow_host_name(keyring)
+    move_advertised(life.config, keyring, own_addresses())
     config = life.config.listening(keyring.advertised_host)
     founders = sorted(config.founders)
     directory = DataDirectory.open(
@@ -216,9 +218,11 @@ async def _one_life(life: Life, failpoints: Failpoints | None) -> None:
         )
         life.serving = serving
         await serving.peer_server.start()
+        following = asyncio.create_task(AddressFollower(life.config, trust, life.restart).run())
         try:
             await _run(life, serving, failpoints)
         finally:
+            following.cancel()
             life.serving = None
             life.parts = None
             await serving.peer_server.stop()

@@ -13,6 +13,7 @@ import os
 import platform
 import socket
 import struct
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -51,22 +52,47 @@ def describe_machine(root: Path = ROOT) -> str:
     return f"{os.cpu_count()} x {model or platform.machine()}, {gib:.1f} GiB, Linux {platform.release()}"
 
 
+@dataclass(frozen=True, slots=True)
+class OwnAddresses:
+    """The IPv4 addresses of this machine, without those of loopback."""
+
+    all: tuple[str, ...]
+    """The addresses of the interfaces that are up, in the order of their names."""
+
+    routed: str
+    """The address from which the default route sends. Empty without such a route."""
+
+
+def own_addresses() -> OwnAddresses:
+    """Return this machine's present addresses. Sends nothing."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        return OwnAddresses(_listed_addresses(probe), _routed_address(probe))
+
+
 def primary_address() -> str:
     """Return the address by which this machine's network reaches it, or an empty string. Sends nothing.
 
     Without a default route (a group of Pis without a gateway) it is the address of the first interface by name.
     """
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            # A documentation address (RFC 5737). The routing table gives the address to send from.
-            probe.connect(("192.0.2.1", 9))
-        except OSError:
-            # By name alone: on an interface, the machine's own address comes before the cluster's shared one.
-            by_name = sorted(_interfaces(probe), key=lambda pair: pair[0])
-            found = [address for _, address in by_name if not address.startswith("127.")]
-            return found[0] if found else ""
-        address: str = probe.getsockname()[0]
-        return address
+        return _routed_address(probe) or next(iter(_listed_addresses(probe)), "")
+
+
+def _routed_address(probe: socket.socket) -> str:
+    try:
+        # A documentation address (RFC 5737). The routing table gives the address to send from.
+        probe.connect(("192.0.2.1", 9))
+    except OSError:
+        return ""
+    address: str = probe.getsockname()[0]
+    # A route may outlive the last address of its interface.
+    return "" if address == "0.0.0.0" else address
+
+
+def _listed_addresses(probe: socket.socket) -> tuple[str, ...]:
+    # By name alone: on an interface, the machine's own address comes before the cluster's shared one.
+    by_name = sorted(_interfaces(probe), key=lambda pair: pair[0])
+    return tuple(address for _, address in by_name if not address.startswith("127."))
 
 
 def _interfaces(probe: socket.socket) -> list[tuple[str, str]]:
@@ -81,9 +107,12 @@ def _interfaces(probe: socket.socket) -> list[tuple[str, str]]:
     found = []
     for offset in range(0, used, _IFREQ_BYTES):
         name, family, octets = struct.unpack_from("=16sH2x4s", buffer, offset)
-        flags = struct.unpack_from(
-            "=16sH", fcntl.ioctl(probe, _SIOCGIFFLAGS, name.ljust(_IFREQ_BYTES, b"\0"))
-        )[1]
+        try:
+            described = fcntl.ioctl(probe, _SIOCGIFFLAGS, name.ljust(_IFREQ_BYTES, b"\0"))
+        except OSError:
+            # The interface was removed after it was listed.
+            continue
+        _, flags = struct.unpack_from("=16sH", described)
         if family == socket.AF_INET and flags & _IFF_UP:
             found.append((name.rstrip(b"\0").decode("ascii", "replace"), socket.inet_ntoa(octets)))
     return found

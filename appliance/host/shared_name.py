@@ -52,7 +52,6 @@ class Announcement:
 
     def __init__(self, info: ServiceInfo, own_address: str) -> None:
         """Open the mDNS port. Raises OSError if that fails or `own_address` is no longer this machine's."""
-        self.address = info.parsed_addresses()[0]
         self._info = info
         self._zeroconf = AsyncZeroconf(interfaces=[own_address])
 

@@ -3,6 +3,7 @@
     DATA/security/authority.pem   the CA's certificate, and its key if this node has it
     DATA/security/node.pem        this node's key, its certificate, the CA's certificate
     DATA/security/OPEN            exists once the node listens for other machines; holds its advertised host
+    DATA/security/ADDRESS         the host that the node was opened with, once that was seen to be its machine's address
 
 Invariant: each file is written whole or not at all. Key and certificate are in one file, so a crash cannot separate
 them. New connections use the current `material`; existing connections keep theirs. Every member has the CA's key. It
@@ -49,6 +50,7 @@ SECURITY_DIRECTORY: Final = "security"
 AUTHORITY_FILE: Final = "authority.pem"
 NODE_FILE: Final = "node.pem"
 OPEN_FILE: Final = "OPEN"
+ADDRESS_FILE: Final = "ADDRESS"
 
 _SERIAL_BITS: Final = 120
 
@@ -168,7 +170,21 @@ class Keyring:
     def open_door(self, host: str) -> None:
         """Make the node listen for other machines from its next start on. Durable."""
         self._ensure_directory()
+        remove(self.path / ADDRESS_FILE)
+        self.move_door(host)
+
+    def move_door(self, host: str) -> None:
+        """Advertise another host from the next start on, and keep the chosen address. Durable."""
         write_file(self.path / OPEN_FILE, f"{host}\n".encode())
+
+    @property
+    def chosen_address(self) -> str:
+        """The host that this node was opened with, if its machine has had that address. Else empty."""
+        return _read(self.path / ADDRESS_FILE).decode(errors="replace").strip()
+
+    def remember_chosen_address(self) -> None:
+        """Note that the advertised host is an address of this machine. Durable."""
+        write_file(self.path / ADDRESS_FILE, f"{self.advertised_host}\n".encode())
 
     # creation and renewal -----------------------------------------------------------------------------------
 

@@ -17,6 +17,8 @@ class Network:
     def __init__(self) -> None:
         self.is_leading = True
         self.address = "192.0.2.1"
+        self.own_address = "192.0.2.1"
+        self.senders: list[str] = []
         self.problem = ""
         self.announced: list[str] = []
         self.open = 0
@@ -24,13 +26,15 @@ class Network:
             "raftberry-cluster",
             is_leading=lambda: self.is_leading,
             find=lambda: self.address,
-            make=lambda address: Announced(self, address),
+            find_own=lambda: self.own_address,
+            make=lambda address, own: Announced(self, address, own),
         )
 
 
 class Announced:
-    def __init__(self, network: Network, address: str) -> None:
+    def __init__(self, network: Network, address: str, own_address: str) -> None:
         self.address = address
+        network.senders.append(own_address)
         self._network = network
         network.open += 1
 
@@ -61,6 +65,14 @@ async def test_the_name_follows_the_machines_address() -> None:
         assert network.announced == [address] * bool(address)
     await network.announcer.withdraw()
     assert (network.announced, network.open) == ([], 0)
+
+
+async def test_the_shared_address_is_announced_anew_from_a_new_own_address() -> None:
+    network = Network()
+    for own_address in ("192.0.2.7", "192.0.2.7", "192.0.2.8"):
+        network.own_address = own_address
+        await network.announcer.look()
+    assert (network.announced, network.senders) == (["192.0.2.1"], ["192.0.2.7", "192.0.2.8"])
 
 
 async def test_a_failed_announcement_is_repeated_and_logged_once(

@@ -10,11 +10,12 @@ from tests.process.support.nodes import ROOT
 from tests.system.cluster.sandbox import find_sandbox
 
 
-def test_the_name_moves_to_the_next_leader(tmp_path: Path) -> None:
+def run_trial(name: str, folder: Path) -> str:
+    """Run a module of tests/process/support in a sandbox, and return its output."""
     sandbox, reason = find_sandbox()
     assert sandbox, reason
     done = subprocess.run(
-        [*sandbox, sys.executable, "-m", "tests.process.support.shared_name_trial", str(tmp_path)],
+        [*sandbox, sys.executable, "-m", f"tests.process.support.{name}", str(folder)],
         cwd=ROOT,
         capture_output=True,
         text=True,
@@ -22,5 +23,13 @@ def test_the_name_moves_to_the_next_leader(tmp_path: Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    _, *rest = done.stdout.splitlines()
+    return done.stdout
+
+
+def test_name_certificate_and_peers_follow_addresses_that_come_after_the_start(tmp_path: Path) -> None:
+    run_trial("late_router_trial", tmp_path)
+
+
+def test_the_name_moves_to_the_next_leader(tmp_path: Path) -> None:
+    _, *rest = run_trial("shared_name_trial", tmp_path).splitlines()
     assert rest == ["foreign []", "foreign to another cluster True", "moved True", "withdrawn True"]

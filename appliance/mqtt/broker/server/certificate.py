@@ -26,8 +26,8 @@ class BrokerCertificate:
         self._keyring = keyring
         self._host_names = host_names
         self._core = core
-        self._own: tuple[str, Keyring] | None = None
-        """The broker's own keys, after the shared address that their certificate names."""
+        self._own: tuple[list[str], Keyring] | None = None
+        """The broker's own keys, after the hosts that their certificate names."""
 
         self._loaded: tuple[object, ssl.SSLContext] | None = None
 
@@ -44,18 +44,18 @@ class BrokerCertificate:
         return self._loaded[1]
 
     def _own_keyring(self) -> Keyring:
-        address = self._core.state.settings.address
-        if self._own is None or self._own[0] != address:
+        hosts = [*self._host_names(), *filter(None, [self._core.state.settings.address])]
+        if self._own is None or self._own[0] != hosts:
             folder = self._keyring.path / OWN_KEYS
             try:
-                self._own = address, self._issue(folder, address)
+                self._own = hosts, self._issue(folder, hosts)
             except DataDirectoryRefused as error:
                 raise OSError(f"{folder} is damaged, and can be deleted") from error
             except StorageFailed as error:
                 raise OSError(f"its certificate cannot be written to {folder}") from error
         return self._own[1]
 
-    def _issue(self, folder: Path, shared_address: str) -> Keyring:
+    def _issue(self, folder: Path, hosts: list[str]) -> Keyring:
         """Return the keys in a folder. Make those that are missing or out of date."""
         me = self._core.me
         folder.parent.mkdir(mode=0o700, exist_ok=True)
@@ -66,7 +66,7 @@ class BrokerCertificate:
             cluster_id=me.cluster_id,
             member_id=me.member_id,
             name=me.name,
-            hosts=[*self._host_names(), *filter(None, [shared_address])],
+            hosts=hosts,
             wall_ns=system_clock.wall_ns(),
         )
         if is_new or not (folder / CA_FILE).exists():
