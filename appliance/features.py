@@ -88,6 +88,9 @@ BOUNDED_SUMS: Final = 12
 COUNTED_DELETES: Final = 12
 """A delete of a span is refused after another that it has not seen: see tsdb/series/delete_counts.py."""
 
+ADDRESS_PROBLEM: Final = 12
+"""Alarm targets are told of a shared address that no node holds. An older leader would take it for a removed node."""
+
 PAGE_KEYS: Final = 12
 """A login may need a secret of the page beside its cookie: see state/logins.py."""
 

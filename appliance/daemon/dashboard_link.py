@@ -14,7 +14,8 @@ from raftberry.v1 import login_pb2
 def find_dashboard(serving: Serving, node: Node, host: str) -> login_pb2.GetDashboardResponse:
     """Return where the dashboard is. Raises InvalidArgument.
 
-    A cookie belongs to one host, so without `host` this takes one that outlives this node.
+    A cookie belongs to one host, so without `host` this takes one that outlives this node. The shared address
+    counts only while a node holds it.
     """
     config = serving.config
     trust = serving.trust
@@ -24,8 +25,8 @@ def find_dashboard(serving: Serving, node: Node, host: str) -> login_pb2.GetDash
         check_host(host, what="host")
     elif is_local:
         host = own_host
-    elif node.state.settings.address:
-        host = node.state.settings.address
+    elif node.serving.holder_name():
+        host = node.serving.address
     elif config.node.shared_name:
         host = f"{config.node.shared_name}{MDNS_DOMAIN}"
     else:

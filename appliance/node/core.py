@@ -155,11 +155,11 @@ class NodeCore:
         self.alarms = AlarmKeeper(self, self.housekeeping.clocks.wall_ns)
         self.notifications = NotificationDelivery(self, hooks.notifications, self.housekeeping.clocks.wall_ns)
         self.heartbeats = Heartbeats(self, hooks.notifications, self.notifications.may_send)
-        self.node_problems = NodeProblems(
-            self, hooks.notifications, self.notifications.may_send, self._lack_of_space
-        )
         self.serving = ServingKeeper(
             self, hooks.address_setter, boot_count=self.boot_count, commit_busy_ns=self.pipeline.busy_ns
+        )
+        self.node_problems = NodeProblems(
+            self, hooks.notifications, self.notifications.may_send, self._lack_of_space, self.serving
         )
         self.interruption_listeners: list[Callable[[], None]] = []
         """Callbacks for the moment when the state is replaced, or the node stops serving."""

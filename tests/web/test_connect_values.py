@@ -54,10 +54,12 @@ def test_names_and_secrets_stay_text_in_files_and_commands(tmp_path: Path) -> No
         ("broker", {"address": "10.0.0.50", "holder": "b"}, "b", "10.0.0.50:1883"),
         ("http", {"address": "10.0.0.50", "holder": "b"}, "b", "10.0.0.50:7442"),
         ("http", {"address": "10.0.0.50", "holder": "c"}, "c", "127.0.0.1:7442"),
+        ("broker", {"address": "10.0.0.50", "obstacles": []}, "b", "10.0.0.50:1883"),
+        ("broker", {"address": "10.0.0.50", "obstacles": [{"node": "b"}]}, "b", "10.0.0.2:1883"),
     ],
 )
 def test_a_device_gets_the_address_of_the_node_that_serves_it(
-    tmp_path: Path, way: str, shared: dict[str, str], broker_node: str, wanted: str | None
+    tmp_path: Path, way: str, shared: dict[str, object], broker_node: str, wanted: str | None
 ) -> None:
     nodes = [report("a", "10.0.0.1"), report("b", "10.0.0.2"), report("c", "10.0.0.3", "127.0.0.1")]
     facts = as_script({"nodes": nodes, "shared": shared, "brokerNode": broker_node})

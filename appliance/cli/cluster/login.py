@@ -36,7 +36,7 @@ OPEN_QUESTION: Final = (
 @click.option(
     "--host",
     default="",
-    help="Name or address in the link.  [default: the shared address, else raftberry-cluster.local]",
+    help="Name or address in the link.  [default: the shared address if it is held, else raftberry-cluster.local]",
 )
 @click.option(
     "--yes", is_flag=True, help="Open a node that listens on loopback to the network, without asking."

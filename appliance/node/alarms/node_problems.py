@@ -1,6 +1,6 @@
-"""Tells alarm targets of nodes that are down, full or quarantined, and when they are well again.
+"""Tells alarm targets of nodes that are down, full or quarantined, of an address without holder, and of their end.
 
-The leader writes a node that is down or full to the log, so these messages are delivered like those of alarms. A node
+The leader writes the problems that it sees to the log, so these messages are delivered like those of alarms. A node
 that is quarantined or has no majority cannot use the log, and sends a note by itself. Nothing is written while no
 target wants to be told. Loop thread only.
 """
@@ -17,7 +17,8 @@ from appliance.model import Member, MemberId
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message, NotificationSender
 from appliance.node.alarms.notification_queue import TargetQueue
 from appliance.node.parts import NodeParts
-from appliance.state.alarms.node_problems import DOWN, FULL, ProblemKey, report_node
+from appliance.node.serving.keeper import ServingKeeper
+from appliance.state.alarms.node_problems import DOWN, FULL, UNHELD, ProblemKey, report_node
 from appliance.state.alarms.texts import duration_text
 from appliance.times.nanoseconds import SECOND_NS
 
@@ -110,6 +111,7 @@ class NodeProblems:
         sender: NotificationSender,
         is_leading: Callable[[], bool],
         lack_of_space: Callable[[MemberId], str],
+        serving: ServingKeeper,
     ) -> None:
         """Watch the nodes.
 
@@ -119,6 +121,7 @@ class NodeProblems:
         self._node = node
         self._is_leading = is_leading
         self._lack_of_space = lack_of_space
+        self._serving = serving
         self._answers_within_ns = max(ANSWERS_WITHIN_NS, node.consensus_options.election_timeout_min_ns)
         self._own = DirectNotes(node, sender)
         self._rebuilds = DirectNotes(node, sender)
@@ -239,8 +242,9 @@ class NodeProblems:
         node = self._node
         begun = node.state.alarms.node_problems
         members = {member.name: member for member in node.members.values()}
+        yield from self._changes_of_address()
         for key in sorted(begun):
-            if key[0] not in members:
+            if key[0] not in members and key[1] != UNHELD:
                 yield key, f"Node {key[0]} was removed from the cluster", END_AFTER_NS
         for name, member in sorted(members.items()):
             heard_ns = (
@@ -252,6 +256,28 @@ class NodeProblems:
                 heard_ns or 0, self._connected_ns[name]
             ) >= TELL_AFTER_NS:
                 yield (name, DOWN), f"Node {name} has not answered for {duration_text(TELL_AFTER_NS)}", 0
+
+    def _changes_of_address(self) -> Iterator[Change]:
+        state = self._node.state
+        address = self._serving.address
+        holder = self._serving.holder_name()
+        begun = sorted(name for name, kind in state.alarms.node_problems if kind == UNHELD)
+        for told in begun:
+            if told != address:
+                yield (told, UNHELD), f"{told} is no longer the shared address", 0
+            elif holder:
+                yield (told, UNHELD), f"Node {holder} holds the shared address {told} again", 0
+        if (
+            address
+            and not holder
+            and address not in begun
+            and state.feature_level >= features.ADDRESS_PROBLEM
+        ):
+            text = (
+                f"No node has held the shared address {address} for {duration_text(TELL_AFTER_NS)}: devices that use "
+                "it reach no node. Settings says why, and sets a new one"
+            )
+            yield (address, UNHELD), text, TELL_AFTER_NS
 
     def _changes_of_running(self, member: Member) -> Iterator[Change]:
         begun = self._node.state.alarms.node_problems

@@ -31,6 +31,9 @@ SETTLE_NS: Final = SECOND_NS
 STAND_IN_AFTER_NS: Final = 2 * SILENCE_NS
 """The time without a majority after which a node serves that was not named, if there is no shared address."""
 
+FALL_BACK_AFTER_NS: Final = 2 * SILENCE_NS
+"""The time for which no node must be able to hold the address, until the broker is served without it."""
+
 DISK_STALL_NS: Final = 10 * SECOND_NS
 """The length of a commit at which the holder asks to be replaced. It can acknowledge nothing meanwhile."""
 
@@ -70,6 +73,9 @@ class ServingKeeper:
         self._held_ns = now_ns
         """When a holder was last known."""
 
+        self._holdable_ns = now_ns
+        """When a node that is heard last had no obstacle to holding the address."""
+
         self._alone_ns = now_ns
         """Since when this node runs without a majority, and reaches no node that would serve before it."""
 
@@ -105,12 +111,21 @@ class ServingKeeper:
         """Return whether no node has held the address for longer than its move takes."""
         return self._node.clock.monotonic_ns() - self._held_ns > 2 * SILENCE_NS
 
+    def _is_unholdable(self) -> bool:
+        """Return whether the address is of no use to any node that is heard, as in a new router's subnet."""
+        return self._looked_ns - self._holdable_ns >= FALL_BACK_AFTER_NS
+
     def problem(self) -> str:
         """Return what is wrong with the shared address on this node, or an empty text."""
         if not self.address:
             return ""
         now_ns = self._node.clock.monotonic_ns()
         lease = self._lease
+        if self._is_unholdable() and self._has_majority(now_ns):
+            return (
+                f"address: no node holds {self.address}, and none can; `raftberry address` says why. After a change "
+                "of the network, set a new shared address in Settings"
+            )
         if lease.obstacle:
             return f"address: this node cannot hold {self.address}: {lease.obstacle}"
         if lease.rival_for_ns(now_ns) > ANNOUNCE_FOR_NS:
@@ -206,22 +221,25 @@ class ServingKeeper:
             self._tell(self.duty, has_settings_changed=has_changed)
             return
         self._follow_address(settings.address, now_ns)
+        was_stalled = now_ns - self._looked_ns > SETTLE_NS
+        self._looked_ns = now_ns
+        if was_stalled:
+            self._alone_ns = now_ns
         if not self.address:
-            # After a restart without a majority, devices find the broker where they last found it.
-            stands_in = now_ns - self._started_ns >= SILENCE_NS and (
-                named.member_id == me or self._was_named_last()
-            )
-            self._follow_majority(now_ns, named)
-            self._is_left_to_serve &= not is_named
-            duty = Duty(True, named.epoch) if is_named else Duty(stands_in or self._is_left_to_serve)
-            self._tell(duty, has_settings_changed=has_changed)
-            if settings.needs_serving_node and not is_named and not self._is_leaving:
-                self._name(me, self._boot_count)
+            self._serve_without_address(now_ns, settings, is_named=is_named, has_changed=has_changed)
             return
-        view = self._view(now_ns, named, is_named=is_named)
+        view = self._view(now_ns, named, is_named=is_named, was_stalled=was_stalled)
         request = self._lease.step(now_ns, view)
-        duty = Duty(True, named.epoch) if is_named else Duty(self._lease.is_wanted)
-        self._tell(duty, has_settings_changed=has_changed)
+        if was_stalled or not (self._lease.obstacle and all(claim.obstacle for claim in view.claims)):
+            self._holdable_ns = now_ns
+        # A naming would make an orphaned address this cluster's own, which then takes it without asking.
+        if self._is_unholdable() and settings.broker.is_on and not view.is_orphaned:
+            self._serve_without_address(now_ns, settings, is_named=is_named, has_changed=has_changed)
+        else:
+            self._alone_ns = now_ns
+            self._is_left_to_serve = False
+            duty = Duty(True, named.epoch) if is_named else Duty(self._lease.is_wanted)
+            self._tell(duty, has_settings_changed=has_changed)
         own = self._claim(is_able=self._is_able(now_ns, view), held_epoch=self._lease.held_epoch)
         if own != self._own or now_ns >= self._claim_due_ns:
             self._claim_due_ns = now_ns + CLAIM_EVERY_NS
@@ -235,6 +253,23 @@ class ServingKeeper:
         if request is not None:
             self._setter.request(request, self.address, self._finish)
 
+    def _serve_without_address(
+        self, now_ns: int, settings: SettingsTable, *, is_named: bool, has_changed: bool
+    ) -> None:
+        """Serve if this node is named or must stand in. A leader names itself."""
+        me = self._node.me.member_id
+        named = settings.serving
+        # After a restart without a majority, devices find the broker where they last found it.
+        stands_in = now_ns - self._started_ns >= SILENCE_NS and (
+            named.member_id == me or self._was_named_last()
+        )
+        self._follow_majority(now_ns, named)
+        self._is_left_to_serve &= not is_named
+        duty = Duty(True, named.epoch) if is_named else Duty(stands_in or self._is_left_to_serve)
+        self._tell(duty, has_settings_changed=has_changed)
+        if settings.needs_serving_node and not is_named and not self._is_leaving:
+            self._name(me, self._boot_count)
+
     def _follow_majority(self, now_ns: int, named: ServingNode) -> None:
         """Decide whether this node is left to serve, because it has neither a majority nor the named node."""
         node = self._node
@@ -247,9 +282,8 @@ class ServingKeeper:
         is_first = own is not None and not any(
             claim.member_id == named.member_id or claim.number < own.number for claim in self._others(now_ns)
         )
-        if has_majority or not is_first or now_ns - self._looked_ns > SETTLE_NS:
+        if has_majority or not is_first:
             self._alone_ns = now_ns
-        self._looked_ns = now_ns
         if has_majority:
             # A new leader is about to name itself, and keeps its connections.
             self._is_left_to_serve &= node.engine.is_leader
@@ -281,14 +315,12 @@ class ServingKeeper:
             self._heard.clear()
             self._own = None
             self._is_left_to_serve = False
-            self._held_ns = self._looked_ns = self._alone_ns = now_ns
+            self._held_ns = self._holdable_ns = self._looked_ns = self._alone_ns = now_ns
             self._settled_ns = now_ns + SETTLE_NS
 
-    def _view(self, now_ns: int, named: ServingNode, *, is_named: bool) -> View:
+    def _view(self, now_ns: int, named: ServingNode, *, is_named: bool, was_stalled: bool) -> View:
         members = self._node.members
         has_majority = self._has_majority(now_ns)
-        was_stalled = now_ns - self._looked_ns > SETTLE_NS
-        self._looked_ns = now_ns
         if was_stalled:
             self._lease.resume(now_ns)
         if was_stalled or not has_majority:

@@ -1,4 +1,4 @@
-"""Problems of nodes that alarm targets were told of: a node that is down, and a full disk.
+"""Problems of nodes that alarm targets were told of: a node that is down, a full disk, and an address without holder.
 
 The leader finds them (node/alarms/node_problems.py). The state remembers which have begun, so that each is told once
 and its end is told too, whichever node leads by then. Pure functions.
@@ -18,9 +18,10 @@ NODES_ALARM: Final = "[nodes]"
 
 DOWN: Final = "down"
 FULL: Final = "full"
+UNHELD: Final = "unheld"
 
 ProblemKey = tuple[str, str]
-"""The name of the node, and the kind of its problem."""
+"""The name of the node, or the shared address for UNHELD, and the kind of the problem."""
 
 
 def report_node(key: ProblemKey, text: str, *, is_ringing: bool, taker: int) -> command_pb2.Operation:

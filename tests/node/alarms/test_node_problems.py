@@ -13,6 +13,7 @@ from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.notify.requests import is_ringing
 from appliance.notify.texts import text_of
 from appliance.state.alarms.operations import set_alarm_target
+from appliance.state.settings.operations import delete_address, set_address
 from tests.node.alarms.test_keeper import MINUTE_MS, PHONE, SECOND_MS, isolate, submit
 from tests.node.harness import RARE_HEARTBEATS, Cluster, cluster
 
@@ -103,6 +104,19 @@ def test_a_full_disk_of_a_follower_is_told_and_its_end_too(home: Cluster) -> Non
     full.core.options = options
     home.run_for(75 * SECOND_MS)
     assert told(home)[1:] == [(f"The disk of node {full.member.name} has space again", False)]
+
+
+def test_an_address_that_no_node_holds_is_told_once_and_its_end_too(home: Cluster) -> None:
+    submit(home, set_address("192.0.2.50"))
+    home.run_for(110 * SECOND_MS)
+    assert told(home) == []
+    home.run_for(80 * SECOND_MS)
+    ((text, ringing),) = told(home)
+    assert ringing
+    assert text.startswith("No node has held the shared address 192.0.2.50 for 2 min")
+    submit(home, delete_address())
+    home.run_for(MINUTE_MS)
+    assert told(home)[1:] == [("192.0.2.50 is no longer the shared address", False)]
 
 
 def test_a_quarantined_node_tells_until_it_is_heard(home: Cluster) -> None:

@@ -250,6 +250,81 @@ def test_a_node_without_the_unit_says_so_and_is_never_named() -> None:
     assert first.settings.serving.member_id == last.me.member_id
 
 
+def in_new_subnet(size: int) -> World:
+    """Return a cluster with a broker, whose nodes have restarted and cannot hold its address."""
+    world = World(size).with_address()
+    world.log.append(BROKER_ON)
+    world.run(1)
+    for machine in world.machines:
+        machine.has_unit = False
+        machine.cut_power()
+        machine.start()
+    return world
+
+
+def serving_of(world: World) -> list[Machine]:
+    return [one for one in world.machines if one.is_running and one.keeper.duty.is_serving]
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_the_leader_serves_while_no_node_can_hold_the_address(size: int) -> None:
+    world = in_new_subnet(size)
+    for _ in range(3):
+        world.depose()
+        world.run(7)
+        [serving] = serving_of(world)
+        assert (serving, serving.keeper.duty.epoch) == (world.leader, serving.settings.epoch)
+    assert f"no node holds {ADDRESS}, and none can" in serving.keeper.problem()
+    written = list(world.log)
+    world.run(10)
+    assert world.log == written
+    able = world.machines[0] if serving is world.machines[-1] else world.machines[-1]
+    able.has_unit = True
+    world.run(4)
+    assert serving_of(world) == [holder_of(world)] == [able]
+    assert able.keeper.problem() == ""
+
+
+def test_the_last_node_stands_in_although_it_cannot_hold_the_address() -> None:
+    world = in_new_subnet(3)
+    world.run(2)
+    last = next(one for one in world.machines if one.me.member_id != one.settings.serving.member_id)
+    for machine in others_of(world, last):
+        machine.cut_power()
+    world.run(12)
+    assert last.keeper.duty == Duty(True, 0)
+    assert last.keeper.problem().endswith("no unit")
+
+
+def test_a_leader_that_cannot_hold_the_address_leaves_the_broker_to_the_holder() -> None:
+    world = World(3).with_address()
+    world.log.append(BROKER_ON)
+    holder = holder_of(world)
+    leader = world.leader = others_of(world, holder)[0]
+    leader.has_unit = False
+    world.run(10)
+    leader.is_hanging = True
+    world.run(6)
+    leader.inbox.clear()
+    leader.is_hanging = False
+    world.leader = leader
+    world.run(5, lambda: keeps(holder))
+    assert serving_of(world) == [holder]
+
+
+def test_a_restored_cluster_that_could_not_hold_the_address_still_asks_for_it() -> None:
+    world = in_new_subnet(3)
+    former = world.machines[world.machines[0].settings.serving.member_id - 1]
+    former.cut_power()
+    del world.members[former.me.member_id]
+    world.has_stranger = True
+    world.run(10)
+    for machine in world.machines:
+        machine.has_unit = True
+    world.run(10)
+    assert world.holders() == []
+
+
 def test_a_restored_cluster_does_not_take_an_address_that_is_in_use() -> None:
     world = World(3).with_address()
     former = holder_of(world)

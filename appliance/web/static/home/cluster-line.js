@@ -39,7 +39,8 @@ export function clusterLine(live) {
     const sentences = silent.length
       ? [silenceOf(live, silent), mayStopWrites(worst) && count, areWritesStored(live) && "Readings are still stored."]
       : [count];
-    return { text: sentences.filter(Boolean).join(" "), look: worst.stops_writes ? "bad" : "warn" };
+    const link = worst.code === "shared_address" ? "#/settings" : "#/cluster";
+    return { text: sentences.filter(Boolean).join(" "), look: worst.stops_writes ? "bad" : "warn", link };
   }
   if (names.length > 1) return { text: `All ${names.length} nodes work.`, look: "good" };
   return { text: "Your readings are on this Pi only. Add a Pi, or download a backup.", link: "#/settings" };

@@ -1,7 +1,7 @@
 // The shared address: who holds it, and the forms that set and delete it.
 
 import { call } from "../call.js";
-import { isLoopback } from "../connect/addresses.js";
+import { isLoopback, isUnheld, splitAddress } from "../connect/addresses.js";
 import { FormDialog, openDialog } from "../ui/dialogs.js";
 import { Field } from "../ui/forms.js";
 import { Copyable, Warning } from "../ui/parts.js";
@@ -29,22 +29,33 @@ export function askForAddress(nearby = "", present = "") {
   <//>`);
 }
 
+/** Ask for an address in the network that the nodes are in now. */
+async function askForNewAddress() {
+  const { nodes } = await call("ClusterService/ListArrivals");
+  return askForAddress(splitAddress(nodes[0]?.ports?.web ?? "").host);
+}
+
 export const AddressSection = section(
   "Shared address",
   () => call("AddressService/GetAddress"),
-  ({ address, holder, obstacles }) => {
+  (shared) => {
+    const { address, holder, obstacles } = shared;
     const set = () => askForAddress(location.hostname, address);
     if (!address)
       return html`<p>None is set. With one, devices keep their connection to the cluster when a Pi fails.</p>
         <div class="actions"><${ChangeButton} onPress=${set}>Set a shared address<//></div>`;
     const text = `Devices that use ${address} then reach no node${location.hostname === address ? ", nor does this page" : ""}.`;
     return html`<${Copyable} label="Address" text=${address} hint=${holder && `${holder} holds it now.`} />
-      ${!holder && html`<${Warning}><p>No node holds it now.</p><//>`}
+      ${!holder && html`<${Warning}><p>No node holds it now, so devices that use it reach no node.</p><//>`}
       ${obstacles.map(({ node, reason }) => html`<${Warning}><p>${node} cannot hold it: ${reason}</p><//>`)}
       <div class="actions">
         <${DeleteButton} verb="Delete" what="the shared address" text=${text}
           onConfirm=${() => call("AddressService/DeleteAddress")} />
-        <${ChangeButton} onPress=${set}>Change<//>
+        ${
+          isUnheld(shared)
+            ? html`<${ChangeButton} class="primary" onPress=${askForNewAddress}>Set a new address<//>`
+            : html`<${ChangeButton} onPress=${set}>Change<//>`
+        }
       </div>`;
   },
 );
