@@ -44,6 +44,7 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "spool_waiting",
         "states_differ",
         "two_clusters",
+        "two_voters",
     }
 )
 """The codes of the problems whose texts name only nodes, and their addresses, files and figures."""

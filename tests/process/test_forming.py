@@ -49,6 +49,7 @@ def test_three_machines_form_a_cluster_and_a_used_invite_is_refused(
     joined = second.join(first, invite)
     assert joined.returncode == 0, joined.stderr
     assert "voting member" in joined.stderr
+    assert "two voters are worse than one" in joined.stderr
     replayed = third.join(first, invite)
     assert replayed.returncode == 5
     assert "used up" in replayed.stderr
@@ -61,6 +62,7 @@ def test_three_machines_form_a_cluster_and_a_used_invite_is_refused(
     )
     again = third.join(second, second.invite())
     assert again.returncode == 0, again.stderr
+    assert "two voters" not in again.stderr
     for node in (first, second, third):
         wait_for(f"three voters on {node.name}", lambda node=node: node.is_voter_of(3), timeout_s=60)
         assert [value for _, value in readings_of(node.channel, "kitchen", "temperature")] == [21.5]

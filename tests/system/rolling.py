@@ -70,7 +70,7 @@ def form(site: Site, operator: Operator, key: Path) -> list[str]:
     (line,) = (one for one in invited if one.startswith("sudo raftberry join"))
     for name in NAMES[1:]:
         said = operator.quietly(name, f"{line} --advertise {name}.local")
-        assert "voting member" in said[-1], said
+        assert any("voting member" in one for one in said), said
     rights = "--write 'faults/*' --read 'faults/*' --key-write '*' --key-read '*'"
     (token,) = re.findall(
         r"rbt1_\S+", "\n".join(operator.quietly("pi-1", f"sudo raftberry token create sensor {rights}"))

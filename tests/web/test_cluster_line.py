@@ -87,6 +87,12 @@ def test_a_single_node_gets_advice_and_no_problem(tmp_path: Path) -> None:
     assert shown(tmp_path, {"a": 30}, a=alone)[0].startswith("Your readings are on this Pi only.")
 
 
+def test_two_voters_get_advice_unless_there_is_another_problem(tmp_path: Path) -> None:
+    two = Problem("two_voters", "two")
+    assert shown(tmp_path, ALL, a=has(two))[0].startswith("Two Pis are worse than one")
+    assert shown(tmp_path, ALL, a=has(two, NO_BACKUP))[0] == "1 problem: a: no backup"
+
+
 def test_a_problem_that_stops_writes_comes_first_and_nothing_says_that_writes_go_on(tmp_path: Path) -> None:
     line, problems = shown(tmp_path, B_DEAD, a=has(NO_BACKUP), c=has(FULL))
     assert line == "b has been silent since 0:10. 3 problems: c: no space …"

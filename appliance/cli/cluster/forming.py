@@ -24,6 +24,7 @@ from appliance.host import discovery
 from appliance.host.machine_id import primary_address
 from appliance.limits import INVITE_TTL_S_MAX
 from appliance.node.access.tokens import parse_invite
+from appliance.node.status.report import TWO_VOTERS
 from appliance.rpc.methods import CREATE_INVITE, GET_JOIN, GET_STATUS, OPEN, START_JOIN
 from appliance.util.addresses import split_address
 from appliance.util.units import Duration
@@ -140,6 +141,8 @@ def join(
         _watch_join(connection, end)
         status = _watch_catching_up(connection, end)
     note(f"{status.name} is a voting member of cluster {status.cluster_id}")
+    if sum(peer.voter for peer in status.peers) == 2:
+        note(f"warning: {TWO_VOTERS}")
     return EXIT_OK
 
 

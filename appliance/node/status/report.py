@@ -20,6 +20,11 @@ REUSE = (
     "--discard-data (a plaintext cluster: an empty data directory)"
 )
 
+TWO_VOTERS = (
+    "two voters are worse than one: if either stops, the cluster stores nothing; add a third machine with "
+    "`sudo raftberry invite`"
+)
+
 
 class Running(Protocol):
     started_ns: int
@@ -123,6 +128,8 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
     yield from core.alarms.problems()
     if len(core.members) == 1:
         yield Problem("no_copy", "cluster of one: no copy elsewhere")
+    if sum(member.is_voter for member in core.members.values()) == 2:
+        yield Problem("two_voters", TWO_VOTERS)
     for member_id, reason in sorted(core.acquaintances.refused.items()):
         name = core.contacts.name_of(member_id)
         yield Problem("peer_refused", f"{name} is refused: {reason}", node=name)

@@ -9,6 +9,7 @@ import pytest
 from appliance.errors import NotApplied, Overloaded
 from appliance.model import MemberId
 from appliance.node.status.status import Problem, SecurityStatus
+from appliance.state.membership import AddLearner
 from raftberry.internal.v1 import peer_pb2
 from tests.memory_node import MemoryNode, memory_cluster, memory_node
 
@@ -25,6 +26,14 @@ async def test_a_problem_names_its_node_and_programs_get_its_text() -> None:
     absent = Problem("not_connected", "node-3 is not connected; tried node-3:7441", node="node-3")
     assert status.problems == (absent, Problem("hot", "it is hot", node="node-1"))
     assert status.alarms == (absent.text, "it is hot")
+
+
+@pytest.mark.parametrize(("voters", "codes"), [(1, []), (2, ["two_voters"]), (3, [])])
+async def test_two_voters_are_a_problem_and_a_learner_does_not_count(voters: int, codes: list[str]) -> None:
+    async with memory_cluster(voters) as (node, *_):
+        learner = AddLearner(MemberId(9), "node-9", "node-9:7441", promote=False)
+        await node.change_members(learner, deadline_ns=None)
+        assert [one.code for one in node.status().problems or ()] == [*codes, "not_connected"]
 
 
 async def test_the_problems_of_security_come_before_those_of_heartbeats_and_the_address() -> None:

@@ -32,7 +32,8 @@ export function clusterLine(live) {
     const when = begun ? ` since ${format.since(begun)}` : "";
     return { text: `No majority${when}: ${fateOfReadings(own)} You see what ${live.own} had then.`, look: "bad" };
   }
-  const [worst, ...others] = problemsOf(live).filter((problem) => problem.code !== "no_copy");
+  const problems = problemsOf(live);
+  const [worst, ...others] = problems.filter(({ code }) => code !== "no_copy" && code !== "two_voters");
   if (worst) {
     const count = others.length ? `${others.length + 1} problems: ${worst.text} …` : `1 problem: ${worst.text}`;
     // A silent node is always named. Beside it, only a problem that may stop writes is told.
@@ -41,6 +42,10 @@ export function clusterLine(live) {
       : [count];
     const link = worst.code === "shared_address" ? "#/settings" : "#/cluster";
     return { text: sentences.filter(Boolean).join(" "), look: worst.stops_writes ? "bad" : "warn", link };
+  }
+  if (problems.some(({ code }) => code === "two_voters")) {
+    const text = "Two Pis are worse than one: if either stops, nothing is stored. Add a third.";
+    return { text, look: "warn", link: "#/settings" };
   }
   if (names.length > 1) return { text: `All ${names.length} nodes work.`, look: "good" };
   return { text: "Your readings are on this Pi only. Add a Pi, or download a backup.", link: "#/settings" };

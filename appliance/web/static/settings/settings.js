@@ -71,6 +71,7 @@ function JoinCard() {
   }
   return html`<${ButtonCard} title="Add a Pi" button="Show the line to join" onPress=${invite}>
     <p>With three Pis, readings are stored and alarms ring even when one of them fails.</p>
+    <p class="hint">Two are worse than one: if either stops, nothing is stored.</p>
     ${made && joinLines(made)}
   <//>`;
 }
