@@ -106,6 +106,9 @@ STATE_TOPIC_MARKERS: Final = 12
 DISCOVERY_PREFIX: Final = 12
 """The settings may name another prefix of discovery topics."""
 
+BACKUP_SETTINGS: Final = 12
+"""The settings hold a schedule of backups, the time of the newest one, and the switch of its reminder."""
+
 SILENT_DEVICES: Final = 12
 """A silence is judged by device, and `offline` and wills are no signs of life: see state/alarms/availability.py."""
 

@@ -247,6 +247,11 @@ WATCH_QUEUE_BYTES_MAX: Final = 4 * MIB
 
 WATCHERS_MAX: Final = 2_000
 
+BACKUP_EVERY_NS_MIN: Final = 600_000_000_000
+"""The shortest time between two automatic backups."""
+
+BACKUP_FOLDER_BYTES_MAX: Final = KIB
+
 SCANS_MAX: Final = 32
 """The number of open queries, besides a backup. Each keeps a read transaction open and some chunks in memory."""
 

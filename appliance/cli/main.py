@@ -86,6 +86,10 @@ COMMANDS: Final = {
         "appliance.cli.cluster.backup:backup_command",
         "Write a backup of the running cluster to a file.",
     ),
+    "auto-backup": (
+        "appliance.cli.cluster.auto_backup:auto_backup",
+        "Have a node write backups by itself; show the last one.",
+    ),
     "restore": ("appliance.cli.cluster.backup:restore_command", "Make a new cluster of one from a backup."),
     "verify": ("appliance.cli.cluster.verify:verify", "Check that all nodes hold the same data."),
     "doctor": (

@@ -17,7 +17,7 @@ from google.rpc import error_details_pb2, status_pb2
 from appliance import errors
 
 _DETAILS_KEY: Final = "grpc-status-details-bin"
-_LOCAL_SERVICE: Final = "LocalService/"
+_LOCAL_SERVICES: Final = ("LocalService/", "BackupService/")
 _NOT_APPLIED: Final = "NOT_APPLIED"
 
 
@@ -52,7 +52,7 @@ def no_node_answers(problems: Sequence[str]) -> Unreachable:
 
 def no_such_method(endpoint: str, method: str) -> NotServed:
     """Return the error for a method, `Service/Name`, that the endpoint does not know."""
-    if method.startswith(_LOCAL_SERVICE):
+    if method.startswith(_LOCAL_SERVICES):
         return NotServed(
             f"{endpoint}: type this on the node itself, through its local socket: --endpoint unix:PATH, with the "
             "raftberry.sock in its data directory. Of the installed service it is /run/raftberry/raftberry.sock, for "

@@ -60,7 +60,6 @@ NEAREST_KEYS: Final = 3
 """The page that an error names if no known key is similar."""
 
 _MS: Final = 1_000_000
-_BACKUP_EVERY_MIN_NS: Final = 600_000 * _MS
 _WIRED_EVERY_MIN_NS: Final = 1_000 * _MS
 _STORE_SIZE_MIN: Final = 64 * limits.MIB
 _JOURNAL_SIZE_MIN: Final = 4 * limits.ENTRY_BYTES_MAX
@@ -341,7 +340,7 @@ def _check_backup(backup: BackupOptions) -> None:
         raise ConfigurationError(
             f"backup.folder: {backup.folder!r} is no absolute path, as in /media/usb/raftberry"
         )
-    if backup.every_ns < _BACKUP_EVERY_MIN_NS:
+    if backup.every_ns < limits.BACKUP_EVERY_NS_MIN:
         raise ConfigurationError("backup.every: the shortest time between two backups is 10m")
     if backup.keep < 1:
         raise ConfigurationError("backup.keep: at least one backup is kept")

@@ -87,7 +87,7 @@ class BackupFolder:
         """Return the path of a new backup and a context manager that opens it for writing."""
         timestamp = time.strftime(_TIMESTAMP, time.gmtime(now_unix_nano // 1_000_000_000))
         file = self._folder / f"{self._prefix}{timestamp}{SUFFIX}"
-        return file, whole_file(file)
+        return file, whole_file(file, is_secret=True)
 
     def check(self, file: Path) -> None:
         """Read a new backup from the disk to its end, and delete it if it is damaged.

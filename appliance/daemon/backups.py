@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
-from appliance.config.sections import BackupOptions
 from appliance.daemon.backup_folder import BackupFolder
 from appliance.errors import NoLeader, RaftberryError
 from appliance.limits import CLOCK_EARLIEST_UNIX_NANO
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.reads.scan import RunningScan
-from appliance.times.clock import Clock, system_clock
+from appliance.state.settings.backups import BackupSchedule
+from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import reading_pb2
 
 log = logging.getLogger(__name__)
@@ -40,13 +41,20 @@ class BackupSource(Protocol):
 class Backups:
     """Takes the backups of one node.
 
-    `problem` says why there is no recent one. Empty if there is, or if none is wanted.
+    `problem` says why there is no recent one. Empty if there is. `record` gets the time of the newest one at each
+    look.
     """
 
     def __init__(
-        self, options: BackupOptions, folder: BackupFolder, node: BackupSource, clock: Clock
+        self,
+        schedule: BackupSchedule,
+        folder: BackupFolder,
+        node: BackupSource,
+        clock: Clock,
+        record: Callable[[int], Awaitable[None]],
     ) -> None:
-        self._options = options
+        self._schedule = schedule
+        self._record = record
         self._folder = folder
         self._node = node
         self._clock = clock
@@ -96,11 +104,14 @@ class Backups:
                 return trouble
             listing = await self._in_thread(partial(self._folder.listing, now_ns))
             self._note_future(listing.future)
-            if listing.past and now_ns < max(listing.past) + self._options.every_ns:
+            if listing.past and now_ns < max(listing.past) + self._schedule.every_ns:
+                await self._record(max(listing.past))
                 return ""
             await self._take(now_ns)
+            # The name of a file has whole seconds.
+            await self._record(now_ns - now_ns % SECOND_NS)
         except TimeoutError:
-            return f"{self._options.folder} takes nothing for {STALL_S_MAX:g} s"
+            return f"{self._schedule.folder} takes nothing for {STALL_S_MAX:g} s"
         except (OSError, RaftberryError) as error:
             return str(error)
         return ""
@@ -122,13 +133,15 @@ class Backups:
                     data = b"".join(chunks)
                     await self._in_thread(partial(out.write, data))
             except BaseException as error:
-                await self._in_thread(partial(writing.__exit__, type(error), error, None))
+                # A disk that fails here too must not hide the first error, which may be a cancellation.
+                with suppress(OSError):
+                    await self._in_thread(partial(writing.__exit__, type(error), error, None))
                 raise
             await self._in_thread(partial(writing.__exit__, None, None, None))
         finally:
             await scan.aclose()
         await self._in_thread(partial(self._folder.check, file), bound_s=None)
-        await self._in_thread(partial(self._folder.keep, self._options.keep, now_ns))
+        await self._in_thread(partial(self._folder.keep, self._schedule.keep, now_ns))
         log.info("wrote a backup file=%s", file)
 
     async def _begin(self) -> RunningScan[bytes]:
@@ -156,19 +169,3 @@ class Backups:
 
 def _sent(found: Mapping[str, Delivery]) -> set[str]:
     return {name for name, delivery in found.items() if delivery.verdict is DeliveryVerdict.SENT}
-
-
-@asynccontextmanager
-async def taking_backups(
-    options: BackupOptions, folder: BackupFolder, node: BackupSource
-) -> AsyncIterator[Backups]:
-    """Take backups while the body runs, if a folder is configured."""
-    backups = Backups(options, folder, node, system_clock)
-    task = asyncio.create_task(backups.run(), name="backups") if options.folder else None
-    try:
-        yield backups
-    finally:
-        if task is not None:
-            task.cancel()
-            await asyncio.wait([task])
-        backups.close()

@@ -323,6 +323,7 @@ def _left_behind(state: StateMachine) -> str:
         "alarms": len(state.alarms.rules),
         "alarm targets": len(state.alarms.targets),
         "MQTT users": len(state.settings.users),
+        "automatic backups": state.settings.backup_schedule is not None,
     }
     found = ", ".join(name for name, count in counts.items() if count)
     return f"this node's own {found} end with the join: set them again in its new cluster" if found else ""

@@ -18,20 +18,19 @@ import sys
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import aclosing, asynccontextmanager
 from functools import partial
-from pathlib import Path
 
 from appliance import __version__
 from appliance.api.calls import Service
 from appliance.api.credentials import Credentials, server_credentials
 from appliance.api.server import UNIX_PREFIX, ClientServer
 from appliance.api.services import join, local, logins
+from appliance.api.services.backups import BackupService
 from appliance.api.services.cluster import AskPeers
 from appliance.config.load import Config
 from appliance.daemon.admission import MemberAdmission
 from appliance.daemon.announcing import announcing
 from appliance.daemon.assembly import Parts, Serving, addresses_of, assemble, end_process, node_options
-from appliance.daemon.backup_folder import BackupFolder
-from appliance.daemon.backups import taking_backups
+from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.daemon.dashboard_link import find_dashboard
 from appliance.daemon.disk_watch import watching_disk
 from appliance.daemon.joining import Intent, complete, read_intent, save_wired_readings
@@ -367,6 +366,7 @@ def _local_server(
     node: Node | StandbyNode,
     admission: MemberAdmission | None = None,
     ask_peers: AskPeers | None = None,
+    backups: BackupKeeper | None = None,
 ) -> ClientServer:
     """Return the server of the local socket, for root and the service's group. An owner's page calls its handlers."""
     services: list[Service] = [local.LocalService(life, node)]
@@ -374,6 +374,8 @@ def _local_server(
         services.append(join.JoinService(admission))
     if isinstance(node, Node):
         assert life.serving is not None
+        assert backups is not None
+        services.append(BackupService(node, backups, system_clock))
         services.append(address_service(config, node))
         dashboard = partial(find_dashboard, life.serving, node)
         services.append(logins.LoginService(Logins(node, system_clock), dashboard))
@@ -440,7 +442,8 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
     keeping = asyncio.create_task(
         trust.keep(lambda: addresses_of(core.contacts.peers.values(), core.contacts))
     )
-    local_server = _local_server(life, config, parts.node, admission, observing.peer_statuses)
+    backups = BackupKeeper(config.backup, config.data, parts.node, system_clock)
+    local_server = _local_server(life, config, parts.node, admission, observing.peer_statuses, backups)
     async with (
         _local_socket(config, local_server),
         open_web(config, parts.node, process_info, access, observing, trust.web_tls(), local_server.handlers),
@@ -451,9 +454,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
             ingest,
             is_any_host_allowed=access.is_required or config.security.insecure,
         ),
-        taking_backups(
-            config.backup, BackupFolder(Path(config.backup.folder), config.data, config.node.name), parts.node
-        ) as backups,
+        backups.running(),
         announcing(
             config,
             hex_id(core.me.cluster_id),
@@ -464,7 +465,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         life.wired.storing(parts.node, ingest.tallies.left_out, config.data),
     ):
         # The status lists it before the problems of the source and of the wired sensors.
-        parts.node.other_problems.insert(0, lambda: [Problem("backup", backups.describe())])
+        parts.node.other_problems.insert(0, backups.problems)
         await client.start()
         parts.node.before_hand_over.append(parts.broker.stop)
         with life.spool_keeper.merging(core, parts.node, ingest.tallies.left_out, life.wired.count_losses):

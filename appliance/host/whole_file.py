@@ -1,8 +1,8 @@
 """Writes files for users, such as exports and backups.
 
-Invariant: a regular file appears complete or not at all, with the mode that the umask gives. A pipe or a device is
-written to directly, and a symbolic link stays a link. A temporary file that a power cut left is deleted when the same
-file is written again.
+Invariant: a regular file appears complete or not at all, with the mode that the umask gives, or 600 for secrets. A
+pipe or a device is written to directly, and a symbolic link stays a link. A temporary file that a power cut left is
+deleted when the same file is written again.
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ _PARTIAL: Final = re.compile(r"\.(.+)\.[0-9a-f]{8}\.partial", re.DOTALL)
 
 
 @contextmanager
-def whole_file(file: Path, *, encoding: str | None = None) -> Iterator[IO[Any]]:
-    """Open a file that appears under its name, durable, when the block ends. Without an encoding it takes bytes."""
+def whole_file(file: Path, *, encoding: str | None = None, is_secret: bool = False) -> Iterator[IO[Any]]:
+    """Open a file that appears under its name, durable, when the block ends. Without an encoding it takes bytes.
+
+    A secret file can be read only by its owner. Under sudo, that is the user who typed the command.
+    """
     if file.exists() and not file.is_file():
         with _reader_stays(file), file.open("w" if encoding else "wb", encoding=encoding) as out:
             yield out
@@ -32,8 +35,17 @@ def whole_file(file: Path, *, encoding: str | None = None) -> Iterator[IO[Any]]:
     target = Path(os.path.realpath(file))
     _delete_abandoned(target)
     partial = target.with_name(f".{target.name}.{secrets.token_hex(4)}.partial")
-    with _named(file, partial), partial.open("x" if encoding else "xb", encoding=encoding) as out:
+
+    def create(path: str, flags: int) -> int:
+        return os.open(path, flags, 0o600 if is_secret else 0o666)
+
+    with (
+        _named(file, partial),
+        open(partial, "x" if encoding else "xb", encoding=encoding, opener=create) as out,
+    ):
         try:
+            if is_secret:
+                _give_to_sudo_user(out.fileno())
             # The lock tells other processes that the file is in use. Some network shares have no locks.
             with suppress(OSError):
                 fcntl.flock(out.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -52,6 +64,14 @@ def partial_files(folder: Path) -> Iterator[tuple[str, Path]]:
     for file in folder.glob(".*.partial"):
         if match := _PARTIAL.fullmatch(file.name):
             yield match[1], file
+
+
+def _give_to_sudo_user(descriptor: int) -> None:
+    user, group = os.environ.get("SUDO_UID", ""), os.environ.get("SUDO_GID", "")
+    if os.geteuid() == 0 and user.isdecimal() and group.isdecimal():
+        # FAT and some shares have no owners.
+        with suppress(OSError, OverflowError):
+            os.fchown(descriptor, int(user), int(group))
 
 
 def _delete_abandoned(target: Path) -> None:

@@ -15,6 +15,7 @@ from api.v1 import key_value_pb2 as sample
 from raftberry.v1 import access_pb2 as access
 from raftberry.v1 import address_pb2 as address
 from raftberry.v1 import alarm_pb2 as alarm
+from raftberry.v1 import backups_pb2 as backups
 from raftberry.v1 import cluster_pb2 as cluster
 from raftberry.v1 import device_pb2 as device
 from raftberry.v1 import join_pb2 as join
@@ -176,12 +177,19 @@ CREATE_INVITE = Method(access.CreateInviteRequest, access.CreateInviteResponse, 
 GET_AUTHORITY = Method(join.GetAuthorityRequest, join.GetAuthorityResponse, Token.NONE)
 JOIN = Method(join.JoinRequest, join.JoinResponse, Token.NONE)
 
-# Only the local socket serves LocalService and LoginService. No page may make a login.
+# Only the local socket serves LocalService, BackupService and LoginService. No page may make a login.
 OPEN = Method(local.OpenRequest, local.OpenResponse, page=Page.OWNER)
 START_JOIN = Method(local.StartJoinRequest, local.StartJoinResponse)
 GET_JOIN = Method(local.GetJoinRequest, local.GetJoinResponse)
 SET_ALARM_TARGET = Method(local.SetAlarmTargetRequest, local.SetAlarmTargetResponse, page=Page.OWNER)
 DELETE_ALARM_TARGET = Method(local.DeleteAlarmTargetRequest, local.DeleteAlarmTargetResponse, page=Page.OWNER)
+
+GET_BACKUPS = Method(backups.GetBackupsRequest, backups.GetBackupsResponse, page=Page.OWNER)
+START_BACKUPS = Method(backups.StartBackupsRequest, backups.StartBackupsResponse)
+STOP_BACKUPS = Method(backups.StopBackupsRequest, backups.StopBackupsResponse)
+SET_BACKUP_REMINDER = Method(
+    backups.SetBackupReminderRequest, backups.SetBackupReminderResponse, page=Page.OWNER
+)
 
 GET_DASHBOARD = Method(login.GetDashboardRequest, login.GetDashboardResponse, page=Page.OWNER)
 CREATE_LOGIN = Method(login.CreateLoginRequest, login.CreateLoginResponse)

@@ -83,7 +83,7 @@ def test_a_closed_pipe_is_an_error(raftberry: Raftberry, kind: str) -> None:
 
 
 @pytest.mark.parametrize(("mask", "mode"), [(0o077, 0o600), (0o022, 0o644), (0o027, 0o640)])
-def test_the_umask_decides_the_permissions_of_a_new_file(
+def test_the_umask_decides_the_permissions_of_an_export_and_a_backup_is_private(
     raftberry: Raftberry, kind: str, tmp_path: Path, mask: int, mode: int
 ) -> None:
     file = tmp_path / "file"
@@ -92,8 +92,26 @@ def test_the_umask_decides_the_permissions_of_a_new_file(
         assert save(raftberry, kind, file).status == 0
     finally:
         os.umask(before)
-    assert stat.S_IMODE(file.stat().st_mode) == mode
+    assert stat.S_IMODE(file.stat().st_mode) == (0o600 if kind == "backup" else mode)
     assert file.read_bytes() == COMMANDS[kind][2]
+
+
+@pytest.mark.parametrize(("user", "sudo_user"), [(0, "1234"), (0, ""), (1000, "1234")])
+def test_a_backup_that_root_writes_for_sudo_goes_to_the_user_who_typed_it(
+    raftberry: Raftberry,
+    kind: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    user: int,
+    sudo_user: str,
+) -> None:
+    owners: list[tuple[int, ...]] = []
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    monkeypatch.setattr(os, "fchown", lambda _, *owner: owners.append(owner))
+    monkeypatch.setenv("SUDO_UID", sudo_user)
+    monkeypatch.setenv("SUDO_GID", "77")
+    assert save(raftberry, kind, tmp_path / "file").status == 0
+    assert owners == ([(1234, 77)] if (kind, user, sudo_user) == ("backup", 0, "1234") else [])
 
 
 def test_an_error_names_the_file_that_was_typed(raftberry: Raftberry, kind: str, tmp_path: Path) -> None:

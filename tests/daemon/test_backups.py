@@ -9,14 +9,13 @@ from typing import Any
 
 import pytest
 
-from appliance.config.sections import BackupOptions
 from appliance.daemon.backup_folder import BackupFolder
 from appliance.daemon.backups import Backups
 from appliance.errors import NoLeader
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict
 from appliance.node.recovery.backup_file import encode_backup
+from appliance.state.settings.backups import BackupSchedule
 from appliance.storage.memory import MemoryDisk, MemoryStore
-from appliance.util.units import Duration
 from raftberry.internal.v1 import backup_pb2
 from raftberry.v1 import reading_pb2
 
@@ -79,8 +78,12 @@ class Home:
     def __init__(self, data: Path, disk: Path, *, keep: int = 2) -> None:
         self.disk = disk
         self.node, self.clock = FakeNode(), Clock()
-        options = BackupOptions(folder=str(disk), every_ns=Duration(DAY_NS), keep=keep)
-        self.backups = Backups(options, BackupFolder(disk, data, "pi-1"), self.node, self.clock)
+        self.recorded: list[int] = []
+        schedule = BackupSchedule("pi-1", str(disk), DAY_NS, keep)
+        self.backups = Backups(schedule, BackupFolder(disk, data, "pi-1"), self.node, self.clock, self.record)
+
+    async def record(self, newest_ns: int) -> None:
+        self.recorded.append(newest_ns)
 
     async def later(self, duration_ns: int = 0) -> str:
         self.clock.now_ns += duration_ns
@@ -106,6 +109,7 @@ async def test_a_backup_is_taken_when_due_and_the_oldest_is_deleted(home: Home) 
     assert home.names == ["holiday.jpg", "raftberry-pi-1-20270115T080000Z.backup"]
     assert await home.later(DAY_NS - 1) == ""
     assert len(home.node.scans) == 1
+    assert home.recorded == [NOW_NS, NOW_NS]
     for _ in range(3):
         await home.later(DAY_NS)
     assert home.names == [
@@ -166,7 +170,7 @@ async def test_a_backup_without_a_majority_has_the_nodes_own_data(home: Home) ->
 async def test_a_new_backup_is_read_back(home: Home) -> None:
     home.node.chunks = home.node.chunks[:-1]
     assert "cannot be restored" in await home.later()
-    assert home.names == []
+    assert (home.names, home.recorded) == ([], [])
 
 
 async def test_a_lasting_problem_and_its_end_are_each_reported_once(home: Home) -> None:

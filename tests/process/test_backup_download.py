@@ -1,9 +1,10 @@
-"""The backup that an owner downloads from the dashboard."""
+"""The backup that an owner downloads from the dashboard, and those that a command has the node write."""
 
 from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from appliance.node.recovery.backup_file import BackupReader
 from tests.process.support.logins import log_in, new_link, page_of
@@ -12,8 +13,10 @@ from tests.process.support.secured import SecuredCluster, raftberry
 
 
 def records_of(path: Path) -> list[tuple[str, bytes, bytes]]:
+    """Return the records but for those that change with each backup, because the cluster records its time."""
     with path.open("rb") as source:
-        return [(table, bytes(key), bytes(value)) for table, key, value in BackupReader(source).records()]
+        records = [(table, bytes(key), bytes(value)) for table, key, value in BackupReader(source).records()]
+    return [record for record in records if record[0] not in ("settings", "outcomes", "meta")]
 
 
 def test_a_download_holds_what_the_command_writes_and_is_restored(tmp_path: Path) -> None:
@@ -32,7 +35,25 @@ def test_a_download_holds_what_the_command_writes_and_is_restored(tmp_path: Path
                 "a backup", lambda: (got := page.get("/api/v1/backup")).is_success and got.content
             )
             downloaded.write_bytes(whole)
+            known = page.post("/api/v1/call/BackupService/GetBackups", json={}).json()
+            assert (known["last_unix_nano"] != "0", known["is_overdue"]) == (True, False)
         assert node.command("backup", str(written)).returncode == 0
     assert records_of(downloaded) == records_of(written)
     restored = raftberry("restore", str(downloaded), "--data", str(tmp_path / "new"), "--name", "new")
     assert "readings: 2" in restored.stdout, restored.stderr
+
+
+def test_one_command_makes_the_folder_and_begins_backups_and_one_ends_them(tmp_path: Path) -> None:
+    with SecuredCluster(tmp_path, size=1) as cluster, TemporaryDirectory(dir="/dev/shm") as disk:
+        [node] = cluster.nodes
+        node.start()
+        node.wait_serving()
+        refused = node.command("auto-backup", "on", str(tmp_path / "usb" / "raftberry"), "--timeout", "60s")
+        assert "is the other disk mounted?" in refused.stderr
+        assert (refused.returncode, (tmp_path / "usb").exists()) == (5, False)
+        folder = Path(disk, "house", "raftberry")
+        done = node.command("auto-backup", "on", str(folder), "--timeout", "60s")
+        assert done.returncode == 0, done.stderr
+        wait_for("a backup", lambda: list(folder.glob("*.backup")))
+        assert node.command("auto-backup", "off", "--timeout", "60s").returncode == 0
+        assert '"folder": ""' in node.command("auto-backup", "-o", "json").stdout

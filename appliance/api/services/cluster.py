@@ -26,6 +26,7 @@ from appliance.api.calls import (
 from appliance.api.visible_status import hide_unreadable
 from appliance.errors import ConditionFailed, InvalidArgument, NoLeader
 from appliance.model import Configuration, Member
+from appliance.node.recovery.last_backup import recorded_when_sent
 from appliance.node.standby import AnyNode
 from appliance.node.status.status import NodeStatus
 from appliance.state.membership import (
@@ -256,8 +257,7 @@ class MaintenanceService(Service):
     ) -> AsyncIterator[maintenance_pb2.BackupResponse]:
         backup = await self._node.backup(request.consistency, deadline_ns=deadline_ns(context))
         try:
-            async for pieces in backup:
-                for data in pieces:
-                    yield maintenance_pb2.BackupResponse(data=data)
+            async for data in recorded_when_sent(self._node, backup):
+                yield maintenance_pb2.BackupResponse(data=data)
         finally:
             await backup.aclose()

@@ -81,7 +81,8 @@ def backup_command(
     """Write a backup of the whole cluster to FILE. The cluster keeps taking writes meanwhile.
 
     The backup is the state at one log index, with every write that was acknowledged before the command began. FILE
-    appears only when it is complete, checked and on disk.
+    appears only when it is complete, checked and on disk. It holds secrets, so it gets mode 600. With sudo, it belongs
+    to the user who typed the command. `raftberry auto-backup` has a node write backups by itself.
 
     \b
     Example: raftberry backup /media/usb/raftberry-$(date +%F).backup
@@ -89,7 +90,7 @@ def backup_command(
     consistency = reading_pb2.CONSISTENCY_LOCAL if local else reading_pb2.CONSISTENCY_LINEARIZABLE
     request = maintenance_pb2.BackupRequest(consistency=consistency)
     source = _of_directory(data) if data else _of_node(endpoints, timeout, request)
-    with closing(source), whole_file(file) as kept:
+    with closing(source), whole_file(file, is_secret=True) as kept:
         received = _Received(source, kept)
         reader = BackupReader(received)
         tables = Counter(table for table, _, _ in reader.records())

@@ -20,6 +20,8 @@ from raftberry.internal.v1 import command_pb2, peer_pb2
 PERIOD_NS: Final = 100_000_000
 """The time between two checks whether all members know a higher level. A new cluster begins with the first one."""
 
+_BACKUP_CHANGES: Final = ("set_backup_schedule", "set_last_backup", "set_backup_reminder")
+
 
 def check_level(subject: str, needed: int, level: int) -> None:
     """Refuse a request that needs a higher level than the cluster has. Raises ConditionFailed."""
@@ -79,6 +81,9 @@ class Levels:
         elif operation.change_settings.WhichOneof("change") in ("add_ignore_rule", "delete_ignore_rule"):
             kind = "ignoring topics"
             needed = features.IGNORE_RULES
+        elif operation.change_settings.WhichOneof("change") in _BACKUP_CHANGES:
+            kind = "a setting about backups"
+            needed = features.BACKUP_SETTINGS
         elif kind == "change_logins":
             kind = "a login"
         elif kind == "change_settings" and operation.change_settings.HasField("set_discovery_prefix"):

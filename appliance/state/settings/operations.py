@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from appliance.state.settings.backups import BackupSchedule, LastBackup
 from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, StoredSource
+from raftberry.internal.v1 import settings_pb2
 from raftberry.internal.v1.command_pb2 import Operation
 from raftberry.internal.v1.settings_pb2 import ChangeSettings, MqttSource, PutMqttUsers
 
@@ -50,6 +52,19 @@ def add_ignore_rule(rule: IgnoreRule) -> Operation:
 
 def delete_ignore_rule(topic_filter: str) -> Operation:
     return Operation(change_settings=ChangeSettings(delete_ignore_rule=topic_filter))
+
+
+def set_backup_schedule(schedule: BackupSchedule | None) -> Operation:
+    message = schedule.message() if schedule else settings_pb2.BackupSchedule()
+    return Operation(change_settings=ChangeSettings(set_backup_schedule=message))
+
+
+def set_last_backup(last: LastBackup) -> Operation:
+    return Operation(change_settings=ChangeSettings(set_last_backup=last.message()))
+
+
+def set_backup_reminder(*, reminds: bool) -> Operation:
+    return Operation(change_settings=ChangeSettings(set_backup_reminder=reminds))
 
 
 def name_serving(serving: ServingNode) -> Operation:

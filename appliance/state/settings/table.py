@@ -4,6 +4,9 @@
     a          the shared address as text
     b          BrokerSwitches
     i FILTER   MqttIgnoreRule
+    k          BackupSchedule
+    l          LastBackup
+    m          the byte 1: the reminder of backups is off
     n          ServingNode
     p          the prefix of discovery topics as text
     s          MqttSource
@@ -30,6 +33,7 @@ from appliance.errors import (
 )
 from appliance.limits import MQTT_FILTERS_MAX, MQTT_IGNORED_BYTES_MAX, MQTT_USERS_BYTES_MAX, MQTT_USERS_MAX
 from appliance.state.record_format import FORMAT, check_format
+from appliance.state.settings.backups import BackupSchedule, LastBackup
 from appliance.state.settings.ignore_rules import IgnoreRule
 from appliance.state.settings.values import (
     BrokerSwitches,
@@ -44,10 +48,17 @@ from raftberry.internal.v1 import settings_pb2
 _ADDRESS: Final = b"a"
 _BROKER: Final = b"b"
 _IGNORED: Final = b"i"
+_BACKUP_SCHEDULE: Final = b"k"
+_LAST_BACKUP: Final = b"l"
+_NO_BACKUP_REMINDER: Final = b"m"
 _SERVING: Final = b"n"
 _DISCOVERY_PREFIX: Final = b"p"
 _SOURCE: Final = b"s"
 _USER: Final = b"u"
+_KINDS: Final = (
+    *(_ADDRESS, _BROKER, _DISCOVERY_PREFIX, _IGNORED, _SERVING, _SOURCE, _USER),
+    *(_BACKUP_SCHEDULE, _LAST_BACKUP, _NO_BACKUP_REMINDER),
+)
 
 
 class SettingsTable:
@@ -61,6 +72,9 @@ class SettingsTable:
         self.discovery_prefix = ""
         self.ignore_rules: dict[str, IgnoreRule] = {}
         self.serving = ServingNode()
+        self.backup_schedule: BackupSchedule | None = None
+        self.last_backup = LastBackup()
+        self.reminds_of_backups = True
         self.version = 0
         """A number that rises with each change of this table. It is not replicated."""
 
@@ -99,6 +113,15 @@ class SettingsTable:
                 self._store(_IGNORED + change.delete_ignore_rule.encode(), b"")
             case "name_serving":
                 self._name_serving(ServingNode.of(change.name_serving))
+            case "set_backup_schedule":
+                schedule = self.backup_schedule = BackupSchedule.of(change.set_backup_schedule)
+                self._store(_BACKUP_SCHEDULE, schedule.message().SerializeToString() if schedule else b"")
+            case "set_last_backup":
+                self.last_backup = LastBackup.of(change.set_last_backup)
+                self._store(_LAST_BACKUP, self.last_backup.message().SerializeToString())
+            case "set_backup_reminder":
+                self.reminds_of_backups = change.set_backup_reminder
+                self._store(_NO_BACKUP_REMINDER, b"" if self.reminds_of_backups else b"\x01")
             case _:
                 raise InvalidArgument("change", "it holds nothing to do; nothing was done")
         if not self.needs_serving_node:
@@ -194,13 +217,7 @@ class SettingsTable:
     def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         """Load the records of a checkpoint. Raises CorruptData, WrittenByNewer."""
         for key, record in records:
-            check_format(
-                "settings",
-                key,
-                record,
-                is_key_known=key[:1]
-                in (_ADDRESS, _BROKER, _DISCOVERY_PREFIX, _IGNORED, _SERVING, _SOURCE, _USER),
-            )
+            check_format("settings", key, record, is_key_known=key[:1] in _KINDS)
             try:
                 self._load(key, record[1:])
             except (DecodeError, UnicodeDecodeError, InvalidArgument) as error:
@@ -222,6 +239,12 @@ class SettingsTable:
         elif key[:1] == _IGNORED:
             rule = IgnoreRule.of(settings_pb2.MqttIgnoreRule.FromString(content))
             self.ignore_rules[rule.filter] = rule
+        elif key == _BACKUP_SCHEDULE:
+            self.backup_schedule = BackupSchedule.of(settings_pb2.BackupSchedule.FromString(content))
+        elif key == _LAST_BACKUP:
+            self.last_backup = LastBackup.of(settings_pb2.LastBackup.FromString(content))
+        elif key == _NO_BACKUP_REMINDER:
+            self.reminds_of_backups = False
         elif key == _SOURCE:
             self.source = StoredSource.of(settings_pb2.MqttSource.FromString(content))
         else:

@@ -20,6 +20,8 @@ from starlette.types import Message, Receive, Scope, Send
 from appliance.errors import RaftberryError
 from appliance.limits import STREAM_STALL_S_MAX
 from appliance.node.reads.scan import RunningScan
+from appliance.node.recovery.last_backup import recorded_when_sent
+from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import SECOND_NS
 from appliance.web.logins.sessions import require_owner
 from raftberry.v1 import reading_pb2
@@ -35,18 +37,21 @@ async def get_backup(request: Request) -> Response:
     require_owner(request, page_key)
     if request.method == "HEAD":
         return Response(status_code=405, headers={"allow": "GET"})
-    backup = await request.app.state.node.backup(
+    node = request.app.state.node
+    backup = await node.backup(
         reading_pb2.CONSISTENCY_LINEARIZABLE, deadline_ns=time.monotonic_ns() + BARRIER_NS
     )
     return _BackupDownload(
-        backup, time.strftime("raftberry-%Y-%m-%d.backup"), lambda: require_owner(request, page_key)
+        node, backup, time.strftime("raftberry-%Y-%m-%d.backup"), lambda: require_owner(request, page_key)
     )
 
 
 class _BackupDownload(StreamingResponse):
-    def __init__(self, backup: RunningScan[bytes], file_name: str, check_owner: Callable[[], object]) -> None:
+    def __init__(
+        self, node: AnyNode, backup: RunningScan[bytes], file_name: str, check_owner: Callable[[], object]
+    ) -> None:
         headers = {"content-disposition": f'attachment; filename="{file_name}"', "cache-control": "no-store"}
-        pieces = (piece async for batch in backup for piece in batch)
+        pieces = recorded_when_sent(node, backup)
         super().__init__(pieces, headers=headers, media_type="application/octet-stream")
         self._backup = backup
         self._check_owner = check_owner

@@ -9,6 +9,7 @@ import pytest
 from appliance import errors, limits
 from appliance.model import MemberId, Verdict
 from appliance.state.settings import operations
+from appliance.state.settings.backups import BackupSchedule, LastBackup
 from appliance.state.settings.table import SettingsTable
 from appliance.state.settings.values import BrokerSwitches, MqttUser, ServingNode, StoredSource
 from raftberry.internal.v1.command_pb2 import Operation
@@ -64,6 +65,26 @@ def test_records_have_their_golden_bytes() -> None:
     loaded.load(GOLDEN)
     assert values_of(loaded) == ("192.0.2.50", SWITCHES, {"wall": USER}, SOURCE, SERVING)
     assert loaded.take_changes() == ([], [])
+
+
+def test_the_records_about_backups_have_their_golden_bytes_and_none_by_default() -> None:
+    schedule, last = BackupSchedule("pi", "/mnt", 1 << 42, 7), LastBackup(5, "pi")
+    golden = [
+        (b"k", b"\x01\x0a\x02pi\x12\x04/mnt\x18\x80\x80\x80\x80\x80\x80\x01\x20\x07"),
+        (b"l", b"\x01\x08\x05\x12\x02pi"),
+        (b"m", b"\x01\x01"),
+    ]
+    changes = (
+        operations.set_backup_schedule(schedule),
+        operations.set_last_backup(last),
+        operations.set_backup_reminder(reminds=False),
+    )
+    assert table_with(*changes).records() == golden
+    loaded = SettingsTable()
+    loaded.load(golden)
+    assert (loaded.backup_schedule, loaded.last_backup, loaded.reminds_of_backups) == (schedule, last, False)
+    undone = operations.set_backup_schedule(None), operations.set_backup_reminder(reminds=True)
+    assert table_with(*changes, *undone).records() == [golden[1]]
 
 
 def test_settings_and_their_deletion_survive_a_restart() -> None:

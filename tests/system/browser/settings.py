@@ -43,6 +43,7 @@ def backup(tour: Tour) -> None:
         with page.expect_download() as download:
             page.get_by_role("button", name="Download a backup").click()
         assert download.value.suggested_filename.endswith(".backup")
+        expect(part(page, "Backup")).to_contain_text("Last backup:", timeout=30_000)
         restored = answer_of(
             "restore", str(download.value.path()), "--data", f"{folder}/data", "--name", "new"
         )

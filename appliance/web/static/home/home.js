@@ -9,6 +9,7 @@ import { useAnswer, useListener } from "../ui/hooks.js";
 import { classes, ErrorLine, LazyPage, toast } from "../ui/parts.js";
 import { html, useLayoutEffect, useRef, useState } from "../ui/preact.js";
 import { AlarmBox } from "./alarm-box.js";
+import { BackupLine } from "./backup-line.js";
 import { DeviceCard, PinnedTile } from "./cards.js";
 import { ClusterLine } from "./cluster-line.js";
 import { Pager, Search, SearchBar, useAddress } from "./list-controls.js";
@@ -93,6 +94,7 @@ export default function HomePage({ parameters }) {
       <span class="newest-reading">${shown && newestReading(shown)}</span>
       <${Search} label="Search sensors" placeholder="Search devices and rooms" first=${q} onSearch=${search} />
     <//>
+    ${!showsConnect && html`<${BackupLine} />`}
     <${ErrorLine} error=${error && live.state === "open" && `The sensors could not be read: ${error.message}`} />
     <p class="muted remark" role="status">${shown ? remarkOn(shown) : showsConnect && !isEmpty && arrived}</p>
     <div ref=${content}>

@@ -4,11 +4,12 @@ import { CallError, call, millisecondsOf } from "../call.js";
 import { shellWord } from "../connect/programs.js";
 import { since } from "../format.js";
 import { live } from "../live.js";
-import { isOwner, pageKey } from "../session.js";
-import { Button, Card, Copyable, download, ErrorLine, OwnerNotice } from "../ui/parts.js";
+import { isOwner } from "../session.js";
+import { Button, Card, Copyable, ErrorLine, OwnerNotice } from "../ui/parts.js";
 import { html, useState } from "../ui/preact.js";
 import { LoginsSection, TokensSection } from "./access.js";
 import { AddressSection } from "./address.js";
+import { BackupCard } from "./backup.js";
 import { BrokerSection, UsersSection } from "./broker.js";
 import { IgnoredSection } from "./ignored.js";
 import { KeepingSection } from "./keeping.js";
@@ -46,15 +47,6 @@ function ButtonCard({ title, button, onPress, children }) {
       <${ErrorLine} error=${error} />
       <div class="actions"><${Button} onPress=${onPress} onError=${setError}>${button}<//></div>
     </div>
-  <//>`;
-}
-
-function BackupCard() {
-  // A download cannot show why it failed. This call fails for the same reasons: no login, or no majority.
-  const save = () => call("PolicyService/ListPolicies").then(() => download(`/api/v1/backup?page_key=${pageKey()}`));
-  return html`<${ButtonCard} title="Backup" button="Download a backup" onPress=${save}>
-    <p>One file with all readings and settings. It holds the secrets of your alarm targets and your broker, so keep it safe.</p>
-    <p class="hint"><code>raftberry restore FILE</code> makes a new cluster from it.</p>
   <//>`;
 }
 

@@ -1,0 +1,96 @@
+"""raftberry.v1.BackupService: automatic backups, and the reminder of old ones.
+
+Invariant: only the local socket serves it, because a caller chooses where the node writes the cluster's secrets. Loop
+thread.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from appliance.api.calls import Context, Service, answer_by_ns, deadline_ns
+from appliance.errors import ConditionFailed
+from appliance.node.recovery.last_backup import is_overdue
+from appliance.node.runtime import Node
+from appliance.state.settings.backups import BackupSchedule
+from appliance.state.settings.operations import set_backup_reminder, set_backup_schedule
+from appliance.times.clock import Clock
+from raftberry.v1 import backups_pb2, reading_pb2
+
+
+class BackupDesk(Protocol):
+    """The part of the process that writes this node's backups."""
+
+    @property
+    def configured(self) -> BackupSchedule | None:
+        """The schedule of the section [backup], if that has a folder."""
+
+    async def trouble(self, folder: str, *, deadline_ns: int) -> str:
+        """Return why this node cannot write backups to a folder, or an empty string."""
+
+    def restart(self) -> None:
+        """Follow the present schedule at once, and try a failed backup again."""
+
+
+class BackupService(Service):
+    descriptor = backups_pb2.DESCRIPTOR.services_by_name["BackupService"]
+
+    def __init__(self, node: Node, desk: BackupDesk, clock: Clock) -> None:
+        self._node = node
+        self._desk = desk
+        self._clock = clock
+
+    async def GetBackups(
+        self, request: backups_pb2.GetBackupsRequest, context: Context
+    ) -> backups_pb2.GetBackupsResponse:
+        await self._node.read_barrier(reading_pb2.CONSISTENCY_LOCAL, deadline_ns=None)
+        settings = self._node.state.settings
+        response = backups_pb2.GetBackupsResponse(
+            last_unix_nano=settings.last_backup.time_unix_nano,
+            last_written_by=settings.last_backup.written_by,
+            reminds=settings.reminds_of_backups,
+            is_overdue=is_overdue(self._node, self._clock.wall_ns()),
+        )
+        if schedule := self._desk.configured or settings.backup_schedule:
+            response.node = schedule.node
+            response.folder = schedule.folder
+            response.every_nano = schedule.every_ns
+            response.keep = schedule.keep
+        return response
+
+    async def StartBackups(
+        self, request: backups_pb2.StartBackupsRequest, context: Context
+    ) -> backups_pb2.StartBackupsResponse:
+        schedule = BackupSchedule(self._node.name, request.folder, request.every_nano, request.keep).checked()
+        self._check_not_configured()
+        if trouble := await self._desk.trouble(schedule.folder, deadline_ns=answer_by_ns(context)):
+            raise ConditionFailed(
+                f"{trouble}\nNothing was changed. Name a new folder on another disk, below /media, /mnt or /srv."
+            )
+        before = self._node.state.settings.backup_schedule
+        await self._node.commit(set_backup_schedule(schedule), deadline_ns=deadline_ns(context))
+        self._desk.restart()
+        replaced = before.node if before and before.node != schedule.node else ""
+        return backups_pb2.StartBackupsResponse(replaced_node=replaced)
+
+    async def StopBackups(
+        self, request: backups_pb2.StopBackupsRequest, context: Context
+    ) -> backups_pb2.StopBackupsResponse:
+        self._check_not_configured()
+        await self._node.commit(set_backup_schedule(None), deadline_ns=deadline_ns(context))
+        self._desk.restart()
+        return backups_pb2.StopBackupsResponse()
+
+    async def SetBackupReminder(
+        self, request: backups_pb2.SetBackupReminderRequest, context: Context
+    ) -> backups_pb2.SetBackupReminderResponse:
+        operation = set_backup_reminder(reminds=request.reminds)
+        await self._node.commit(operation, deadline_ns=deadline_ns(context))
+        return backups_pb2.SetBackupReminderResponse()
+
+    def _check_not_configured(self) -> None:
+        if configured := self._desk.configured:
+            raise ConditionFailed(
+                f"this node's configuration has it write backups to {configured.folder}: nothing was changed; take "
+                "backup.folder out of /etc/raftberry, and restart the node first"
+            )

@@ -1,0 +1,139 @@
+"""auto-backup: commands that begin and end automatic backups, and switch the reminder of old ones."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from itertools import takewhile
+from pathlib import Path
+
+import click
+
+from appliance.cli.common import DurationType, connect, connection_options, given, note, output_option
+from appliance.cli.output import emit_one
+from appliance.client.credentials import UNIX_PREFIX
+from appliance.errors import RaftberryError
+from appliance.rpc.methods import GET_BACKUPS, SET_BACKUP_REMINDER, START_BACKUPS, STOP_BACKUPS
+from appliance.times.text import Instant
+from appliance.util.units import Duration, format_duration
+from raftberry.v1 import backups_pb2
+
+
+@click.group("auto-backup", invoke_without_command=True)
+@connection_options
+@output_option
+def auto_backup(endpoints: tuple[str, ...], timeout: Duration, output: str) -> None:
+    """Show which node writes backups by itself, and when the newest backup of any kind was made.
+
+    \b
+    Example: raftberry auto-backup
+    """
+    if command := click.get_current_context().invoked_subcommand:
+        if named := given("--endpoint", "--timeout", "--output", "--token", "--ca"):
+            raise click.UsageError(f"{named[0]} goes after `{command}`.")
+        return
+    with connect(endpoints, timeout) as connection:
+        state = connection.call(GET_BACKUPS, backups_pb2.GetBackupsRequest())
+    row: dict[str, object] = {
+        "node": state.node,
+        "folder": state.folder,
+        "every": format_duration(state.every_nano) if state.node else None,
+        "keep": state.keep or None,
+        "last": Instant(state.last_unix_nano) if state.last_unix_nano else None,
+        "last_written_by": state.last_written_by,
+        "reminder": state.reminds,
+    }
+    emit_one(row, output)
+    if not state.node:
+        note(
+            "to have backups written, type `sudo raftberry auto-backup on FOLDER` on a node with a second disk"
+        )
+
+
+@auto_backup.command()
+@click.argument("folder", type=click.Path(file_okay=False, readable=False, resolve_path=True, path_type=Path))
+@click.option(
+    "--every",
+    "every_nano",
+    type=DurationType(),
+    default="1d",
+    show_default=True,
+    help="How often to write a backup. At least 10m.",
+)
+@click.option(
+    "--keep",
+    type=click.IntRange(1, 100_000),
+    default=7,
+    show_default=True,
+    help="How many backups to keep. Older ones are deleted.",
+)
+@connection_options
+def on(folder: Path, every_nano: Duration, keep: int, endpoints: tuple[str, ...], timeout: Duration) -> None:
+    """Make FOLDER, and have this machine's node write backups there from now on.
+
+    FOLDER must be on another disk than the readings, below /media, /mnt or /srv. One node of a cluster writes these
+    backups: the one on which this command was typed last.
+
+    \b
+    Example: sudo raftberry auto-backup on /media/usb/raftberry
+    """
+    request = backups_pb2.StartBackupsRequest(folder=str(folder), every_nano=every_nano, keep=keep)
+    with connect(endpoints[:1], timeout) as connection:
+        # Only a local socket answers this, so no folder is made for the node of another machine.
+        connection.call(GET_BACKUPS, backups_pb2.GetBackupsRequest())
+        with _made_like(folder, Path(endpoints[0].removeprefix(UNIX_PREFIX)).stat()):
+            response = connection.call(START_BACKUPS, request)
+    note(f"this node writes a backup to {folder} every {format_duration(every_nano)}, and keeps {keep}")
+    if response.replaced_node:
+        note(f"{response.replaced_node} writes them no more; its files stay")
+    note("`sudo raftberry auto-backup` shows the last one")
+
+
+@auto_backup.command()
+@connection_options
+def off(endpoints: tuple[str, ...], timeout: Duration) -> None:
+    """End the backups that `auto-backup on` began on any node. Their files stay.
+
+    \b
+    Example: sudo raftberry auto-backup off
+    """
+    with connect(endpoints, timeout) as connection:
+        connection.call(STOP_BACKUPS, backups_pb2.StopBackupsRequest())
+    note("automatic backups are off; their files stay")
+
+
+@auto_backup.command()
+@click.argument("switch", type=click.Choice(["on", "off"]))
+@connection_options
+def reminder(switch: str, endpoints: tuple[str, ...], timeout: Duration) -> None:
+    """Choose whether the dashboard's Home says that there is no backup of the last 30 days.
+
+    \b
+    Example: sudo raftberry auto-backup reminder off
+    """
+    with connect(endpoints, timeout) as connection:
+        connection.call(SET_BACKUP_REMINDER, backups_pb2.SetBackupReminderRequest(reminds=switch == "on"))
+    note(f"the reminder is {switch}")
+
+
+@contextmanager
+def _made_like(folder: Path, socket: os.stat_result) -> Iterator[None]:
+    """Make a missing folder for the owner of the node's socket. If the node refuses it, remove what was made."""
+    missing = list(takewhile(lambda path: not path.exists(), (folder, *folder.parents)))
+    try:
+        for path in reversed(missing):
+            path.mkdir()
+            # FAT and some shares have neither modes nor owners. The node checks whether it may write.
+            with suppress(OSError):
+                path.chmod(0o755)
+        if missing:
+            with suppress(OSError):
+                os.chown(folder, socket.st_uid, socket.st_gid, follow_symlinks=False)
+        yield
+    except (OSError, RaftberryError) as error:
+        if not (isinstance(error, RaftberryError) and error.leaves_doubt):
+            for path in missing:
+                with suppress(OSError):
+                    path.rmdir()
+        raise

@@ -1,0 +1,120 @@
+"""Runs this node's automatic backups by the schedule that holds now: that of its configuration, else the cluster's.
+
+Invariant: at most one schedule runs. Each has its own thread, so a share that hangs does not hold up the next folder.
+Loop thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from appliance.config.sections import BackupOptions
+from appliance.daemon.backup_folder import AHEAD_NS_MAX, BackupFolder
+from appliance.daemon.backups import Backups
+from appliance.node.recovery.last_backup import record_backup
+from appliance.node.runtime import Node
+from appliance.node.status.status import Problem
+from appliance.state.settings.backups import BackupSchedule
+from appliance.times.clock import Clock
+from appliance.times.nanoseconds import SECOND_NS
+
+FOLLOW_EVERY_S: Final = 5.0
+"""The time until this node notices a change that was made on another."""
+
+
+class BackupKeeper:
+    """The automatic backups of a node whose data directory is `data`."""
+
+    def __init__(self, options: BackupOptions, data: Path, node: Node, clock: Clock) -> None:
+        self.configured = (
+            BackupSchedule(node.name, options.folder, options.every_ns, options.keep)
+            if options.folder
+            else None
+        )
+        self._data = data
+        self._node = node
+        self._clock = clock
+        self._backups: Backups | None = None
+        self._restart = asyncio.Event()
+        self._recorded_ns = 0
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Take backups while the body runs."""
+        task = asyncio.create_task(self._follow(), name="backup schedule")
+        try:
+            yield
+        finally:
+            task.cancel()
+            await asyncio.wait([task])
+
+    def restart(self) -> None:
+        """Follow the present schedule at once, and try a failed backup again."""
+        self._restart.set()
+
+    async def trouble(self, folder: str, *, deadline_ns: int) -> str:
+        """Return why this node cannot write backups to a folder, or an empty string."""
+        try:
+            async with asyncio.timeout((deadline_ns - time.monotonic_ns()) / SECOND_NS):
+                return await asyncio.to_thread(self._folder(folder).trouble)
+        except TimeoutError:
+            return f"{folder} does not answer"
+
+    def problems(self) -> list[Problem]:
+        """Return the problem of this node's backups, and that of a schedule which no node follows."""
+        found = [Problem("backup", self._backups.describe())] if self._backups else []
+        schedule = self._node.state.settings.backup_schedule
+        if schedule and all(member.name != schedule.node for member in self._node.configuration.members):
+            text = (
+                f"no fresh backup: {schedule.node} wrote them and is no member; type `sudo raftberry auto-backup on "
+                "FOLDER` on a node, or `sudo raftberry auto-backup off`"
+            )
+            found.append(Problem("backup", text))
+        return found
+
+    def _schedule(self) -> BackupSchedule | None:
+        schedule = self.configured or self._node.state.settings.backup_schedule
+        return schedule if schedule and schedule.node == self._node.name else None
+
+    def _folder(self, folder: str) -> BackupFolder:
+        return BackupFolder(Path(folder), self._data, self._node.name)
+
+    async def _follow(self) -> None:
+        while True:
+            self._restart.clear()
+            schedule = self._schedule()
+            if schedule is None:
+                await self._await_change(None)
+                continue
+            folder = self._folder(schedule.folder)
+            self._backups = Backups(schedule, folder, self._node, self._clock, self._record)
+            task = asyncio.create_task(self._backups.run(), name="backups")
+            try:
+                await self._await_change(schedule)
+            finally:
+                task.cancel()
+                await asyncio.wait([task])
+                self._backups.close()
+                self._backups = None
+
+    async def _await_change(self, schedule: BackupSchedule | None) -> None:
+        while self._schedule() == schedule and not self._restart.is_set():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(FOLLOW_EVERY_S):
+                    await self._restart.wait()
+
+    async def _record(self, newest_ns: int) -> None:
+        """Record the newest backup of the folder, unless the cluster knows a later one that is not of the future.
+
+        Each is recorded once. Otherwise two nodes whose clocks differ would overwrite each other for ever.
+        """
+        known_ns = self._node.state.settings.last_backup.time_unix_nano
+        if newest_ns == self._recorded_ns or newest_ns <= known_ns <= self._clock.wall_ns() + AHEAD_NS_MAX:
+            return
+        if await record_backup(self._node, self._node.name, newest_ns):
+            self._recorded_ns = newest_ns

@@ -1,0 +1,148 @@
+"""Backups that a command begins and ends, the record of the newest one, and its reminder."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import grpc
+import pytest
+
+from appliance import features, limits
+from appliance.api.services.backups import BackupService
+from appliance.config.sections import BackupOptions
+from appliance.daemon import backup_keeper
+from appliance.daemon.backup_keeper import BackupKeeper
+from appliance.errors import ConditionFailed
+from appliance.node.recovery.last_backup import REMIND_AFTER_NS, is_overdue, record_backup
+from appliance.rpc.methods import BACKUP, GET_BACKUPS, SET_BACKUP_REMINDER, START_BACKUPS, STOP_BACKUPS
+from appliance.state.settings import operations
+from appliance.state.settings.backups import BackupSchedule, LastBackup
+from raftberry.v1 import reading_pb2
+from tests.api.harness import Api, serving
+from tests.memory_node import MemoryNode, memory_cluster, memory_node, until
+from tests.node.alarms.test_reminders import cluster, submit
+
+DAY_NS = 86_400 * 10**9
+
+
+@pytest.fixture
+def disk() -> Iterator[Path]:
+    with TemporaryDirectory(dir="/dev/shm") as made:
+        yield Path(made)
+
+
+@asynccontextmanager
+async def keeping(node: MemoryNode, data: Path, folder: str = "") -> AsyncIterator[Api]:
+    keeper = BackupKeeper(BackupOptions(folder=folder), data, node, node.clock)
+    node.other_problems.append(keeper.problems)
+    async with keeper.running(), serving(node, extras=[BackupService(node, keeper, node.clock)]) as api:
+        yield api
+
+
+def has_backup_problem(node: MemoryNode) -> bool:
+    return any(problem.code == "backup" for problem in node.status().problems or ())
+
+
+async def test_backups_begin_at_once_move_to_another_node_and_end_from_any(
+    tmp_path: Path, disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(backup_keeper, "FOLLOW_EVERY_S", 0.01)
+    async with (
+        memory_cluster(3) as (first, second, third),
+        keeping(first, tmp_path) as one,
+        keeping(second, tmp_path) as two,
+    ):
+        await one.call(START_BACKUPS, folder=str(disk), every_nano=DAY_NS, keep=2)
+        await until(lambda: third.state.settings.last_backup.written_by == "node-1")
+        (file,) = disk.iterdir()
+        assert stat.S_IMODE(file.stat().st_mode) == 0o600
+        second.pass_time(2 * 10**9)
+        moved = await two.call(START_BACKUPS, folder=str(disk), every_nano=DAY_NS, keep=3)
+        assert moved.replaced_node == "node-1"
+        await until(lambda: first.state.settings.last_backup.written_by == "node-2")
+        shown = await one.call(GET_BACKUPS)
+        assert (shown.node, shown.folder, shown.keep, shown.is_overdue) == ("node-2", str(disk), 3, False)
+        await first.commit(operations.set_backup_schedule(BackupSchedule("node-2", "/missing", DAY_NS, 1)))
+        await until(lambda: has_backup_problem(second))
+        assert not has_backup_problem(first)
+        await one.call(STOP_BACKUPS)
+        await until(lambda: not has_backup_problem(second))
+        assert len(list(disk.iterdir())) == 2
+
+
+async def test_a_wrong_schedule_is_refused_and_changes_nothing(tmp_path: Path, disk: Path) -> None:
+    good = {"folder": str(disk), "every_nano": limits.BACKUP_EVERY_NS_MIN, "keep": 1}
+    longest = "/a" * (limits.BACKUP_FOLDER_BYTES_MAX // 2)
+    async with memory_node() as node, keeping(node, tmp_path) as api:
+        for wrong in (
+            {"folder": "usb"},
+            {"folder": "/a\0"},
+            {"folder": f"{longest}a"},
+            {"every_nano": limits.BACKUP_EVERY_NS_MIN - 1},
+            {"keep": 0},
+        ):
+            assert (
+                await api.refusal(START_BACKUPS, **good | wrong)
+            ).code() is grpc.StatusCode.INVALID_ARGUMENT
+        for folder, why in ((str(tmp_path), "is the other disk mounted"), (longest, "no such file")):
+            assert why in (await api.refusal(START_BACKUPS, **good | {"folder": folder})).details()
+        assert node.state.settings.backup_schedule is None
+        await api.call(START_BACKUPS, **good)
+
+
+@pytest.mark.parametrize("known_ahead_ns", [-DAY_NS, DAY_NS])
+async def test_a_configured_folder_is_written_to_and_its_backup_replaces_an_older_or_future_record(
+    tmp_path: Path, disk: Path, known_ahead_ns: int
+) -> None:
+    async with memory_node() as node:
+        await record_backup(node, "", node.wall_ns() + known_ahead_ns)
+        async with keeping(node, tmp_path, str(disk)) as api:
+            await until(lambda: node.state.settings.last_backup.written_by)
+            assert (await api.call(GET_BACKUPS)).folder == str(disk)
+            assert "backup.folder" in (await api.refusal(STOP_BACKUPS)).details()
+            refusal = await api.refusal(START_BACKUPS, folder=str(disk), every_nano=DAY_NS, keep=1)
+            assert "backup.folder" in refusal.details()
+
+
+async def test_a_schedule_whose_node_is_no_member_is_a_problem(tmp_path: Path) -> None:
+    async with memory_node() as node, keeping(node, tmp_path):
+        await node.commit(operations.set_backup_schedule(BackupSchedule("gone", "/media/usb", DAY_NS, 1)))
+        assert node.status().alarms[-1].startswith("no fresh backup: gone wrote them and is no member")
+
+
+async def test_the_reminder_rests_for_30_days_after_a_fetched_backup_and_can_be_switched_off(
+    tmp_path: Path,
+) -> None:
+    async with memory_node() as node, keeping(node, tmp_path) as api:
+        assert (await api.call(GET_BACKUPS)).is_overdue
+        await api.call(SET_BACKUP_REMINDER, reminds=False)
+        assert not (await api.call(GET_BACKUPS)).is_overdue
+        await api.call(SET_BACKUP_REMINDER, reminds=True)
+        await api.call(BACKUP)
+        made_ns = (await api.call(GET_BACKUPS)).last_unix_nano
+        ages_ns = (0, REMIND_AFTER_NS, REMIND_AFTER_NS + 1, -REMIND_AFTER_NS - 1)
+        assert [is_overdue(node, made_ns + age_ns) for age_ns in ages_ns] == [False, False, True, True]
+
+
+async def test_a_backup_without_a_majority_is_given_and_not_recorded() -> None:
+    async with memory_node() as node, serving(node) as api:
+        with node.without_majority():
+            assert await api.call(BACKUP, consistency=reading_pb2.CONSISTENCY_LOCAL)
+        assert node.state.settings.last_backup == LastBackup()
+
+
+def test_a_cluster_with_an_earlier_node_refuses_the_settings() -> None:
+    with cluster(levels={1: features.LEVEL, 2: features.LEVEL, 3: features.BACKUP_SETTINGS - 1}) as made:
+        made.elect(60_000)
+        made.run_for(1_000)
+        for operation in (
+            operations.set_backup_schedule(None),
+            operations.set_last_backup(LastBackup(1)),
+            operations.set_backup_reminder(reminds=False),
+        ):
+            with pytest.raises(ConditionFailed, match="needs feature level 12"):
+                submit(made, operation)
