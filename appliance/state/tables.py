@@ -43,7 +43,7 @@ class Tables:
         self.configuration = Configuration()
         self.configuration_changed = False
         self.retention = Retention(self.series)
-        self.alarms = AlarmTable(self.series, self.retention.policies.zones)
+        self.alarms = AlarmTable(self.series, self.retention.policies.zones, self.descriptions.feeds)
         self.feature_level = features.FIRST
 
     @property

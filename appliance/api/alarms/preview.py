@@ -19,7 +19,6 @@ from appliance.node.alarms.blind_spots import BlindSpots, is_placeholder
 from appliance.node.alarms.wording import Wordings
 from appliance.node.reads.scan import capture
 from appliance.node.standby import AnyNode
-from appliance.state.alarms.availability import is_announcement
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.alarms.texts import Wording
 from appliance.tsdb.encoding.series_keys import Names
@@ -282,6 +281,7 @@ async def preview_of(node: AnyNode, rule: Rule) -> RulePreview:
 
 def _are_announcements(node: AnyNode, rule: Rule, numbers: list[Names]) -> bool:
     found = (node.state.find_series(*names) for names in numbers)
+    is_announcement = node.state.alarms.availability.is_announcement
     return bool(numbers) and all(series and is_announcement(series, rule.for_ns) for series in found)
 
 

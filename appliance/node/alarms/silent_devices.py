@@ -17,7 +17,7 @@ from typing import Final
 
 from appliance.devices.descriptions import SLICE_SERIES, Descriptions
 from appliance.node.alarms.wording import WordedState
-from appliance.state.alarms.availability import asks_for_availability, is_announcement, is_offline_at_zero
+from appliance.state.alarms.availability import asks_for_availability
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from appliance.tsdb.series.row import Series
@@ -83,11 +83,13 @@ class SilentDevices:
     ) -> list[AlarmInstance]:
         """Return those ringing instances whose device has sent under another sensor since, and is not silent again.
 
-        An announcement that says `online` is among them: it rings falsely, since before features.SILENT_DEVICES.
+        An announcement that says `online` is among them: its device is back, or it rang before features.SILENT_DEVICES.
         """
         found: list[AlarmInstance] = []
         for group, own in self._by_device(state, ringing):
-            heard = (one for one in group if not (one.is_bad or one.silent_before_ns))
+            heard = (
+                one for one in group if not (one.is_bad or one.silent_before_ns or _may_be_will(state, one))
+            )
             heard_ns = max((one.since_ns for one in heard if not _announcement_of(state, one)), default=0)
             found += [
                 one
@@ -138,7 +140,7 @@ def _announcement_of(state: WordedState, instance: AlarmInstance) -> Series | No
     """Return the series of a sensor that only announces its availability, unless the rule asks for just that."""
     rule = instance.rule
     series = state.alarms.naming_series_of(instance)
-    if series is None or not is_announcement(series, rule.for_ns):
+    if series is None or not state.alarms.availability.is_announcement(series, rule.for_ns):
         return None
     return None if rule.names_one_sensor or asks_for_availability(rule) else series
 
@@ -148,13 +150,23 @@ def _is_announced_online(state: WordedState, instance: AlarmInstance) -> bool:
     return series is not None and series.last_value == 1
 
 
+def _may_be_will(state: WordedState, instance: AlarmInstance) -> bool:
+    """Return whether a sensor with nothing but availability has said 0 last. `apply` hears that of a `status`."""
+    series = state.alarms.naming_series_of(instance)
+    return (
+        series is not None
+        and state.alarms.availability.may_be_availability(series)
+        and series.last_value == 0
+    )
+
+
 def _is_newly_offline(state: WordedState, instance: AlarmInstance, wall_ns: int) -> bool:
     """Return whether a sensor with nothing but availability has just said `offline`, which `apply` does not hear.
 
     So a script that keeps reporting a lost connection is not silent.
     """
     series = state.alarms.naming_series_of(instance)
-    if series is None or not is_offline_at_zero(series) or series.last_value != 0:
+    if series is None or not state.alarms.availability.is_offline_at_zero(series) or series.last_value != 0:
         return False
     return abs(wall_ns - series.last_time) < instance.rule.for_ns
 

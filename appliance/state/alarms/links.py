@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.state.alarms.availability import has_availability_name, is_of_will, is_offline_at_zero
+from appliance.state.alarms.availability import Availability, has_availability_name, is_hearsay, is_of_will
 from appliance.state.alarms.instance_table import InstanceTable
 from appliance.state.alarms.instances import AlarmInstance, AlarmState, Now
 from appliance.state.alarms.rule_table import RuleTable
@@ -41,7 +41,10 @@ class AlarmLinks:
     The columns are valid for rows that were looked up.
     """
 
-    def __init__(self, series: SeriesTable, rules: RuleTable, instances: InstanceTable) -> None:
+    def __init__(
+        self, series: SeriesTable, rules: RuleTable, instances: InstanceTable, availability: Availability
+    ) -> None:
+        self._availability = availability
         self._series = series
         self._rules = rules
         self._instances = instances
@@ -59,7 +62,7 @@ class AlarmLinks:
         """A flag for each row that a silence watches: its 0 says that its device is offline."""
 
         self.ignores_offline = False
-        """Whether `offline` and wills are no signs of life."""
+        """Whether `offline`, wills and the word of a gateway are no signs of life."""
 
         self.will_topics: Collection[str] = ()
         """The topics of the wills that leave the broker's state in the current operation."""
@@ -204,9 +207,11 @@ class AlarmLinks:
                     begun.append(instance)
             if instance is not None:
                 instance.named_by = _naming_metric(names[0], instance.named_by or names[1], names[1])
-                (silences if rule.is_silence else judges).append(instance)
+                if not (self.ignores_offline and is_hearsay(rule, *names)):
+                    (silences if rule.is_silence else judges).append(instance)
         self.silences[row] = self._number_of(tuple(silences))
-        self._is_offline_at_zero[row] = bool(silences) and is_offline_at_zero(Series(self._series.stats, row))
+        series = Series(self._series.stats, row)
+        self._is_offline_at_zero[row] = bool(silences) and self._availability.is_offline_at_zero(series)
         self.judges[row] = self._number_of(tuple(judges)) or (_LEFT_OUT if is_left_out else _NONE)
         self.partners[row] = NO_ROW
         if judges and any(instance.rule.is_on_text for instance in judges):

@@ -19,6 +19,7 @@ from appliance.errors import (
     Overloaded,
 )
 from appliance.names.globs import matcher
+from appliance.state.alarms.availability import Availability
 from appliance.state.alarms.batches import AlarmBatches
 from appliance.state.alarms.events import AlarmEvents
 from appliance.state.alarms.instance_table import InstanceTable
@@ -50,6 +51,7 @@ from appliance.state.alarms.series import (
     present_value,
     sensors_heard,
 )
+from appliance.state.descriptions.feeds import FeedTable
 from appliance.state.retention.zones import ZoneTable
 from appliance.times.nanoseconds import TIME_MAX
 from appliance.tsdb.encoding.series_keys import Names
@@ -75,13 +77,14 @@ ALARM_KINDS: Final = (
 class AlarmTable:
     """The alarms of the cluster. Other modules only read its public attributes."""
 
-    def __init__(self, series: SeriesTable, zones: ZoneTable) -> None:
+    def __init__(self, series: SeriesTable, zones: ZoneTable, feeds: FeedTable) -> None:
         self._series = series
         self._present = series.present
         self.events = AlarmEvents()
         self._rules = RuleTable(self.events, zones)
         self._instances = InstanceTable(series)
-        self._links = AlarmLinks(series, self._rules, self._instances)
+        self.availability = Availability(feeds)
+        self._links = AlarmLinks(series, self._rules, self._instances, self.availability)
         self._ringing = AlarmRinging(series, self._rules, self._instances, self.events)
         self._readings = AlarmReadings(series, self._links, self._instances, self._ringing)
         self.rules = self._rules.states
@@ -112,7 +115,9 @@ class AlarmTable:
         self._ringing.is_prompt = level >= features.BATCHES
         self._ringing.marks_events = level >= features.REMINDERS
         self._ringing.tells_withdrawals = self._keeps_mutes = level >= features.EDITED_ALARMS
-        self._links.ignores_offline = level >= features.SILENT_DEVICES
+        if self._links.ignores_offline != (level >= features.SILENT_DEVICES):
+            self._links.ignores_offline = level >= features.SILENT_DEVICES
+            self._forget_links()
         if self._instances.has_reserve != (level >= features.ALARM_RESERVE):
             self._instances.has_reserve = level >= features.ALARM_RESERVE
             self._forget_links()

@@ -23,7 +23,7 @@ class FeedTable:
         """The filter of each series that has a feed. The series need not exist. Other modules only read it."""
 
         self.first_ref = 0
-        """Series with a lower ref are older than this table, so anything may have fed them."""
+        """Series with a lower ref are older than this table and the marks of MQTT, so anything may have fed them."""
 
     @property
     def size_bytes(self) -> int:

@@ -21,7 +21,6 @@ from appliance.api.alarms.messages import alarm_message
 from appliance.names.globs import matcher
 from appliance.node.alarms.wording import Wordings
 from appliance.node.standby import AnyNode
-from appliance.state.alarms.availability import is_announcement
 from appliance.state.alarms.instances import AlarmInstance
 from appliance.state.alarms.rules import Rule, rule_message
 from appliance.state.alarms.series import Value
@@ -139,7 +138,8 @@ class AlarmIndex:
             rule.for_ns for rule in silences if matcher(rule.metric)(metric) and rule.means_metric(metric)
         ]
         if spans and (series := self._node.state.find_series(*name)):
-            spans = [span_ns for span_ns in spans if not is_announcement(series, span_ns)]
+            availability = self._node.state.alarms.availability
+            spans = [span_ns for span_ns in spans if not availability.is_announcement(series, span_ns)]
         return {
             "alarm": next((state for state in ("ringing", "muted") if state in states), None),
             "silent_ms": min(spans) // MILLISECOND_NS if spans else None,

@@ -10,7 +10,6 @@ from appliance import features
 from appliance.devices.description import Layer
 from appliance.node.alarms import keeper
 from appliance.node.alarms.silent_devices import SilentDevices
-from appliance.state.alarms.availability import is_announcement
 from appliance.state.alarms.operations import set_alarm, set_alarm_target
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.operations import raise_feature_level
@@ -138,15 +137,85 @@ def test_a_will_at_the_own_broker_is_known_by_its_topic(topic: str, count: int, 
     assert len(home.wait(SECOND)) == is_heard
 
 
-async def test_a_gateway_that_calls_a_dead_device_online_does_not_end_its_silence() -> None:
-    measured, *announced = DEVICES["Zigbee2MQTT"]
-    async with memory_node() as node:
+Story = dict[int, str]
+"""Readings by their minute, as `sensor metric value`, with commas between them. The level may rise after minute 0."""
+
+
+def every(minutes: range, readings: str) -> Story:
+    return dict.fromkeys(minutes, readings)
+
+
+def of_device(measured: str, announced: str, *, has_gateway: bool) -> dict[str, tuple[Story, list[str]]]:
+    """Return the life of a healthy device and of one that dies, each with the sensors that ring in the end."""
+    start = {0: f"{announced} 1, {measured} 20"}
+    afterwards = {15: f"{announced} 0"} | every(range(20, 45, 5), f"{announced} {has_gateway:d}")
+    return {
+        f"{announced}, healthy": (start | every(range(5, 45, 5), f"{measured} 20"), []),
+        f"{announced}, dead": (start | afterwards, measured.split()[:1]),
+    }
+
+
+STORIES = {
+    **of_device("zigbee2mqtt/F temperature", "zigbee2mqtt/F/availability state", has_gateway=True),
+    **of_device("zigbee2mqtt/F temperature", "zigbee2mqtt/F availability", has_gateway=True),
+    **of_device("home/z2m/F temperature", "home/z2m/F availability", has_gateway=True),
+    **of_device("zwave/Smoke/128/0/level value", "zwave/Smoke/status value", has_gateway=True),
+    **of_device("tele/plug/SENSOR ENERGY.Power", "tele/plug LWT", has_gateway=False),
+    **of_device("shed/sensor/air state", "shed status", has_gateway=False),
+    **of_device("shellies/shellyht-AB temperature", "shellies/shellyht-AB online", has_gateway=False),
+    **of_device("board volts", "board connected", has_gateway=False),
+    "only online": ({0: "proxy status 1"}, []),
+    "only online at a gateway": (every(range(0, 25, 5), "zigbee2mqtt/F availability 1"), []),
+    "a reconnect at once": ({0: "proxy status 1", 1: "proxy status 0, proxy status 1"}, []),
+    "a reconnect later": ({0: "proxy status 1", 25: "proxy status 0, proxy status 1"}, []),
+    "flashed five times": (every(range(5), "proxy status 0, proxy status 1"), []),
+    "offline for good": ({0: "proxy status 1", 15: "proxy status 0"}, ["proxy"]),
+    "a job that goes on": (every(range(0, 45, 9), "backup status 1"), []),
+    "a job that stops": (every(range(0, 27, 9), "backup status 1"), ["backup"]),
+    "an exit code that stops": ({0: "backup status 0"}, ["backup"]),
+    "a fast heartbeat that stops": (every(range(5), ", ".join(["board online 1"] * 4)), ["board"]),
+}
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+@pytest.mark.parametrize("name", STORIES)
+async def test_dead_devices_and_stopped_heartbeats_ring_once_and_healthy_ones_never(
+    name: str, *, is_upgraded: bool
+) -> None:
+    story, ringing = STORIES[name]
+    async with memory_node(level=features.SILENT_DEVICES - is_upgraded) as node:
         await node.commit(set_alarm(DEAD))
-        await send(node, measured)
-        for _ in range(4):
-            await send(node, *announced)
-            await node.wait(6 * MINUTE)
-        assert events(node) == [("zigbee2mqtt/Freezer", True)]
+        for minute in range(45):
+            for reading in story[minute].split(", ") if minute in story else ():
+                names, _, value = reading.rpartition(" ")
+                await send(node, names, value=float(value), is_from_mqtt=bool(minute) or not is_upgraded)
+            if is_upgraded and not minute:
+                node.core.levels._own = features.SILENT_DEVICES
+                await node.commit(raise_feature_level(features.SILENT_DEVICES))
+            await node.wait(MINUTE)
+        assert events(node) == [(sensor, True) for sensor in ringing]
+
+
+@pytest.mark.parametrize("count", [1, 20])
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize(("metric", "value"), [("availability", 1.0), ("online", 0.0)])
+def test_an_older_series_of_availability_is_a_sign_of_life_until_the_level_rises(
+    metric: str, value: float, count: int, *, is_restarted: bool
+) -> None:
+    home = DatedHome(DEAD, level=features.SILENT_DEVICES - 1)
+
+    def announce() -> list[bool]:
+        readings = [Reading("zigbee2mqtt/F", metric, home.unix_ns + n, value) for n in range(count)]
+        home.done(home.apply(write_batch(home.state, readings)))
+        return [event.ringing for event in home.wait(SECOND) + home.wait(10 * MINUTE)]
+
+    assert announce() == [True]
+    assert announce() == [False, True]
+    home.done(home.apply(raise_feature_level(features.SILENT_DEVICES)))
+    if is_restarted:
+        home.checkpoint()
+        home.restart()
+    assert announce() == []
 
 
 @pytest.mark.parametrize("names", ["proxy status", "tele/plug LWT", "zigbee2mqtt/bridge/state state"])
@@ -203,29 +272,44 @@ async def test_one_reading_that_is_more_than_an_announcement_is_watched(
         assert events(node) == [("board", True)]
 
 
-@pytest.mark.parametrize(("beyond_ns", "is_heartbeat"), [(-1, True), (0, True), (1, False)])
-def test_a_heartbeat_has_a_mean_gap_of_at_most_four_silences(beyond_ns: int, *, is_heartbeat: bool) -> None:
+@pytest.mark.parametrize(
+    ("count", "length_ns", "is_heartbeat"),
+    [
+        (3, 10 * MINUTE - 1, False),
+        (3, 10 * MINUTE, True),
+        (3, 20 * MINUTE, True),
+        (3, 20 * MINUTE + 1, False),
+        (19, MINUTE, False),
+        (20, MINUTE, True),
+        (20, 380 * MINUTE, True),
+        (20, 380 * MINUTE + 1, False),
+    ],
+)
+def test_a_heartbeat_is_known_by_its_count_and_its_mean_gap(
+    count: int, length_ns: int, *, is_heartbeat: bool
+) -> None:
     home = DatedHome(DEAD)
-    times = home.unix_ns - 40 * MINUTE - beyond_ns, home.unix_ns
+    times = [home.unix_ns - length_ns + n for n in range(count - 1)] + [home.unix_ns]
     operation = write_batch(home.state, [Reading("board", "online", time, 1.0) for time in times])
     operation.write_batch.is_from_mqtt = True
     home.done(home.apply(operation))
     series = home.state.find_series("board", "online")
     assert series is not None
-    assert is_announcement(series, DEAD.for_ns) is not is_heartbeat
+    assert home.state.alarms.availability.is_announcement(series, DEAD.for_ns) is not is_heartbeat
 
 
 def test_an_upgrade_keeps_a_heartbeat_and_ends_the_false_alarm_of_an_announcement() -> None:
     home = DatedHome(DEAD, level=features.SILENT_DEVICES - 1)
     home.read(1.0, "tele/plug", "LWT")
-    home.read(1.0, "router", "connected")
+    beats = [Reading("router", "connected", home.unix_ns - n * MINUTE, 1.0) for n in range(20)]
+    home.done(home.apply(write_batch(home.state, beats)))
     assert {event.sensor for event in home.wait(10 * MINUTE)} == {"tele/plug", "router"}
     home.done(home.apply(raise_feature_level(features.SILENT_DEVICES)))
     devices = SilentDevices()
     ringing = list(home.state.alarms.instances.values())
     assert devices.knows(home.state, ringing, 0)
     assert [one.key[1] for one in devices.revived(home.state, ringing, 0)] == ["tele/plug"]
-    home.read(0.0, "router", "connected")
+    home.done(home.apply(write_batch(home.state, [Reading("router", "connected", home.unix_ns, 1.0)])))
     assert [(event.sensor, event.ringing) for event in home.wait(SECOND)] == [("router", False)]
 
 
