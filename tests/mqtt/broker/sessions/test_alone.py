@@ -16,7 +16,7 @@ from appliance.state.operations import raise_feature_level
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from tests.ingest.spool.memory import memory_spool
-from tests.mqtt.broker.sessions.rig import PUBREL, Rig, acknowledgement
+from tests.mqtt.broker.sessions.rig import PUBREC, PUBREL, Rig, acknowledgement
 from tests.state.broker import changes as c
 from tests.state.broker.test_stamps import merge
 
@@ -59,6 +59,30 @@ def test_the_queue_of_an_absent_client_does_not_fill_a_lone_node(monkeypatch: py
         rig.run()
     assert not rig.committer.is_full
     assert rig.counts.refusals[Refusal.QUEUE_ALONE] == 30 - rig.broker.figures().queued_messages < 30
+
+
+@pytest.mark.parametrize(
+    ("options", "is_reconnected", "early"),
+    [(2, False, [b"lamp", b"door"]), (2, True, [b"door"]), (1, True, [b"first", b"lamp", b"door"])],
+)
+def test_only_an_unfinished_delivery_with_qos_2_can_hold_up_its_topic_at_a_lone_node(
+    monkeypatch: pytest.MonkeyPatch, options: int, early: list[bytes], *, is_reconnected: bool
+) -> None:
+    rig = Rig()
+    hub = rig.subscriber("#", options=options, client_id="hub", expiry_s=600)
+    rig.connect("switch").publish("lamp", b"first", qos=2, packet_id=1)
+    (first,) = hub.take()
+    rig.has_majority = False
+    monkeypatch.setattr(Committer, "acknowledges_alone", True)
+    if is_reconnected:
+        hub.vanish()
+        hub = rig.connect("hub", expiry_s=600)
+    else:
+        hub.send(acknowledgement(PUBREC, first.packet_id))
+    for topic in ("lamp", "door"):
+        rig.broker._parts.router.route(Publication(topic, topic.encode(), 0), has_readings=False)
+    rig.wait(2)
+    assert [packet.payload for packet in hub.take()] == early
 
 
 def test_a_packet_id_that_was_completed_elsewhere_ends_with_the_first_new_message() -> None:
