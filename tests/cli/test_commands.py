@@ -424,6 +424,10 @@ def test_the_version_is_an_option_too(option: str, capsys: pytest.CaptureFixture
     assert capsys.readouterr().out == shown
 
 
-def test_a_transfer_in_a_cluster_of_one_has_the_exit_status_of_no_leader(raftberry: Raftberry) -> None:
-    result = raftberry("transfer", "--timeout", "1s")
+def test_a_transfer_in_a_cluster_of_one_has_the_exit_status_of_no_leader(
+    raftberry: Raftberry, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # No time is left for such a pause, so the first answer is the last.
+    monkeypatch.setattr(connection, "ROUND_PAUSE_S", 3_600.0)
+    result = raftberry("transfer")
     assert (result.status, "node-1 is the only node that can lead" in result.err) == (3, True)
