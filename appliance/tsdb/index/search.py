@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import Final, NamedTuple
 
 from appliance.limits import NAME_BYTES_MAX
@@ -56,17 +56,11 @@ class Search:
         self.compared = ComparedNames(self.match_of)
         """The names in the conditions of all selectors. A question adds those that it compares elsewhere."""
 
-        self.newest = NewestTags(view.entities, view.series, lambda rows: self.visible(rows, is_visible))
-        self._written_keys: dict[str | Pattern | None, set[str]] = {}
+        self.visible = partial(_visible, view, check)
+        """No method, because a cycle through `newest` would keep the view's columns after the question has ended."""
 
-    def visible(self, rows: Iterable[int], test: Callable[[str, str], object] | None) -> Iterator[int]:
-        """Yield the rows whose sensor and metric pass a test."""
-        keys = self.view.series.keys
-        for count, row in enumerate(rows):
-            if not count % ROWS_PER_CHECK:
-                self.check()
-            if test is None or test(*names_of(keys[row])):
-                yield row
+        self.newest = NewestTags(view.entities, view.series, partial(self.visible, test=is_visible))
+        self._written_keys: dict[str | Pattern | None, set[str]] = {}
 
     def has_written_tag(self, measurement: str | Pattern | None, key: str) -> bool:
         """Return whether a series with an origin has one of SENSOR_TAGS, in a measurement that is meant."""
@@ -371,3 +365,15 @@ def _both(one: IsVisible | None, other: IsVisible | None) -> IsVisible | None:
 def _spellings(metric: str) -> tuple[str, ...]:
     """Return a metric's possible names: unchanged if written by gRPC, escaped and shortened if by line protocol."""
     return (metric, metric_name(metric)) if len(metric) <= NAME_BYTES_MAX else (metric_name(metric),)
+
+
+def _visible(
+    view: IndexView, check: Callable[[], None], rows: Iterable[int], test: Callable[[str, str], object] | None
+) -> Iterator[int]:
+    """Yield the rows whose sensor and metric pass a test."""
+    keys = view.series.keys
+    for count, row in enumerate(rows):
+        if not count % ROWS_PER_CHECK:
+            check()
+        if test is None or test(*names_of(keys[row])):
+            yield row

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from urllib.parse import urlencode
 
@@ -13,10 +16,11 @@ from starlette.requests import ClientDisconnect, Request
 
 from appliance.limits import MIB
 from appliance.node.budget import Budget, Limit, OverBudget
-from appliance.query.influxql import costs, select, stored
+from appliance.query.influxql import costs, finding, select, stored
 from appliance.query.influxql.handler import QUERIES_AT_ONCE
 from appliance.query.influxql.lexer import StatementError
 from appliance.query.influxql.patterns import WEIGHT_MAX, compile_pattern, weight_of
+from appliance.tsdb.index.search import Search
 from tests.ingest.fake_node import NOW_NS
 from tests.query.influxql.server import Server, count_readings
 from tests.state.fakes import write
@@ -77,6 +81,38 @@ async def test_the_largest_answer_fits_in_the_memory(column: str) -> None:
     query = f"SELECT {', '.join(map(column.format, range(9)))} FROM m {windows}"
     answer = await server.http.get("/query", params={"q": query, "epoch": "s"})
     assert answer.text.count("],[") > costs.ROWS_MAX - 10, answer.text[:200]
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT median(value) FROM level WHERE room =~ /s/ GROUP BY *",
+        f"SELECT count(value){'*1' * 300} {DAY}",
+        "SHOW TAG VALUES WITH KEY =~ /./",
+    ],
+    ids=["answered", "refused", "shown"],
+)
+async def test_a_query_frees_its_search_without_the_garbage_collector(
+    query: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    searches: list[weakref.ref[Search]] = []
+
+    def noted(*arguments) -> Search:
+        searches.append(weakref.ref(search := Search(*arguments)))
+        return search
+
+    monkeypatch.setattr(finding, "Search", noted)
+    server = server_with_reading()
+    # A thread of the pool may still hold its last job, until it takes the next.
+    with ThreadPoolExecutor(1) as pool:
+        asyncio.get_running_loop().set_default_executor(pool)
+        gc.disable()
+        try:
+            await server.ask(query)
+            await asyncio.to_thread(int)
+            assert [search() for search in searches] == [None]
+        finally:
+            gc.enable()
 
 
 async def test_a_subquery_may_have_more_rows_than_an_answer() -> None:
