@@ -55,8 +55,12 @@ def merged(parts: list[Points], workspace: Workspace) -> Points:
     parts = [part for part in parts if len(part)]
     with workspace.budget.reservation() as memory:
         if len(parts) > 1:
-            memory.add(sum(part.size_bytes + len(part) * WORK_BYTES for part in parts))
+            memory.add(_merge_bytes(parts))
         return Points.merged(parts, is_descending=workspace.is_descending)
+
+
+def _merge_bytes(parts: list[Points]) -> int:
+    return sum(part.size_bytes + len(part) * WORK_BYTES for part in parts)
 
 
 def transformed(
@@ -114,7 +118,7 @@ class Reduction:
             for batch in batches:
                 # Merging will need this memory. So a window that is too large is refused before all is read.
                 with self._workspace.budget.reservation() as memory:
-                    memory.add(waiting.count * WORK_BYTES)
+                    memory.add(_merge_bytes(waiting.parts))
                 waiting.add(batch)
                 newest = batch.times.min() if self._workspace.is_descending else batch.times.max()
                 window = int(starts_of(np.array([newest]))[0])
