@@ -22,6 +22,7 @@ from appliance.host.memory import give_back
 from appliance.node.budget import Budget, MemoryPool, OverBudget, RequestEnded
 from appliance.node.interfaces import Authorizer
 from appliance.query.influxql import costs
+from appliance.query.influxql.answer_buffer import PIECE_BYTES, AnswerBuffer
 from appliance.query.influxql.lexer import StatementError, UnfitStatement
 from appliance.query.influxql.parser import parse_query
 from appliance.query.influxql.select import answer
@@ -96,15 +97,15 @@ class Queries:
             return self._refusal(400, 'missing required parameter "q"')
         budget = Budget(memory=self._memory, time_s=costs.TIME_S)
         try:
-            pieces = await budget.run(self._results(request, query, fields, budget), request.receive)
+            buffer = await budget.run(self._results(request, query, fields, budget), request.receive)
         except BaseException:
             budget.close()
             raise
-        return _Response(pieces, self._headers, budget)
+        return _Response(buffer, self._headers, budget)
 
     async def _results(
         self, request: Request, query: str, fields: Mapping[str, str], budget: Budget
-    ) -> list[bytearray]:
+    ) -> AnswerBuffer:
         now_ns = self._wall_ns()
         statements: list[Statement] = []
         if len(query) <= SHORT_QUERY_CHARACTERS_MAX:
@@ -136,10 +137,10 @@ class Queries:
 class _Response(StreamingResponse):
     """An answer that ends its request's budget when it is sent."""
 
-    def __init__(self, pieces: list[bytearray], headers: Mapping[str, str], budget: Budget) -> None:
-        length = {"content-length": str(sum(map(len, pieces)))}
-        super().__init__(_taken(pieces, budget), headers={**headers, **length}, media_type="application/json")
-        self._is_short = len(pieces) == 1
+    def __init__(self, buffer: AnswerBuffer, headers: Mapping[str, str], budget: Budget) -> None:
+        length = {"content-length": str(buffer.size_bytes)}
+        super().__init__(_taken(buffer), headers={**headers, **length}, media_type="application/json")
+        self._is_short = buffer.size_bytes <= PIECE_BYTES
         self._budget = budget
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -156,14 +157,12 @@ class _Response(StreamingResponse):
             self._budget.close()
 
 
-async def _taken(pieces: list[bytearray], budget: Budget) -> AsyncIterator[bytes]:
-    """Yield the pieces, one in a turn of the loop, and give back the memory of each."""
-    pieces.reverse()
-    while pieces:
-        budget.reserve(-len(pieces[-1]))
-        yield bytes(pieces.pop())
-        if pieces:
+async def _taken(buffer: AnswerBuffer) -> AsyncIterator[bytes]:
+    """Yield the pieces, one in a turn of the loop."""
+    for number, piece in enumerate(buffer.take()):
+        if number:
             await asyncio.sleep(0)
+        yield piece
 
 
 async def _form(request: Request) -> dict[str, str]:

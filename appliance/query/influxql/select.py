@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Final
 
-from appliance.limits import KIB
 from appliance.node.budget import Budget
 from appliance.node.interfaces import IsVisible
 from appliance.query.fetch import fetch
+from appliance.query.influxql.answer_buffer import AnswerBuffer
 from appliance.query.influxql.costs import RESPONSE_BYTES, Context
 from appliance.query.influxql.evaluation import Workspace
 from appliance.query.influxql.execution import readable_span
@@ -29,9 +28,6 @@ from appliance.query.influxql.tables import select_tables
 from appliance.query.interfaces import QueryNode
 from appliance.query.texts import Texts
 
-PIECE_BYTES: Final = 64 * KIB
-"""The size from which a piece of an answer is sent by itself."""
-
 
 async def answer(
     node: QueryNode,
@@ -40,17 +36,15 @@ async def answer(
     statements: Sequence[Statement],
     parameters: Mapping[str, str],
     now_ns: int,
-) -> list[bytearray]:
-    """Return the JSON of all results, in pieces whose memory stays reserved. Raises StatementError, NotApplied."""
-    pieces = [bytearray(BEGINNING)]
+) -> AnswerBuffer:
+    """Return the JSON of all results. Its memory stays reserved. Raises StatementError, NotApplied."""
+    buffer = AnswerBuffer(budget)
+    buffer.add(BEGINNING)
 
     def encode(number: int, tables: Iterable[Table], warnings: Sequence[str] = ()) -> None:
         for piece in encode_result(number, tables, warnings):
             budget.charge(RESPONSE_BYTES, len(piece))
-            budget.reserve(len(piece))
-            if len(pieces[-1]) >= PIECE_BYTES:
-                pieces.append(bytearray())
-            pieces[-1] += piece
+            buffer.add(piece)
 
     for number, statement in enumerate(statements):
         with budget.reservation() as memory:
@@ -61,8 +55,8 @@ async def answer(
                 )
             else:
                 await budget.in_thread(partial(encode, number, await _shown(context, statement, parameters)))
-    pieces[-1] += END
-    return pieces
+    buffer.add(END)
+    return buffer
 
 
 async def _shown(
