@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator
-from operator import itemgetter
 from typing import Final, Generic, TypeAlias, TypeVar
 
 from appliance.tsdb.encoding.kinds import DELETED, TEXT_KIND
-from appliance.tsdb.encoding.series_keys import Names, names_of
+from appliance.tsdb.encoding.series_keys import SeriesKey, encoded_names_of, is_text_key, names_of
 from appliance.tsdb.head import Rows
 from appliance.tsdb.series.row import Series
 from appliance.tsdb.series.stats import FrozenStats
@@ -20,6 +19,10 @@ from appliance.util.capture import drain
 
 NAMES_PER_TURN: Final = 512
 """The number of names matched per turn against the patterns and a token's scopes. They take 0.5 ms."""
+
+_ROW_BYTES: Final = 4
+_ABOVE_ZERO: Final = bytes(range(1, 256)) + b"\xff"
+"""A table that adds 1 to each byte, so that 0 can end a name. UTF-8 has no byte 255."""
 
 Taken = TypeVar("Taken")
 
@@ -48,7 +51,7 @@ class SeriesCapture(Generic[Taken]):
         self._is_wanted = is_wanted
         self._take = take
         self._examined_count = 0
-        self._runs: list[list[tuple[Names, bool, int]]] = []
+        self._runs: list[list[bytes]] = []
         self.is_over = False
 
     def capture_some(self, count: int = NAMES_PER_TURN) -> bool:
@@ -67,11 +70,9 @@ class SeriesCapture(Generic[Taken]):
         is_wanted = self._is_wanted
         left_out = self._left_out
         run = [
-            (names, kinds[row] == TEXT_KIND, row)
+            _sortable(keys[row], row)
             for row in rows
-            if kinds[row] not in left_out
-            for names in [names_of(keys[row])]
-            if is_wanted is None or is_wanted(*names)
+            if kinds[row] not in left_out and (is_wanted is None or is_wanted(*names_of(keys[row])))
         ]
         run.sort()
         self._runs.append(run)
@@ -99,8 +100,8 @@ class SeriesCapture(Generic[Taken]):
         self._runs = []
         ordered = heapq.merge(*map(drain, runs))
         del runs
-        for row in map(_ROW, ordered):
-            taken = self._take(Series(self._stats, row))
+        for entry in ordered:
+            taken = self._take(Series(self._stats, int.from_bytes(entry[-_ROW_BYTES:])))
             if taken is not None:
                 yield taken
 
@@ -132,4 +133,9 @@ class FoundSeries(Generic[Taken]):
 
 Found: TypeAlias = SeriesCapture[Taken] | FoundSeries[Taken]
 
-_ROW: Final = itemgetter(2)
+
+def _sortable(key: SeriesKey, row: int) -> bytes:
+    """Return bytes that sort like (sensor, metric, is_text, row), in a quarter of the memory of such a tuple."""
+    sensor, metric = encoded_names_of(key)
+    names = sensor.translate(_ABOVE_ZERO), metric.translate(_ABOVE_ZERO)
+    return b"%b\0%b\0%c%b" % (*names, is_text_key(key), row.to_bytes(_ROW_BYTES))
