@@ -63,6 +63,9 @@ RETENTION_KINDS: Final = (
     "set_zone",
 )
 
+UNCACHED_STEPS_MAX: Final = 16
+"""The most prefixes and globs that a search tries without keeping its result. The results for all series take 22 MB."""
+
 _ZONE: Final = ""
 """The sensor in the key of a zone. No policy has it."""
 
@@ -146,15 +149,16 @@ class PolicyTable:
     def find(self, sensor: str, metric: str) -> Policy | None:
         """Return the policy of the longest pattern that matches. A roll-up has the policy of its source."""
         name = sensor, self.rolled_from(metric)[0]
-        if name not in self._found:
+        if name in self._found:
+            return self._found[name]
+        candidates = list(self._candidates(*name))
+        matching = [one for one in candidates if one.is_sensor(name[0]) and one.is_metric(name[1])]
+        policy = min(matching, key=lambda one: one.rank).policy if matching else None
+        if len(candidates) + len(self._begin_lengths) > UNCACHED_STEPS_MAX:
             if len(self._found) >= limits.SERIES_MAX:
                 self._found.clear()
-            matching = [
-                one for one in self._candidates(*name) if one.is_sensor(name[0]) and one.is_metric(name[1])
-            ]
-            best = min(matching, key=lambda one: one.rank, default=None)
-            self._found[name] = best.policy if best else None
-        return self._found[name]
+            self._found[name] = policy
+        return policy
 
     def set(self, policy: Policy) -> None:
         """Set a policy. Raises NotApplied, with nothing changed."""

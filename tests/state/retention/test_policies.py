@@ -142,6 +142,17 @@ def test_only_policies_with_a_matching_prefix_are_tried() -> None:
     assert len(list(table._candidates("s150/x", "t"))) == 2
 
 
+@pytest.mark.parametrize("beyond", [-1, 0, 1])
+def test_only_the_result_of_a_long_search_is_kept(beyond: int) -> None:
+    table = PolicyTable()
+    for number in range(retention.UNCACHED_STEPS_MAX - 1 + beyond):
+        table.set(Policy(f"*-{number}", "*", DAY))
+    assert table.find("s-3", "t") == table.find("s-3", "t") == Policy("*-3", "*", DAY)
+    assert len(table._found) == (beyond > 0)
+    table.delete("*-3", "*")
+    assert table.find("s-3", "t") is None
+
+
 def test_each_policy_is_compiled_once_however_many_follow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
