@@ -25,6 +25,7 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "founding",
         "insecure",
         "joining",
+        "name_clash",
         "no_copy",
         "no_majority",
         "no_space",

@@ -1,6 +1,7 @@
 """Announces the cluster's shared name on one node: the holder of the shared address, or else the leader.
 
-The name leads to the shared address while a node holds it, and otherwise to the leader that a majority follows.
+The name leads to the shared address while a node holds it, and otherwise to the leader that a majority follows. A
+cluster without readings leaves the name to another one (name_clash.py).
 
 Called by serve.py; loop thread.
 """
@@ -9,14 +10,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final, Protocol
 
 from appliance.config.load import Config
+from appliance.daemon.name_clash import ASK_EVERY_S_MAX, LISTEN_S, NameClash
 from appliance.host.machine_id import host_name, primary_address
-from appliance.host.shared_name import Announcement, service_info
+from appliance.host.shared_name import Announcement, RivalListener, service_info
 from appliance.node.serving.keeper import ServingKeeper
+from appliance.times.retry_delay import RetryDelay
 from appliance.util.addresses import is_loopback, split_address
 
 log = logging.getLogger(__name__)
@@ -27,6 +31,8 @@ LOOK_EVERY_S: Final = 0.5
 class Announced(Protocol):
     async def start(self) -> None: ...
 
+    def ask(self) -> None: ...
+
     async def stop(self) -> None: ...
 
 
@@ -36,23 +42,29 @@ class Announcer:
     def __init__(
         self,
         name: str,
+        clash: NameClash,
         *,
         is_leading: Callable[[], bool],
+        has_readings: Callable[[], bool],
         find: Callable[[], str],
         find_own: Callable[[], str],
-        make: Callable[[str, str], Announced],
+        make: Callable[[str, str, bool], Announced],
     ) -> None:
         """Prepare the announcer. `find` returns the address that the name leads to, or an empty string.
 
-        `find_own` returns the machine's address to announce it from. `make` creates an announcement from these two,
-        and may raise OSError.
+        `find_own` returns the machine's address to announce it from. `make` creates an announcement from these two
+        and from whether the cluster only waits for the name. It may raise OSError.
         """
         self._name = name
+        self._clash = clash
         self._is_leading = is_leading
+        self._has_readings = has_readings
         self._find = find
         self._find_own = find_own
         self._make = make
-        self._addresses = ("", "")
+        self._wanted = ("", "", False)
+        self._ask_delay_s = RetryDelay(LISTEN_S, ASK_EVERY_S_MAX)
+        self._ask_s = 0.0
         self._current: Announced | None = None
         self._problem = ""
 
@@ -65,20 +77,34 @@ class Announcer:
     async def look(self) -> None:
         """Announce, withdraw or move the name if necessary."""
         address = self._find() if self._is_leading() else ""
-        addresses = (address, address and (self._find_own() or address))
-        if addresses != self._addresses:
-            self._addresses = addresses
+        if not address:
+            self._clash.end_turn()
             await self.withdraw()
-        if address and self._current is None:
-            try:
-                self._current = self._make(*addresses)
-                await self._current.start()
-            except OSError as error:
-                await self.withdraw()
-                self._tell(str(error))
-            else:
-                self._tell("")
-                log.info("the cluster's name leads here name=%s.local address=%s", self._name, address)
+            return
+        is_waiting = self._clash.must_wait(has_readings=self._has_readings())
+        wanted = (address, self._find_own() or address, is_waiting)
+        if self._current is None or wanted != self._wanted:
+            await self.withdraw()
+            await self._announce(wanted)
+        elif time.monotonic() >= self._ask_s:
+            self._ask_s = time.monotonic() + self._ask_delay_s.take()
+            self._current.ask()
+
+    async def _announce(self, wanted: tuple[str, str, bool]) -> None:
+        self._wanted = wanted
+        self._ask_delay_s.reset()
+        self._ask_s = 0.0
+        try:
+            self._current = self._make(*wanted)
+            await self._current.start()
+        except OSError as error:
+            await self.withdraw()
+            self._tell(str(error))
+            return
+        self._tell("")
+        address, _, is_waiting = wanted
+        if not is_waiting:
+            log.info("the cluster's name leads here name=%s.local address=%s", self._name, address)
 
     async def withdraw(self) -> None:
         """Withdraw the name if it is announced."""
@@ -108,7 +134,13 @@ def announced_address(config: Config) -> str:
 
 @asynccontextmanager
 async def announcing(
-    config: Config, cluster_id: str, is_leading: Callable[[], bool], serving: ServingKeeper
+    config: Config,
+    cluster_id: str,
+    clash: NameClash,
+    serving: ServingKeeper,
+    *,
+    is_leading: Callable[[], bool],
+    has_readings: Callable[[], bool],
 ) -> AsyncIterator[None]:
     """Announce node.shared_name while the body runs and it is this node's turn."""
     name = config.node.shared_name
@@ -117,12 +149,17 @@ async def announcing(
     if not name or name.lower() == host_name().lower() or is_loopback(host):
         yield
         return
+    listener = RivalListener(name, cluster_id, clash.hear)
     announcer = Announcer(
         name,
+        clash,
+        has_readings=has_readings,
         is_leading=lambda: serving.is_holder or (not serving.holder_name() and is_leading()),
         find=lambda: serving.address if serving.is_holder else announced_address(config),
         find_own=lambda: announced_address(config),
-        make=lambda address, own: Announcement(service_info(name, address, port, cluster_id), own),
+        make=lambda address, own, is_waiting: Announcement(
+            service_info(name, address, port, cluster_id, is_waiting=is_waiting), own, listener
+        ),
     )
     task = asyncio.create_task(announcer.run(), name="shared name")
     try:

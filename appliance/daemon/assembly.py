@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import random
+import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -13,6 +14,7 @@ from functools import partial
 from appliance import __version__
 from appliance.config.load import Config
 from appliance.consensus import ConsensusEvent, ConsensusOptions
+from appliance.daemon.name_clash import NameClash
 from appliance.daemon.port_security import Trust, host_names
 from appliance.daemon.shared_address import UnitSetter, follow_address
 from appliance.daemon.web_port import SideLinks
@@ -25,7 +27,7 @@ from appliance.host.resources import read_resources
 from appliance.ingest.influx.handler import SharedIngest
 from appliance.ingest.left_out import LeftOut
 from appliance.ingest.spool.spool import Spool
-from appliance.model import Member
+from appliance.model import Member, hex_id
 from appliance.mqtt.alarms import AlarmPublisher, BrokerRelay
 from appliance.mqtt.broker.server.certificate import BrokerCertificate
 from appliance.mqtt.broker.server.owner_calls import OwnerCalls
@@ -98,6 +100,7 @@ class Parts:
     broker: BrokerServer
     source: SourceReader
     broker_calls: OwnerCalls
+    name_clash: NameClash
 
 
 def assemble(
@@ -193,7 +196,9 @@ def assemble(
     reader = SourceReader(source, core, node, ingest.tallies.left_out)
     broker_calls = OwnerCalls(node, SideLinks(core, links), broker.answer_owner)
     upcalls.on_broker_call = broker_calls.on_frame
-    parts = Parts(core, node, links, upcalls, ingest, broker, reader, broker_calls)
+    name_clash = NameClash(config.node.shared_name, hex_id(identity.cluster_id), time.monotonic)
+    node.other_problems.append(name_clash.problems)
+    parts = Parts(core, node, links, upcalls, ingest, broker, reader, broker_calls, name_clash)
     core.events.listeners.append(_event_logger(core))
     settle()
     return parts

@@ -5,17 +5,20 @@ from __future__ import annotations
 from appliance.config.sections import AUTO
 from appliance.daemon.announcing import announced_address
 from appliance.daemon.assembly import Serving
+from appliance.daemon.name_clash import NameClash
 from appliance.host.machine_id import MDNS_DOMAIN
 from appliance.node.runtime import Node
 from appliance.util.addresses import check_host, is_loopback, join_address, split_address
 from raftberry.v1 import login_pb2
 
 
-def find_dashboard(serving: Serving, node: Node, host: str) -> login_pb2.GetDashboardResponse:
+def find_dashboard(
+    serving: Serving, node: Node, clash: NameClash, host: str
+) -> login_pb2.GetDashboardResponse:
     """Return where the dashboard is. Raises InvalidArgument.
 
     A cookie belongs to one host, so without `host` this takes one that outlives this node. The shared address
-    counts only while a node holds it.
+    counts only while a node holds it, and the name only while no other cluster answers to it.
     """
     config = serving.config
     trust = serving.trust
@@ -27,7 +30,7 @@ def find_dashboard(serving: Serving, node: Node, host: str) -> login_pb2.GetDash
         host = own_host
     elif node.serving.holder_name():
         host = node.serving.address
-    elif config.node.shared_name:
+    elif config.node.shared_name and not clash.is_taken:
         host = f"{config.node.shared_name}{MDNS_DOMAIN}"
     else:
         host = trust.keyring.advertised_host or announced_address(config) or "localhost"

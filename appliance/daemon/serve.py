@@ -374,10 +374,11 @@ def _local_server(
         services.append(join.JoinService(admission))
     if isinstance(node, Node):
         assert life.serving is not None
+        assert life.parts is not None
         assert backups is not None
         services.append(BackupService(node, backups, system_clock))
         services.append(address_service(config, node))
-        dashboard = partial(find_dashboard, life.serving, node)
+        dashboard = partial(find_dashboard, life.serving, node, life.parts.name_clash)
         services.append(logins.LoginService(Logins(node, system_clock), dashboard))
     fingerprint = life.serving.trust.fingerprint if life.serving else NO_FINGERPRINT
     return ClientServer(
@@ -458,8 +459,10 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
         announcing(
             config,
             hex_id(core.me.cluster_id),
-            lambda: core.role is Role.LEADER and parts.node.has_quorum(),
+            parts.name_clash,
             core.serving,
+            is_leading=lambda: core.role is Role.LEADER and parts.node.has_quorum(),
+            has_readings=lambda: core.state.series_count + core.state.text_series_count > 0,
         ),
         parts.source.running(),
         life.wired.storing(parts.node, ingest.tallies.left_out, config.data),

@@ -8,11 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Callable
+from dataclasses import dataclass
+from ipaddress import IPv4Address
 from typing import Final
 
 from zeroconf import (  # type: ignore[attr-defined]
     AddressResolverIPv4,
     DNSAddress,
+    DNSOutgoing,
+    DNSQuestion,
     DNSText,
     Error,
     RecordUpdate,
@@ -24,6 +29,9 @@ from zeroconf.asyncio import AsyncZeroconf
 
 DOMAIN: Final = ".local."
 SERVICE: Final = f"_raftberry-web._tcp{DOMAIN}"
+WAITING_SERVICE: Final = f"_raftberry-wait._tcp{DOMAIN}"
+"""The service of a cluster that wants the name and keeps off it."""
+
 CLUSTER_KEY: Final = b"cluster"
 ADDRESS_KEY: Final = b"address"
 
@@ -32,35 +40,94 @@ TTL_S: Final = 10
 
 LISTEN_MS: Final = 1_000
 
+_TYPE_TXT: Final = 16
+_CLASS_IN: Final = 1
 
-def service_info(name: str, address: str, port: int, cluster_id: str) -> ServiceInfo:
-    """Return the service to announce. Its properties tell this cluster's answers from those of others."""
+
+def service_info(
+    name: str, address: str, port: int, cluster_id: str, *, is_waiting: bool = False
+) -> ServiceInfo:
+    """Return the service to announce. Its properties tell this cluster's answers from those of others.
+
+    The service of a cluster that waits does not answer to the name.
+    """
+    service = WAITING_SERVICE if is_waiting else SERVICE
     return ServiceInfo(
-        SERVICE,
-        f"{name}.{SERVICE}",
+        service,
+        f"{name}.{service}",
         port=port,
         addresses=[socket.inet_aton(address)],
-        server=f"{name}{DOMAIN}",
+        server=f"raftberry-{cluster_id}{DOMAIN}" if is_waiting else f"{name}{DOMAIN}",
         properties={CLUSTER_KEY: cluster_id.encode(), ADDRESS_KEY: address.encode()},
         host_ttl=TTL_S,
         other_ttl=TTL_S,
     )
 
 
+@dataclass(frozen=True, slots=True)
+class Rival:
+    """Another cluster that has the name, or waits for it."""
+
+    cluster_id: bytes
+    address: str
+    is_waiting: bool
+
+
+class RivalListener(RecordUpdateListener):
+    """Passes on what other clusters announce about the name."""
+
+    def __init__(self, name: str, cluster_id: str, on_heard: Callable[[Rival, bool], None]) -> None:
+        """Prepare to listen. `on_heard` gets a rival, and False if it withdraws."""
+        super().__init__()
+        self.services = (f"{name}.{SERVICE}".lower(), f"{name}.{WAITING_SERVICE}".lower())
+        self._cluster_id = cluster_id.encode()
+        self._on_heard = on_heard
+
+    def async_update_records(self, zc: Zeroconf, now: float, records: list[RecordUpdate]) -> None:
+        for update in records:
+            # zeroconf also reports the records that expire in its cache.
+            if not (update.new.ttl and update.new.is_expired(now)):
+                self.hear(update.new)
+
+    def hear(self, record: object) -> None:
+        if not isinstance(record, DNSText) or record.name.lower() not in self.services:
+            return
+        properties = ServiceInfo(SERVICE, self.services[0], properties=record.text).properties
+        cluster_id = properties.get(CLUSTER_KEY)
+        try:
+            address = IPv4Address((properties.get(ADDRESS_KEY) or b"").decode("ascii"))
+        except ValueError:
+            return
+        if cluster_id and cluster_id != self._cluster_id:
+            is_waiting = record.name.lower() != self.services[0]
+            self._on_heard(Rival(cluster_id, str(address), is_waiting), record.ttl > 0)
+
+
 class Announcement:
     """The announcement of the name at one address, from start to stop. Loop thread."""
 
-    def __init__(self, info: ServiceInfo, own_address: str) -> None:
+    def __init__(self, info: ServiceInfo, own_address: str, listener: RivalListener) -> None:
         """Open the mDNS port. Raises OSError if that fails or `own_address` is no longer this machine's."""
         self._info = info
+        self._listener = listener
         self._zeroconf = AsyncZeroconf(interfaces=[own_address])
 
     async def start(self) -> None:
         """Announce the name, even if a dead leader's announcement is still cached in the network. Raises OSError."""
         try:
+            await self._zeroconf.zeroconf.async_wait_for_start()
+            self._zeroconf.zeroconf.async_add_listener(self._listener, None)
+            self.ask()
             await (await self._zeroconf.async_register_service(self._info, cooperating_responders=True))
         except Error as error:
             raise OSError(f"mDNS: {error!r}") from error
+
+    def ask(self) -> None:
+        """Ask the network for other clusters that want the name. The listener gets the answers."""
+        query = DNSOutgoing(flags=0)
+        for service in self._listener.services:
+            query.add_question(DNSQuestion(service, _TYPE_TXT, _CLASS_IN))
+        self._zeroconf.zeroconf.async_send(query)
 
     async def stop(self) -> None:
         """Withdraw the name."""

@@ -8,7 +8,7 @@ import click
 import pytest
 import segno
 
-from appliance.cli.cluster.login import asks_to_open
+from appliance.cli.cluster.login import asks_for_invite, asks_to_open
 from appliance.cli.qr_code import qr_lines
 
 LINK = "https://raftberry-cluster.local:7442/#login=2oCTSUq4UJ-ALIQDtwdtaw"
@@ -34,3 +34,23 @@ def test_a_terminal_without_block_characters_gets_the_same_code(encoding: str) -
 def test_only_consent_opens_the_node(monkeypatch: pytest.MonkeyPatch, typed: str, opens: bool) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     assert asks_to_open() is opens
+
+
+@pytest.mark.parametrize(
+    ("typed", "host"),
+    [
+        ("sudo raftberry join pi-2.local:7450 rbj1_x", "pi-2.local:7450"),
+        ("sudo raftberry/script/install --join '[fd00::2]' rbj1_x", "[fd00::2]"),
+        ("sudo raftberry join --discover rbj1_x", "192.0.2.2"),
+        (" rbj1_x ", "192.0.2.2"),
+    ],
+)
+def test_every_line_to_join_can_be_pasted(monkeypatch: pytest.MonkeyPatch, typed: str, host: str) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"{typed}\n"))
+    assert asks_for_invite("192.0.2.2") == (host, "rbj1_x")
+
+
+def test_a_line_without_an_invite_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
+    with pytest.raises(click.UsageError, match="no invite"):
+        asks_for_invite("192.0.2.2")

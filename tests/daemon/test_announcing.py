@@ -9,6 +9,7 @@ import pytest
 from appliance.config.load import Config, load
 from appliance.daemon import announcing
 from appliance.daemon.announcing import Announcer, announced_address
+from appliance.daemon.name_clash import NameClash
 
 
 class Network:
@@ -24,10 +25,12 @@ class Network:
         self.open = 0
         self.announcer = Announcer(
             "raftberry-cluster",
+            NameClash("raftberry-cluster", "0a", lambda: 0.0),
+            has_readings=lambda: True,
             is_leading=lambda: self.is_leading,
             find=lambda: self.address,
             find_own=lambda: self.own_address,
-            make=lambda address, own: Announced(self, address, own),
+            make=lambda address, own, _: Announced(self, address, own),
         )
 
 
@@ -42,6 +45,9 @@ class Announced:
         if self._network.problem:
             raise OSError(self._network.problem)
         self._network.announced.append(self.address)
+
+    def ask(self) -> None:
+        pass
 
     async def stop(self) -> None:
         self._network.open -= 1

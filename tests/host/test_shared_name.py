@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from zeroconf import DNSRecord  # type: ignore[attr-defined]
 
-from appliance.host.shared_name import Answers, service_info
+from appliance.host.shared_name import Answers, Rival, RivalListener, service_info
 
 
 def records(address: str, cluster_id: str, name: str = "raftberry-cluster") -> list[DNSRecord]:
@@ -33,3 +33,18 @@ def test_another_cluster_and_another_machine_are_foreign() -> None:
 
 def test_other_names_do_not_count() -> None:
     assert foreign(*records("192.0.2.1", "0b", "attic")) == []
+
+
+def test_only_sound_announcements_of_other_clusters_are_rivals() -> None:
+    heard: list[tuple[Rival, bool]] = []
+    listener = RivalListener("Raftberry-Cluster", "0a", lambda *news: heard.append(news))
+    waiting = service_info("raftberry-cluster", "192.0.2.3", 7442, "0c", is_waiting=True)
+    # inet_aton takes this text for an address.
+    unsound = records("192.0.2.4 text", "0d")
+    for record in (*records("192.0.2.1", "0a"), *records("192.0.2.2", "0b", "attic"), *unsound):
+        listener.hear(record)
+    assert heard == []
+    for record in (*records("192.0.2.2", "0b"), waiting.dns_text(override_ttl=0)):
+        listener.hear(record)
+    assert heard == [(Rival(b"0b", "192.0.2.2", False), True), (Rival(b"0c", "192.0.2.3", True), False)]
+    assert foreign(*waiting.dns_addresses(), waiting.dns_text()) == []

@@ -99,4 +99,11 @@ def test_one_login_and_one_certificate_serve_a_phone_on_every_node(tmp_path: Pat
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    assert done.stdout.splitlines() == ["opened", "logged in", "joined", "moved", "reads without a majority"]
+    assert done.stdout.splitlines() == [
+        "opened",
+        "logged in",
+        "kept off",
+        "joined",
+        "moved",
+        "reads without a majority",
+    ]

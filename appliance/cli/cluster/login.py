@@ -2,21 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import sys
 from collections.abc import Sequence
 from typing import Final
 
 import click
 
-from appliance.cli.cluster.forming import open_to_network
+from appliance.cli.cluster.forming import join, open_to_network
 from appliance.cli.common import connect, connection_options, given, note, output_option
 from appliance.cli.output import Row, emit
 from appliance.cli.qr_code import qr_lines
 from appliance.cli.standard_streams import unescaped_output
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX
-from appliance.errors import PermissionDenied
+from appliance.config.load import load
+from appliance.config.sections import NodeOptions
+from appliance.errors import ConfigurationError, PermissionDenied
+from appliance.host.machine_id import primary_address
+from appliance.host.shared_name import find_foreign
 from appliance.names.globs import check_name
+from appliance.node.access.tokens import INVITE_PREFIX
 from appliance.rpc.methods import CREATE_LOGIN, END_LOGIN, GET_DASHBOARD, LIST_LOGINS
 from appliance.times.text import Instant
 from appliance.util.units import Duration
@@ -27,6 +34,13 @@ COLUMNS: Final = ("id", "name", "may", "browser", "created", "last_used", "expir
 OPEN_QUESTION: Final = (
     "Only this machine can reach this node. Open it to the network, encrypted, so that a phone can?\n"
     "Programs then need a token, and commands need sudo. [Y/n]: "
+)
+
+JOIN_QUESTION: Final = "Let this machine join it? Otherwise it stays a cluster of its own. [Y/n]: "
+
+INVITE_QUESTION: Final = (
+    "Get the line to join from that cluster: under Settings, Add a Pi, or with `sudo raftberry invite` on a node.\n"
+    "Paste it here: "
 )
 
 
@@ -57,7 +71,7 @@ def login(
     """Log a phone or another browser in as owner: prints a link and its QR code.
 
     The link works once, for ten minutes. The login lasts until it has not been used for 90 days. Only root and the
-    group raftberry on a node may do this.
+    group raftberry on a node may do this. A new node beside another cluster offers to join it, but never with --yes.
 
     \b
     Example: raftberry login
@@ -74,8 +88,18 @@ def login(
         check_name("name", name)
     with _connect(endpoints, timeout) as connection:
         dashboard = connection.call(GET_DASHBOARD, login_pb2.GetDashboardRequest(host=host))
-        if dashboard.can_open and not local and (yes or asks_to_open()):
-            open_to_network(connection, "", timeout)
+        if dashboard.can_open and not local:
+            other = _other_cluster()
+            if other and not yes and _agrees(JOIN_QUESTION):
+                member, invite = asks_for_invite(other)
+                click.get_current_context().invoke(
+                    join, host=member, invite=invite, endpoints=endpoints, timeout=timeout
+                )
+            elif yes or asks_to_open():
+                open_to_network(connection, "", timeout)
+                if other and not host:
+                    # The name leads to the other cluster, which the node has not heard yet.
+                    host = connection.call(GET_DASHBOARD, login_pb2.GetDashboardRequest()).node_address
         print_link(connection, login_pb2.CreateLoginRequest(name=name, read_only=read_only, host=host))
 
 
@@ -136,16 +160,56 @@ def _connect(endpoints: Sequence[str], timeout: Duration) -> Connection:
     return connect(endpoints, timeout)
 
 
+def _other_cluster() -> str:
+    """Return an address at which another cluster answers to this node's shared name, and say so. Else empty."""
+    try:
+        name = load(path=None, environment=os.environ, flags={}).node.shared_name
+    except ConfigurationError:
+        name = NodeOptions().shared_name
+    own_address = primary_address()
+    try:
+        # A node on loopback announces nothing, so every answer is foreign.
+        found = asyncio.run(find_foreign(name, "", own_address)) if name and own_address else []
+    except OSError:
+        return ""
+    if not found:
+        return ""
+    note(
+        f"warning: another cluster answers to {name}.local, at {found[0]}. This machine is no member of it, and has "
+        "none of its readings"
+    )
+    return found[0]
+
+
 def asks_to_open() -> bool:
     """Return the user's answer. Raises UsageError if there is no terminal to answer on."""
-    click.echo(OPEN_QUESTION, nl=False, err=True)
+    return _agrees(OPEN_QUESTION)
+
+
+def asks_for_invite(default_host: str) -> tuple[str, str]:
+    """Return host and invite from a line to join that the user pastes, or from an invite alone. Raises UsageError."""
+    words = [word.strip("'") for word in _answer(INVITE_QUESTION).split()]
+    for before, word in zip(["-", *words], words, strict=False):
+        if word.startswith(INVITE_PREFIX):
+            return default_host if before.startswith("-") else before, word
+    raise click.UsageError(
+        f"That line has no invite, which begins with {INVITE_PREFIX}. Nothing was changed."
+    )
+
+
+def _agrees(question: str) -> bool:
+    return _answer(question).lower() in ("", "y", "yes")
+
+
+def _answer(question: str) -> str:
+    click.echo(question, nl=False, err=True)
     response = sys.stdin.readline() if sys.stdin else ""
     if not response:
         click.echo(err=True)
         raise click.UsageError(
             "Standard input is closed, so nobody can answer. Nothing was changed: give --yes or --local."
         )
-    return response.strip().lower() in ("", "y", "yes")
+    return response.strip()
 
 
 def _explain(dashboard: login_pb2.GetDashboardResponse, *, is_read_only: bool) -> None:

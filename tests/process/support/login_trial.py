@@ -105,9 +105,21 @@ def open_and_log_in(node: SecuredNode, address: str) -> Phone:
     return phone
 
 
+def open_beside(house: SecuredNode, fresh: SecuredNode) -> None:
+    """Open a second cluster, which must keep off the name."""
+    wait_for("the offer to join", lambda: "Let this machine join it?" in fresh.command("login").stderr)
+    fresh.command("login", "--yes", "--timeout", "60s").check_returncode()
+    wait_for("the house to report", lambda: "it has no readings" in house.command("status").stderr)
+    wait_for("the new node to report", lambda: "this one has no readings" in fresh.command("status").stderr)
+    assert not new_link(fresh).startswith(ORIGIN)
+    print("kept off")
+
+
 def walk(nodes: dict[str, SecuredNode]) -> None:
     first, *others = nodes
     phone = open_and_log_in(nodes[first], first)
+    nodes[first].command("write", "kitchen", "temperature", "21.5", "--timeout", "60s").check_returncode()
+    open_beside(nodes[first], nodes[others[0]])
     invite = phone.ask(first, CALL + "AccessService/CreateInvite", {"uses": 2})["invite"]
     for address in others:
         done = nodes[address].command("join", first, invite, "--advertise", address, "--timeout", "60s")
