@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator, Iterable
 from typing import Final
 
 from appliance import features
 from appliance.errors import RaftberryError
-from appliance.node.reads.scan import RunningScan
 from appliance.node.standby import AnyNode
 from appliance.state.settings.backups import LastBackup
 from appliance.state.settings.operations import set_last_backup
@@ -37,7 +36,7 @@ async def record_backup(node: AnyNode, written_by: str = "", time_unix_nano: int
     return True
 
 
-async def recorded_when_sent(node: AnyNode, backup: RunningScan[bytes]) -> AsyncIterator[bytes]:
+async def recorded_when_sent(node: AnyNode, backup: AsyncIterable[Iterable[bytes]]) -> AsyncIterator[bytes]:
     """Yield the pieces of a backup, and record it after the last one. The caller closes the backup."""
     async for pieces in backup:
         for piece in pieces:
