@@ -49,7 +49,7 @@ class BrokerChecker(Checker):
         """The last message of each topic that a new subscriber must get, unless it gets a later one."""
 
         self.counts: Counter[str] = Counter()
-        self.order = DeviceOrder(self._sent, self.counts)
+        self.order = DeviceOrder(self._sent, self._retained_at, self.counts)
 
     def applied(self, process: Process, applied: Applied) -> None:
         if applied.index <= self._index or applied.command is None:

@@ -67,8 +67,10 @@ def latest_number(process: Process, topic: str) -> int | None:
 
 
 class DeviceOrder:
-    def __init__(self, sent: list[Sent], counts: Counter[str]) -> None:
+    def __init__(self, sent: list[Sent], retained_at: dict[int, list[int]], counts: Counter[str]) -> None:
+        """Begin without messages. retained_at: the entries that hold each message as a retained value."""
         self._sent = sent
+        self._retained_at = retained_at
         self._counts = counts
         self._fates: dict[int, _Fate] = {}
         self._last_kept: dict[str, Sent] = {}
@@ -135,7 +137,11 @@ class DeviceOrder:
     def _require_last(self, last: Sent, found: Sent, check: str) -> None:
         if found.rank >= last.rank:
             return
-        own, other = self._fates[last.number], self._fates[found.number]
-        was_known = other.machine is own.machine or 0 < other.index <= own.applied_index
+        own, other = self._fates[last.number], self._fates.get(found.number)
+        if other is None:
+            # A broker whose memory is full retains a message, and makes no reading of it.
+            was_known = self._retained_at[found.number][0] <= own.applied_index
+        else:
+            was_known = other.machine is own.machine or 0 < other.index <= own.applied_index
         self._counts["unknown_order"] += 1
         require(not (own.is_committed or was_known), check, f"{found} counts, not {last}: {other} and {own}")
