@@ -232,6 +232,7 @@ class Server:
             read_in_thread=lambda job, done: done(job()),
         )
         process.core.serving.listeners.append(lambda: schedule.after(0, partial(process.call, self._follow)))
+        process.core.applied_listeners.append(lambda _: self._note_applied())
         self._tick_later()
 
     @property
@@ -248,15 +249,27 @@ class Server:
             self.period.tick()
         self._follow()
 
+    def _note_applied(self) -> None:
+        if self.period is not None and self.period.committer.is_superseded:
+            self._schedule.after(0, partial(self.process.call, self._end_if_superseded))
+
+    def _end_if_superseded(self) -> None:
+        if self.period is not None and self.period.committer.is_superseded:
+            self._counts["superseded"] += self.process.core.serving.duty.is_serving
+            self._end(self.period)
+
+    def _end(self, period: Period) -> None:
+        period.end()
+        self._ended.append(period)
+        self.period = None
+
     def _follow(self) -> None:
         core = self.process.core
         duty = core.serving.duty
         is_serving = duty.is_serving and core.state.settings.broker.is_on
-        if self.period is not None and (not is_serving or self.period.committer.is_superseded):
-            self._counts["superseded"] += is_serving
-            self.period.end()
-            self._ended.append(self.period)
-            self.period = None
+        self._end_if_superseded()
+        if self.period is not None and not is_serving:
+            self._end(self.period)
         if self.period is not None:
             self._counts["named_while_serving"] += duty.epoch > self.period.committer.epoch
             self.period.committer.epoch = duty.epoch

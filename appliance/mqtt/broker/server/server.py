@@ -92,6 +92,7 @@ class BrokerServer:
 
     def start(self) -> None:
         self._node.serving.listeners.append(self._follow_soon)
+        self._core.applied_listeners.append(self._note_applied)
         self._follow()
 
     async def stop(self) -> None:
@@ -171,6 +172,15 @@ class BrokerServer:
         """Follow after the node's cycle, in which any error would end the node."""
         self._loop.call_soon(self._follow)
 
+    def _note_applied(self, _applied: object) -> None:
+        """End the period at once if another node has written. A retained message that it took now would lose."""
+        if self._period is not None and self._period.must_begin_anew:
+            self._loop.call_soon(self._end_if_outdated)
+
+    def _end_if_outdated(self) -> None:
+        if self._period is not None and self._period.must_begin_anew:
+            self._end_period(self._period)
+
     def _follow(self) -> None:
         """Open or close the ports, and begin or end to serve, as the cluster wants it now."""
         is_on = self.is_on and not self._is_stopping
@@ -184,7 +194,8 @@ class BrokerServer:
         for port in self._ports:
             (port.open if is_on else port.close)()
         is_serving = is_on and duty.is_serving
-        if self._period is not None and (not is_serving or self._period.must_begin_anew):
+        self._end_if_outdated()
+        if self._period is not None and not is_serving:
             self._end_period(self._period)
         outdated = self._logins.take_outdated()
         if self._period is not None:

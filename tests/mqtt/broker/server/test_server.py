@@ -10,8 +10,10 @@ from appliance.mqtt.broker.server.server import BrokerServer
 from appliance.node.serving.duty import Duty
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
+from raftberry.internal.v1.command_pb2 import ChangeBroker, Operation
 from tests.ingest.spool.memory import memory_spool
 from tests.memory_node import memory_cluster, until
+from tests.state.broker.changes import retain
 
 
 @pytest.mark.parametrize("is_named", [False, True])
@@ -30,4 +32,24 @@ async def test_a_stand_in_begins_when_it_has_replayed_its_log(
             server.start()
         assert server.describe()["serving"] == is_named
         await until(lambda: server.describe()["serving"])
+        await server.stop()
+
+
+async def test_a_stand_in_ends_its_period_as_soon_as_another_node_has_written(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("appliance.mqtt.broker.server.server.TICK_S", 3_600)
+    async with memory_cluster(1) as (node,):
+        await node.commit(set_broker(BrokerSwitches(is_on=True)))
+        await until(lambda: node.serving.duty.epoch)
+        node.serving.stop()
+        node.serving.duty = Duty(is_serving=True)
+        server = BrokerServer(node.core, node, memory_spool(node.clock), [], LeftOut(), source_client_id="")
+        server.start()
+        assert server.describe()["serving"]
+        change = ChangeBroker(
+            epoch=node.state.settings.epoch, writer=7, sequence=1, changes=[retain("lamp", b"offline")]
+        )
+        await node.commit(Operation(change_broker=change))
+        await until(lambda: not server.describe()["serving"])
         await server.stop()
