@@ -7,12 +7,13 @@ see `_may_adopt`. No message waits for the cluster. Loop thread only.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from itertools import chain, islice
 from typing import Final
 
 from appliance import features, limits
+from appliance.devices.descriptions import SLICE_SERIES, Descriptions
 from appliance.ingest.readings import Row, Series
 from appliance.mqtt.discovery.publishers import SIBLINGS_MAX
 from appliance.mqtt.feed_store import FeedStore
@@ -45,8 +46,8 @@ class Feeds:
         self._was_old = lru_cache(AGES_REMEMBERED_MAX)(self._is_old)
         """`_is_old` for each value of a topic. An answer that is out of date costs only a needless feed."""
 
-        self._joins_others: dict[tuple[str, bool], bool] = {}
-        """The answers of `_is_of_others` for the present message, by its arguments."""
+        self._joins_others: dict[tuple[str, str, bool], bool] = {}
+        """The answers of `_is_of_others` for the present message, by sensor, device and whether it is a status."""
 
         self.planned: dict[Series, str] = {}
         """The feeds that the series of the present message get, if their values are stored."""
@@ -93,36 +94,55 @@ class Feeds:
         if source != series and self._exists(source) and self._refusal(source, topic, naming, scope):
             return FOREIGN
         if not self._exists(series):
-            is_status = has_availability_name(*series)
-            device = series[0].rpartition("/")[0] if is_status and series[1] == "state" else series[0]
-            if (device, is_status) not in self._joins_others:
-                self._joins_others[device, is_status] = self._is_of_others(
-                    device, is_status, topic, naming, scope
-                )
-            if self._joins_others[device, is_status]:
+            if self._is_of_others(series, topic, naming, scope):
                 return OF_OTHERS
             return "" if self._store.fits(series, topic, limits.FEEDS_BYTES_MAX) else FULL
         feed = self._store.feed_of(series)
         is_allowed = scope.covers(feed) if feed else self._may_adopt(series, naming)
         return "" if is_allowed else FOREIGN
 
-    def _is_of_others(
-        self, device: str, is_status: bool, topic: str, naming: NameSource, scope: PublishScope
-    ) -> bool:
-        """Return whether a user may not add a series to a sensor, because only others feed that.
+    def _is_of_others(self, series: Series, topic: str, naming: NameSource, scope: PublishScope) -> bool:
+        """Return whether a user may not add a series, because only others feed its sensor or its device.
 
-        A status such as `online` speaks for the sensors below it too, so the user must feed all their series.
+        A status such as `online` speaks for its device and the sensors below, so the user must feed all their series.
         """
-        globs = [device, f"{device}/*"] if is_status else [device]
+        is_status = has_availability_name(*series)
+        sensor = series[0].rpartition("/")[0] if is_status and series[1] == "state" else series[0]
+        device = self._device_of(series)
+
+        def is_foreign(group: Iterable[Series]) -> bool:
+            are_foreign = [
+                bool(self._refusal(each, topic, naming, scope))
+                for each in islice(group, SIBLINGS_MAX)
+                if not is_roll_up(each[1]) and self._exists(each)
+            ]
+            return any(are_foreign) and (is_status or all(are_foreign))
+
+        key = sensor, device, is_status
+        if key not in self._joins_others:
+            groups = self._series_of(sensor, and_below=is_status), self._series_of_device(device)
+            self._joins_others[key] = any(map(is_foreign, groups))
+        return self._joins_others[key]
+
+    def _device_of(self, series: Series) -> str:
+        return Descriptions(self._node.state).describe(*series, without_owner=True).device
+
+    def _series_of(self, sensor: str, *, and_below: bool) -> Iterator[Series]:
+        globs = [sensor, f"{sensor}/*"] if and_below else [sensor]
         found = chain.from_iterable(
-            self._node.state.series(glob, "", include_text=True) for glob in globs if device
+            self._node.state.series(glob, "", include_text=True) for glob in globs if sensor
         )
-        are_foreign = [
-            bool(self._refusal((each.sensor, each.metric), topic, naming, scope))
-            for each in islice(found, SIBLINGS_MAX)
-            if not is_roll_up(each.metric)
-        ]
-        return any(are_foreign) and (is_status or all(are_foreign))
+        return ((each.sensor, each.metric) for each in found)
+
+    def _series_of_device(self, device: str) -> Iterator[Series]:
+        """Yield the series of a device that are named after its id, and those that discovery messages give it."""
+        named = list(islice(self._series_of(device, and_below=True), SIBLINGS_MAX))
+        # Describing is slow, so one series stands for its sensor.
+        samples = islice(dict(named).items(), SLICE_SERIES)
+        sensors = {each[0] for each in samples if self._device_of(each) == device}
+        yield from (each for each in named if each[0] in sensors)
+        discovery = self._node.state.descriptions.discovery
+        yield from chain.from_iterable(map(discovery.of_topic, discovery.topics_of_device(device)))
 
     def _next_feed(self, series: Series, topic: str, naming: NameSource, scope: PublishScope | None) -> str:
         """Return the feed that a series has once a message is stored, or an empty text if it does not change."""

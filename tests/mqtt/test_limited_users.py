@@ -36,6 +36,7 @@ USERS = [
 ]
 CPU = "cpu,host=pi usage=3"
 FREEZER = "zigbee2mqtt/Freezer", {"t": -18}
+ZWAVE = "zwave/nodeID_72/49/0/Air_temperature", {"value": 20}
 DOOR = "homeassistant/binary_sensor/door/config"
 OTHER = "homeassistant/binary_sensor/zz/config"
 
@@ -113,13 +114,33 @@ async def test_a_line_changes_no_series_of_another_topic(when: str, fed, forged,
         (FREEZER, "availability,sensor=zigbee2mqtt/Freezer value=0"),
         (FREEZER, "state,sensor=zigbee2mqtt/Freezer/availability value=0"),
         (("tele/plug/SENSOR", {"t": 3}), "LWT,sensor=tele/plug value=0"),
+        (("tele/air/SENSOR", {"t": 3}), "stat/air POWER=0"),
+        (ZWAVE, "zwave/nodeID_72/status value=0"),
+        (ZWAVE, "zwave/nodeID_72 tamper=1"),
     ],
 )
 async def test_a_line_adds_no_series_to_the_device_of_another_topic(fed, line: str) -> None:
     house = House()
     await house.send("", *fed)
-    assert not await house.send("wall", "wall/log", line)
+    assert not await house.send("wall", "wall/lp", line)
     assert "would be a new series of a device that is fed from outside" in house.problem
+
+
+async def test_a_line_adds_no_series_to_a_device_that_another_has_announced() -> None:
+    house = House()
+    await house.send("", "homeassistant/sensor/t/config", door(stat_t="shed/door"))
+    await house.send("", "shed/door", {"contact": True})
+    device = Descriptions(house.node.state).describe("shed/door", "contact").device
+    assert device != "shed/door"
+    assert not await house.send("telegraf", "telegraf/pi", f"tamper,sensor={device} value=1")
+    assert "would be a new series of a device" in house.problem
+
+
+async def test_a_line_adds_series_to_its_own_device_and_above_the_devices_of_others() -> None:
+    house = House()
+    await house.send("", "shed/door", {"t": 3})
+    for line in ("tele/air/SENSOR t=3", "stat/air POWER=0", "shed t=4"):
+        assert await house.send("wall", "wall/lp", line)
 
 
 async def test_a_line_adds_series_to_a_sensor_that_it_feeds_but_speaks_only_for_its_own_device() -> None:
