@@ -37,6 +37,11 @@ _NO_CURRENT: Final = re.compile(
 _LOOSELY_CURRENT: Final = frozenset(("power", "leistung"))
 """Names that people also give to amperes. Their letter A is a phase only beside another phase, or beside a current."""
 
+_FIGURE: Final = re.compile(r"(.+?)(?:\s*[(\[]|,\s*)(min|max|avg|mean)[)\]]?")
+_NEVER_MINUTES: Final = frozenset(
+    ("temp", "temperature", "temperatur", "humidity", "pressure", "voltage", "power")
+)
+
 NAME_CHARACTERS_MAX: Final = 400
 """A longer column name is not searched for a unit."""
 
@@ -71,7 +76,7 @@ def split_unit(name: str) -> tuple[str, str]:
 
 
 def split_units(names: Sequence[str]) -> list[tuple[str, str]]:
-    """Split each name of a header as `split_unit` does. A letter that names a phase or a channel stays in its name."""
+    """Split each name of a header as `split_unit` does. A phase, a channel or `min` for minimum stays in its name."""
     matches = [
         _LETTER_AT_END.fullmatch(name.strip()) if len(name) <= NAME_CHARACTERS_MAX else None for name in names
     ]
@@ -95,7 +100,16 @@ def split_units(names: Sequence[str]) -> list[tuple[str, str]]:
             for match in matches
             if match and match[1].casefold() in _LOOSELY_CURRENT and "A" in (match[2], match[3])
         }
-    return [(name.strip(), "") if name.strip() in phases else split_unit(name) for name in names]
+    whole = phases | _minima(names)
+    return [(name.strip(), "") if name.strip() in whole else split_unit(name) for name in names]
+
+
+def _minima(names: Sequence[str]) -> set[str]:
+    """Return the names in which `min` is a minimum, as that of `Wind (min)` is beside `Wind (max)`."""
+    short = (name.strip() for name in names if len(name) <= NAME_CHARACTERS_MAX)
+    figures = {name: match for name in short if (match := _FIGURE.fullmatch(name.casefold()))}
+    stems = _NEVER_MINUTES | {match[1] for match in figures.values() if match[2] != "min"}
+    return {name for name, match in figures.items() if match[1] in stems}
 
 
 def without_square_brackets(name: str) -> str:

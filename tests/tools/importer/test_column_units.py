@@ -93,6 +93,11 @@ def test_a_phase_in_brackets_is_no_unit(tmp_path: Path, header: str, expected: d
         ("Date created,Air,Count\nyyyy-mm-dd,°C,", {"Air": "°C", "Count": ""}),
         ("Data e ora,Resa,Carica\n[dd.MM.yyyy HH:mm],[Wh],[%]", {"Resa": "Wh", "Carica": "%"}),
         ("time,Air,Humidity\nEurope/Rome,Out,In\n,°C,%", {"Air Out": "°C", "Humidity In": "%"}),
+        ("time,Air,Humidity\n,°C,[%]", {"Air": "°C", "Humidity": "%"}),
+        ("time,Air,Count\n,°C,pieces", {"Air": "°C", "Count": ""}),
+        ("time,Mains,Load\n,V,W", {"Mains": "V", "Load": "W"}),
+        ("time,Low,High\n,min,max", {"Low": "", "High": ""}),
+        ("time,Left,Right\n,A,B", {"Left": "", "Right": ""}),
         (",Hall,Attic\ntime,°C,°C", {"Hall °C": "", "Attic °C": ""}),
     ],
 )
@@ -114,3 +119,15 @@ def test_the_name_of_the_times_may_have_their_format(tmp_path: Path) -> None:
 def test_a_unit_for_several_columns_is_named(tmp_path: Path) -> None:
     _, report = read_with_report(tmp_path, f"time,In,Out,Unit\n{TEN},1,2,°C\n")
     assert "In, Out get the unit in column Unit" in "".join(describe_file("a", report))
+
+
+@pytest.mark.parametrize(
+    ("header", "expected"),
+    [
+        ("Wind (min),Wind (Max)", {"Wind (min)": "", "Wind (Max)": ""}),
+        ("Temp (min),Sun (min)", {"Temp (min)": "", "Sun": "min"}),
+        ("Sun (min),Wind (max)", {"Sun": "min", "Wind (max)": ""}),
+    ],
+)
+def test_a_minimum_is_not_in_minutes(tmp_path: Path, header: str, expected: dict[str, str]) -> None:
+    assert units(tmp_path, f"time,{header}", "1,2") == expected

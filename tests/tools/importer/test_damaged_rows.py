@@ -46,7 +46,9 @@ def test_a_last_line_that_may_be_whole_is_read(tmp_path: Path, content: str) -> 
 
 
 def test_a_short_row_is_named(tmp_path: Path) -> None:
-    _, report = read_with_report(tmp_path, f"time,t,h,p\n{TEN},1,2,3\n2026-01-06,2,3\n2026-01-07,1,2,3\n")
+    _, report = read_with_report(
+        tmp_path, f"time,t,h,p\n{TEN},1,2,3\n2026-01-06 10:00:00,2,3\n2026-01-07 10:00:00,1,2,3\n"
+    )
     (note,) = report.notes
     assert "line 3 has 3 of 4 cells" in note
 

@@ -67,7 +67,7 @@ def test_devices_are_noticed_across_blocks(tmp_path: Path, monkeypatch: pytest.M
         read(tmp_path, table("idx", "2 2 3 3", "0 5 1 6"))
 
 
-@pytest.mark.parametrize("name", ["Channel", "Model", "Sensor NO", "sensor_no"])
+@pytest.mark.parametrize("name", ["Channel", "Model", "Sensor NO", "sensor_no", "Inverter", "address"])
 def test_numbers_that_may_be_readings_get_a_warning(tmp_path: Path, name: str) -> None:
     content = table(f"{name},sensor_no2", "3,9 4,9 3,9 4,9", "0 1 2 3")
     found, report = read_with_report(tmp_path, content)
@@ -261,3 +261,34 @@ def test_numbers_without_a_time_are_named(tmp_path: Path) -> None:
     assert report.notes == (
         "warning: 2 rows have numbers and no time, the first in line 4, and are left out",
     )
+
+
+@pytest.mark.parametrize(
+    ("content", "is_warned"),
+    [
+        ("Date,Time,t\n2026-01-30,10:00,1\n2026-01-30,,3\n", True),
+        ("Time,t\n2026-01-30 10:00,1\n2026-01-30,3\n", True),
+        ("Time,t\n2026-01-29,1\n2026-01-30,3\n", False),
+        ("Date,Time,t\n2026-01-29,10:00,1\n2026-01-30,00:00,3\n", False),
+    ],
+)
+def test_a_bare_date_among_clock_times_gets_a_warning(tmp_path: Path, content: str, is_warned: bool) -> None:
+    found, report = read_with_report(tmp_path, content)
+    assert ("2026-01-30 00:00:00", 3) in found["logger", "t"]
+    assert ("warning: line 3 has a date and no time of day" in "".join(report.notes)) == is_warned
+
+
+def test_a_row_of_units_must_not_change(tmp_path: Path) -> None:
+    content = f"time,t,h\n,°C,%\n{TEN},20,50\ntime,t,h\n,°F,%\n2026-01-05 11:00,70,50\n"
+    with pytest.raises(FileRefused, match="line 5: the unit of column 't' changes from °C to °F"):
+        read(tmp_path, content)
+    assert len(read(tmp_path, content, left_out=("t",))["logger", "h"]) == 2
+
+
+@pytest.mark.parametrize(("name", "encoding"), [("Zużycie", "cp1250"), ("Мощность", "cp1251")])
+def test_names_in_a_guessed_encoding_get_a_note(tmp_path: Path, name: str, encoding: str) -> None:
+    content = f"time,{name}\n{TEN},1\n".encode(encoding)
+    assert "--encoding" in "".join(read_with_report(tmp_path, content)[1].notes)
+    found, report = read_with_report(tmp_path, content, encoding=encoding)
+    assert (list(found), report.notes) == ([("logger", name)], ())
+    assert not read_with_report(tmp_path, f"time,t (°C)\n{TEN},1\n".encode(encoding))[1].notes

@@ -66,6 +66,16 @@ def is_only_units(row: Sequence[str]) -> bool:
     return not set(units) <= _ALSO_NAMES and (units == cells or _is_date_format(row[0]))
 
 
+def units_in(row: Sequence[str]) -> dict[int, str]:
+    """Return the units in a row without a time, by their places. A row such as `,A,B` has none."""
+    filled = {place: cell for place, cell in enumerate(row) if cell}
+    units = {place: unit for place, cell in filled.items() if (unit := known_unit(cell.strip("[]()")))}
+    certain = set(units.values()) - _ALSO_NAMES - {"A", "B"}
+    if len(units) < len(filled):
+        certain = {unit for unit in certain if not (len(unit) == 1 and unit.isalpha())}
+    return units if certain else {}
+
+
 def is_header_of_units(row: Sequence[str], units: Sequence[str]) -> bool:
     """Return whether a row names all columns of the row of units below it, also the first. Else it is a title."""
     words = words_of(row[0])

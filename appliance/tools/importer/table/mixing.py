@@ -26,8 +26,17 @@ PLAIN_REPEATS_SHARE: Final = 0.4
 _HASH_FACTOR: Final = 0x61C8_8646_80B5_83EB
 """An odd number, so that different times keep different hashes."""
 
+_DEVICE: Final = (
+    "dev|device|sensor|node|station|stations|meter|probe|logger|plug|inverter|channel|room|zone|ger[aä]e?te?"
+    "|z[aä]e?hler"
+)
+_MAY_NAME_DEVICES: Final = re.compile(
+    rf"{_DEVICE}|wechselrichter|(?:modbus|slave)?(?:addr|address|adresse|id)|slave"
+)
+"""Names of columns that hold either the numbers of devices or their readings."""
+
 _NAMES_DEVICES: Final = re.compile(
-    r"(?:dev|device|sensor|node|station|stations|meter|probe|logger|plug|inverter|channel|room|zone|ger[aä]e?te?|z[aä]e?hler)"
+    rf"(?:{_DEVICE})"
     r"(?:row)?(?:id|idx|no|nr|num|number|nummer|name|serial|serialnumber|address|mac|eui)"
     r"|serialno|serialnumber|seriennummer|macaddress|ean|eancode|mprn|stn|topic"
     r"|id|idx|channel|kanal|serial|model"
@@ -203,13 +212,17 @@ class DeviceGuard:
         for place in (*plan.columns.left_out, *(one.place for one in plan.columns.values)):
             name = plan.layout.names[place]
             word = _NO_LETTERS.sub("", name.casefold())
-            if _NAMES_DEVICES.fullmatch(word) and not options.leaves_out(name):
+            if options.leaves_out(name):
+                continue
+            if _NAMES_DEVICES.fullmatch(word):
                 # NO is also a gas, which is often measured beside NO2.
                 is_gas = word.endswith("no") and (name.endswith("NO") or f"{name}2" in plan.layout.names)
                 is_reading = place not in plan.columns.left_out and (is_gas or word in _ALSO_READINGS)
                 # The forecasts for one place may come from changing models.
                 is_doubtful = is_reading or word == "model"
                 self._columns[place] = _DeviceColumn(name, is_doubtful)
+            elif _MAY_NAME_DEVICES.fullmatch(word):
+                self._columns[place] = _DeviceColumn(name, is_doubtful=True)
 
     def add(
         self, block: Block, good: NDArray[np.intp], sources: NDArray[np.intp], times: NDArray[np.int64]

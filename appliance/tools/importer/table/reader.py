@@ -39,6 +39,7 @@ HEAD_CHARACTERS."""
 
 HEAD_EMPTY_LINES_MAX: Final = 1 << 21
 _FILLED_LINE: Final = re.compile(r"[^\s,;].*")
+_DIFFERS_BY_ENCODING: Final = re.compile(r"[^\x00-\x7f°µ]")
 
 Progress = Callable[[int], None]
 """A callback that gets the number of bytes read so far. It starts again at 0 if the file is read a second time."""
@@ -94,9 +95,17 @@ def read_table(
         raise FileRefused(f"it is not {encoding_name(options.encoding)}: {error}") from error
     collected.undo_source()
     try:
-        return _read_whole_lines(source, collected, FALLBACK_ENCODING)
+        report = _read_whole_lines(source, collected, FALLBACK_ENCODING)
     except UnicodeDecodeError as error:
         raise FileRefused("it is neither UTF-8 nor Windows-1252: name its --encoding") from error
+    names = (name for plan in report.plans for name in plan.layout.names)
+    if doubtful := next(filter(_DIFFERS_BY_ENCODING.search, names), ""):
+        note = (
+            f"the encoding is a guess: if {quoted(doubtful)} looks wrong, give --encoding, such as cp1250 for "
+            "Central Europe or cp1251 for Cyrillic"
+        )
+        return replace(report, notes=(*report.notes, note))
+    return report
 
 
 def check_is_table(path: Path, options: ImportOptions, grid: Grid) -> None:

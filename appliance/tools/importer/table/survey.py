@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from appliance.tools.importer.cells import shapes_of
@@ -10,14 +10,15 @@ from appliance.tools.importer.numbers import Kind, value_shape
 from appliance.tools.importer.refusal import Unreadable, another_table, quoted
 from appliance.tools.importer.table.blocks import Block
 from appliance.tools.importer.table.column_stats import ColumnStats, TableStats
-from appliance.tools.importer.table.columns import ColumnPlan, plan_columns, plan_wide_columns
+from appliance.tools.importer.table.columns import ColumnPlan, ValueColumn, plan_columns, plan_wide_columns
 from appliance.tools.importer.table.date_order import DateEvidence
-from appliance.tools.importer.table.header_rows import names_time
+from appliance.tools.importer.table.header_rows import names_time, units_in
 from appliance.tools.importer.table.layout import Layout, TableForm
 from appliance.tools.importer.table.options import ImportOptions
 from appliance.tools.importer.table.plain_form import with_usual_digits
 from appliance.tools.importer.table.time_plan import TimePlan, find_time_columns, is_no_reading, plan_times
-from appliance.tools.importer.table.written_times import is_clock, time_shape
+from appliance.tools.importer.table.written_times import is_clock, is_date, time_shape
+from appliance.tools.importer.units_of_measure import is_same_unit
 
 DAY_HOURS_MAX: Final = 25
 """The hours of the day on which clocks are put back."""
@@ -51,6 +52,9 @@ class Survey:
         self._first_untimed_line = 0
         self._undated_hour: tuple[int, str] | None = None
         """The line and the cell of the first row without a date whose number may be an hour, or else a total."""
+
+        self._units: dict[int, dict[str, int]] = {}
+        """The units that rows without a time give to each column, each with its first line."""
 
         self._dates = DateEvidence(now_unix_nano)
 
@@ -108,13 +112,39 @@ class Survey:
             columns = plan_wide_columns(names, self._layout.sensors, self._stats, self._options)
         else:
             columns = plan_columns(self._layout, self._stats, times, self._options)
+        if self._layout.form is TableForm.OTHER:
+            columns = replace(columns, values=tuple(map(self._with_unit, columns.values)))
+        notes = [note]
         if self._untimed_count:
-            untimed = (
+            notes.append(
                 f"warning: {self._untimed_count} rows have numbers and no time, the first in line "
                 f"{self._first_untimed_line}, and are left out"
             )
-            note = f"{note}; {untimed}" if note else untimed
-        return TablePlan(self._layout, times, columns, note)
+        if self._layout.form is TableForm.OTHER and (line := self._first_bare_date()):
+            notes.append(
+                f"warning: line {line} has a date and no time of day, unlike others. Such rows are stored at 00:00: "
+                "delete them if they hold totals"
+            )
+        return TablePlan(self._layout, times, columns, "; ".join(filter(None, notes)))
+
+    def _with_unit(self, column: ValueColumn) -> ValueColumn:
+        """Return a column with the unit from the rows of units. Raise Unreadable if that changes."""
+        units = self._units.get(column.place, {})
+        first = next(iter(units), "")
+        for unit, line in units.items():
+            if not is_same_unit(first, unit):
+                name = quoted(self._layout.names[column.place])
+                raise Unreadable(
+                    f"line {line}: the unit of column {name} changes from {first} to {unit}: make a file of each "
+                    f"part, or give --leave-out {name}"
+                )
+        return replace(column, unit=column.unit or first)
+
+    def _first_bare_date(self) -> int:
+        """Return the first line without a time of day, if other lines have one. Else return 0."""
+        shapes = self._stats.columns[self._time_columns[-1]].shapes
+        bare = [example.line for shape, example in shapes.items() if not shape.strip() or is_date(shape)]
+        return min(bare) if 0 < len(bare) < len(shapes) else 0
 
     def _leave_out(self, block: Block, index: int) -> None:
         """Count a row without a reading. Raise FileRefused if it is the header of another table."""
@@ -129,8 +159,13 @@ class Survey:
         self.rows_left_out += 1
 
     def _note_untimed(self, block: Block, index: int) -> None:
-        """Count a row that has numbers and no time. Raise Unreadable if it lacks only its date."""
+        """Count a row that has numbers and no time. Raise Unreadable if it lacks only its date.
+
+        Of a row without numbers, keep the units.
+        """
         if not any(value_shape(shape.strip()).kind is Kind.NUMBER for shape in shapes_of(block.row(index))):
+            for place, unit in units_in([cell.strip() for cell in block.row(index)]).items():
+                self._units.setdefault(place, {}).setdefault(unit, block.lines[index])
             return
         clock = block.cell(index, self._time_columns[-1]).strip()
         if not self._options.skips_bad_cells:
