@@ -59,7 +59,7 @@ function discoveryRow(prefix) {
     <//>`);
   const prefixes = ["homeassistant", "tasmota/discovery", prefix].filter(Boolean).join(", ");
   return html`<${Item} name="Discovery" about="Names and units are read under ${prefixes}">
-    <${ChangeButton} aria-label="Set the discovery prefix" onPress=${ask}>Set prefix<//>
+    <${ChangeButton} aria-label="Set prefix of discovery" onPress=${ask}>Set prefix<//>
   <//>`;
 }
 
