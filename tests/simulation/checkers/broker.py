@@ -44,6 +44,7 @@ class BrokerChecker(Checker):
         self._client_ids: dict[int, str] = {}
         self._subscribers: dict[str, None] = {}
         self._received: Counter[tuple[str, int]] = Counter()
+        self._released_alone: set[tuple[str, int]] = set()
         self._retained_received: dict[tuple[str, str], int] = {}
         self._retained_least: dict[str, int] = {}
         """The last message of each topic that a new subscriber must get, unless it gets a later one."""
@@ -184,7 +185,12 @@ class BrokerChecker(Checker):
         self.counts[f"received_qos_{qos}"] += 1
         self._received[subscriber, number] += qos == 2
         is_once = self._received[subscriber, number] <= 1 or self._is_taken_alone(number)
-        require(is_once, "broker_once", f"{subscriber} got message {number} of QoS 2 twice")
+        is_repeatable = (subscriber, number) in self._released_alone
+        require(is_once or is_repeatable, "broker_once", f"{subscriber} got message {number} of QoS 2 twice")
+
+    def released_alone(self, subscriber: str, number: int) -> None:
+        """Note a PUBREL of a node that acknowledges alone. The next node may send that message again."""
+        self._released_alone.add((subscriber, number))
 
     def undelivered(self) -> list[tuple[str, int]]:
         """Return the acknowledged messages that a persistent subscriber has not got."""

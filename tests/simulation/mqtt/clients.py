@@ -251,7 +251,8 @@ class Subscriber(_Client):
         super().__init__(name, around, rng, is_clean=is_clean)
         self.away_ms_max = 8_000
         self._qos = qos
-        self._held_ids: set[int] = set()
+        self._held_ids: dict[int, int] = {}
+        """The packet ids that wait for their PUBREL, each with the number of its message."""
 
     def _connected(self, *, has_session: bool) -> None:
         if not has_session:
@@ -259,7 +260,10 @@ class Subscriber(_Client):
 
     def _handle(self, first: int, body: bytes) -> None:
         if first >> 4 == PUBREL:
-            self._held_ids.discard(int.from_bytes(body[:2]))
+            assert self._period is not None
+            number = self._held_ids.pop(int.from_bytes(body[:2]), None)
+            if number is not None and self._period.has_waived:
+                self._around.checker.released_alone(self.name, number)
             self._send(_acknowledgement(PUBCOMP, int.from_bytes(body[:2])))
         elif first >> 4 == PUBLISH:
             qos = first >> 1 & 3
@@ -270,6 +274,6 @@ class Subscriber(_Client):
             if payload and (qos < 2 or packet_id not in self._held_ids):
                 self._around.checker.received(self.name, int(payload), qos, is_retained=bool(first & 1))
             if qos == 2:
-                self._held_ids.add(packet_id)
+                self._held_ids.setdefault(packet_id, int(payload or -1))
             if qos:
                 self._send(_acknowledgement(PUBACK if qos == 1 else PUBREC, packet_id))

@@ -13,8 +13,8 @@ from appliance.mqtt.broker.sessions.session import DeliveryPhase, QueuePlace
 
 
 def must_wait(place: QueuePlace) -> bool:
-    """Return whether the PUBLISH of a place waits for a commit."""
-    return place.is_deferred or place.phase is DeliveryPhase.STORING_ID
+    """Return whether the PUBLISH of a place waits for a commit, or for the client to free its packet id."""
+    return place.is_deferred or place.phase in (DeliveryPhase.STORING_ID, DeliveryPhase.RECALLED)
 
 
 class SendOrder:

@@ -3,6 +3,7 @@
 Invariant: for a persistent session, the packet id of QoS 2 is durable before its PUBLISH is sent, and the client's
 PUBREC before PUBREL. The messages of a topic are sent in the order of the queue. A full window holds up no other
 topic's message with QoS 0, and a message that is not durable yet takes no space in the window.
+A node that acknowledges alone waits for no majority: a message whose packet id would need one goes with QoS 1.
 """
 
 from __future__ import annotations
@@ -27,6 +28,12 @@ WINDOW_MAX: Final = 1_000
 
 PACKET_ID_MAX: Final = 0xFFFF
 PLACES_PER_STEP: Final = 50
+
+_PHASES_ALONE: Final = {
+    DeliveryPhase.STORING_ID: DeliveryPhase.RECALLED,
+    DeliveryPhase.STORING_RELEASE: DeliveryPhase.RELEASED,
+}
+"""The phases that wait for a majority, each with the one that a node takes instead when it acknowledges alone."""
 
 
 class PublishSender:
@@ -103,8 +110,15 @@ class PublishSender:
             self._proceeding.append(place)
 
     def tick(self) -> bool:
-        """Note that time has passed. Return whether messages may go that have waited for a commit of other topics."""
-        return self._order.tick() | self._deferred.tick()
+        """Note that time has passed. Return whether packets may go that have waited for a commit."""
+        has_sent = False
+        if self._parts.commits.acknowledges_alone:
+            for place in self._session.in_flight.values():
+                if place.phase in _PHASES_ALONE and place.packet_id in self._window:
+                    place.phase = _PHASES_ALONE[place.phase]
+                    self._send(place)
+                    has_sent = True
+        return self._order.tick() | self._deferred.tick() | has_sent
 
     def acknowledge(self, packet: AckPacket) -> None:
         """Take a PUBACK, PUBREC or PUBCOMP. Raises PacketError."""
@@ -122,6 +136,10 @@ class PublishSender:
             self._release(place)
         elif place.phase is DeliveryPhase.RELEASED:
             self._finish(place)
+        elif place.phase is DeliveryPhase.RECALLED:
+            place.qos = 1
+            place.phase = DeliveryPhase.NUMBERED
+            self._order.note_change(place)
         else:
             raise protocol_error("a PUBCOMP came before its PUBREL")
 
@@ -171,6 +189,10 @@ class PublishSender:
         elif place.number and place.qos == 2 and place.phase in (DeliveryPhase.NUMBERED, DeliveryPhase.SENT):
             # The client may have completed this message with another node. A commit proves that it has not.
             self._store_phase(place, DeliveryPhase.STORING_ID, place.phase)
+        if self._parts.commits.acknowledges_alone:
+            place.phase = _PHASES_ALONE.get(place.phase, place.phase)
+        if place.phase is DeliveryPhase.RECALLED:
+            self._send(place)
         if place.phase is not DeliveryPhase.DONE:
             self._window.add(place.packet_id)
             self._send_in_order(place)
@@ -206,7 +228,7 @@ class PublishSender:
             )
 
     def _release(self, place: QueuePlace) -> None:
-        if place.number and place.phase is DeliveryPhase.SENT:
+        if place.number and place.phase is DeliveryPhase.SENT and not self._parts.commits.acknowledges_alone:
             self._store_phase(place, DeliveryPhase.STORING_RELEASE, DeliveryPhase.RELEASED)
         elif place.phase in (DeliveryPhase.SENT, DeliveryPhase.RELEASED):
             place.phase = DeliveryPhase.RELEASED
@@ -216,7 +238,7 @@ class PublishSender:
         place.phase = meanwhile
         is_released = then is DeliveryPhase.RELEASED
         progress = MqttProgress(place=place.number, packet_id=place.packet_id, is_released=is_released)
-        on_durable = partial(_enter_phase, self._session, place, then)
+        on_durable = partial(_enter_phase, self._session, place, meanwhile, then)
         self._parts.commits.add(
             BrokerChange(advance=progress), on_durable=on_durable, kind=ItemKind.PACKET_ID
         )
@@ -226,7 +248,7 @@ class PublishSender:
             if not self._is_dropped(place):
                 self._send_publish(place)
                 self._parts.queues.free(self._session, place)
-        elif place.phase is DeliveryPhase.RELEASED:
+        elif place.phase in (DeliveryPhase.RELEASED, DeliveryPhase.RECALLED):
             self._output.add_answer(encode.pubrel(self._version, place.packet_id))
         elif place.phase in (DeliveryPhase.NUMBERED, DeliveryPhase.SENT):
             if self._send_publish(place):
@@ -270,9 +292,11 @@ class PublishSender:
         self._parts.counts.refuse(refusal, self._session.client_id, place.message.topic)
 
 
-def _enter_phase(session: ClientSession, place: QueuePlace, phase: DeliveryPhase) -> None:
+def _enter_phase(
+    session: ClientSession, place: QueuePlace, meanwhile: DeliveryPhase, then: DeliveryPhase
+) -> None:
     """Let a place go on when its phase is durable. The session may have another connection by then, or none."""
-    if place.phase is not DeliveryPhase.DONE:
-        place.phase = phase
+    if place.phase is meanwhile:
+        place.phase = then
         if session.client is not None:
             session.client.proceed(place)

@@ -28,6 +28,9 @@ class DeliveryPhase(Enum):
     RELEASED = auto()
     """The client has sent PUBREC, so it gets PUBREL."""
 
+    RECALLED = auto()
+    """A lone node frees its packet id at the client with PUBREL. After the PUBCOMP, it is sent with QoS 1."""
+
     DONE = auto()
 
 

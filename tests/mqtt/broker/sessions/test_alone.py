@@ -16,7 +16,7 @@ from appliance.state.operations import raise_feature_level
 from appliance.state.settings.operations import set_broker
 from appliance.state.settings.values import BrokerSwitches
 from tests.ingest.spool.memory import memory_spool
-from tests.mqtt.broker.sessions.rig import PUBREC, PUBREL, Rig, acknowledgement
+from tests.mqtt.broker.sessions.rig import PUBREL, Rig, acknowledgement, answer_to
 from tests.state.broker import changes as c
 from tests.state.broker.test_stamps import merge
 
@@ -61,28 +61,122 @@ def test_the_queue_of_an_absent_client_does_not_fill_a_lone_node(monkeypatch: py
     assert rig.counts.refusals[Refusal.QUEUE_ALONE] == 30 - rig.broker.figures().queued_messages < 30
 
 
-@pytest.mark.parametrize(
-    ("options", "is_reconnected", "early"),
-    [(2, False, [b"lamp", b"door"]), (2, True, [b"door"]), (1, True, [b"first", b"lamp", b"door"])],
-)
-def test_only_an_unfinished_delivery_with_qos_2_can_hold_up_its_topic_at_a_lone_node(
-    monkeypatch: pytest.MonkeyPatch, options: int, early: list[bytes], *, is_reconnected: bool
+class Hub:
+    """A persistent subscriber with QoS 2 that takes one message at a time, and drops one whose packet id it holds."""
+
+    def __init__(self, rig: Rig) -> None:
+        self._rig = rig
+        self.held_ids: set[int] = set()
+        self.payloads: list[bytes] = []
+        self.connect()
+        self.client.subscribe("#", options=2)
+
+    def connect(self) -> None:
+        self.client = self._rig.connect("hub", expiry_s=600, properties=b"\x21\x00\x01")
+
+    def read(self) -> list[bytes]:
+        """Take the packets that have come, and return their answers."""
+        packets = self.client.take()
+        for packet in packets:
+            if packet.kind == PUBREL:
+                self.held_ids.discard(packet.packet_id)
+            elif packet.packet_id not in self.held_ids:
+                self.payloads.append(packet.payload)
+                if packet.qos == 2:
+                    self.held_ids.add(packet.packet_id)
+        return [answer_to(packet) for packet in packets]
+
+    def answer_all(self) -> None:
+        while answers := self.read():
+            self.client.send(*answers)
+            self._rig.wait(1)
+
+
+def route(rig: Rig, payload: bytes) -> None:
+    rig.broker._parts.router.route(Publication("lamp", payload, 2), has_readings=False)
+    rig.run()
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+@pytest.mark.parametrize("event", ["none", "early reconnect", "reconnect", "restart"])
+@pytest.mark.parametrize("progress", ["unsent", "lost", "received", "answered"])
+def test_an_unfinished_delivery_with_qos_2_holds_up_nothing_at_a_lone_node(
+    monkeypatch: pytest.MonkeyPatch, progress: str, event: str, *, is_moved: bool
 ) -> None:
     rig = Rig()
-    hub = rig.subscriber("#", options=options, client_id="hub", expiry_s=600)
-    rig.connect("switch").publish("lamp", b"first", qos=2, packet_id=1)
-    (first,) = hub.take()
+    hub = Hub(rig)
+    rig.has_majority = progress != "unsent"
+    route(rig, b"first")
     rig.has_majority = False
+    answers = hub.read() if progress in ("received", "answered") else []
+    if progress == "answered":
+        hub.client.send(answers.pop())
+    if event == "early reconnect":
+        hub.connect()
     monkeypatch.setattr(Committer, "acknowledges_alone", True)
-    if is_reconnected:
-        hub.vanish()
-        hub = rig.connect("hub", expiry_s=600)
-    else:
-        hub.send(acknowledgement(PUBREC, first.packet_id))
-    for topic in ("lamp", "door"):
-        rig.broker._parts.router.route(Publication(topic, topic.encode(), 0), has_readings=False)
-    rig.wait(2)
-    assert [packet.payload for packet in hub.take()] == early
+    if event == "none":
+        hub.client.send(*answers)
+    elif event == "reconnect":
+        hub.connect()
+    elif event == "restart":
+        rig.begin()
+        hub.connect()
+    route(rig, b"second")
+    rig.wait(1)
+    hub.answer_all()
+    first_count = {
+        ("unsent", "restart"): 0,
+        ("received", "early reconnect"): 2,
+        ("received", "reconnect"): 2,
+        ("received", "restart"): 2,
+        ("answered", "restart"): 2,
+    }.get((progress, event), 1)
+    assert (hub.payloads, hub.held_ids) == ([b"first"] * first_count + [b"second"], set())
+
+    monkeypatch.undo()
+    rig.has_majority = True
+    if is_moved:
+        rig.move()
+        hub.connect()
+    route(rig, b"third")
+    rig.wait(1)
+    hub.answer_all()
+    assert (hub.payloads[-1], len(rig.stored.sessions.places)) == (b"third", 0)
+
+
+@pytest.mark.parametrize("answer_count", range(3))
+def test_a_lone_node_leaves_a_subscriber_no_packet_id_that_hides_a_message(
+    monkeypatch: pytest.MonkeyPatch, answer_count: int
+) -> None:
+    rig = Rig()
+    hub = Hub(rig)
+    rig.has_majority = False
+    route(rig, b"first")
+    monkeypatch.setattr(Committer, "acknowledges_alone", True)
+    rig.wait(1)
+    for _ in range(answer_count):
+        hub.client.send(*hub.read())
+    hub.read()
+    monkeypatch.undo()
+    rig.move()
+    hub.connect()
+    route(rig, b"second")
+    hub.answer_all()
+    assert hub.payloads == [b"first"] * bool(answer_count) + [b"second"]
+
+
+def test_a_majority_that_returns_during_a_recall_does_not_disturb_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    rig = Rig()
+    hub = Hub(rig)
+    rig.has_majority = False
+    route(rig, b"first")
+    monkeypatch.setattr(Committer, "acknowledges_alone", True)
+    rig.wait(1)
+    monkeypatch.undo()
+    rig.has_majority = True
+    rig.run()
+    hub.answer_all()
+    assert (hub.payloads, hub.client.is_closed) == ([b"first"], False)
 
 
 def test_a_packet_id_that_was_completed_elsewhere_ends_with_the_first_new_message() -> None:
