@@ -17,6 +17,7 @@ Called at the node's start, before any thread exists.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 from collections.abc import Callable, Iterator, Sequence
@@ -348,11 +349,17 @@ def _ensure_directory(path: Path) -> None:
 
 def _take_lock(path: Path) -> int:
     try:
-        lock = os.open(path / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        lock = os.open(path / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     except OSError as error:
+        advice = {
+            errno.EROFS: "copy it to another disk with `sudo cp -a`, and name the copy with --data",
+            errno.ELOOP: f"its file {LOCK_FILE} is a link: remove that",
+        }.get(
+            error.errno or 0,
+            "give it to the user that runs Raftberry (chown -R), or name another with --data",
+        )
         raise DataDirectoryRefused(
-            f"{path} is not writable for user id {os.geteuid()}: {error.strerror}; give it to the user "
-            f"that runs Raftberry (chown -R), or name another with --data"
+            f"{path} is not writable for user id {os.geteuid()}: {error.strerror}; {advice}"
         ) from error
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

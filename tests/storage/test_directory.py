@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 from collections.abc import Callable
@@ -18,6 +19,7 @@ from appliance.storage.directory import (
     CURRENT_FILE,
     IDENTITY_FILE,
     JOURNAL_DIRECTORY,
+    LOCK_FILE,
     DataDirectory,
     StorageOptions,
     discard,
@@ -299,3 +301,22 @@ def test_only_a_directory_of_ours_is_discarded(tmp_path: Path) -> None:
     (tmp_path / "holiday.jpg").touch()
     with pytest.raises(DataDirectoryRefused, match="not Raftberry's"):
         discard(tmp_path)
+
+
+def test_a_lock_file_that_is_a_link_is_not_followed(data: Path, tmp_path: Path) -> None:
+    outside = tmp_path / "outside"
+    outside.write_text("kept")
+    (data / LOCK_FILE).unlink()
+    (data / LOCK_FILE).symlink_to(outside)
+    assert "LOCK is a link" in refusal(data)
+    assert outside.read_text() == "kept"
+
+
+def test_a_read_only_card_gets_the_advice_to_copy_it(data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> int:
+        raise OSError(errno.EROFS, os.strerror(errno.EROFS))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", refuse)
+        with pytest.raises(DataDirectoryRefused, match="cp -a"):
+            DataDirectory.open_as_found(data)

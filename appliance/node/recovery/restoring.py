@@ -223,11 +223,14 @@ def owner_of(path: Path) -> tuple[int, int] | None:
 
 
 def give(path: Path, owner: tuple[int, int] | None) -> None:
-    """Give everything in path to owner. The service's user must be able to read what root wrote."""
+    """Give everything in path to owner. The service's user must be able to read what root wrote.
+
+    Links in path are not followed: on another machine's card they lead to this machine's files.
+    """
     if owner is None or owner == (os.geteuid(), os.getegid()):
         return
     with file_errors(f"giving {path} to user {owner[0]}"):
-        for folder, _, files in os.walk(path):
-            os.chown(folder, *owner)
+        for folder, _, files in os.walk(path.resolve()):
+            os.chown(folder, *owner, follow_symlinks=False)
             for file in files:
-                os.chown(os.path.join(folder, file), *owner)
+                os.chown(os.path.join(folder, file), *owner, follow_symlinks=False)

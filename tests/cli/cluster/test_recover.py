@@ -26,7 +26,9 @@ def test_files_recovered_by_root_belong_to_the_owner_of_the_directory(
     owner = (place.stat().st_uid, place.stat().st_gid)
     given: dict[str, tuple[int, int]] = {}
     monkeypatch.setattr(os, "geteuid", lambda: owner[0] + 1)
-    monkeypatch.setattr(os, "chown", lambda path, user, group: given.update({Path(path).name: (user, group)}))
+    monkeypatch.setattr(
+        os, "chown", lambda path, user, group, **_: given.update({Path(path).name: (user, group)})
+    )
     assert run(["recover", "--force-new-cluster", "--yes", "--name", "n1", "--data", str(place)]) == 0
     assert given["identity"] == owner
     assert set(given) >= {path.name for path in place.rglob("*")}
