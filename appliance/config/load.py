@@ -86,6 +86,9 @@ class Config(msgspec.Struct, frozen=True):
     new_name: str = ""
     """The name for a new identity, for example in a cluster that this node joins: node.name, else the host name."""
 
+    is_service: bool = False
+    """Whether systemd runs this process as the service, which may write only to some folders."""
+
     def named(self, name: str) -> Config:
         """Return the configuration with this node name, or unchanged if the name is empty."""
         if not name:
@@ -181,7 +184,9 @@ def load(
     if not is_named:
         # A machine whose host name changed is still the same node with the same readings.
         values["node", "name"] = stored_name(config.data) or new_name
-    config = msgspec.structs.replace(_build(values), new_name=new_name)
+    config = msgspec.structs.replace(
+        _build(values), new_name=new_name, is_service=bool(environment.get(RUNTIME_DIRECTORY))
+    )
     _check(config)
     return config
 

@@ -25,6 +25,15 @@ _TIMESTAMP: Final = "%Y%m%dT%H%M%SZ"
 AHEAD_NS_MAX: Final = 300 * 1_000_000_000
 """The most by which a backup's date may lie ahead, as after a small correction of the clock."""
 
+SERVICE_ROOTS: Final = ("/media", "/mnt", "/srv")
+"""The unit's ReadWritePaths. The service can also write to /tmp, /dev/shm and /run, but what is there does not last."""
+
+
+def is_below_service_roots(folder: str) -> bool:
+    """Return whether the folder is below SERVICE_ROOTS, after links are followed."""
+    real = Path(os.path.realpath(folder))
+    return any(real.is_relative_to(os.path.realpath(root)) for root in SERVICE_ROOTS)
+
 
 class Listing(NamedTuple):
     """A node's backups, the oldest first."""

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from appliance.config.sections import BackupOptions
-from appliance.daemon.backup_folder import AHEAD_NS_MAX, BackupFolder
+from appliance.daemon.backup_folder import AHEAD_NS_MAX, BackupFolder, is_below_service_roots
 from appliance.daemon.backups import Backups
 from appliance.node.recovery.last_backup import record_backup
 from appliance.node.runtime import Node
@@ -30,13 +30,16 @@ FOLLOW_EVERY_S: Final = 5.0
 class BackupKeeper:
     """The automatic backups of a node whose data directory is `data`."""
 
-    def __init__(self, options: BackupOptions, data: Path, node: Node, clock: Clock) -> None:
+    def __init__(
+        self, options: BackupOptions, data: Path, node: Node, clock: Clock, *, is_service: bool
+    ) -> None:
         self.configured = (
             BackupSchedule(node.name, options.folder, options.every_ns, options.keep)
             if options.folder
             else None
         )
         self._data = data
+        self._is_service = is_service
         self._node = node
         self._clock = clock
         self._backups: Backups | None = None
@@ -61,7 +64,7 @@ class BackupKeeper:
         """Return why this node cannot write backups to a folder, or an empty string."""
         try:
             async with asyncio.timeout((deadline_ns - time.monotonic_ns()) / SECOND_NS):
-                return await asyncio.to_thread(self._folder(folder).trouble)
+                return await asyncio.to_thread(self._trouble, folder)
         except TimeoutError:
             return f"{folder} does not answer"
 
@@ -76,6 +79,11 @@ class BackupKeeper:
             )
             found.append(Problem("backup", text))
         return found
+
+    def _trouble(self, folder: str) -> str:
+        if self._is_service and not is_below_service_roots(folder):
+            return f"{folder}: the service cannot keep files there"
+        return self._folder(folder).trouble()
 
     def _schedule(self) -> BackupSchedule | None:
         schedule = self.configured or self._node.state.settings.backup_schedule

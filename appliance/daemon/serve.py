@@ -443,7 +443,7 @@ async def _serve_node(life: Life, serving: Serving, parts: Parts) -> None:
     keeping = asyncio.create_task(
         trust.keep(lambda: addresses_of(core.contacts.peers.values(), core.contacts))
     )
-    backups = BackupKeeper(config.backup, config.data, parts.node, system_clock)
+    backups = BackupKeeper(config.backup, config.data, parts.node, system_clock, is_service=config.is_service)
     local_server = _local_server(life, config, parts.node, admission, observing.peer_statuses, backups)
     async with (
         _local_socket(config, local_server),

@@ -246,3 +246,8 @@ def test_the_ports_of_the_broker_follow_the_host_of_the_client_port(tmp_path: Pa
     assert ports("[client]\naddress='[::1]:7440'\n[broker]\naddress=''", "") == ("", "[::1]:8883")
     assert "is already client.address" in refusal(tmp_path, "[broker]\naddress='127.0.0.1:7440'")
     assert "broker.tls_address" in refusal(tmp_path, "[broker]\ntls_address='8883'")
+
+
+def test_a_node_with_a_runtime_directory_is_the_service(tmp_path: Path) -> None:
+    for environment, is_service in (({}, False), ({"RUNTIME_DIRECTORY": "/run/raftberry"}, True)):
+        assert load(path=None, environment=environment, flags={}, directory=tmp_path).is_service is is_service

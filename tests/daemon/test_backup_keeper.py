@@ -14,7 +14,7 @@ import pytest
 from appliance import features, limits
 from appliance.api.services.backups import BackupService
 from appliance.config.sections import BackupOptions
-from appliance.daemon import backup_keeper
+from appliance.daemon import backup_folder, backup_keeper
 from appliance.daemon.backup_keeper import BackupKeeper
 from appliance.errors import ConditionFailed
 from appliance.node.recovery.last_backup import REMIND_AFTER_NS, is_overdue, record_backup
@@ -36,8 +36,10 @@ def disk() -> Iterator[Path]:
 
 
 @asynccontextmanager
-async def keeping(node: MemoryNode, data: Path, folder: str = "") -> AsyncIterator[Api]:
-    keeper = BackupKeeper(BackupOptions(folder=folder), data, node, node.clock)
+async def keeping(
+    node: MemoryNode, data: Path, folder: str = "", *, is_service: bool = False
+) -> AsyncIterator[Api]:
+    keeper = BackupKeeper(BackupOptions(folder=folder), data, node, node.clock, is_service=is_service)
     node.other_problems.append(keeper.problems)
     async with keeper.running(), serving(node, extras=[BackupService(node, keeper, node.clock)]) as api:
         yield api
@@ -92,6 +94,21 @@ async def test_a_wrong_schedule_is_refused_and_changes_nothing(tmp_path: Path, d
             assert why in (await api.refusal(START_BACKUPS, **good | {"folder": folder})).details()
         assert node.state.settings.backup_schedule is None
         await api.call(START_BACKUPS, **good)
+
+
+async def test_the_service_refuses_a_folder_that_would_not_outlast_it(
+    tmp_path: Path, disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root, beside = disk / "media", disk / "media-2"
+    root.mkdir()
+    beside.mkdir()
+    (root / "link").symlink_to(beside)
+    monkeypatch.setattr(backup_folder, "SERVICE_ROOTS", (str(root),))
+    async with memory_node() as node, keeping(node, tmp_path, is_service=True) as api:
+        for folder in (beside, root / "link", root / ".."):
+            refusal = await api.refusal(START_BACKUPS, folder=str(folder), every_nano=DAY_NS, keep=1)
+            assert "the service cannot keep files there" in refusal.details()
+        await api.call(START_BACKUPS, folder=str(root), every_nano=DAY_NS, keep=1)
 
 
 @pytest.mark.parametrize("known_ahead_ns", [-DAY_NS, DAY_NS])
