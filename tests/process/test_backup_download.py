@@ -16,7 +16,7 @@ def records_of(path: Path) -> list[tuple[str, bytes, bytes]]:
     """Return the records but for those that change with each backup, because the cluster records its time."""
     with path.open("rb") as source:
         records = [(table, bytes(key), bytes(value)) for table, key, value in BackupReader(source).records()]
-    return [record for record in records if record[0] not in ("settings", "outcomes", "meta")]
+    return [one for one in records if one[0] not in ("outcomes", "meta") and one[:2] != ("settings", b"l")]
 
 
 def test_a_download_holds_what_the_command_writes_and_is_restored(tmp_path: Path) -> None:
@@ -25,6 +25,7 @@ def test_a_download_holds_what_the_command_writes_and_is_restored(tmp_path: Path
         [node] = cluster.nodes
         node.start()
         node.wait_serving()
+        assert node.command("auto-backup", "reminder", "off", "--timeout", "60s").returncode == 0
         with closing(log_in(page_of(node), new_link(node))) as page:
             assert page.post("/write", content="t,sensor=a value=1\nt,sensor=b value=2").status_code == 204
             # A browser that leaves must not keep the node's one backup busy.
@@ -36,7 +37,7 @@ def test_a_download_holds_what_the_command_writes_and_is_restored(tmp_path: Path
             )
             downloaded.write_bytes(whole)
             known = page.post("/api/v1/call/BackupService/GetBackups", json={}).json()
-            assert (known["last_unix_nano"] != "0", known["is_overdue"]) == (True, False)
+            assert (known["last_unix_nano"] != "0", known["reminds"]) == (True, False)
         assert node.command("backup", str(written)).returncode == 0
     assert records_of(downloaded) == records_of(written)
     restored = raftberry("restore", str(downloaded), "--data", str(tmp_path / "new"), "--name", "new")

@@ -6,12 +6,15 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+import grpc
 import pytest
 
+from appliance.client.failures import from_call
+from appliance.errors import Quarantined
 from appliance.storage.directory import IDENTITY_FILE
 from appliance.storage.identity import decode_identity, encode_identity
-from raftberry.v1 import cluster_pb2
-from tests.process.support.nodes import wait_for
+from raftberry.v1 import cluster_pb2, maintenance_pb2, maintenance_pb2_grpc, reading_pb2
+from tests.process.support.nodes import CHANNEL_OPTIONS, wait_for
 from tests.process.support.secured import SecuredCluster, SecuredNode, raftberry
 
 
@@ -60,8 +63,17 @@ def test_the_card_of_a_member_stays_out_gives_a_backup_and_can_be_recovered(
     assert wait_for("the status", node.status).role == cluster_pb2.ROLE_QUARANTINED
     file = tmp_path / "saved.backup"
     # The client port of a node that stands by knows no tokens.
-    assert raftberry("backup", "--local", str(file), "-e", node.client_address, "--timeout", "1s").returncode
-    assert not file.exists()
+    request = maintenance_pb2.BackupRequest(consistency=reading_pb2.CONSISTENCY_LOCAL)
+    with (
+        grpc.insecure_channel(node.client_address, CHANNEL_OPTIONS) as channel,
+        pytest.raises(grpc.RpcError) as refused,
+    ):
+        next(
+            maintenance_pb2_grpc.MaintenanceServiceStub(channel).Backup(
+                request, timeout=60, wait_for_ready=True
+            )
+        )
+    assert isinstance(from_call(refused.value, node.client_address), Quarantined)
     succeeds(node, "backup", "--local", str(file))
     restored = raftberry("restore", str(file), "--data", str(tmp_path / "new"), "-o", "json")
     assert '"readings":1,' in restored.stdout.replace(" ", ""), restored
