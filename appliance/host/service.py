@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -24,13 +24,25 @@ def is_running() -> bool:
 
 
 @contextmanager
-def stopped() -> Iterator[None]:
-    """Stop the service while the body runs. It starts again however the body ends. Raises RaftberryError."""
+def stopped(warn: Callable[[str], None]) -> Iterator[None]:
+    """Stop the service while the body runs. It starts again however the body ends. Raises RaftberryError.
+
+    If both the body and the start fail, the body's error is raised, and `warn` gets the text of the other.
+    """
     try:
         _must("stop", "nothing was changed")
         yield
-    finally:
-        _must("start", f"`journalctl -u {UNIT}` says why")
+    except BaseException:
+        try:
+            _start()
+        except RaftberryError as error:
+            warn(str(error))
+        raise
+    _start()
+
+
+def _start() -> None:
+    _must("start", f"`journalctl -u {UNIT}` says why")
 
 
 def _must(verb: str, advice: str) -> None:

@@ -32,7 +32,7 @@ Request = TypeVar("Request", bound=Message)
 Response = TypeVar("Response", bound=Message)
 
 _READS: Final = ("Get", "List", "Preview", "Query", "Watch", "Verify", "Backup")
-"""Prefixes of the names of methods that only read."""
+"""Prefixes of the names of methods that only read. Backup also records its time, which is harmless to repeat."""
 
 
 class Token(Enum):
@@ -74,7 +74,7 @@ class Method(Generic[Request, Response]):
 
     @property
     def is_read(self) -> bool:
-        """True if the method changes nothing, even if the call fails."""
+        """True if the method changes nothing that its caller relies on, even if the call fails."""
         return self.descriptor.name.startswith(_READS)
 
 

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import io
+from contextlib import nullcontext
+from unittest.mock import Mock
 
 import click
 import pytest
 import segno
 
+from appliance.cli.cluster import login
 from appliance.cli.cluster.login import asks_for_invite, asks_to_open
+from appliance.cli.main import run
 from appliance.cli.qr_code import qr_lines
+from raftberry.v1 import login_pb2
 
 LINK = "https://raftberry-cluster.local:7442/#login=2oCTSUq4UJ-ALIQDtwdtaw"
 MODULES = [list(row) for row in segno.make_qr(LINK, error="l").matrix_iter(border=4)]
@@ -54,3 +59,19 @@ def test_a_line_without_an_invite_changes_nothing(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
     with pytest.raises(click.UsageError, match="no invite"):
         asks_for_invite("192.0.2.2")
+
+
+@pytest.mark.parametrize(("is_terminal", "expected"), [(True, "joined"), (False, "opened")])
+def test_a_yes_beside_another_cluster_joins_only_at_a_terminal(
+    monkeypatch: pytest.MonkeyPatch, is_terminal: bool, expected: str
+) -> None:
+    done: list[str] = []
+    connection = Mock(call=lambda *_: login_pb2.GetDashboardResponse(can_open=True))
+    monkeypatch.setattr(login, "_connect", lambda *_: nullcontext(connection))
+    monkeypatch.setattr(login, "other_cluster", lambda _: "192.0.2.2")
+    monkeypatch.setattr(login, "is_at_terminal", lambda: is_terminal)
+    monkeypatch.setattr(login, "join", lambda **_: done.append("joined"))
+    monkeypatch.setattr(login, "open_to_network", lambda *_: done.append("opened"))
+    monkeypatch.setattr(login, "print_link", lambda *_: None)
+    monkeypatch.setattr("sys.stdin", io.StringIO("y\nrbj1_x\n"))
+    assert (run(["login"]), done) == (0, [expected])

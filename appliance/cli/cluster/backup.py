@@ -13,7 +13,7 @@ from typing import IO
 
 import click
 
-from appliance.cli.cluster.login import print_link
+from appliance.cli.cluster.login import other_cluster, print_link
 from appliance.cli.cluster.own_service import OwnService
 from appliance.cli.common import connect, connection_options, note, output_option
 from appliance.cli.output import emit_one
@@ -24,13 +24,13 @@ from appliance.host.machine_id import MDNS_DOMAIN, advertised_host, host_name, m
 from appliance.host.whole_file import whole_file
 from appliance.model import hex_id
 from appliance.node.recovery.backup_file import BackupReader
-from appliance.node.recovery.restoring import NewNode, is_occupied, opened_for_its_owner, restore
+from appliance.node.recovery.restoring import NewNode, Restored, is_occupied, opened_for_its_owner, restore
 from appliance.node.recovery.stored_backup import backup_of_directory
 from appliance.peers.founding import derive_cluster_id
 from appliance.rpc.methods import BACKUP
 from appliance.security.keyring import Keyring
 from appliance.state.alarms.urls import shown
-from appliance.storage.spool_file import SPOOL_FILE
+from appliance.storage.spool_file import SPOOL_FILE, DiskSpoolFile
 from appliance.times.clock import system_random
 from appliance.times.text import Instant
 from appliance.util.addresses import is_loopback, split_address
@@ -110,6 +110,11 @@ def _of_node(
 def _of_directory(data: Path) -> Generator[bytes, None, None]:
     with opened_for_its_owner(data) as directory:
         yield from backup_of_directory(directory, wall_ns=time.time_ns())
+        if DiskSpoolFile(data).size_bytes():
+            note(
+                f"{data / SPOOL_FILE} has unstored messages, which no backup holds; copy it too, and after a restore "
+                "put it into the data directory while the node is stopped"
+            )
 
 
 @click.command("restore")
@@ -127,7 +132,8 @@ def restore_command(
     """Make a new cluster of one from the backup FILE.
 
     At a terminal the command asks before it replaces a node, stops and starts the service itself, and prints a login.
-    In a script, stop the node first, and give --replace. The node is open to the network if the old cluster was.
+    The node is then open to the network if the old cluster was. In a script, stop the node first, and give --replace.
+    The node then stays on loopback until `raftberry login` opens it.
 
     The command checks the restored data before it puts the data directory in place. The cluster gets a new id, so old
     nodes cannot join it by accident. Add nodes with `raftberry invite`.
@@ -143,12 +149,20 @@ def restore_command(
             return
         config = load(path=None, environment=os.environ, flags={"node.name": name, "storage.data": data})
         service = OwnService(config)
-        if service.is_managed or (is_at_terminal() and not replace and is_occupied(config.data)):
-            _ask_to_replace(config, service, reader)
+        if is_at_terminal():
+            _ask(config, service, reader, replace=replace)
             replace = True
         aside = config.data.with_name(f"{config.data.name}.replaced-{int(time.time())}") if replace else None
         with service.stopped():
-            restored = restore(reader, config.data, _new_node(config), set_aside=aside)
+            # The report comes before the start, which may fail.
+            _report(restore(reader, config.data, _new_node(config), set_aside=aside), config, aside, output)
+    if service.is_managed:
+        _print_login(service)
+    else:
+        note("start the node now; `sudo raftberry login` then logs a phone in")
+
+
+def _report(restored: Restored, config: Config, aside: Path | None, output: str) -> None:
     if aside is not None and aside.exists():
         note(f"the directory that was there is now {aside}; remove it when nothing in it is missed")
         if (spool := aside / SPOOL_FILE).exists():
@@ -172,20 +186,26 @@ def restore_command(
         note(
             "the node listens for other machines, encrypted, as the old cluster did. Programs need new tokens"
         )
-    if service.is_managed:
-        _print_login(service)
-    else:
-        note("start the node now; `sudo raftberry login` then logs a phone in")
 
 
-def _ask_to_replace(config: Config, service: OwnService, backup: BackupReader) -> None:
+def _ask(config: Config, service: OwnService, backup: BackupReader, *, replace: bool) -> None:
+    """Ask before a node is replaced, or is restored beside a living cluster. Raises Abort after a no."""
+    status = service.status()
+    other = other_cluster(
+        "The restored node may take that name from it",
+        # A cluster of one ends with the restore. A larger one goes on.
+        own_cluster_id=status.cluster_id if status and len(status.peers) == 1 else "",
+    )
+    has_content = is_occupied(config.data)
+    if not (other or service.is_managed or (has_content and not replace)):
+        return
     made = Instant(backup.header.time_unix_nano)
     note(f"the backup was made by {backup.header.node} at {made}")
-    if status := service.status():
+    if status:
         note(f"this node has {status.reading_count:,} readings now, in a cluster of {len(status.peers)}")
-    confirm(
-        f"Make a new cluster of one from the backup? What is in {config.data} is kept under another name."
-    )
+    beside = f", beside the cluster at {other}" if other else ""
+    kept = f" What is in {config.data} is kept under another name." if has_content else ""
+    confirm(f"Make a new cluster of one from the backup{beside}?{kept}")
 
 
 def _new_node(config: Config) -> NewNode:
@@ -201,10 +221,13 @@ def _new_node(config: Config) -> NewNode:
 
 
 def _open_to_network(config: Config, data: Path) -> str:
-    """Open the restored node as `login` would, unless its configuration forbids it. Return its peer address if so."""
+    """Open the restored node as `login` would, at a terminal and if its configuration allows it.
+
+    Return its peer address if so. A script may only try the backup, beside the living cluster and without tokens.
+    """
     opened = config.listening("anywhere")
     hosts = [split_address(one.address, what="address")[0] for one in (opened.client, opened.peer)]
-    if config.security.insecure or any(map(is_loopback, hosts)):
+    if not is_at_terminal() or config.security.insecure or any(map(is_loopback, hosts)):
         return ""
     # A machine that has no address yet will answer to its name.
     host = advertised_host() or f"{host_name()}{MDNS_DOMAIN}"

@@ -14,6 +14,7 @@ from appliance.cli.cluster.forming import join, open_to_network
 from appliance.cli.common import connect, connection_options, given, note, output_option
 from appliance.cli.output import Row, emit
 from appliance.cli.qr_code import qr_lines
+from appliance.cli.questions import is_at_terminal
 from appliance.cli.standard_streams import unescaped_output
 from appliance.client.connection import Connection
 from appliance.client.credentials import UNIX_PREFIX
@@ -71,7 +72,8 @@ def login(
     """Log a phone or another browser in as owner: prints a link and its QR code.
 
     The link works once, for ten minutes. The login lasts until it has not been used for 90 days. Only root and the
-    group raftberry on a node may do this. A new node beside another cluster offers to join it, but never with --yes.
+    group raftberry on a node may do this. At a terminal, a new node beside another cluster offers to join it, but
+    never with --yes.
 
     \b
     Example: raftberry login
@@ -89,8 +91,8 @@ def login(
     with _connect(endpoints, timeout) as connection:
         dashboard = connection.call(GET_DASHBOARD, login_pb2.GetDashboardRequest(host=host))
         if dashboard.can_open and not local:
-            other = _other_cluster()
-            if other and not yes and _agrees(JOIN_QUESTION):
+            other = other_cluster("This machine is no member of it, and has none of its readings")
+            if other and not yes and is_at_terminal() and _agrees(JOIN_QUESTION):
                 member, invite = asks_for_invite(other)
                 click.get_current_context().invoke(
                     join, host=member, invite=invite, endpoints=endpoints, timeout=timeout
@@ -160,24 +162,20 @@ def _connect(endpoints: Sequence[str], timeout: Duration) -> Connection:
     return connect(endpoints, timeout)
 
 
-def _other_cluster() -> str:
-    """Return an address at which another cluster answers to this node's shared name, and say so. Else empty."""
+def other_cluster(consequence: str, *, own_cluster_id: str = "") -> str:
+    """Return an address at which another cluster answers to this node's shared name, and warn of it. Else empty."""
     try:
         name = load(path=None, environment=os.environ, flags={}).node.shared_name
     except ConfigurationError:
         name = NodeOptions().shared_name
     own_address = primary_address()
     try:
-        # A node on loopback announces nothing, so every answer is foreign.
-        found = asyncio.run(find_foreign(name, "", own_address)) if name and own_address else []
+        found = asyncio.run(find_foreign(name, own_cluster_id, own_address)) if name and own_address else []
     except OSError:
         return ""
     if not found:
         return ""
-    note(
-        f"warning: another cluster answers to {name}.local, at {found[0]}. This machine is no member of it, and has "
-        "none of its readings"
-    )
+    note(f"warning: another cluster answers to {name}.local, at {found[0]}. {consequence}")
     return found[0]
 
 

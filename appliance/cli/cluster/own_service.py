@@ -45,7 +45,7 @@ class OwnService:
 
     def stopped(self) -> AbstractContextManager[None]:
         """Return a context in which a managed service is stopped."""
-        return service.stopped() if self.is_managed else nullcontext()
+        return service.stopped(common.note) if self.is_managed else nullcontext()
 
     def status(self) -> cluster_pb2.GetStatusResponse | None:
         """Return the status of a managed service that takes part in a cluster, else None."""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cli.cluster import backup, own_service
+from appliance.cli.cluster import backup, login, own_service
 from appliance.cli.main import EXIT_CONFLICT, EXIT_INTERRUPTED, EXIT_USAGE, run
 from appliance.config.load import load
 from appliance.host import service
@@ -35,11 +35,17 @@ class Machine:
     """The service's answers, in order. After them it does not answer."""
 
     events: list[str] = field(default_factory=list)
+    failing_verb: str = ""
+    announced_cluster_id: str = ""
+    """The cluster that answers to the shared name, if any."""
+
+    async def find_foreign(self, _name: str, cluster_id: str, _address: str) -> list[str]:
+        return [] if self.announced_cluster_id in ("", cluster_id) else ["192.0.2.2"]
 
     def systemctl(self, verb: str) -> subprocess.CompletedProcess[str]:
         if verb != "is-active":
             self.events.append(f"{verb} {'old' if self.is_unchanged else 'new'}")
-        return subprocess.CompletedProcess([], 0, f"{self.state}\n", "")
+        return subprocess.CompletedProcess([], int(verb == self.failing_verb), f"{self.state}\n", "")
 
     @property
     def is_unchanged(self) -> bool:
@@ -64,6 +70,8 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
         own_service.OwnService, "status", lambda _: made.statuses.pop(0) if made.statuses else None
     )
     monkeypatch.setattr(backup, "advertised_host", lambda: "pi-9.local")
+    monkeypatch.setattr(login, "primary_address", lambda: "192.0.2.9")
+    monkeypatch.setattr(login, "find_foreign", made.find_foreign)
     monkeypatch.setattr(backup, "print_link", lambda *_: made.events.append("login"))
     return made
 
@@ -120,3 +128,43 @@ def test_a_service_that_is_stopped_or_has_another_directory_is_left_alone(machin
     machine.state = "inactive"
     assert machine.type("restore", str(machine.file), answer="y\n") == 0
     assert (machine.events, machine.is_unchanged) == ([], False)
+
+
+def test_restore_beside_a_living_cluster_asks_but_not_in_a_script(
+    machine: Machine, capsys: pytest.CaptureFixture[str]
+) -> None:
+    machine.announced_cluster_id = "house"
+    trial = machine.data.with_name("trial")
+    words = ("restore", str(machine.file), "--data", str(trial))
+    assert (machine.type(*words, answer="n\n"), trial.exists()) == (EXIT_INTERRUPTED, False)
+    assert "beside the cluster at 192.0.2.2?" in capsys.readouterr().err
+    assert machine.type(*words, is_terminal=False) == 0
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_restore_warns_of_its_own_cluster_only_if_that_goes_on(
+    machine: Machine, capsys: pytest.CaptureFixture[str], size: int
+) -> None:
+    machine.announced_cluster_id = "house"
+    machine.statuses = [cluster_pb2.GetStatusResponse(cluster_id="house", peers=PEERS[:size])]
+    assert machine.type("restore", str(machine.file), answer="n\n") == EXIT_INTERRUPTED
+    assert ("another cluster answers" in capsys.readouterr().err) == (size > 1)
+
+
+def test_a_failed_start_does_not_hide_the_restore(
+    machine: Machine, capsys: pytest.CaptureFixture[str]
+) -> None:
+    machine.failing_verb = "start"
+    assert machine.type("restore", str(machine.file), answer="y\n") == 1
+    printed = capsys.readouterr()
+    assert "cluster_id" in printed.out
+    assert "data.replaced-" in printed.err
+    assert "systemctl start" in printed.err
+
+
+def test_a_failed_start_does_not_hide_an_earlier_error(machine: Machine) -> None:
+    machine.failing_verb = "start"
+    warnings: list[str] = []
+    with pytest.raises(ValueError, match="first"), service.stopped(warnings.append):
+        raise ValueError("first")
+    assert "systemctl start" in warnings[0]

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from appliance.cli.cluster import backup
+from appliance.node.recovery.restoring import give
 from appliance.security.keyring import Keyring
 from tests.cli.conftest import Raftberry
 from tests.node.recovery import test_backup_file
@@ -19,8 +21,10 @@ from tests.node.recovery.test_force_new_cluster import LAST, make_founder
 @pytest.fixture(autouse=True)
 def _own_host(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup, "advertised_host", lambda: "pi-9.local")
+    monkeypatch.setattr(backup, "other_cluster", lambda *_, **__: "")
 
 
+@pytest.mark.parametrize("is_terminal", [True, False])
 @pytest.mark.parametrize(
     ("old_address", "setting", "host"),
     [
@@ -31,14 +35,17 @@ def _own_host(monkeypatch: pytest.MonkeyPatch) -> None:
         ("[::1]:7441", {}, ""),
     ],
 )
-def test_a_restored_node_is_as_open_as_the_old_cluster_was(
+def test_a_restored_node_is_as_open_as_the_old_cluster_was_but_not_in_a_script(
     raftberry: Raftberry,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     old_address: str,
     setting: dict[str, str],
     host: str,
+    is_terminal: bool,
 ) -> None:
+    monkeypatch.setattr(backup, "is_at_terminal", lambda: is_terminal)
+    host = host if is_terminal else ""
     monkeypatch.setattr(test_backup_file, "OLD", replace(test_backup_file.OLD, peer_address=old_address))
     for variable, value in setting.items():
         monkeypatch.setenv(variable, value)
@@ -85,3 +92,31 @@ def test_a_backup_is_read_from_the_directory_of_another_machine(raftberry: Raftb
     assert (json.loads(done.out)["index"], json.loads(done.out)["keys"]) == (LAST, 6)
     missing = raftberry("backup", str(tmp_path / "other.backup"), "--data", str(tmp_path / "missing"))
     assert (missing.status, sorted(path.name for path in tmp_path.iterdir())) == (1, ["card.backup", "data"])
+
+
+@pytest.mark.parametrize("spool", [b"", b"waiting"])
+def test_the_backup_of_a_directory_names_the_spool_that_it_lacks(
+    raftberry: Raftberry, tmp_path: Path, spool: bytes
+) -> None:
+    make_founder(tmp_path)
+    file = tmp_path / "data" / "spool"
+    file.write_bytes(spool)
+    done = raftberry("backup", str(tmp_path / "card.backup"), "--data", str(file.parent))
+    assert (done.status, f"{file} has unstored messages" in done.err) == (0, bool(spool))
+
+
+def test_giving_a_card_to_its_owner_follows_no_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    card, outside = tmp_path / "card", tmp_path / "outside"
+    for folder in (card, outside):
+        folder.mkdir()
+        (folder / "file").touch()
+    for name, target in (("link", outside / "file"), ("folder", outside), ("dangling", outside / "missing")):
+        (card / name).symlink_to(target)
+    given: set[int] = set()
+
+    def chown(path: str, *_: int, follow_symlinks: bool = True) -> None:
+        given.add(os.stat(path, follow_symlinks=follow_symlinks).st_ino)
+
+    monkeypatch.setattr(os, "chown", chown)
+    give(card, (os.geteuid() + 1, 0))
+    assert given == {(card / name).lstat().st_ino for name in (".", "file", "link", "dangling")}

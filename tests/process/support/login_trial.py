@@ -107,7 +107,7 @@ def open_and_log_in(node: SecuredNode, address: str) -> Phone:
 
 def open_beside(house: SecuredNode, fresh: SecuredNode) -> None:
     """Open a second cluster, which must keep off the name."""
-    wait_for("the offer to join", lambda: "Let this machine join it?" in fresh.command("login").stderr)
+    wait_for("the warning", lambda: "another cluster answers to" in fresh.command("login").stderr)
     fresh.command("login", "--yes", "--timeout", "60s").check_returncode()
     wait_for("the house to report", lambda: "it has no readings" in house.command("status").stderr)
     wait_for("the new node to report", lambda: "this one has no readings" in fresh.command("status").stderr)
