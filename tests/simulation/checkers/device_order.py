@@ -129,7 +129,7 @@ class DeviceOrder:
     def _was_overtaken(self, last: Sent, found: Sent) -> bool:
         """Return whether a spool's reading came first by a faster clock, while the serving node gathered its own."""
         own, other = self._fates[last.number], self._fates[found.number]
-        is_gathered = own.applied_index < other.index < own.index and not other.is_committed
+        is_gathered = own.applied_index < other.index <= own.index and not other.is_committed
         return is_gathered and other.machine.clock.wall_offset_ns > own.machine.clock.wall_offset_ns + (
             other.time_ns - own.time_ns
         )
