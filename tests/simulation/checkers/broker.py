@@ -108,6 +108,9 @@ class BrokerChecker(Checker):
         self._takers.setdefault(number, []).append((process.machine, has_waived))
         self.order.note_taken(self._sent[number], process, time_ns)
 
+    def retained(self, number: int, process: Process) -> None:
+        self.order.note_retained(self._sent[number], process.machine)
+
     def _is_taken_alone(self, number: int) -> bool:
         return any(has_waived() for _, has_waived in self._takers.get(number, ()))
 

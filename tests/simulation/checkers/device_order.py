@@ -87,6 +87,11 @@ class DeviceOrder:
         self._last_taken[sent.topic, process.machine] = sent
         self._fates[sent.number] = _Fate(process.machine, process.core.state.position.index, time_ns)
 
+    def note_retained(self, sent: Sent, machine: Machine) -> None:
+        """Note that a broker has passed a retained value on. A full broker makes no reading of it."""
+        last = self._last_taken.get((sent.topic, machine), sent)
+        self._last_taken[sent.topic, machine] = max(sent, last, key=lambda each: each.rank)
+
     def note_kept(self, sent: Sent, index: int, *, is_merge: bool) -> None:
         if not sent.connection:
             return

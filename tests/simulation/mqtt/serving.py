@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
 from typing import Any
@@ -21,6 +21,7 @@ from appliance.mqtt.message import Publication, Steps
 from appliance.mqtt.reading_times import ArrivalTimes, OwnTimes, TimedNumber
 from appliance.node.writes.outcome import Outcome
 from appliance.tsdb.encoding.series_keys import SeriesKey, key_of, names_of
+from raftberry.internal.v1.broker_pb2 import BrokerChange
 from tests.ingest.spool.memory import MemorySpoolFile, memory_spool
 from tests.simulation.checkers.broker import BrokerChecker
 from tests.simulation.checkers.device_order import series_of
@@ -98,6 +99,7 @@ class Period:
             left_out=_Unlogged(),
             waiting_bytes_max=rng.choice((30_000, 1 << 25)),
         )
+        self._add, self.committer.add = self.committer.add, self._add_noting_retained
         self.broker = Broker(
             core.clock,
             self.committer,
@@ -135,6 +137,12 @@ class Period:
         self._spool.listeners.remove(self.broker.confirm)
         self.committer.abandon()
         self.is_over = True
+
+    def _add_noting_retained(self, changes: Sequence[BrokerChange], *rest: Any) -> int:
+        for change in changes:
+            if change.HasField("set_retained"):
+                self._checker.retained(int(change.set_retained.payload), self.process)
+        return self._add(changes, *rest)
 
     def _convert(self, message: Publication) -> Steps[list[Row]]:
         """Make the number in a payload a reading at its time of arrival, at once or a little later."""
