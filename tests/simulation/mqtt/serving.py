@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
 from typing import Any
@@ -68,6 +68,21 @@ class SimulatedSpoolLoop:
         self._schedule.after(self._process.machine.speed.draw_ns(self._rng, self._schedule.now_ns), finish)
 
 
+class _ObservedCommitter(SpoolingCommitter):
+    """Reports the number in each retained message that it gets."""
+
+    def __init__(self, on_retained: Callable[[int], None], *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._on_retained = on_retained
+
+    def add(self, changes: Iterable[BrokerChange], *arguments: Any, **options: Any) -> int:
+        changes = list(changes)
+        for change in changes:
+            if change.HasField("set_retained"):
+                self._on_retained(int(change.set_retained.payload))
+        return super().add(changes, *arguments, **options)
+
+
 class Period:
     """The time in which a process serves with one set of sessions."""
 
@@ -90,7 +105,8 @@ class Period:
         self._is_work_due = False
         self._arrival_times = ArrivalTimes(core.clock.monotonic_ns)
         self._own_times = OwnTimes(self._newest, Mock())
-        self.committer = SpoolingCommitter(
+        self.committer = _ObservedCommitter(
+            lambda number: checker.retained(number, process),
             core,
             spool,
             epoch=core.serving.duty.epoch,
@@ -99,7 +115,6 @@ class Period:
             left_out=_Unlogged(),
             waiting_bytes_max=rng.choice((30_000, 1 << 25)),
         )
-        self._add, self.committer.add = self.committer.add, self._add_noting_retained
         self.broker = Broker(
             core.clock,
             self.committer,
@@ -137,12 +152,6 @@ class Period:
         self._spool.listeners.remove(self.broker.confirm)
         self.committer.abandon()
         self.is_over = True
-
-    def _add_noting_retained(self, changes: Sequence[BrokerChange], *rest: Any) -> int:
-        for change in changes:
-            if change.HasField("set_retained"):
-                self._checker.retained(int(change.set_retained.payload), self.process)
-        return self._add(changes, *rest)
 
     def _convert(self, message: Publication) -> Steps[list[Row]]:
         """Make the number in a payload a reading at its time of arrival, at once or a little later."""
