@@ -10,7 +10,6 @@ Measured on 4 KiB pages: one commit sends 16 KB to the device for a small entry.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -34,11 +33,11 @@ from appliance.storage.batch import (
 from appliance.storage.files import reserve_space
 from appliance.storage.journal import RecoveredJournal
 from appliance.storage.lmdb_environment import (
+    WriteTransaction,
     allocated_bytes,
     create_environment,
     lmdb_errors,
     used_bytes,
-    write_transaction,
 )
 from appliance.storage.lmdb_files import DATA_FILE
 from appliance.storage.lmdb_leaf_padding import NewestLeaf
@@ -68,6 +67,9 @@ class LmdbJournal:
         self._reserved_bytes = 0
         self._swept_index = -1
         """An anchor at or below which no entry is left, or -1."""
+
+        self._state_and_lap: tuple[JournalState, int] | None = None
+        """The result of the last commit, if that began a lap. It saves a read before the acknowledgement."""
 
     @classmethod
     def create(cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES) -> LmdbJournal:
@@ -101,6 +103,8 @@ class LmdbJournal:
         )
 
     def state_and_lap(self) -> tuple[JournalState, int]:
+        if self._state_and_lap is not None:
+            return self._state_and_lap
         with lmdb_errors("journal"), self._begin() as transaction:
             state = layout.decode_state(transaction.get(layout.STATE_KEY))
             return state, layout.decode_lap(transaction.get(layout.LAP_KEY))
@@ -138,6 +142,8 @@ class LmdbJournal:
                 if count:
                     self._newest.forget()
                 self._swept_index = state.anchor.index if is_done else -1
+        last = operations[-1] if operations else None
+        self._state_and_lap = (state, last.lap) if isinstance(last, BeginLap) else None
 
     def read(self, first_index: int, *, count_max: int, bytes_max: int) -> list[Entry]:
         entries: list[Entry] = []
@@ -189,9 +195,9 @@ class LmdbJournal:
         assert self._environment is not None, "the journal is closed"
         return self._environment.begin(buffers=True)
 
-    def _begin_write(self) -> AbstractContextManager[_Transaction]:
+    def _begin_write(self) -> WriteTransaction:
         assert self._environment is not None, "the journal is closed"
-        return write_transaction(self._environment)
+        return WriteTransaction(self._environment)
 
 
 def _delete_from(transaction: _Transaction, index: int) -> None:

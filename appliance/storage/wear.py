@@ -8,7 +8,8 @@ the file system are added as ext4 writes them. Any thread.
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+import threading
+import weakref
 from pathlib import Path
 from typing import Final
 
@@ -51,28 +52,29 @@ WRITTEN: Final = WriteCount()
 """The count of this process."""
 
 
-class ThreadWrites:
-    """A context that counts the bytes which this thread passes to write calls. 0 if the kernel does not count them.
+class _ThreadCounts:
+    """The kernel's counts of the thread that made this object. Raises OSError if the kernel has none."""
 
-    It makes few system calls, because after each of them a commit waits for the interpreter's lock.
+    def __init__(self) -> None:
+        self._descriptor = os.open(_THREAD_IO, os.O_RDONLY)
+        weakref.finalize(self, os.close, self._descriptor)
+
+    def written_bytes(self) -> int:
+        return int(os.pread(self._descriptor, KIB, 0).partition(b"wchar:")[2].split()[0])
+
+
+_thread = threading.local()
+
+
+def thread_written_bytes() -> int | None:
+    """Return the bytes that this thread has passed to write calls, or None if the kernel does not tell.
+
+    The file stays open, because after each system call a commit waits for the interpreter's lock.
     """
-
-    size_bytes = 0
-
-    def __enter__(self) -> ThreadWrites:
-        self._descriptor: int | None = None
-        with suppress(OSError):
-            self._descriptor = os.open(_THREAD_IO, os.O_RDONLY)
-        self._before_bytes = self._total_bytes()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.size_bytes = self._total_bytes() - self._before_bytes
-        if self._descriptor is not None:
-            os.close(self._descriptor)
-
-    def _total_bytes(self) -> int:
-        if self._descriptor is not None:
-            with suppress(OSError, IndexError):
-                return int(os.pread(self._descriptor, KIB, 0).partition(b"wchar:")[2].split()[0])
-        return 0
+    try:
+        if not hasattr(_thread, "counts"):
+            _thread.counts = _ThreadCounts()
+        counts: _ThreadCounts = _thread.counts
+        return counts.written_bytes()
+    except (OSError, IndexError):
+        return None

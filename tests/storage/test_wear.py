@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -32,12 +33,13 @@ def test_a_transaction_counts_its_pages_and_the_growth_of_its_file(tmp_path: Pat
         assert COMMIT_BYTES_MIN <= small[-1] <= 20 * KIB
 
 
-def test_a_transaction_counts_its_least_size_on_a_kernel_without_accounting(
+def test_a_transaction_counts_its_records_on_a_kernel_without_accounting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(wear, "_THREAD_IO", tmp_path / "missing")
-    with closing(LmdbStore.create(tmp_path)) as store:
-        assert counted_bytes(store, bytes(MIB)) == COMMIT_BYTES_MIN + ALLOCATION_BYTES
+    with closing(LmdbStore.create(tmp_path)) as store, ThreadPoolExecutor(1) as new_thread:
+        size_bytes = new_thread.submit(counted_bytes, store, bytes(MIB)).result()
+    assert size_bytes == MIB + COMMIT_BYTES_MIN + ALLOCATION_BYTES
 
 
 def test_a_page_of_the_ring_counts_once(tmp_path: Path) -> None:
