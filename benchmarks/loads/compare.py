@@ -29,7 +29,6 @@ from benchmarks.loads import (
     failing,
     floor,
     home_assistant,
-    house,
     keeping,
     panels,
     reading,
@@ -62,11 +61,10 @@ class Scale:
     events: int
     trials: int
     kills: int
-    house_s: float
 
 
-FULL: Final = Scale(3, 3, 2.0, 8.0, 1_000_000, 10_000_000, 1_000_000, 100, 6, 9, 60.0)
-QUICK: Final = Scale(1, 1, 2.0, 5.0, 100_000, 1_000_000, 100_000, 20, 1, 2, 20.0)
+FULL: Final = Scale(3, 3, 2.0, 8.0, 1_000_000, 10_000_000, 1_000_000, 100, 6, 9)
+QUICK: Final = Scale(1, 1, 2.0, 5.0, 100_000, 1_000_000, 100_000, 20, 1, 2)
 
 
 class Run:
@@ -134,9 +132,6 @@ class Run:
         self._alone("home", home_assistant.measure_raftberry)
         if "influxdb" in self.names:
             self._alone("home", home_assistant.measure_influxdb)
-
-    def house(self) -> None:
-        self._alone("house", partial(house.measure_house, seconds=self.scale.house_s))
 
     def panels(self) -> None:
         if set(SINGLE_NODES) <= set(self.names):
@@ -221,7 +216,6 @@ class Run:
 PARTS: Final[dict[str, Callable[[Run], None]]] = {
     "unary": lambda run: run.write("unary"),
     "bulk": lambda run: run.write("bulk"),
-    "house": Run.house,
     "broker": Run.broker,
     "rest": Run.rest,
     "keep": Run.keep,

@@ -21,7 +21,7 @@ FLUSHES: Final = 200
 DISK: Final = "disk"
 ECHO: Final = "echo"
 PARTS: Final = "bare"
-PARTS_TITLE: Final = "nothing but the given parts: "
+PARTS_TITLE: Final = "minimal nodes: "
 PARTS_LOADS: Final = tuple(
     load for load in (*writing.UNARY, *writing.STREAM) if load.key in ("unary-1", "unary-64", "stream-1-deep")
 )

@@ -1,4 +1,4 @@
-"""Measures what a usual house costs three nodes, at its own pace: the part `house` of a comparison.
+"""The usual house, at its own pace: the load of `script/benchmark wear` and `board`.
 
 The house has a Home Assistant with 500 entities, which writes lines, and 50 devices that each publish a JSON
 message with QoS 0 once a minute. Invariant: all series exist before the measurement begins.
@@ -13,19 +13,16 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from itertools import takewhile
-from pathlib import Path
 from random import Random
 from typing import Final, NamedTuple
 
-from benchmarks.harness.figures import Figures
-from benchmarks.loads.broker import Broker, connected, start_broker, steady_costs
+from benchmarks.loads.broker import Broker, connected
 from benchmarks.loads.home_assistant import LINES_PER_MESSAGE, MONDAY, post, week_of_lines
 from benchmarks.loads.message_shapes import SECOND, Line
 from tests.limits.broker_client import PUBACK
 from tests.mqtt.broker.codec import client_packets as packets
 from tests.process.support.nodes import Cluster
 
-TITLE: Final = "a house: Home Assistant with 500 entities, and 50 devices by MQTT"
 DEVICES: Final = 50
 DEVICE_PAUSE_S: Final = 60
 WARM_UP_S: Final = 3_600
@@ -102,10 +99,3 @@ def take_steps(steps: Iterable[Step]) -> None:
     for step in sorted(steps, key=lambda one: one.time_s):
         time.sleep(max(0, begun_s + step.time_s - time.monotonic()))
         step.take()
-
-
-def measure_house(figures: Figures, folder: Path, *, seconds: float) -> None:
-    with Cluster(folder) as cluster:
-        broker = start_broker(cluster)
-        with usual_house(cluster, broker, seconds) as steps, steady_costs(figures, "house", TITLE, [broker]):
-            take_steps(steps)

@@ -58,9 +58,6 @@ SUMMARIES: Final[dict[str, dict[Key, str]]] = {
         ("again-1", "rest"): "- one day of 20 sensors",
         ("start-10000000", "seconds"): "Start of a node with 10 million readings, s",
     },
-    "house": {
-        ("house", "busy"): "The usual house: CPU of the busiest node, % of a core",
-    },
     "broker": {
         ("broker-latency", "p50"): "From publisher to subscriber at 1,000 messages per second: median, ms",
         ("broker-latency", "p99"): "- 99th percentile, ms",
@@ -155,7 +152,7 @@ def client_note(figures: Figures) -> str:
         return "The load client's own share was not measured."
     (load, system), most = max(shares.items(), key=lambda one: one[1])
     note = (
-        f"The load client took at most {most:.0f} % of a core ({system}, {figures.titles[load]}), "
+        f"The load client took at most {most:.0f} % of a core ({NAMES.get(system, system)}, {figures.titles[load]}), "
         f"{statistics.median(shares.values()):.0f} % in the median."
     )
     limited = [
@@ -187,7 +184,7 @@ def all_failures(figures: Figures) -> str:
 
 
 def _failure(figures: Figures, load: str, system: str) -> str:
-    return f"- {system}, {figures.titles[load]}: {_heart(figures.failures[load][system])}"
+    return f"- {NAMES.get(system, system)}, {figures.titles[load]}: {_heart(figures.failures[load][system])}"
 
 
 def cell(values: Sequence[float]) -> str:

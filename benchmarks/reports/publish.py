@@ -72,7 +72,7 @@ def setting(slices: Sequence[Mapping[str, Any]]) -> str:
     return "\n".join(
         [
             f"Measured on {slices[-1]['machine']}. Peers: {described or 'none'}."
-            f" Load average when slices began: {min(loads):.1f} to {max(loads):.1f}.{quick}",
+            f" Load average at the start: {max(loads):.1f}.{quick}",
             "",
             *(f"    {command}" for command in commands),
         ]

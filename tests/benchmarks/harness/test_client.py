@@ -87,7 +87,7 @@ def test_an_unknown_part_is_refused_with_a_list_of_the_parts(
     monkeypatch.setattr(sys, "argv", ["script/benchmark", "--only", "unary,speed"])
     with pytest.raises(SystemExit):
         main()
-    assert "speed is none of unary, bulk, house" in capsys.readouterr().err
+    assert "speed is none of unary, bulk, broker" in capsys.readouterr().err
 
 
 def test_an_unsupported_load_is_recorded_as_a_failure() -> None:

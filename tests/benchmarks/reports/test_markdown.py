@@ -117,7 +117,7 @@ def test_failures_are_reported_with_their_first_line() -> None:
         "bulk", "bulk", "etcd", "etcd: write --clients 1 failed:  benchmark-client: request timed out"
     )
     assert markdown.failures(figures).splitlines() == [
-        "- nats, a range: not offered",
+        "- NATS, a range: not offered",
         "- etcd, bulk: request timed out",
     ]
 

@@ -56,7 +56,7 @@ def test_every_mark_of_the_pages_is_filled() -> None:
 def test_the_setting_names_the_machine_and_the_command() -> None:
     text = publish.setting([slice_of(small_figures())])
     assert text.endswith("\n\n    script/benchmark --only unary")
-    assert "on 2 x Card. Peers: etcd 3.4.23. Load average when slices began: 0.2 to 0.2." in text
+    assert "on 2 x Card. Peers: etcd 3.4.23. Load average at the start: 0.2." in text
     assert "quick look" not in text
 
 
