@@ -6,7 +6,7 @@ programs.
 Invariant: `drop_oldest` frees what the node's own growth takes, and nothing for the files of other programs.
 Each checkpoint stores the mark, for this member only, so that a start can tell the two apart. Loop thread.
 
-    meta 'disk': format 1, >QQQQ member id, mark, largest content that has fitted, size of the journal's files
+    meta 'disk': format 1, >QQQQ member id, mark, size that has fitted, size of the journal's files
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MARGIN_PART: Final = 16
 """The fraction of the store's largest size that `drop_oldest` keeps free, so that no write is refused."""
 
 DELETED_PART: Final = 4
-"""The fraction of the store above which a loss is no step of `drop_oldest`, but a delete."""
+"""The fraction of the store above which a loss is no step of `drop_oldest`, but a delete. It restores the margin."""
 
 DISK_KEY: Final = b"disk"
 _FORMAT: Final = 1
@@ -43,7 +43,7 @@ class DiskSpace:
 
         self._journal_file_bytes = 0
         self._fitted_bytes = 0
-        """The largest content that has fitted on the disk. Files that come later do not push it out."""
+        """The size that the store may keep because it has fitted. Other files lower it, but not below the content."""
 
         self._observed_mark_bytes: int | None = None
         """The mark at the last observation, which may be one before the start. None if it is not known."""
@@ -65,7 +65,6 @@ class DiskSpace:
 
     def observe(self, free_bytes: int | None, pages: StorePages, journal_file_bytes: int = 0) -> None:
         """Note the free space of the file system, or None if it is not known."""
-        self.pages = pages
         self._with_store_bytes = None if free_bytes is None else free_bytes + pages.file_bytes
         if self._observed_mark_bytes is None:
             self._fitted_bytes = pages.used_bytes
@@ -76,6 +75,16 @@ class DiskSpace:
             fitting_bytes = min(pages.used_bytes, self._observed_mark_bytes - journal_growth_bytes)
             self._fitted_bytes = max(self._fitted_bytes - journal_growth_bytes, fitting_bytes)
         self._journal_file_bytes = journal_file_bytes
+        self.note_pages(pages)
+
+    def note_pages(self, pages: StorePages) -> None:
+        """Note the pages of the store. While it fits on the disk, so does the mark."""
+        self.pages = pages
+        bytes_max = self.store_bytes_max
+        if bytes_max is not None and pages.used_bytes <= bytes_max < self._fitted_bytes:
+            # At the present size, each drop would make space for growing files, and the next write would drop again.
+            # At the largest size, writes would be refused before each drop.
+            self._fitted_bytes = (pages.used_bytes + bytes_max) // 2
         self._observed_mark_bytes = self._mark_bytes()
 
     @property

@@ -134,7 +134,11 @@ class Space:
             return "and a backup or a snapshot holds the space of deleted readings, retry later"
         if self._options().when_full == DROP_OLDEST and self.disk.excess_bytes:
             return f"remove other files; {self._obstacle}" if self._obstacle else f"and {_DROPPING}"
-        what = "remove other files or delete series" if self.disk.can_delete_help else "remove other files"
+        what = "remove other files"
+        if self.disk.can_delete_help:
+            what += " or delete series"
+            if self._options().when_full == DROP_OLDEST:
+                what += " once, then drop_oldest keeps space for new readings"
         return f"and {math.ceil(self.disk.missing_bytes / MIB)} MiB must be freed: {what}"
 
     def wants_less(self) -> bool:

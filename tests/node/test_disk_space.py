@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from dataclasses import replace
 
 import numpy as np
@@ -70,7 +71,7 @@ def test_a_refusal_says_how_much_is_still_to_be_freed(free: int, used: int, advi
 
 def test_the_growth_of_the_file_counts_before_the_disk_is_observed_again() -> None:
     space = space_with(free=260, file=100, used=100)
-    space.disk.pages = StorePages(105 * MIB, 105 * MIB, 0)
+    space.disk.note_pages(full_pages(105))
     assert "the disk has 255 MiB free" in space.refusal()
 
 
@@ -164,12 +165,68 @@ def test_the_journals_growth_is_the_nodes_own() -> None:
     assert disk.excess_bytes == 150 * MIB
 
 
-@pytest.mark.parametrize(("left", "excess"), [(1125, 0), (1124, 10)])
-def test_after_a_large_delete_the_store_fits_itself_beside_other_files(left: int, excess: int) -> None:
-    disk = space_with(free=356, file=1500, used=1500).disk
-    for used in (1500, left, 1360):
-        disk.observe(196 * MIB, StorePages(1500 * MIB, used * MIB, (1500 - used) * MIB))
-    assert disk.excess_bytes == excess * MIB
+class Card:
+    """A disk that is observed after each change. `limit` is the size of the store that fills it. Sizes are in MiB."""
+
+    def __init__(self, *, used: int, limit: int) -> None:
+        self.disk = DiskSpace(NodeOptions)
+        self.used = self.file = used
+        self.limit = limit
+        self.change()
+
+    def change(self, *, store: int = 0, others: int = 0) -> None:
+        self.used += store
+        self.file = max(self.file, self.used)
+        self.limit -= others
+        pages = StorePages(self.file * MIB, self.used * MIB, (self.file - self.used) * MIB)
+        self.disk.observe((self.limit + 256 - self.file) * MIB, pages)
+
+
+@pytest.mark.parametrize(("left", "excess"), [(1200, 0), (1199, 10)])
+def test_a_large_delete_brings_the_whole_margin_back(left: int, excess: int) -> None:
+    card = Card(used=1599, limit=1600)
+    card.change(store=left - 1599)
+    card.change(store=1510 - left)
+    assert card.disk.excess_bytes == excess * MIB
+
+
+def test_readings_that_fill_what_other_files_have_left_are_dropped() -> None:
+    card = Card(used=1500, limit=1600)
+    card.change(store=-75)
+    card.change(others=110)
+    card.change(store=66)
+    assert card.disk.is_full
+    assert card.disk.excess_bytes > 0
+
+
+def test_other_files_that_take_the_space_of_a_drop_cause_no_further_drop() -> None:
+    card = Card(used=1500, limit=1600)
+    card.change(store=-75)
+    while not card.disk.is_full:
+        card.change(store=1)
+        assert card.disk.excess_bytes == 0
+        card.change(others=20)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_own_growth_never_fills_a_disk_for_good_and_other_files_drop_nothing(seed: int) -> None:
+    rng = random.Random(seed)
+    card = Card(used=1500, limit=rng.randrange(1450, 1650))
+    for _ in range(2_000):
+        action = rng.choice(["write", "write", "write", "others", "delete", "restart"])
+        if action == "write" and not card.disk.is_full:
+            card.change(store=rng.randrange(30))
+            while card.disk.excess_bytes:
+                card.change(store=-card.used // 20)
+            assert not card.disk.is_full
+        elif action == "others":
+            card.change(others=card.limit - rng.randrange(1400, 1650))
+        elif action == "delete":
+            card.change(store=-rng.randrange(30))
+        elif action == "restart":
+            card.disk = restarted(card.disk)
+            card.change()
+        assert card.disk.excess_bytes == 0
 
 
 def test_pages_that_a_reader_holds_refuse_writes_and_cause_no_drop() -> None:
@@ -241,6 +298,24 @@ def test_a_start_with_drop_oldest_frees_a_disk_that_readings_have_filled(
         assert leader.core.housekeeping.no_room()
         made.run_for(5_000)
         assert leader.core.housekeeping.no_room() == ""
+
+
+def test_one_delete_cures_a_disk_that_was_full_before_its_first_record() -> None:
+    """The disk is not observed between the delete and the writes that fill it again."""
+    with cluster(size=1, options=SMALL) as made:
+        leader = made.elect()
+        house = leader.core.housekeeping
+        for turn in range(40):
+            write_turn(made, turn)
+        made.run_for(100)
+        give_disk(leader, MIB + leader.core.store.pages().used_bytes - 1_000)
+        made.run_for(1_000)
+        assert house.no_room().endswith("delete series once, then drop_oldest keeps space for new readings")
+        submit(made, leader, drop_readings([Drop("greenhouse", "t", 6_000_000, False)]))
+        for turn in range(40, 70):
+            made.run_for(1_000)
+            write_turn(made, turn)
+        assert len(times_of(leader, "t")) > 30_000
 
 
 def test_a_start_drops_nothing_for_the_files_of_other_programs() -> None:

@@ -161,7 +161,7 @@ class Housekeeping:
         self.space.store_bytes = self.checkpoints.store_bytes
         self.space.journal_bytes = self.sizes.total_bytes
         if self.space.disk.free_bytes is not None:
-            self.space.disk.pages = self._node.store.pages()
+            self.space.disk.note_pages(self._node.store.pages())
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
         self.space.others_excess_bytes = self.members_with_space.excess_bytes(
