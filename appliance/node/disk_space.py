@@ -64,17 +64,18 @@ class DiskSpace:
             self._observed_mark_bytes, self._fitted_bytes, self._journal_file_bytes = sizes
 
     def observe(self, free_bytes: int | None, pages: StorePages, journal_file_bytes: int = 0) -> None:
-        """Note the free space of the file system, or None if it is not known."""
+        """Note the free space of the file system, None if unknown, and the journal's size, 0 if unknown."""
         self._with_store_bytes = None if free_bytes is None else free_bytes + pages.file_bytes
         if self._observed_mark_bytes is None:
             self._fitted_bytes = pages.used_bytes
         else:
             if pages.used_bytes < self._fitted_bytes - self._fitted_bytes // DELETED_PART:
                 self._fitted_bytes = 0
-            journal_growth_bytes = max(journal_file_bytes - self._journal_file_bytes, 0)
+            journal_before_bytes = self._journal_file_bytes or journal_file_bytes
+            journal_growth_bytes = max(journal_file_bytes - journal_before_bytes, 0)
             fitting_bytes = min(pages.used_bytes, self._observed_mark_bytes - journal_growth_bytes)
             self._fitted_bytes = max(self._fitted_bytes - journal_growth_bytes, fitting_bytes)
-        self._journal_file_bytes = journal_file_bytes
+        self._journal_file_bytes = journal_file_bytes or self._journal_file_bytes
         self.note_pages(pages)
 
     def note_pages(self, pages: StorePages) -> None:

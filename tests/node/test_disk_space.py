@@ -160,9 +160,18 @@ def test_the_record_has_its_golden_bytes() -> None:
 
 
 def test_the_journals_growth_is_the_nodes_own() -> None:
-    disk = space_with(free=356, file=1500, used=1500).disk
-    disk.observe(196 * MIB, full_pages(1500), journal_file_bytes=160 * MIB)
+    disk = DiskSpace(NodeOptions)
+    for free, journal in ((356, 64), (356, 0), (196, 224)):
+        disk.observe(free * MIB, full_pages(1500), journal * MIB)
     assert disk.excess_bytes == 150 * MIB
+
+
+@pytest.mark.parametrize("journals", [(64, 0, 64), (0, 64)])
+def test_a_journal_that_could_not_be_measured_has_not_grown(journals: tuple[int, ...]) -> None:
+    disk = DiskSpace(NodeOptions)
+    for journal in journals:
+        disk.observe(260 * MIB, full_pages(1500), journal * MIB)
+    assert disk.excess_bytes == 0
 
 
 class Card:
