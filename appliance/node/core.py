@@ -48,7 +48,7 @@ from appliance.node.upkeep.pacing import REST_NS, UpkeepPacing
 from appliance.node.workers import Workers
 from appliance.node.writes.outcome import Done
 from appliance.node.writes.senders import Connection
-from appliance.node.writes.sharing import CommitSharing
+from appliance.node.writes.sharing import ALARM_URGENCY, CommitSharing
 from appliance.node.writes.write_path import WritePath
 from appliance.state import Applied, StateMachine, StateOptions
 from appliance.state.membership import Change
@@ -249,8 +249,8 @@ class NodeCore:
         self.housekeeping.check_space(operation)
         operation = self.state.with_refs(operation)
         wait_ns = self.sharing.request_wait_ns(connection, operation, deadline_ns)
-        if wait_ns and self.state.alarms.forecast.is_changed_by(operation):
-            wait_ns = 0
+        if wait_ns and (urgency := ALARM_URGENCY.get(self.state.alarms.forecast.change_by(operation))):
+            wait_ns = min(wait_ns, self.sharing.wait_ns(urgency))
         self.writes.submit(operation, deadline_ns, done, wait_ns)
         if self.writes.needs_cycle():
             self._hooks.wake()

@@ -12,6 +12,7 @@ from enum import Enum, auto
 from typing import Final
 
 from appliance.node.writes.senders import Connection, SenderRates
+from appliance.state.alarms.forecast import AlarmChange
 from appliance.times.clock import Clock
 from appliance.times.nanoseconds import MILLISECOND_NS, SECOND_NS
 from raftberry.internal.v1 import command_pb2
@@ -38,6 +39,10 @@ class Urgency(Enum):
     """Its sender may write more often than once a second, so a wait could lower its rate."""
 
     RELAXED = auto()
+
+
+ALARM_URGENCY: Final = {AlarmChange.UNKNOWN: Urgency.FREQUENT, AlarmChange.YES: Urgency.URGENT}
+"""The least urgency of a write that may change an alarm."""
 
 
 class CommitSharing:

@@ -1,11 +1,12 @@
 """Tells whether readings would change an alarm, before they are written. Such a write does not wait for others.
 
-Invariant: it changes nothing, and `apply` never uses it. In doubt the answer is yes. Loop thread only.
+Invariant: it changes nothing, and `apply` never uses it. In doubt about a reading, the answer is yes. Loop thread only.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import IntEnum, auto
 from typing import Final
 
 import numpy as np
@@ -24,9 +25,19 @@ from appliance.tsdb.series.table import SeriesTable
 from raftberry.internal.v1 import command_pb2
 
 READINGS_MAX: Final = 500
-"""The most readings that are looked at, one by one. A larger write counts as a change."""
+"""The most readings that are looked at, one by one."""
 
 Value = float | int | bytes
+
+
+class AlarmChange(IntEnum):
+    """Whether a write changes an alarm. For several writes, the greatest answer holds."""
+
+    NO = auto()
+    UNKNOWN = auto()
+    """The write is too large to look at, or has the form of an older level. It waits only for the write budget."""
+
+    YES = auto()
 
 
 class AlarmForecast:
@@ -35,33 +46,37 @@ class AlarmForecast:
         self._rules = rules
         self._instances = instances
 
-    def is_changed_by(self, operation: command_pb2.Operation) -> bool:
+    def change_by(self, operation: command_pb2.Operation) -> AlarmChange:
         """Return whether a write of readings or keys may begin or end an alarm, or the time before one."""
         if not self._rules.states or operation.WhichOneof("kind") in ("put", "delete"):
-            return False
+            return AlarmChange.NO
+        write = operation.write_batch
         try:
             if operation.HasField("write_one"):
                 batch = batch_by_ref(operation)
-            elif 0 < operation.write_batch.count <= READINGS_MAX and not operation.write_batch.runs:
-                batch = decode_batch(operation.write_batch).batch
+            elif 0 < write.count + sum(run.count for run in write.runs) <= READINGS_MAX:
+                batch = decode_batch(write).batch
             else:
-                return True
+                return AlarmChange.UNKNOWN
             keys = keys_of(self._series.stats, batch.series, batch.names)
         except NotApplied:
-            return True
+            return AlarmChange.YES
         kinds = (batch.series & KIND_MASK).tolist()
         columns = zip(keys, kinds, batch.bits.tolist(), batch.bits.view(np.float64).tolist(), strict=True)
         for key, kind, bits, number in columns:
             value = batch.texts[bits] if kind == TEXT_KIND else number if kind == FLOAT_KIND else bits
             if self._is_changed(names_of(key), value):
-                return True
-        return False
+                return AlarmChange.YES
+        return AlarmChange.NO
 
-    def is_changed_by_rows(self, rows: Sequence[tuple[Names, int, Value]]) -> bool:
+    def change_by_rows(self, rows: Sequence[tuple[Names, int, Value]]) -> AlarmChange:
         """Return the same for readings that are given as series, time and value."""
-        return bool(self._rules.states) and (
-            len(rows) > READINGS_MAX or any(self._is_changed(names, value) for names, _, value in rows)
-        )
+        if not self._rules.states:
+            return AlarmChange.NO
+        if len(rows) > READINGS_MAX:
+            return AlarmChange.UNKNOWN
+        is_changed = any(self._is_changed(names, value) for names, _, value in rows)
+        return AlarmChange.YES if is_changed else AlarmChange.NO
 
     def _is_changed(self, names: Names, value: Value) -> bool:
         return any(self._changes(state.rule, names, value) for state in self._rules.watching(*names))

@@ -6,7 +6,7 @@ import pytest
 
 from appliance.ingest.named_rows import NamedRows, RowBatch
 from appliance.ingest.readings import Row, Value
-from appliance.state.alarms.forecast import READINGS_MAX
+from appliance.state.alarms.forecast import READINGS_MAX, AlarmChange
 from appliance.state.alarms.rules import Condition, Rule
 from appliance.state.write_operations import one_operation
 from appliance.tsdb.encoding.batch import ref_id
@@ -45,7 +45,8 @@ def test_the_forecast_agrees_with_apply(rule: Rule, values: list[Value], changes
         home.wait(SECOND)
         rows: list[Row] = [(NAMES, home.unix_ns, value)]
         operation = operation_of(home, rows)
-        assert forecast.is_changed_by(operation) == forecast.is_changed_by_rows(rows) == (number in changes)
+        expected = AlarmChange.YES if number in changes else AlarmChange.NO
+        assert forecast.change_by(operation) == forecast.change_by_rows(rows) == expected
         before = bad_count(home)
         home.done(home.apply(operation))
         assert (bad_count(home) != before) == (number in changes)
@@ -55,20 +56,26 @@ def test_only_the_reading_that_ends_a_silence_changes_it() -> None:
     home = DatedHome(Rule("r", "s", "*", Condition.SILENT, for_ns=MINUTE))
     rows: list[Row] = [(NAMES, home.unix_ns, 1.0)]
     home.done(home.apply(operation_of(home, rows)))
-    assert not home.state.alarms.forecast.is_changed_by_rows(rows)
+    assert home.state.alarms.forecast.change_by_rows(rows) is AlarmChange.NO
     assert home.wait(2 * MINUTE)
-    assert home.state.alarms.forecast.is_changed_by_rows(rows)
+    assert home.state.alarms.forecast.change_by_rows(rows) is AlarmChange.YES
 
 
 @pytest.mark.parametrize("count", [READINGS_MAX - 1, READINGS_MAX, READINGS_MAX + 1])
-def test_a_large_write_counts_as_a_change(count: int) -> None:
+@pytest.mark.parametrize("run_length", [1, 200])
+def test_a_large_write_is_not_judged(count: int, run_length: int) -> None:
     home = DatedHome(Rule("r", "other", "m", Condition.ABOVE, 10, 8))
-    rows: list[Row] = [((f"s{number}", "m"), home.unix_ns, 1.0) for number in range(count)]
+    rows: list[Row] = [
+        ((f"s{number // run_length}", "m"), home.unix_ns + number, 1.0) for number in range(count)
+    ]
     forecast = home.state.alarms.forecast
-    assert forecast.is_changed_by_rows(rows) == (count > READINGS_MAX)
-    assert forecast.is_changed_by(operation_of(home, rows)) == (count > READINGS_MAX)
+    expected = AlarmChange.UNKNOWN if count > READINGS_MAX else AlarmChange.NO
+    assert forecast.change_by_rows(rows) is expected
+    assert forecast.change_by(operation_of(home, rows)) is expected
 
 
 def test_a_write_to_an_unknown_series_counts_as_a_change() -> None:
     home = DatedHome(Rule("r", "s", "m", Condition.ABOVE, 10, 8))
-    assert home.state.alarms.forecast.is_changed_by(one_operation(ref_id(99, FLOAT_KIND), 1, 0))
+    assert (
+        home.state.alarms.forecast.change_by(one_operation(ref_id(99, FLOAT_KIND), 1, 0)) is AlarmChange.YES
+    )

@@ -25,8 +25,9 @@ from appliance.mqtt.broker.commits.backlog import Backlog, BacklogItem, Change, 
 from appliance.mqtt.broker.commits.timing import CommitTiming
 from appliance.node.clocks.guess import Guess
 from appliance.node.writes.outcome import Outcome
-from appliance.node.writes.sharing import Urgency
+from appliance.node.writes.sharing import ALARM_URGENCY, Urgency
 from appliance.state import StateMachine
+from appliance.state.alarms.forecast import AlarmChange
 from appliance.state.broker.records import retained_key
 from appliance.times.clock import Clock
 from appliance.tsdb.encoding.batch_codec import encode_batch
@@ -72,7 +73,7 @@ class _Group:
     batch: RowBatch
     is_in_doubt: bool = False
     lacks_space: bool = False
-    changes_alarm: bool | None = None
+    alarm_change: AlarmChange | None = None
     """Whether its readings may change an alarm. None until a later message needs to know."""
 
     @property
@@ -307,23 +308,25 @@ class Committer:
 
     def _schedule_awaited(self, tickets: range, readings: Sequence[Row], urgency: Urgency) -> None:
         wait_ns = self._wait_ns(urgency)
-        if not wait_ns or self._may_change_alarm(readings):
+        if wait_ns and (alarm_urgency := ALARM_URGENCY.get(self._alarm_change(readings))):
+            wait_ns = min(wait_ns, self._wait_ns(alarm_urgency))
+        if not wait_ns:
             self._timing.add_awaited(len(tickets))
             return
         self._timing.end_gathering(self._clock.monotonic_ns() + wait_ns)
         for ticket in tickets:
             self._backlog.items[ticket].is_sharing = True
 
-    def _may_change_alarm(self, readings: Sequence[Row]) -> bool:
+    def _alarm_change(self, readings: Sequence[Row]) -> AlarmChange:
         """Return whether readings change an alarm, or may undo a change that is in flight."""
         forecast = self._state().alarms.forecast
         group = self._group
-        if group is not None and readings:
-            if group.changes_alarm is None:
-                group.changes_alarm = forecast.is_changed_by_rows(group.rows)
-            if group.changes_alarm:
-                return True
-        return forecast.is_changed_by_rows(readings)
+        change = forecast.change_by_rows(readings)
+        if group is None or not readings:
+            return change
+        if group.alarm_change is None:
+            group.alarm_change = forecast.change_by_rows(group.rows)
+        return max(change, group.alarm_change)
 
     def _waiting_items(self) -> list[BacklogItem]:
         """Return the items that no majority has confirmed: those of the submitted group, then the backlog."""

@@ -94,6 +94,18 @@ def test_a_reading_that_changes_an_alarm_does_not_wait(payload: bytes, answers: 
     assert device.kinds() == answers
 
 
+@pytest.mark.parametrize(("budget_wait_ns", "answers"), [(0, [PUBACK]), (SECOND_NS, [])])
+def test_a_message_too_large_to_judge_waits_only_for_the_budget(
+    budget_wait_ns: int, answers: list[int]
+) -> None:
+    rig, (device,) = busy_house()
+    rig.waits_ns[Urgency.FREQUENT] = budget_wait_ns
+    rig.node.apply(set_alarm(Rule("high", "other", "value", Condition.ABOVE, 10, 10)))
+    with patch("appliance.state.alarms.forecast.READINGS_MAX", 0):
+        device.publish("t", b"1", qos=1)
+    assert device.kinds() == answers
+
+
 def test_a_reading_that_ends_an_alarm_does_not_wait_behind_the_one_that_begins_it() -> None:
     rig, (device,) = busy_house()
     rig.node.apply(set_alarm(Rule("high", "sensor", "value", Condition.ABOVE, 10, 10)))
