@@ -15,6 +15,7 @@ from appliance.node.disk_space import DiskSpace
 from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
 from appliance.node.space import Space
 from appliance.node.upkeep import log_sizes
+from appliance.node.upkeep.last_drop import dropped_records
 from appliance.node.upkeep.members_with_space import MembersWithSpace
 from appliance.state.operations import delete_key, delete_series, put_key
 from appliance.state.retention.policies import drop_readings
@@ -157,6 +158,10 @@ def test_the_record_has_its_golden_bytes() -> None:
         again = DiskSpace(NodeOptions)
         again.restore(MemberId(7), unknown)
         assert again.records(MemberId(7)) == []
+
+
+def test_the_record_of_the_last_drop_has_its_golden_bytes() -> None:
+    assert dropped_records(7) == [("meta", b"dropped", bytes.fromhex("01 0000000000000007"))]
 
 
 def test_the_journals_growth_is_the_nodes_own() -> None:
@@ -387,6 +392,28 @@ def test_one_round_meets_the_request_of_a_follower() -> None:
         made.run_for(12_000)
         assert not small.core.housekeeping.space.disk.is_full
         assert len(times_of(leader, "t")) > 28_000
+
+
+@pytest.mark.parametrize("is_met", [True, False])
+def test_a_restarted_leader_knows_which_request_its_last_drop_has_met(is_met: bool) -> None:
+    with cluster(size=2, options=SMALL) as made:
+        leader = made.elect()
+        for turn in range(10):
+            write_turn(made, turn)
+        submit(made, leader, drop_readings([Drop("greenhouse", "t", 350_000, False)]))
+        measured_index = leader.core.state.position.index - is_met
+        submit(made, leader, put_key(b"k", b"v"))
+        for machine in made.machines.values():
+            machine.core.checkpoint(lambda _: None)
+        made.run_for(100)
+        for member in (1, 2):
+            made.restart(member).core.options = SMALL
+        leader = made.elect()
+        request = peer_pb2.ClockSample(disk_excess_bytes=1_000, checkpoint_index=measured_index)
+        leader.core.housekeeping.members_with_space.heard(made.followers[0].member.member_id, request)
+        leader.core.request_wake()
+        made.run_for(500)
+        assert (len(times_of(leader, "t")) == 9_650) == is_met
 
 
 @pytest.mark.parametrize("goes_on_writing", [False, True])

@@ -16,6 +16,7 @@ from appliance.node.parts import NodeParts
 from appliance.node.space import Space, frees_space
 from appliance.node.upkeep.checkpoint_run import CheckpointRun, Phase
 from appliance.node.upkeep.compaction import Compactions
+from appliance.node.upkeep.last_drop import dropped_records, read_dropped_index
 from appliance.node.upkeep.replay_cost import replay_cost_us, replay_limit_us
 from appliance.state import Applied
 from appliance.state.entry import command_bytes
@@ -68,7 +69,7 @@ class Checkpoints:
         self._deleted_index = 0
         """Last entry that deleted something. The checkpoint that covers it frees the space."""
 
-        self.dropped_index = 0
+        self.dropped_index = read_dropped_index(node.store)
         """Last entry that dropped old readings."""
 
         self._frees_disk_from_ns = 0
@@ -120,6 +121,7 @@ class Checkpoints:
         self._next_callers = [*self._callers, *self._next_callers]
         self._callers = []
         self.latest = position
+        self.dropped_index = read_dropped_index(self._node.store)
         self.applied_bytes = 0
         self._replay_us = 0
         self._rewritten_bytes = 0
@@ -188,7 +190,7 @@ class Checkpoints:
     def _begin(self, *, is_freeing: bool) -> CheckpointRun:
         run = CheckpointRun(
             self._node,
-            self._own_records(),
+            [*self._own_records(), *dropped_records(self.dropped_index)],
             log_bytes=self.applied_bytes,
             is_freeing=is_freeing,
             on_written=self._written,
