@@ -89,6 +89,9 @@ class LogImage:
         self._hot_bytes = sum(len(entry[0]) for entry in entries)
         self._cold_read = cold_read
         self.last_index = last.index
+        self.recovered_index = last.index
+        """The last entry that the start found. It falls when that entry is discarded."""
+
         self._last_term = last.term
         self.term = hard_state.term
         self.vote = hard_state.vote
@@ -212,6 +215,7 @@ class LogImage:
         """Forget everything. The log continues after an installed snapshot, which has this configuration."""
         self.anchor = position
         self.last_index = position.index
+        self.recovered_index = min(self.recovered_index, position.index)
         self._last_term = position.term
         self._entries = []
         self._hot_first = position.index + 1
@@ -238,6 +242,7 @@ class LogImage:
             del self._entries[index - self._hot_first :]
             self._hot_bytes -= sum(len(entry[0]) for entry in gone)
         self.last_index = index - 1
+        self.recovered_index = min(self.recovered_index, index - 1)
         self._last_term = term
         self._pending.close_append()
         self._pending.operations.append(TruncateFrom(index))

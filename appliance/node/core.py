@@ -106,9 +106,6 @@ class NodeCore:
         self.state = self._restore(store)
         configuration = first_configuration(me, self.state.configuration)
         self.log = open_log(journal, plan, consensus_options.hot_bytes_max, configuration=configuration)
-        self._replay_end_index = self.log.last_index
-        """The last entry that the start found in the log, unless that was truncated since."""
-
         self.contacts = Contacts(me, self.log.configuration, self.state.configuration, hooks)
         self.acquaintances = Acquaintances(
             me.cluster_id, me.member_id, self.contacts.introduce, recovered.peers
@@ -288,8 +285,7 @@ class NodeCore:
 
     def count_entries_to_replay(self) -> int:
         """Return how many of the entries that the start found are not applied yet. A write waits behind them."""
-        self._replay_end_index = min(self._replay_end_index, self.log.last_index)
-        return max(self._replay_end_index - self.state.position.index, 0)
+        return max(self.log.recovered_index - self.state.position.index, 0)
 
     def leader_name(self) -> str:
         leader = None if self.quarantine_reason else self.engine.leader

@@ -73,7 +73,6 @@ class Verification:
 
         self._waiting: HashRun | None = None
         self._committed_at_start = node.engine.commit_index
-        self._replayed_until = node.log.last_index
         self._told_ns = node.clock.monotonic_ns()
         self.progress: dict[MemberId, HashProgress] = {}
         """Last report of each member that computes a hash."""
@@ -124,7 +123,7 @@ class Verification:
         if self._current is None:
             self._current = run
             return
-        if self._current.index <= self._replayed_until:
+        if self._current.index <= self._node.log.recovered_index:
             self._current.abandon()
         if self._waiting is not None:
             self._waiting.close()

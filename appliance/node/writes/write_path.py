@@ -99,8 +99,6 @@ class WritePath:
         self.new_reading_count = 0
         """The same without the replay of the log that the node started with."""
 
-        self._last_replayed_index = log.last_index
-
     def submit(
         self, operation: command_pb2.Operation, deadline_ns: int, done: Done, wait_ns: int = 0
     ) -> None:
@@ -213,7 +211,7 @@ class WritePath:
         self._entered_term(applied.term)
         self._set_idle_time(0)
         self.reading_count += applied.reading_count
-        if applied.index > self._last_replayed_index:
+        if applied.index > self._log.recovered_index:
             self.new_reading_count += applied.reading_count
         if not self._proposals:
             self.has_applied_for_others = True

@@ -50,3 +50,20 @@ def test_the_readings_that_a_start_replays_are_not_new() -> None:
         leader = made.elect()
         submit(made, leader, write([4], [4.0]))
         assert (leader.core.writes.reading_count, leader.core.writes.new_reading_count) == (4, 1)
+
+
+def test_readings_that_replace_the_entries_of_a_start_are_new() -> None:
+    with cluster() as made:
+        old = made.elect()
+        member = old.member.member_id
+        for follower in made.followers:
+            made.disconnect(member, follower.member.member_id)
+        for _ in range(5):
+            old.core.writes.propose_own([])
+        old.core.request_wake()
+        made.run_for(10)
+        core = made.restart(member).core
+        made.run_for(5_000)
+        submit(made, made.elect(), write([1], [1.0]))
+        made.run_for(500)
+        assert (core.writes.new_reading_count, core.count_entries_to_replay()) == (1, 0)
