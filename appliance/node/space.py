@@ -110,7 +110,7 @@ class Space:
         """Return why operations that need space are refused. Empty if they are accepted."""
         options = self._options()
         percent = 100 * self.used_bytes // self.quota_bytes
-        if self.is_full:
+        if self.is_quota_full:
             what = "delete series, or set storage.when_full = drop_oldest"
             if options.when_full == DROP_OLDEST:
                 what = self._obstacle or _DROPPING
@@ -154,7 +154,7 @@ class Space:
         return self.is_tight or self.disk.excess_bytes > 0 or self.others_excess_bytes > 0
 
     @property
-    def is_full(self) -> bool:
+    def is_quota_full(self) -> bool:
         return 100 * self.used_bytes >= WRITE_LIMIT_PERCENT * self.quota_bytes
 
     @property

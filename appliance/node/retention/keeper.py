@@ -321,7 +321,7 @@ class RetentionKeeper:
 
         reader = self._node.store.snapshot()
         now = self._node.cluster_clock.wall_ns()
-        # A follower asks again only with its next sample, so one round must meet its request.
+        # A follower asks again only after a checkpoint that covers this drop, so one round should be enough.
         asked_share = self._space.others_excess_bytes / max(self._space.store_bytes, 1)
         share = min(max(FREED_PER_STEP, asked_share), FREED_MAX)
         self._node.workers.read(lambda: choose_oldest(survey, reader, share=share, now=now), chosen)

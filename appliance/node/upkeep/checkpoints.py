@@ -157,7 +157,7 @@ class Checkpoints:
         if self._deleted_index <= self.latest.index:
             return False
         disk = self._space.disk
-        if self._space.is_full or (self.has_drop_pending and self._space.has_excess):
+        if self._space.is_quota_full or (self.has_drop_pending and self._space.has_excess):
             return True
         is_paused = self._node.clock.monotonic_ns() < self._frees_disk_from_ns
         return disk.is_full and disk.can_delete_help and not is_paused

@@ -96,15 +96,12 @@ class Housekeeping:
 
     def _add_space(self, sample: peer_pb2.ClockSample) -> None:
         sample.no_room = self.space.refusal()
-        if not sample.no_room:
-            sample.majority_refusal = self._majority_refusal()
+        if not sample.no_room and self._node.engine.is_leader:
+            sample.majority_refusal = self.members_with_space.refusal(self._node.members, "")
         sample.disk_quota_bytes = self._node.options.disk_quota_bytes
         if self._is_store_size_settled():
             sample.disk_excess_bytes = self.space.disk.excess_bytes
             sample.checkpoint_index = self.checkpoints.latest.index
-
-    def _majority_refusal(self) -> str:
-        return self.members_with_space.refusal(self._node.members, "") if self._node.engine.is_leader else ""
 
     def _is_store_size_settled(self) -> bool:
         # A compaction may still free the space of the last drop, and a snapshot takes space only for a while.
@@ -113,7 +110,9 @@ class Housekeeping:
     def _disk_state(self) -> tuple[bool, bool, bool]:
         """Return whether a sample would say that this node has no space, that no majority has, and ask for a drop."""
         needs_drop = self._is_store_size_settled() and self.space.disk.excess_bytes > 0
-        return bool(self.space.refusal()), bool(self._majority_refusal()), needs_drop
+        node = self._node
+        lacks_majority = node.engine.is_leader and self.members_with_space.lacks_majority(node.members)
+        return self.space.is_quota_full or self.space.disk.is_full, lacks_majority, needs_drop
 
     def _clock_doubt(self) -> str:
         """Return why the clocks are in doubt.

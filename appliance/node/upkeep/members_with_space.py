@@ -18,8 +18,8 @@ from raftberry.internal.v1 import peer_pb2
 class MembersWithSpace:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._full: dict[MemberId, tuple[str, int]] = {}
-        """The reason of each member without space, and when it was reported."""
+        self._full: dict[MemberId, str] = {}
+        """The reason of each member without space."""
 
         self._heard_ns: dict[MemberId, int] = {}
         self._disk_quotas_bytes: dict[MemberId, int] = {}
@@ -37,13 +37,13 @@ class MembersWithSpace:
         else:
             self._excesses.pop(member, None)
         if sample.no_room:
-            self._full[member] = sample.no_room, self._clock.monotonic_ns()
+            self._full[member] = sample.no_room
         else:
             self._full.pop(member, None)
 
     def reason_of(self, member: MemberId) -> str:
         """Return why a member has no space, as it reported last. Empty if it has space."""
-        return self._full[member][0] if member in self._full else ""
+        return self._full.get(member, "")
 
     def refusal_of_leader(self, leader: MemberId) -> str:
         """Return why another node, which leads, refuses writes, as it reported last. Empty if it accepts them."""
@@ -77,16 +77,21 @@ class MembersWithSpace:
 
     def refusal(self, members: Mapping[MemberId, Member], own_refusal: str) -> str:
         """Return why operations that need space are refused. Empty if a majority of the voters has space."""
-        if own_refusal or not self._full:
+        if own_refusal or not self.lacks_majority(members):
             return own_refusal
-        oldest_ns = self._clock.monotonic_ns() - SAMPLE_AGE_MAX_NS
-        voters = [member for member in members.values() if member.is_voter]
-        full = {
-            member.name: self._full[member.member_id][0]
-            for member in voters
-            if member.member_id in self._full and self._full[member.member_id][1] >= oldest_ns
-        }
-        if 2 * (len(voters) - len(full)) > len(voters):
-            return ""
-        told = "; ".join(f"{name}: {reason}" for name, reason in sorted(full.items()))
+        told = "; ".join(f"{name}: {reason}" for name, reason in sorted(self._full_voters(members).items()))
         return f"no majority of the nodes has room: refusing writes ({told})"
+
+    def lacks_majority(self, members: Mapping[MemberId, Member]) -> bool:
+        """Return whether at least half of the voters said lately that they have no space."""
+        if not self._full:
+            return False
+        return 2 * len(self._full_voters(members)) >= sum(member.is_voter for member in members.values())
+
+    def _full_voters(self, members: Mapping[MemberId, Member]) -> dict[str, str]:
+        """Return the reasons of the voters without space, by name."""
+        return {
+            member.name: self._full[member_id]
+            for member_id, member in members.items()
+            if member.is_voter and member_id in self._full and self._is_recent(member_id)
+        }
