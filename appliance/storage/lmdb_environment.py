@@ -12,6 +12,8 @@ other process can share it.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +24,7 @@ from appliance.limits import PAGE_BYTES, SCANS_MAX
 from appliance.storage.files import file_errors, sync_directory, write_file
 from appliance.storage.lmdb_files import DATA_FILE, check_data_file, empty_data_file
 from appliance.storage.records import REBUILD_HINT
-from appliance.storage.wear import WRITTEN, thread_written_bytes
+from appliance.storage.wear import WRITTEN, ThreadWrites
 
 LMDB_MAJOR: Final = 0
 """The version of LMDB, 0.9. py-lmdb 3 also contains 1.0, whose files have another format."""
@@ -95,31 +97,20 @@ def _page_count(environment: lmdb.Environment) -> int:
     return environment.info()["last_pgno"] + 1
 
 
-class WriteTransaction:
-    """A context that gives a transaction, commits it, and counts its wear.
+@contextmanager
+def write_transaction(
+    environment: lmdb.Environment, writes: ThreadWrites | None = None
+) -> Iterator[lmdb.Transaction[memoryview]]:
+    """Yield a transaction, commit it, and count its wear. LMDB does not say what it wrote, so the kernel is asked.
 
-    LMDB does not say what it wrote, so the kernel is asked.
+    writes: gets the count, for a caller that needs it too.
     """
-
-    def __init__(self, environment: lmdb.Environment) -> None:
-        self._environment = environment
-        self.written_bytes = COMMIT_BYTES_MIN
-        """An estimate, to which the caller may add its records. The commit replaces it if the kernel tells."""
-
-    def __enter__(self) -> lmdb.Transaction[memoryview]:
-        self._page_count = _page_count(self._environment)
-        self._before_bytes = thread_written_bytes()
-        self._transaction = self._environment.begin(write=True, buffers=True)
-        return self._transaction
-
-    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        if error is not None:
-            self._transaction.abort()
-            return
-        self._transaction.commit()
-        if self._before_bytes is not None and (after_bytes := thread_written_bytes()):
-            self.written_bytes = after_bytes - self._before_bytes
-        WRITTEN.add_flush(self.written_bytes, has_grown=_page_count(self._environment) > self._page_count)
+    page_count = _page_count(environment)
+    with writes or ThreadWrites() as counted, environment.begin(write=True, buffers=True) as transaction:
+        yield transaction
+    WRITTEN.add_flush(
+        max(counted.size_bytes, COMMIT_BYTES_MIN), has_grown=_page_count(environment) > page_count
+    )
 
 
 class lmdb_errors:  # noqa: N801 - used like a function

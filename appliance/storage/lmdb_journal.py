@@ -10,6 +10,7 @@ Measured on 4 KiB pages: one commit sends 16 KB to the device for a small entry.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -33,11 +34,11 @@ from appliance.storage.batch import (
 from appliance.storage.files import reserve_space
 from appliance.storage.journal import RecoveredJournal
 from appliance.storage.lmdb_environment import (
-    WriteTransaction,
     allocated_bytes,
     create_environment,
     lmdb_errors,
     used_bytes,
+    write_transaction,
 )
 from appliance.storage.lmdb_files import DATA_FILE
 from appliance.storage.lmdb_leaf_padding import NewestLeaf
@@ -195,9 +196,9 @@ class LmdbJournal:
         assert self._environment is not None, "the journal is closed"
         return self._environment.begin(buffers=True)
 
-    def _begin_write(self) -> WriteTransaction:
+    def _begin_write(self) -> AbstractContextManager[_Transaction]:
         assert self._environment is not None, "the journal is closed"
-        return WriteTransaction(self._environment)
+        return write_transaction(self._environment)
 
 
 def _delete_from(transaction: _Transaction, index: int) -> None:

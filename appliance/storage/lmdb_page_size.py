@@ -19,11 +19,11 @@ from appliance.errors import StorageFailed
 from appliance.limits import PAGE_BYTES
 from appliance.storage.files import file_errors, remove, sync_directory
 from appliance.storage.lmdb_environment import (
-    WriteTransaction,
     create_environment,
     lmdb_errors,
     open_environment,
     page_bytes_of,
+    write_transaction,
 )
 from appliance.storage.lmdb_files import DATA_FILE
 
@@ -61,6 +61,6 @@ def _copy(source: lmdb.Environment, directory: Path, *, map_bytes: int) -> None:
     ):
         records: Iterator[tuple[bytes, bytes]] = iter(cursor)
         while portion := list(islice(records, _TRANSACTION_RECORDS)):
-            with WriteTransaction(target) as transaction:
+            with write_transaction(target) as transaction:
                 for key, value in portion:
                     transaction.put(key, value, append=True)

@@ -27,13 +27,13 @@ from appliance.model import Position
 from appliance.storage.batch import LOG_START
 from appliance.storage.files import file_errors, remove, write_file
 from appliance.storage.lmdb_environment import (
-    WriteTransaction,
     allocated_bytes,
     create_environment,
     lmdb_errors,
     open_environment,
     page_bytes_of,
     used_bytes,
+    write_transaction,
 )
 from appliance.storage.records import REBUILD_HINT, decode_record, encode_record, sound_payload
 from appliance.storage.store import (
@@ -45,6 +45,7 @@ from appliance.storage.store import (
     full_key,
     prefix_stop,
 )
+from appliance.storage.wear import ThreadWrites
 
 CURRENT_FILE: Final = "CURRENT"
 STORE_MAP_BYTES: Final = 64 * GIB
@@ -127,8 +128,8 @@ class LmdbStore:
             raise StorageFailed("store: an earlier commit failed; the process must end")
         self._has_failed = True
         environment = self._opened()
-        write = WriteTransaction(environment)
-        with lmdb_errors("store commit"), write as transaction:
+        writes = ThreadWrites()
+        with lmdb_errors("store commit"), write_transaction(environment, writes) as transaction:
             for table, prefix in batch.delete_prefixes:
                 _delete_prefix(transaction, full_key(table, prefix))
             for table, key in batch.deletes:
@@ -136,9 +137,9 @@ class LmdbStore:
             written: set[bytes] = set()
             for table, key, value in batch.puts:
                 _put(transaction, full_key(table, key), value, written)
-                write.written_bytes += len(value)
+                writes.size_bytes += len(value)
             transaction.put(POSITION_KEY, _encode_position(batch.position))
-        self._free_pages.committed(environment, write.written_bytes)
+        self._free_pages.committed(environment, writes.size_bytes)
         self._has_failed = False
 
     def snapshot(self) -> LmdbReader:
@@ -265,7 +266,7 @@ class LmdbInstaller:
 
     def finish(self) -> LmdbStore:
         environment = self._opened()
-        with lmdb_errors("store install"), WriteTransaction(environment) as transaction:
+        with lmdb_errors("store install"), write_transaction(environment) as transaction:
             transaction.put(POSITION_KEY, _encode_position(self._position))
         _write_current(self._parent, self._number)
         self._environment = None
@@ -288,7 +289,7 @@ class LmdbInstaller:
         environment = self._opened()
         written: set[bytes] = set()
         size_bytes = 0
-        with lmdb_errors("store install"), WriteTransaction(environment) as transaction:
+        with lmdb_errors("store install"), write_transaction(environment) as transaction:
             for table, key, value in records:
                 stored = full_key(table, key)
                 # Appending fills the pages; inserting would leave them half empty.

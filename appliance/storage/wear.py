@@ -8,8 +8,7 @@ the file system are added as ext4 writes them. Any thread.
 from __future__ import annotations
 
 import os
-import threading
-import weakref
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -52,29 +51,29 @@ WRITTEN: Final = WriteCount()
 """The count of this process."""
 
 
-class _ThreadCounts:
-    """The kernel's counts of the thread that made this object. Raises OSError if the kernel has none."""
+class ThreadWrites:
+    """A context that counts the bytes which this thread passes to write calls.
 
-    def __init__(self) -> None:
-        self._descriptor = os.open(_THREAD_IO, os.O_RDONLY)
-        weakref.finalize(self, os.close, self._descriptor)
-
-    def written_bytes(self) -> int:
-        return int(os.pread(self._descriptor, KIB, 0).partition(b"wchar:")[2].split()[0])
-
-
-_thread = threading.local()
-
-
-def thread_written_bytes() -> int | None:
-    """Return the bytes that this thread has passed to write calls, or None if the kernel does not tell.
-
-    The file stays open, because after each system call a commit waits for the interpreter's lock.
+    It makes few system calls, because after each of them a commit waits for the interpreter's lock.
     """
-    try:
-        if not hasattr(_thread, "counts"):
-            _thread.counts = _ThreadCounts()
-        counts: _ThreadCounts = _thread.counts
-        return counts.written_bytes()
-    except (OSError, IndexError):
-        return None
+
+    size_bytes = 0
+    """The count. The caller may add up an estimate here, which stays if the kernel does not count."""
+
+    def __enter__(self) -> ThreadWrites:
+        self._descriptor: int | None = None
+        with suppress(OSError):
+            self._descriptor = os.open(_THREAD_IO, os.O_RDONLY)
+        self._before_bytes = self._total_bytes()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.size_bytes = self._total_bytes() - self._before_bytes or self.size_bytes
+        if self._descriptor is not None:
+            os.close(self._descriptor)
+
+    def _total_bytes(self) -> int:
+        if self._descriptor is not None:
+            with suppress(OSError, IndexError):
+                return int(os.pread(self._descriptor, KIB, 0).partition(b"wchar:")[2].split()[0])
+        return 0

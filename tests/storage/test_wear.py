@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -37,9 +36,9 @@ def test_a_transaction_counts_its_records_on_a_kernel_without_accounting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(wear, "_THREAD_IO", tmp_path / "missing")
-    with closing(LmdbStore.create(tmp_path)) as store, ThreadPoolExecutor(1) as new_thread:
-        size_bytes = new_thread.submit(counted_bytes, store, bytes(MIB)).result()
-    assert size_bytes == MIB + COMMIT_BYTES_MIN + ALLOCATION_BYTES
+    with closing(LmdbStore.create(tmp_path)) as store:
+        assert counted_bytes(store, b"small") == COMMIT_BYTES_MIN + ALLOCATION_BYTES
+        assert counted_bytes(store, bytes(MIB)) == MIB + ALLOCATION_BYTES
 
 
 def test_a_page_of_the_ring_counts_once(tmp_path: Path) -> None:
