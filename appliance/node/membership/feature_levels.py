@@ -59,8 +59,6 @@ class Levels:
 
     def check(self, operation: command_pb2.Operation) -> None:
         """Check that every member of the cluster understands an operation. Raises ConditionFailed."""
-        if self._node.state.feature_level >= self._own:
-            return
         kind = operation.WhichOneof("kind") or ""
         needed = features.REQUIRED.get(kind, features.FIRST)
         if kind == "set_alarm_target" and operation.set_alarm_target.target.kind in LATER_TARGET_KINDS:
