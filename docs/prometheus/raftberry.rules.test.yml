@@ -96,8 +96,8 @@ tests:
             exp_annotations:
               summary: "pi-1:7442 refuses writes although there is a majority"
               action: >-
-                `raftberry status` says why: the quota or the disk is full. Raise storage.size_max, shorten retention or
-                delete series; writes resume by themselves.
+                `raftberry status` says why. After a start, wait until the node has applied its log. If the quota or the
+                disk is full, raise storage.size_max, shorten retention or delete series; writes resume by themselves.
 
   - name: lag, disk, quarantine and certificates
     interval: 1m
