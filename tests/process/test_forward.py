@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import ExitStack
 
 from tests.process.support.client import readings_of
 from tests.process.support.nodes import ROOT, Cluster, wait_for
@@ -52,3 +53,20 @@ def test_every_reading_arrives_though_each_part_dies_once(cluster: Cluster) -> N
         sender.kill()
         sender.wait()
         receiver.stop()
+
+
+def test_a_lasting_run_repeats_what_a_single_run_left_unsettled(cluster: Cluster) -> None:
+    writer = TimedWriter("timed", cluster.endpoints, first=0)
+    writer.start()
+    wait_for("a reading", lambda: writer.acknowledged)
+    writer.stop()
+    with ExitStack() as ends:
+        receiver = LineReceiver()
+        ends.callback(receiver.stop)
+        arguments = receiver.url, "-e", cluster.leader().client_address
+        assert start_forward(*arguments, "--once").wait() == 0
+        lost = set(receiver.lines)
+        assert lost
+        receiver.lines.clear()
+        ends.callback(ends.enter_context(start_forward(*arguments)).kill)
+        wait_for("the readings that the receiver lost", lambda: set(receiver.lines) >= lost)

@@ -112,7 +112,9 @@ class Forwarding:
 
     def run(self, *, until_now: bool) -> None:
         """Send readings for ever, or until everything is sent that is stored at the start."""
-        self._save(self._start, self._progress.settled_times)
+        # The receiver may have restarted unseen since a run that did not wait for its readings to settle.
+        start = self._start if until_now else self._progress.rewind()
+        self._save(start, self._progress.settled_times)
         try:
             self._send_all(self._first_status.commit_index if until_now else None)
         except (OffDuty, errors.ConditionFailed):
