@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -126,6 +127,21 @@ def test_a_peer_that_does_not_answer_is_named_with_its_address() -> None:
     finding = check_peer("pi-2", "127.0.0.1:1")
     assert finding.harm is Harm.STOPS
     assert "pi-2 at 127.0.0.1:1" in finding.found
+
+
+def test_the_look_up_of_a_name_is_no_delay_of_the_network(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_s = 0.0
+    look_up = socket.getaddrinfo
+
+    def look_up_slowly(host, *arguments, **options):
+        nonlocal now_s
+        now_s += host == "pi-2.local"
+        return look_up("127.0.0.1", *arguments, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up_slowly)
+    monkeypatch.setattr("appliance.cli.machine.doctor.time", SimpleNamespace(perf_counter=lambda: now_s))
+    with socket.create_server(("127.0.0.1", 0)) as peer:
+        assert check_peer("pi-2", f"pi-2.local:{peer.getsockname()[1]}").harm is Harm.NONE
 
 
 def test_a_port_that_another_program_holds_is_named_with_it() -> None:

@@ -211,10 +211,15 @@ def check_shared_name(config: Config, cluster_id: str) -> Iterator[Finding]:
 
 def check_peer(name: str, address: str, *, is_voter: bool = True) -> Finding:
     """Return whether a peer's port accepts a connection, and how long that takes. No write waits for a copy."""
-    began_s = time.perf_counter()
     try:
         host, port = split_address(address, what=f"the address of {name}")
-        socket.create_connection((host, port), timeout=PEER_TIMEOUT_S).close()
+        with socket.create_connection((host, port), timeout=PEER_TIMEOUT_S) as first:
+            family, resolved = first.family, first.getpeername()
+        # The second connection is timed, because no write waits for the look-up of a name.
+        with socket.socket(family) as second:
+            second.settimeout(PEER_TIMEOUT_S)
+            began_s = time.perf_counter()
+            second.connect(resolved)
     except (OSError, ConfigurationError) as error:
         reason = getattr(error, "strerror", None) or str(error)
         return Finding(
