@@ -94,10 +94,7 @@ def backup_command(
         received = _Received(source, kept)
         reader = BackupReader(received)
         tables = Counter(table for table, _, _ in reader.records())
-    emit_one(
-        _described(reader, tables) | {"file": click.format_filename(file), "size_bytes": received.size_bytes},
-        output,
-    )
+    _print_checked(reader, tables, output, file=click.format_filename(file), size_bytes=received.size_bytes)
 
 
 def _of_node(
@@ -145,7 +142,7 @@ def restore_command(
         reader = BackupReader(source, where=click.format_filename(file))
         if check:
             tables = Counter(table for table, _, _ in reader.records())
-            emit_one(_described(reader, tables) | {"file": click.format_filename(file)}, output)
+            _print_checked(reader, tables, output, file=click.format_filename(file))
             return
         config = load(path=None, environment=os.environ, flags={"node.name": name, "storage.data": data})
         service = OwnService(config)
@@ -244,9 +241,10 @@ def _print_login(service: OwnService) -> None:
         note(f"the backup is restored, but no login was made ({error}); type `sudo raftberry login`")
 
 
-def _described(reader: BackupReader, tables: Counter[str]) -> dict[str, object]:
+def _print_checked(reader: BackupReader, tables: Counter[str], output: str, **more: object) -> None:
+    """Describe a backup that was read to its end. A young store has no blocks, which must not look like no readings."""
     header = reader.header
-    return {
+    row = {
         "cluster_id": hex_id(header.cluster_id),
         "node": header.node,
         "version": header.version,
@@ -256,3 +254,6 @@ def _described(reader: BackupReader, tables: Counter[str]) -> dict[str, object]:
         "blocks": tables["blocks"],
         "keys": tables["keys"],
     }
+    emit_one(row | more, output)
+    if is_at_terminal():
+        note(f"the backup is sound, and holds the readings of {tables['series']:,} series")

@@ -57,6 +57,17 @@ def test_a_restored_node_is_as_open_as_the_old_cluster_was_but_not_in_a_script(
     assert ("listens for other machines" in done.err) == bool(host)
 
 
+@pytest.mark.parametrize("is_terminal", [True, False])
+def test_a_check_tells_a_person_that_the_backup_is_sound(
+    raftberry: Raftberry, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_terminal: bool
+) -> None:
+    monkeypatch.setattr(backup, "is_at_terminal", lambda: is_terminal)
+    file = tmp_path / "home.backup"
+    file.write_bytes(a_backup(an_alarmed_state()))
+    done = raftberry("restore", "--check", str(file))
+    assert (done.status, "is sound" in done.err) == (0, is_terminal)
+
+
 def test_restore_names_the_alarm_targets_but_not_their_secret_addresses(
     raftberry: Raftberry, tmp_path: Path
 ) -> None:
