@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from appliance.node.access.tokens import INVITE_PREFIX, TOKEN_PREFIX
 from appliance.node.status.sender_wear import SenderWear
+from appliance.storage.wear import BLOCK_BYTES
 from appliance.times.nanoseconds import SECOND_NS
 from raftberry.v1 import cluster_pb2
 
@@ -97,10 +98,21 @@ class ArrivalEntry:
     series: tuple[tuple[str, str], ...] = ()
     sampled_s: int = -1
     wear: SenderWear = field(default_factory=SenderWear)
+    log_index: int = -1
+    """The entry of the log with its last write."""
 
     def add_series(self, series: Iterable[tuple[str, str]]) -> None:
         """Put the first few of these series before the earlier ones."""
         self.series = tuple(dict.fromkeys((*islice(series, SERIES_MAX), *self.series)))[:SERIES_MAX]
+
+
+class _CommitCharge(NamedTuple):
+    """The sender that pays for the commit of a log entry."""
+
+    log_index: int
+    wear: SenderWear
+    previous_index: int
+    """The entry with that sender's write before."""
 
 
 class Arrivals:
@@ -110,7 +122,7 @@ class Arrivals:
         """Begin an empty record. log_index: returns the last index of the node's log."""
         self._wall_ns = wall_ns
         self._log_index = log_index
-        self._charged_index = -1
+        self._charge = _CommitCharge(-1, SenderWear(), -1)
         self._senders: dict[Sender, ArrivalEntry] = {}
         self._refusals: dict[tuple[Sender, Reason], ArrivalEntry] = {}
         self._sampled_s = -1
@@ -121,15 +133,26 @@ class Arrivals:
         self._entry(self._senders, sender)
 
     def note_stored(self, sender: Sender, size_bytes: int, *, is_logged: bool = False) -> ArrivalEntry:
-        """Charge a sender for bytes that go to the log. The first write of each entry pays for a commit too.
+        """Charge a sender for bytes that go to the log. One sender of each entry pays for a commit too.
 
         is_logged: the write is in the log already, and does not wait for the next entry.
         """
         entry = self._entry(self._senders, sender)
         index = self._log_index() + (0 if is_logged else 1)
-        entry.wear.add(entry.last_ns, size_bytes, is_commit=index != self._charged_index)
-        self._charged_index = index
+        entry.wear.add(entry.last_ns, size_bytes)
+        if index != entry.log_index:
+            self._charge_commit(entry, index)
+            entry.log_index = index
         return entry
+
+    def _charge_commit(self, entry: ArrivalEntry, index: int) -> None:
+        """Let the sender with the shortest pause pay for a commit, because slower ones would have waited."""
+        if index == self._charge.log_index:
+            if entry.log_index <= self._charge.previous_index:
+                return
+            self._charge.wear.add(entry.last_ns, -BLOCK_BYTES)
+        entry.wear.add(entry.last_ns, BLOCK_BYTES)
+        self._charge = _CommitCharge(index, entry.wear, entry.log_index)
 
     def heaviest(self, count: int) -> list[tuple[Sender, int]]:
         """Return the senders that caused the most wear in the last hour, each with its bytes. The worst comes first."""

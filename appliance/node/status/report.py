@@ -174,7 +174,7 @@ def _over_budget(core: NodeCore, running: Running) -> str:
     for sender, hour_bytes in running.arrivals.heaviest(1):
         if 10 * 24 * hour_bytes >= budget.per_day_bytes():
             size = f"{hour_bytes / 1e6:,.1f} MB"
-            return f"{text}; {sender.describe()} caused the most, about {size} in the last hour"
+            return f"{text}; {sender.describe()} caused the most here, about {size} in the last hour"
     return f"{text}; `{core.options.own_command} arrivals --wear` names the senders"
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from appliance.storage.wear import BLOCK_BYTES
 from appliance.times.nanoseconds import HOUR_NS
 
 
@@ -16,10 +15,11 @@ class SenderWear:
     _hour_bytes: int = 0
     _earlier_bytes: int = 0
 
-    def add(self, now_ns: int, size_bytes: int, *, is_commit: bool) -> None:
+    def add(self, now_ns: int, size_bytes: int) -> None:
+        """Add bytes, or take some of this hour back."""
         if now_ns // HOUR_NS != self._hour:
             self._begin_hour(now_ns // HOUR_NS)
-        self._hour_bytes += size_bytes + is_commit * BLOCK_BYTES
+        self._hour_bytes = max(self._hour_bytes + size_bytes, 0)
 
     def last_hour_bytes(self, now_ns: int) -> int:
         """Return the bytes of the last 60 minutes. Those of the earlier hour count as evenly spread."""

@@ -17,7 +17,7 @@ GATEWAY = Sender(Way.HTTP)
 
 def test_the_bytes_of_an_hour_fade_during_the_next() -> None:
     wear = SenderWear()
-    wear.add(10 * HOUR_NS, 1_000, is_commit=False)
+    wear.add(10 * HOUR_NS, 1_000)
     halves = [wear.last_hour_bytes(half * HOUR_NS // 2) for half in range(20, 26)]
     assert halves == [1_000, 1_000, 1_000, 500, 0, 0]
 
@@ -32,6 +32,19 @@ def test_writes_that_share_a_commit_pay_for_it_once() -> None:
         arrivals.note_write(METER, 10)
     arrivals.note_contact(Sender(Way.GRPC))
     assert arrivals.heaviest(3) == [(METER, 3 * BLOCK_BYTES + 30), (GATEWAY, BLOCK_BYTES + 1_000)]
+
+
+def test_a_fast_sender_pays_for_the_commits_in_which_slow_ones_waited() -> None:
+    index = 0
+    arrivals = Arrivals(lambda: HOUR_NS, lambda: index)
+    arrivals.note_write(METER)
+    for number in range(30):
+        index += 1
+        slow = Sender(Way.BROKER, client=f"slow-{number % 10}")
+        arrivals.note_stored(slow, 0)
+        arrivals.note_write(slow)
+        arrivals.note_write(METER)
+    assert arrivals.heaviest(2) == [(METER, 31 * BLOCK_BYTES)]
 
 
 def test_a_write_that_is_noted_after_its_commit_does_not_pay_for_the_next() -> None:
@@ -58,5 +71,7 @@ async def test_the_problem_of_the_budget_names_a_sender_only_if_it_matters() -> 
         node.arrivals.note_write(METER, 1_000_000)
         assert node.status().alarms[-1].endswith("`sudo raftberry arrivals --wear` names the senders")
         node.arrivals.note_write(METER, 19_000_000)
-        blame = "'home' 'meter\\n' at 192.168.1.9 by MQTT caused the most, about 20.0 MB in the last hour"
+        blame = (
+            "'home' 'meter\\n' at 192.168.1.9 by MQTT caused the most here, about 20.0 MB in the last hour"
+        )
         assert node.status().alarms[-1].endswith(blame)
