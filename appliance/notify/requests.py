@@ -14,6 +14,7 @@ from typing import Final
 from appliance.node.alarms.interfaces import Message
 from appliance.notify.texts import text_of, title_of
 from appliance.state.alarms.rules import Target
+from appliance.state.alarms.texts import is_probe_error
 from appliance.state.alarms.urls import TargetUrl, parse_url
 from raftberry.internal.v1 import command_pb2
 
@@ -66,6 +67,13 @@ def is_ringing(message: Message) -> bool:
     return message.is_problem or any(event.ringing for event in message.events)
 
 
+def is_bad_news(message: Message) -> bool:
+    """Return whether a phone should alert. An alarm that a failed probe has ended is no all-clear."""
+    return is_ringing(message) or any(
+        is_probe_error(one, message.wordings.get(one.id)) for one in message.events
+    )
+
+
 def header_text(text: str) -> str:
     """Return a text in the form that a header may carry: plain ASCII, or else RFC 2047."""
     if text.isascii() and text.isprintable() and "=?" not in text:
@@ -74,12 +82,12 @@ def header_text(text: str) -> str:
 
 
 def _ntfy(message: Message) -> Body:
-    ringing = is_ringing(message)
+    is_bad = is_bad_news(message)
     text = text_of(message, fits=lambda text: len(text.encode()) <= NTFY_BYTES_MAX)
     headers = {
         "Title": header_text(title_of(message)),
-        "Priority": "4" if ringing else "3",
-        "Tags": "rotating_light" if ringing else "white_check_mark",
+        "Priority": "4" if is_bad else "3",
+        "Tags": "rotating_light" if is_bad else "white_check_mark",
     }
     if name := message_id(message):
         headers["X-Sequence-ID"] = name

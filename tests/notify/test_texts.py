@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from appliance.node.alarms.interfaces import Message
+from appliance.notify.requests import is_bad_news, is_ringing
 from appliance.notify.texts import text_of, title_of
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import Wording, duration_text, number_text, sentence
@@ -140,3 +141,29 @@ def test_a_receiver_with_little_space_has_fewer_lines() -> None:
 )
 def test_a_value_is_rounded_as_on_the_page_but_never_onto_its_limit(value, wording, expected) -> None:
     assert sentence(freezer(value=value), wording).startswith(f"s is {expected}, above -10")
+
+
+@pytest.mark.parametrize(
+    ("value", "unit"), [(-127, "°C"), (-126.5, "°C"), (85, "°C"), (-196.6, "°F"), (185, "°F"), (-127, "")]
+)
+@pytest.mark.parametrize("ringing", [True, False])
+def test_the_error_value_of_a_probe_is_named_and_is_no_all_clear(
+    value: float, unit: str, ringing: bool
+) -> None:
+    event = freezer(value=value, unit=unit, ringing=ringing)
+    text = sentence(event)
+    assert "what a probe sends when it fails" in text
+    assert "range correction" in text
+    assert "is back" not in text
+    assert is_bad_news(Message(PHONE, (event,)))
+    assert is_ringing(Message(PHONE, (event,))) is ringing
+
+
+@pytest.mark.parametrize(
+    ("value", "unit", "limit"), [(85, "°C", 80), (85, "°F", 40), (-127, "dBm", -10), (-125, "°C", -120)]
+)
+def test_a_value_that_may_be_right_is_not_blamed_on_the_probe(value: float, unit: str, limit: float) -> None:
+    event = freezer(value=value, unit=unit, ringing=False)
+    event.rule.limit = limit
+    assert "probe" not in sentence(event)
+    assert not is_bad_news(Message(PHONE, (event,)))

@@ -8,6 +8,7 @@ import struct
 from typing import Final, NamedTuple
 
 from appliance.state.descriptions.layer import NumberWords, words_by_number
+from appliance.util.probe_errors import CALIBRATION_MAX, PROBES
 from appliance.util.quoting import quoted
 from raftberry.internal.v1 import command_pb2
 
@@ -122,6 +123,18 @@ def sentence(event: Event, wording: Wording | None = None) -> str:
     return f"{subject} {say(event, wording)}"
 
 
+def is_probe_error(event: Event, wording: Wording | None = None) -> bool:
+    """Return whether the event's value is one that a failed probe sends, and is far from what the alarm expects."""
+    unit = wording.unit if wording else event.unit
+    probe = PROBES.get(unit or ("°C" if "temp" in event.metric.lower() else ""))
+    if probe is None or event.deleted or event.rule.condition not in (Rule.ABOVE, Rule.BELOW):
+        return False
+    number, limit = event.value or event.integer_value, event.rule.limit
+    if number == probe.reset:
+        return limit < probe.hot
+    return number == probe.lost or (abs(number - probe.lost) < CALIBRATION_MAX and limit >= probe.lowest)
+
+
 def _silence(event: Event) -> str:
     if not event.ringing:
         return "sends again"
@@ -181,6 +194,12 @@ def _value(event: Event, wording: Wording) -> str:
     beyond = f"{side} {wording.of_number(rule.limit)}"
     if math.isnan(number):
         return f"was {beyond}, and has no value now" if event.ringing else f"is no longer {beyond}"
+    if is_probe_error(event, wording):
+        verdict = f"It may not really be {beyond}" if event.ringing else f"It may still be {beyond}"
+        return (
+            f"reads {value}, which is what a probe sends when it fails. {verdict}. "
+            "Check the probe's cable, and hide such values with a range correction, which its chart offers"
+        )
     if not event.ringing:
         return f"is back at {value}"
     if not (number > rule.limit if rule.condition == Rule.ABOVE else number < rule.limit):

@@ -17,11 +17,12 @@ from appliance.errors import InvalidArgument, PermissionDenied
 from appliance.node.standby import AnyNode
 from appliance.times.nanoseconds import MILLISECOND_NS
 from appliance.tsdb.corrections import NO_CORRECTIONS, Correction, CorrectionKind, SeriesCorrections
+from appliance.util.probe_errors import PROBES
 from appliance.web.logins.sessions import Sessions
 from appliance.web.views.chart import ChartAnswer, get_chart
 from appliance.web.views.correcting.meter_steps import meter_steps
 from appliance.web.views.correcting.placing import placed
-from appliance.web.views.correcting.spikes import CELSIUS, FAHRENHEIT, error_values, spikes
+from appliance.web.views.correcting.spikes import error_values, spikes
 from appliance.web.views.correcting.survey import Survey, marked_reading
 from appliance.web.views.correcting.suspect import Reason, Suspect
 from appliance.web.views.correcting.unit_steps import unit_steps
@@ -106,8 +107,8 @@ async def get_suspects(request: Request) -> SuspectsAnswer:
     if is_meter:
         found += await meter_steps(survey, windows, unit)
     else:
-        if unit in ("°C", "°F"):
-            found += await error_values(survey, windows, FAHRENHEIT if unit == "°F" else CELSIUS)
+        if unit in PROBES:
+            found += await error_values(survey, windows, PROBES[unit])
             found += await unit_steps(survey, windows, unit, TO_FAHRENHEIT)
         found += await unit_steps(survey, windows, unit, THOUSAND)
     # A spike changes no bar of a meter.

@@ -14,6 +14,7 @@ import numpy as np
 
 from appliance.times.nanoseconds import TIME_MAX, TIME_MIN
 from appliance.tsdb.corrections import Correction, CorrectionKind
+from appliance.util.probe_errors import CALIBRATION_MAX, Probe
 from appliance.web.views.correcting.survey import CONTEXT_NS, Survey, Windows, first_of
 from appliance.web.views.correcting.suspect import SUSPECTS_MAX, Suspect, possible, usual_top
 from appliance.web.views.history import TimedValue
@@ -30,28 +31,9 @@ HABIT_COUNT: Final = 3
 """So many like peaks of an amount are what the device does."""
 
 
-class Probe(NamedTuple):
-    """The values of a DS18B20 in one unit."""
-
-    lost: float
-    """Its driver sends this if the cable is loose."""
-
-    lowest: float
-    reset: float
-    """It sends this after a loss of power."""
-
-    hot: float
-    """A series that gets warmer than this may reach `reset` by right."""
-
-
-CELSIUS: Final = Probe(lost=-127, lowest=-55, reset=85, hot=65)
-FAHRENHEIT: Final = Probe(lost=-196.6, lowest=-67, reset=185, hot=149)
-
-
 async def error_values(survey: Survey, windows: Windows, probe: Probe) -> list[Suspect]:
     """Return one suspect for both error values of a temperature. They may be in every window."""
-    # A calibration may have moved it a little.
-    place = first_of(abs(windows.low - probe.lost) < 5)
+    place = first_of(abs(windows.low - probe.lost) < CALIBRATION_MAX)
     lost = await survey.find(windows, place, lambda some: int(some.low.argmin()))
     if lost and lost.value != probe.lost and np.median(windows.high) < probe.lowest:
         lost = None

@@ -1,0 +1,28 @@
+"""The values that a temperature probe sends when it fails. Charts and the messages of alarms point them out."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+CALIBRATION_MAX: Final = 5
+"""The degrees by which a calibration may have moved an error value."""
+
+
+class Probe(NamedTuple):
+    """The values of a DS18B20 in one unit."""
+
+    lost: float
+    """Its driver sends this if the cable is loose."""
+
+    lowest: float
+    reset: float
+    """It sends this after a loss of power."""
+
+    hot: float
+    """A series that gets warmer than this may reach `reset` by right."""
+
+
+PROBES: Final = {
+    "°C": Probe(lost=-127, lowest=-55, reset=85, hot=65),
+    "°F": Probe(lost=-196.6, lowest=-67, reset=185, hot=149),
+}
