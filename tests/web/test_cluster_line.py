@@ -82,6 +82,10 @@ def test_a_lone_node_says_that_its_card_has_readings(tmp_path: Path, codes: list
     )
 
 
+def test_a_clock_without_a_time_server_is_no_problem_unless_a_node_reports_one(tmp_path: Path) -> None:
+    assert shown(tmp_path, ALL, a={"resources": {"clock_synchronized": False}}) == ("All 3 nodes work.", [])
+
+
 def test_a_single_node_gets_advice_and_no_problem(tmp_path: Path) -> None:
     alone = {"peers": [], **has(Problem("no_copy", "alone"))}
     assert shown(tmp_path, {"a": 30}, a=alone)[0].startswith("Your readings are on this Pi only.")

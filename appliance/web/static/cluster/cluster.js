@@ -147,7 +147,7 @@ function factsOf(status, best) {
     ["Stored", format.stored(status.journal_size_bytes, status.store_size_bytes)],
     ...wearOf(status),
     ["Memory", format.bytes(resources.memory_bytes)],
-    ["Clock", clock === null ? "not known" : clock ? "synchronised" : "not synchronised"],
+    ["Clock", clock === null ? "not known" : clock ? "synchronised" : "not synchronised – see timedatectl"],
     ["Up", `${format.duration(uptime_seconds)}, start ${format.count(status.boot_count)}`],
     ...Object.entries(status.certificates).map(([use, end_s]) => {
       const left_s = end_s - live.now() / 1000;

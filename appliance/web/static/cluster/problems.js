@@ -46,7 +46,7 @@ export function problemsOf(live) {
     return { code: "silent", node, stops_writes: false, text };
   });
   const others = told.filter((each) => !isOfSilentNode(each));
-  return [...silences, ...others, ...unsynchronisedClocks(live)].sort((a, b) => rankOf(a) - rankOf(b));
+  return [...silences, ...others].sort((a, b) => rankOf(a) - rankOf(b));
 }
 
 /** Return the problems that the nodes report. Each text begins with the names of its reporters. @param {Live} live */
@@ -62,19 +62,4 @@ function reported(live) {
     ...problem,
     text: `${[...reporters].join(", ")}: ${problem.text}`,
   }));
-}
-
-/** @param {Live} live @returns {Problem[]} */
-function unsynchronisedClocks(live) {
-  // The nodes of `raftberry dev` share one clock.
-  if (live.statusOf(live.own)?.peers.every((peer) => peer.peer_address.startsWith("127."))) return [];
-  return heardStatuses(live)
-    .filter((status) => status.resources.clock_synchronized === false)
-    .filter((status) => !status.problems?.some(({ code, node }) => code === "clock_off" && node === status.name))
-    .map(({ name }) => ({
-      code: "clock_adrift",
-      node: name,
-      stops_writes: false,
-      text: `${name}: clock not synchronised`,
-    }));
 }
