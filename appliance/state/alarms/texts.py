@@ -139,10 +139,10 @@ def _silence(event: Event) -> str:
     if not event.ringing:
         return "sends again"
     if event.reminder:
-        return "still sends nothing"
+        return "still sends no valid reading"
     if event.silent_nano >= 2 * event.rule.for_nano > 0:
-        return f"has sent nothing for {duration_text(event.silent_nano)}"
-    return f"has sent nothing{_duration(event.rule)}"
+        return f"has sent no valid reading for {duration_text(event.silent_nano)}"
+    return f"has sent no valid reading{_duration(event.rule)}"
 
 
 def _count(event: Event, wording: Wording) -> str:

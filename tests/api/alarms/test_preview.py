@@ -206,7 +206,7 @@ async def test_messages_say_states_and_devices_in_words(api: Api) -> None:
         f"{name} is open",
         f"{name} is still open",
         f"{name} is closed again",
-        "Front door has sent nothing for 15 min",
+        "Front door has sent no valid reading for 15 min",
     ]
 
 

@@ -80,7 +80,7 @@ async def test_a_silence_that_began_in_them_says_how_long_it_has_lasted(api: Api
     for _ in range(19):
         await api.node.wait(30 * MINUTE)
     (text,) = sent(api)
-    assert text.startswith("shed has sent nothing for 9 h")
+    assert text.startswith("shed has sent no valid reading for 9 h")
 
 
 async def test_reminders_and_the_end_of_an_earlier_alarm_wait(api: Api) -> None:

@@ -123,7 +123,7 @@ def test_text_is_no_sign_of_life() -> None:
     door.says(1.0)
     door.wait(MINUTE - SECOND)
     door.says("unavailable", "shut")
-    assert list(map(sentence, door.wait(SECOND))) == ["door has sent nothing for 1 min"]
+    assert list(map(sentence, door.wait(SECOND))) == ["door has sent no valid reading for 1 min"]
 
 
 def test_deleting_the_text_ends_its_alarm() -> None:

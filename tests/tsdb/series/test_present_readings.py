@@ -153,13 +153,15 @@ def test_a_silence_is_dated_from_the_last_reading_before_the_alarm_was_set() -> 
     home.checkpoint()
     home.restart()
     assert home.wait(QUIET.for_ns - 1) == []
-    assert [sentence(event) for event in home.wait(1)] == ["freezer has sent nothing for 3 d"]
+    assert [sentence(event) for event in home.wait(1)] == ["freezer has sent no valid reading for 3 d"]
     (instance,) = home.state.alarms.instances.values()
     assert instance.shown_since_unix_ns == NOW - 3 * DAY
     home.read_at(home.unix_ns, 1)
     assert instance.shown_since_unix_ns == home.unix_ns
     home.wait(0)
-    assert [sentence(event) for event in home.wait(QUIET.for_ns)] == ["freezer has sent nothing for 15 min"]
+    assert [sentence(event) for event in home.wait(QUIET.for_ns)] == [
+        "freezer has sent no valid reading for 15 min"
+    ]
 
 
 def test_the_record_of_present_readings_has_its_golden_bytes() -> None:
