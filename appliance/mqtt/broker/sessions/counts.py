@@ -110,6 +110,10 @@ class BrokerCounts:
         """Count a refusal. With a sender, the record of arrivals shows it too."""
         if sender is not None:
             text = f"{refusal.text}: {detail[:EXAMPLE_CHARACTERS_MAX]}" if detail else refusal.text
+            if refusal is Refusal.NOT_AUTHORIZED and not detail.startswith("$"):
+                text += (
+                    "; change the topic, or allow all with `sudo raftberry mqtt user set NAME --all-topics`"
+                )
             self.arrivals.note_refusal(sender, _REASONS.get(refusal, Reason.LIMIT), text)
         self.refusals[refusal] += 1
         self._last[refusal] = (client_id[:EXAMPLE_CHARACTERS_MAX], detail[:EXAMPLE_CHARACTERS_MAX])

@@ -28,6 +28,14 @@ def test_a_message_outside_the_filters_has_no_effect(rig: Rig, version: int, rea
     assert rig.counts.examples == {Refusal.NOT_AUTHORIZED: "client c: lamps/1"}
 
 
+def test_a_refused_topic_is_shown_with_its_remedy(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    shown: list[str] = []
+    monkeypatch.setattr(type(rig.counts.arrivals), "note_refusal", lambda *call: shown.append(call[-1]))
+    rig.connect("c", version=4, user="wall").publish("lamps/1", b"1", qos=1)
+    assert "lamps/1" in shown[0]
+    assert "sudo raftberry mqtt user set" in shown[0]
+
+
 def test_a_subscription_must_lie_within_one_filter(rig: Rig) -> None:
     rig.connect().publish("secret", retain=True)
     client = rig.connect(user="wall")
