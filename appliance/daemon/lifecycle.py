@@ -310,7 +310,7 @@ class Life:
             return self._joiner.progress
         present = read_intent(self.config.data)
         if present is not None and not present.is_rebuild:
-            return JoinProgress(is_active=True, state="ending what this node was")
+            return JoinProgress(is_active=True, state="preparing to join")
         return JoinProgress(failure=self._join_failure)
 
     def _check_reachable(self, named_host: str) -> None:

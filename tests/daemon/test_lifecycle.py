@@ -180,7 +180,7 @@ def test_a_moved_card_keeps_its_request_for_a_rebuild_through_a_join_that_fails(
 def test_a_rebuild_is_not_reported_as_a_join(tmp_path: Path) -> None:
     made = life(tmp_path, size=1)
     write_intent(tmp_path, MISTYPED)
-    assert made.join_progress().state == "ending what this node was"
+    assert made.join_progress().state == "preparing to join"
     write_intent(tmp_path, replace(MISTYPED, old_member_id=5))
     assert not made.join_progress().is_active
 

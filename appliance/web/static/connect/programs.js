@@ -57,6 +57,8 @@ export const PROGRAMS = {
         ),
         "The last two lines make it send names and units, also without Home Assistant.",
       ),
+      // Not among the lines above: replacing the section `advanced` would lose the Zigbee network's key.
+      "For alarms on silent devices, also add “last_seen: ISO_8601” below “advanced:”. Keep the other lines there.",
       "If Home Assistant uses these devices, connect it to this broker too.",
     ],
   },

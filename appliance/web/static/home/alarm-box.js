@@ -23,8 +23,8 @@ function ringingSentence(alarm, series, now) {
   if (phase === "bad" && !wording.is_limit_a_number && !("is_not_text" in alarm)) return since;
   const number = format.described(limitOf(alarm), { unit: wording.unit }, LIMIT_DIGITS);
   const bad = badText(alarm, wording.is_limit_a_number ? { ...wording, limit: number } : wording);
-  if (phase === "recovering") return `was ${bad}, good again ${since}`;
-  return phase === "was_bad" ? `was ${bad}, not good ${since}` : `${bad} ${since}`;
+  if (phase === "recovering") return `good again ${since}, after being ${bad}`;
+  return phase === "was_bad" ? `not good ${since}, after being ${bad}` : `${bad} ${since}`;
 }
 
 /** @param {{ home?: HomeAnswer, onChange: () => unknown }} props `onChange` is called after an alarm was muted */

@@ -69,7 +69,7 @@ function range(row, curve) {
     return `24 hours: ${words.join(" and ")}`;
   }
   const ends = [Math.min(...means), Math.max(...means)];
-  return `24 hours: ${ends.map((value) => format.described(value, { ...row, words: null, number_words: [] })).join(" to ")}`;
+  return `24 hours: means of half-hours from ${ends.map((value) => format.described(value, { ...row, words: null, number_words: [] })).join(" to ")}`;
 }
 
 /** @param {{ row: SeriesRow, curve?: SeriesCurve }} props */
