@@ -23,7 +23,7 @@ SCALED: Final = (
     ("raftberry_peer_lag_entries > 1000", "raftberry_peer_lag_entries > 100"),
     ("raftberry_storage_limit_bytes > 0.75", "raftberry_storage_limit_bytes > 0.02"),
     ("[1d]) > 20e9", "[1d]) > 2e6"),
-    ("< 14 * 86400", "< 36500 * 86400"),
+    ("< 14 * 86400", "< 200 * 365 * 86400"),
 )
 """Replacements in the rules, as (shipped text, tested text). Each duration of `for` becomes one second."""
 
