@@ -67,7 +67,7 @@ class Heartbeats:
 
     def announce(self, target: Target, done: Callable[[Delivery], None]) -> None:
         """Send the message that heartbeats begin. Any node may send it."""
-        note = "Heartbeats begin: if the cluster falls silent, a message says so."
+        note = "Testing heartbeats. Once they are on, a message says if the cluster falls silent."
         self._sender.send(Message(target, note=note, sequence=sequence_of(self._node)), lambda: True, done)
 
     def _sent(self, target: Target, delivery: Delivery) -> None:

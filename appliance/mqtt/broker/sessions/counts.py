@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from dataclasses import dataclass, field
 from enum import StrEnum, auto
@@ -111,9 +112,8 @@ class BrokerCounts:
         if sender is not None:
             text = f"{refusal.text}: {detail[:EXAMPLE_CHARACTERS_MAX]}" if detail else refusal.text
             if refusal is Refusal.NOT_AUTHORIZED and not detail.startswith("$"):
-                text += (
-                    "; change the topic, or allow all with `sudo raftberry mqtt user set NAME --all-topics`"
-                )
+                command = f"sudo raftberry mqtt user set {shlex.quote(sender.name)} --all-topics"
+                text += f"; change the topic, or allow all with: {command}"
             self.arrivals.note_refusal(sender, _REASONS.get(refusal, Reason.LIMIT), text)
         self.refusals[refusal] += 1
         self._last[refusal] = (client_id[:EXAMPLE_CHARACTERS_MAX], detail[:EXAMPLE_CHARACTERS_MAX])

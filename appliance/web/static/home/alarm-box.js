@@ -23,6 +23,8 @@ function ringingSentence(alarm, series, now) {
   if (phase === "bad" && !wording.is_limit_a_number && !("is_not_text" in alarm)) return since;
   const number = format.described(limitOf(alarm), { unit: wording.unit }, LIMIT_DIGITS);
   const bad = badText(alarm, wording.is_limit_a_number ? { ...wording, limit: number } : wording);
+  // A number within the limit need not be good: a probe that fails sends -127.
+  if (phase === "recovering" && wording.is_limit_a_number) return `no longer ${bad} ${since}`;
   if (phase === "recovering") return `good again ${since}, after being ${bad}`;
   return phase === "was_bad" ? `not good ${since}, after being ${bad}` : `${bad} ${since}`;
 }
@@ -41,7 +43,7 @@ export function AlarmBox({ home, onChange }) {
     return html`<li key=${ringingKey([alarm, series])} class=${classes(series.phase, muted && "muted")}>
       <span class="sign" aria-hidden="true">▲</span>
       <span class="grow">
-        <a href=${linkTo(series)}>${wording.title}</a>${" "}
+        <a href=${linkTo(series)}>${wording.title}</a>${"counts_above" in alarm ? " counted " : " "}
         <strong>${value === null ? series.display_value : format.described(value, wording)}</strong>${" "}
         <span>${home && ringingSentence(alarm, series, home.now_ms)}</span>
       </span>

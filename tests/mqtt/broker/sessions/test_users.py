@@ -33,7 +33,7 @@ def test_a_refused_topic_is_shown_with_its_remedy(rig: Rig, monkeypatch: pytest.
     monkeypatch.setattr(type(rig.counts.arrivals), "note_refusal", lambda *call: shown.append(call[-1]))
     rig.connect("c", version=4, user="wall").publish("lamps/1", b"1", qos=1)
     assert "lamps/1" in shown[0]
-    assert "sudo raftberry mqtt user set" in shown[0]
+    assert "sudo raftberry mqtt user set wall --all-topics" in shown[0]
 
 
 def test_a_subscription_must_lie_within_one_filter(rig: Rig) -> None:
