@@ -18,7 +18,6 @@ from appliance.host.memory_bound import MAX_PERCENT, MemoryBound
 from appliance.host.resources import card_life_used_percent, read_resources
 from appliance.limits import MIB
 from appliance.node.core import NodeCore
-from appliance.storage.directory import JOURNAL_DIRECTORY
 from appliance.storage.wear import CHANGE_TIME_INTERVAL_S, WRITTEN
 
 EVERY_S: Final = CHANGE_TIME_INTERVAL_S
@@ -61,20 +60,11 @@ async def observe(core: NodeCore, data: Path) -> int:
     """
     loop = asyncio.get_running_loop()
     life = await loop.run_in_executor(None, card_life_used_percent, data)
-    journal_file_bytes = await loop.run_in_executor(None, _space_of_files, data / JOURNAL_DIRECTORY)
     # The free space is read last, because it must fit the present size of the store.
     found = await loop.run_in_executor(None, read_resources, data)
     house = core.housekeeping
-    house.disk_has(found.disk_free_bytes, journal_file_bytes)
+    house.disk_has(found.disk_free_bytes)
     house.budget.card_life_used_percent = life or 0
     if found.written_bytes is not None:
         house.budget.observe(found.written_bytes, core.pipeline.durations.count)
     return found.memory_bytes or 0
-
-
-def _space_of_files(folder: Path) -> int:
-    """Return the disk space of the files in a folder, with what they have reserved. 0 if they cannot be read."""
-    try:
-        return sum(512 * file.stat().st_blocks for file in folder.iterdir())
-    except OSError:
-        return 0

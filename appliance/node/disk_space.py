@@ -3,10 +3,10 @@
 A file of LMDB never shrinks, so deleted readings make space for new readings, but not for the journal or for other
 programs.
 
-Invariant: `drop_oldest` frees what the node's own growth takes, and nothing for the files of other programs.
+Invariant: `drop_oldest` frees what the store's own growth takes, and nothing for other files, not even the journal.
 Each checkpoint stores the mark, for this member only, so that a start can tell the two apart. Loop thread.
 
-    meta 'disk': format 1, >QQQQ member id, mark, size that has fitted, size of the journal's files
+    meta 'disk': format 2, >QQQ member id, mark, size that has fitted
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Final
 
 from appliance.model import MemberId
-from appliance.node.options import NodeOptions
+from appliance.node.options import DROP_OLDEST, NodeOptions
 from appliance.storage.store import Record, StorePages
 
 FLOOR_PART: Final = 4
@@ -26,12 +26,15 @@ that finds no run of free pages long enough."""
 MARGIN_PART: Final = 16
 """The fraction of the store's largest size that `drop_oldest` keeps free, so that no write is refused."""
 
-DELETED_PART: Final = 4
-"""The fraction of the store above which a loss is no step of `drop_oldest`, but a delete. It restores the margin."""
+OVERSHOOT_PART: Final = 8
+"""The fraction of `disk_free_bytes_min` by which the store may pass its mark. Drops follow the growth."""
+
+MARK_MIN_PART: Final = 16
+"""The fraction of `disk_free_bytes_min` that is the lowest mark. An empty store would otherwise keep no reading."""
 
 DISK_KEY: Final = b"disk"
-_FORMAT: Final = 1
-_RECORD: Final = struct.Struct(">BQQQQ")
+_FORMAT: Final = 2
+_RECORD: Final = struct.Struct(">BQQQ")
 
 
 class DiskSpace:
@@ -41,9 +44,8 @@ class DiskSpace:
         self._with_store_bytes: int | None = None
         """The free space plus the store's file, at the last observation. The store's growth does not change it."""
 
-        self._journal_file_bytes = 0
         self._fitted_bytes = 0
-        """The size that the store may keep because it has fitted. Other files lower it, but not below the content."""
+        """The size that the store may keep because it has fitted. Other files do not lower it."""
 
         self._observed_mark_bytes: int | None = None
         """The mark at the last observation, which may be one before the start. None if it is not known."""
@@ -52,7 +54,7 @@ class DiskSpace:
         """Return the last observation as a record for a checkpoint, if there is one."""
         if self._observed_mark_bytes is None:
             return []
-        sizes = self._observed_mark_bytes, self._fitted_bytes, self._journal_file_bytes
+        sizes = self._observed_mark_bytes, self._fitted_bytes
         return [("meta", DISK_KEY, _RECORD.pack(_FORMAT, member, *sizes))]
 
     def restore(self, member: MemberId, stored: bytes | None) -> None:
@@ -61,31 +63,19 @@ class DiskSpace:
             return
         version, owner, *sizes = _RECORD.unpack(stored)
         if (version, owner) == (_FORMAT, member):
-            self._observed_mark_bytes, self._fitted_bytes, self._journal_file_bytes = sizes
+            self._observed_mark_bytes, self._fitted_bytes = sizes
 
-    def observe(self, free_bytes: int | None, pages: StorePages, journal_file_bytes: int = 0) -> None:
-        """Note the free space of the file system, None if unknown, and the journal's size, 0 if unknown."""
+    def observe(self, free_bytes: int | None, pages: StorePages) -> None:
+        """Note the free space of the file system, None if unknown."""
         self._with_store_bytes = None if free_bytes is None else free_bytes + pages.file_bytes
         if self._observed_mark_bytes is None:
             self._fitted_bytes = pages.used_bytes
         else:
-            if pages.used_bytes < self._fitted_bytes - self._fitted_bytes // DELETED_PART:
-                self._fitted_bytes = 0
-            journal_before_bytes = self._journal_file_bytes or journal_file_bytes
-            journal_growth_bytes = max(journal_file_bytes - journal_before_bytes, 0)
-            fitting_bytes = min(pages.used_bytes, self._observed_mark_bytes - journal_growth_bytes)
-            self._fitted_bytes = max(self._fitted_bytes - journal_growth_bytes, fitting_bytes)
-        self._journal_file_bytes = journal_file_bytes or self._journal_file_bytes
+            self._fitted_bytes = max(self._fitted_bytes, min(pages.used_bytes, self._observed_mark_bytes))
         self.note_pages(pages)
 
     def note_pages(self, pages: StorePages) -> None:
-        """Note the pages of the store. While it fits on the disk, so does the mark."""
         self.pages = pages
-        bytes_max = self.store_bytes_max
-        if bytes_max is not None and pages.used_bytes <= bytes_max < self._fitted_bytes:
-            # At the present size, each drop would make space for growing files, and the next write would drop again.
-            # At the largest size, writes would be refused before each drop.
-            self._fitted_bytes = (pages.used_bytes + bytes_max) // 2
         self._observed_mark_bytes = self._mark_bytes()
 
     @property
@@ -97,7 +87,7 @@ class DiskSpace:
 
     @property
     def store_bytes_max(self) -> int | None:
-        """The size of the store's content at which the disk is full. None if it is not known."""
+        """The size of the store's content that leaves `disk_free_bytes_min` free. None if it is not known."""
         if self._with_store_bytes is None:
             return None
         return max(self._with_store_bytes - self._options().disk_free_bytes_min, 0)
@@ -136,7 +126,10 @@ class DiskSpace:
     def _mark_bytes(self) -> int | None:
         """Return the size of the store's content above which readings are dropped. None if it is not known."""
         bytes_max = self.store_bytes_max
-        return None if bytes_max is None else max(bytes_max - bytes_max // MARGIN_PART, self._fitted_bytes)
+        if bytes_max is None:
+            return None
+        lowest_bytes = self._options().disk_free_bytes_min // MARK_MIN_PART
+        return max(bytes_max - bytes_max // MARGIN_PART, self._fitted_bytes, lowest_bytes)
 
     def _is_enough(self, free_page_bytes: int) -> bool:
         """Return whether the disk would have the space that it must keep, with so many free pages in the store."""
@@ -144,8 +137,14 @@ class DiskSpace:
 
     def _missing_bytes(self, free_page_bytes: int) -> int:
         free_bytes = self.free_bytes
-        if free_bytes is None:
+        mark_bytes = self._mark_bytes()
+        if free_bytes is None or mark_bytes is None:
             return 0
-        bytes_min = self._options().disk_free_bytes_min
-        needed_bytes = max(bytes_min - free_page_bytes, bytes_min // FLOOR_PART)
-        return max(needed_bytes - free_bytes, 0)
+        options = self._options()
+        bytes_min = options.disk_free_bytes_min
+        missing_bytes = bytes_min - free_bytes - free_page_bytes
+        if options.when_full == DROP_OLDEST:
+            # A store that stays near its mark uses its own pages again, and takes nothing from the disk.
+            overshoot_bytes = self.pages.file_bytes - free_page_bytes - mark_bytes
+            missing_bytes = min(missing_bytes, overshoot_bytes - bytes_min // OVERSHOOT_PART)
+        return max(missing_bytes, bytes_min // FLOOR_PART - free_bytes, 0)

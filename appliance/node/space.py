@@ -137,8 +137,6 @@ class Space:
         what = "remove other files"
         if self.disk.can_delete_help:
             what += " or delete series"
-            if self._options().when_full == DROP_OLDEST:
-                what += " once, then drop_oldest keeps space for new readings"
         return f"and {math.ceil(self.disk.missing_bytes / MIB)} MiB must be freed: {what}"
 
     def wants_less(self) -> bool:

@@ -31,9 +31,9 @@ SMALL = NodeOptions(
 DISK_BYTES = MIB + 400_000
 
 
-def space_with(*, free: int, file: int, used: int, held: int = 0) -> Space:
+def space_with(*, free: int, file: int, used: int, held: int = 0, when_full: str = DROP_OLDEST) -> Space:
     """Return the space of a node that must keep 256 MiB free. The sizes are in MiB."""
-    space = Space(lambda: NodeOptions(when_full=DROP_OLDEST))
+    space = Space(lambda: NodeOptions(when_full=when_full))
     space.store_bytes = used * MIB
     space.disk.observe(free * MIB, StorePages(file * MIB, used * MIB, (file - used - held) * MIB))
     return space
@@ -53,7 +53,26 @@ def space_with(*, free: int, file: int, used: int, held: int = 0) -> Space:
 def test_free_pages_stand_in_for_three_quarters_of_the_free_space(
     free: int, used: int, is_full: bool
 ) -> None:
-    assert bool(space_with(free=free, file=1000, used=used).refusal()) == is_full
+    assert bool(space_with(free=free, file=1000, used=used, when_full=REFUSE).refusal()) == is_full
+
+
+@pytest.mark.parametrize(("free", "is_full"), [(255, False), (65, False), (64, False), (63, True)])
+def test_drop_oldest_goes_on_down_to_a_quarter_of_the_free_space(free: int, is_full: bool) -> None:
+    assert space_with(free=free, file=1000, used=1000).disk.is_full == is_full
+
+
+@pytest.mark.parametrize(("growth", "is_full"), [(31, False), (32, False), (33, True)])
+def test_growth_that_is_not_dropped_fills_the_disk(growth: int, is_full: bool) -> None:
+    disk = space_with(free=200, file=1000, used=1000).disk
+    disk.note_pages(full_pages(1000 + growth))
+    assert disk.is_full == is_full
+
+
+@pytest.mark.parametrize(("size", "excess"), [(15, 0), (16, 0), (17, 1)])
+def test_an_empty_store_may_grow_beside_a_large_file(size: int, excess: int) -> None:
+    disk = space_with(free=200, file=0, used=0).disk
+    disk.note_pages(full_pages(size))
+    assert disk.excess_bytes == excess * MIB
 
 
 @pytest.mark.parametrize(
@@ -71,7 +90,7 @@ def test_a_refusal_says_how_much_is_still_to_be_freed(free: int, used: int, advi
 
 
 def test_the_growth_of_the_file_counts_before_the_disk_is_observed_again() -> None:
-    space = space_with(free=260, file=100, used=100)
+    space = space_with(free=260, file=100, used=100, when_full=REFUSE)
     space.disk.note_pages(full_pages(105))
     assert "the disk has 255 MiB free" in space.refusal()
 
@@ -94,7 +113,8 @@ def full_pages(size: int) -> StorePages:
         pytest.param(160, 0, 0, id="other files pass the mark"),
         pytest.param(160, 3, 3, id="the store grows after them"),
         pytest.param(201, 0, 0, id="other files fill the disk"),
-        pytest.param(201, 3, 0, id="dropping the growth would not help"),
+        pytest.param(350, 3, 3, id="the store grows beside a large file"),
+        pytest.param(400, 3, 0, id="dropping the growth would not help"),
     ],
 )
 def test_only_the_stores_own_growth_is_dropped(others: int, growth: int, excess: int) -> None:
@@ -107,28 +127,25 @@ def test_only_the_stores_own_growth_is_dropped(others: int, growth: int, excess:
 def restarted(disk: DiskSpace, member: int = 1) -> DiskSpace:
     """Return the disk of a member that starts from a checkpoint of member 1."""
     ((_, _, value),) = disk.records(MemberId(1))
-    again = DiskSpace(NodeOptions)
+    again = DiskSpace(lambda: NodeOptions(when_full=DROP_OLDEST))
     again.restore(MemberId(member), value)
     return again
 
 
 @pytest.mark.parametrize(
-    ("others", "growth", "journal", "excess"),
+    ("others", "growth", "excess"),
     [
-        pytest.param(0, 100, 0, 0, id="the last checkpoint fits"),
-        pytest.param(0, 350, 0, 250, id="the last checkpoint fills the disk"),
-        pytest.param(0, 0, 320, 200, id="the journal fills the disk"),
-        pytest.param(201, 0, 0, 0, id="other files or a smaller card leave 1 MiB too little"),
-        pytest.param(101, 100, 0, 0, id="other files follow a checkpoint that fitted"),
-        pytest.param(151, 0, 50, 0, id="other files follow a journal that fitted"),
+        pytest.param(0, 100, 0, id="the last checkpoint fits"),
+        pytest.param(0, 350, 250, id="the last checkpoint fills the disk"),
+        pytest.param(201, 0, 0, id="other files or a smaller card leave 1 MiB too little"),
+        pytest.param(101, 100, 0, id="other files follow a checkpoint that fitted"),
     ],
 )
-def test_a_start_knows_what_has_filled_the_disk(others: int, growth: int, journal: int, excess: int) -> None:
-    before = DiskSpace(NodeOptions)
-    before.observe(456 * MIB, full_pages(1400), 64 * MIB)
+def test_a_start_knows_what_has_filled_the_disk(others: int, growth: int, excess: int) -> None:
+    before = space_with(free=456, file=1400, used=1400).disk
     # The second checkpoint began before the disk was observed.
     disk = restarted(restarted(before))
-    disk.observe((456 - others - growth - journal) * MIB, full_pages(1400 + growth), (64 + journal) * MIB)
+    disk.observe((456 - others - growth) * MIB, full_pages(1400 + growth))
     assert disk.excess_bytes == excess * MIB
 
 
@@ -151,11 +168,11 @@ def test_the_record_of_another_member_is_ignored() -> None:
 
 def test_the_record_has_its_golden_bytes() -> None:
     disk = DiskSpace(NodeOptions)
-    disk.observe(271 * MIB, full_pages(1), 2 * MIB)
-    golden = bytes.fromhex("01 0000000000000007 0000000000f00000 0000000000100000 0000000000200000")
+    disk.observe(287 * MIB, full_pages(1))
+    golden = bytes.fromhex("02 0000000000000007 0000000001e00000 0000000000100000")
     assert disk.records(MemberId(7)) == [("meta", b"disk", golden)]
-    for unknown in (b"\x02" + golden[1:], golden[:-1]):
-        again = DiskSpace(NodeOptions)
+    for unknown in (b"\x03" + golden[1:], golden[:-1]):
+        again = DiskSpace(lambda: NodeOptions(when_full=DROP_OLDEST))
         again.restore(MemberId(7), unknown)
         assert again.records(MemberId(7)) == []
 
@@ -164,26 +181,11 @@ def test_the_record_of_the_last_drop_has_its_golden_bytes() -> None:
     assert dropped_records(7) == [("meta", b"dropped", bytes.fromhex("01 0000000000000007"))]
 
 
-def test_the_journals_growth_is_the_nodes_own() -> None:
-    disk = DiskSpace(NodeOptions)
-    for free, journal in ((356, 64), (356, 0), (196, 224)):
-        disk.observe(free * MIB, full_pages(1500), journal * MIB)
-    assert disk.excess_bytes == 150 * MIB
-
-
-@pytest.mark.parametrize("journals", [(64, 0, 64), (0, 64)])
-def test_a_journal_that_could_not_be_measured_has_not_grown(journals: tuple[int, ...]) -> None:
-    disk = DiskSpace(NodeOptions)
-    for journal in journals:
-        disk.observe(260 * MIB, full_pages(1500), journal * MIB)
-    assert disk.excess_bytes == 0
-
-
 class Card:
     """A disk that is observed after each change. `limit` is the size of the store that fills it. Sizes are in MiB."""
 
     def __init__(self, *, used: int, limit: int) -> None:
-        self.disk = DiskSpace(NodeOptions)
+        self.disk = DiskSpace(lambda: NodeOptions(when_full=DROP_OLDEST))
         self.used = self.file = used
         self.limit = limit
         self.change()
@@ -196,21 +198,11 @@ class Card:
         self.disk.observe((self.limit + 256 - self.file) * MIB, pages)
 
 
-@pytest.mark.parametrize(("left", "excess"), [(1200, 0), (1199, 10)])
-def test_a_large_delete_brings_the_whole_margin_back(left: int, excess: int) -> None:
-    card = Card(used=1599, limit=1600)
-    card.change(store=left - 1599)
-    card.change(store=1510 - left)
-    assert card.disk.excess_bytes == excess * MIB
-
-
-def test_readings_that_fill_what_other_files_have_left_are_dropped() -> None:
-    card = Card(used=1500, limit=1600)
-    card.change(store=-75)
-    card.change(others=110)
-    card.change(store=66)
-    assert card.disk.is_full
-    assert card.disk.excess_bytes > 0
+def test_new_readings_may_use_all_pages_of_deleted_ones() -> None:
+    card = Card(used=1600, limit=1500)
+    card.change(store=-1000)
+    card.change(store=1001)
+    assert card.disk.excess_bytes == MIB
 
 
 def test_other_files_that_take_the_space_of_a_drop_cause_no_further_drop() -> None:
@@ -228,13 +220,13 @@ def test_own_growth_never_fills_a_disk_for_good_and_other_files_drop_nothing(see
     card = Card(used=1500, limit=rng.randrange(1450, 1650))
     for _ in range(2_000):
         action = rng.choice(["write", "write", "write", "others", "delete", "restart"])
-        if action == "write" and not card.disk.is_full:
+        if action == "write":
             card.change(store=rng.randrange(30))
             while card.disk.excess_bytes:
                 card.change(store=-card.used // 20)
             assert not card.disk.is_full
         elif action == "others":
-            card.change(others=card.limit - rng.randrange(1400, 1650))
+            card.change(others=card.limit - rng.randrange(1450, 1650))
         elif action == "delete":
             card.change(store=-rng.randrange(30))
         elif action == "restart":
@@ -309,27 +301,26 @@ def test_a_start_with_drop_oldest_frees_a_disk_that_readings_have_filled(
         made.restart(1).core.options = options
         leader = made.elect()
         give_disk(leader, size_bytes)
-        assert leader.core.housekeeping.no_room()
+        assert leader.core.housekeeping.space.has_excess
         made.run_for(5_000)
+        assert not leader.core.housekeeping.space.has_excess
         assert leader.core.housekeeping.no_room() == ""
 
 
-def test_one_delete_cures_a_disk_that_was_full_before_its_first_record() -> None:
-    """The disk is not observed between the delete and the writes that fill it again."""
+@pytest.mark.parametrize("missing_bytes", [1_000, 600_000])
+def test_a_store_keeps_its_size_on_a_disk_that_was_full_before_its_first_record(missing_bytes: int) -> None:
     with cluster(size=1, options=SMALL) as made:
         leader = made.elect()
-        house = leader.core.housekeeping
         for turn in range(40):
             write_turn(made, turn)
         made.run_for(100)
-        give_disk(leader, MIB + leader.core.store.pages().used_bytes - 1_000)
+        give_disk(leader, MIB + leader.core.store.pages().used_bytes - missing_bytes)
         made.run_for(1_000)
-        assert house.no_room().endswith("delete series once, then drop_oldest keeps space for new readings")
-        submit(made, leader, drop_readings([Drop("greenhouse", "t", 6_000_000, False)]))
+        assert len(times_of(leader, "t")) == 40_000
         for turn in range(40, 70):
             made.run_for(1_000)
             write_turn(made, turn)
-        assert len(times_of(leader, "t")) > 30_000
+        assert 36_000 < len(times_of(leader, "t")) < 44_000
 
 
 def test_a_start_drops_nothing_for_the_files_of_other_programs() -> None:
@@ -343,7 +334,7 @@ def test_a_start_drops_nothing_for_the_files_of_other_programs() -> None:
         give_disk(leader, MIB + leader.core.store.pages().used_bytes - 1_000)
         made.run_for(5_000)
         assert len(times_of(leader, "t")) == 20_000
-        assert "must be freed: remove other files" in leader.core.housekeeping.no_room()
+        assert leader.core.housekeeping.no_room() == ""
 
 
 def test_deletions_on_a_full_disk_share_their_checkpoints() -> None:
@@ -417,7 +408,7 @@ def test_a_restarted_leader_knows_which_request_its_last_drop_has_met(is_met: bo
 
 
 @pytest.mark.parametrize("goes_on_writing", [False, True])
-def test_other_files_that_slowly_fill_the_disk_cost_no_readings(goes_on_writing: bool) -> None:
+def test_other_files_that_slowly_fill_the_disk_do_not_shrink_the_store(goes_on_writing: bool) -> None:
     with cluster(size=1, options=SMALL) as made:
         leader = made.elect()
         for turn in range(40):
@@ -428,7 +419,7 @@ def test_other_files_that_slowly_fill_the_disk_cost_no_readings(goes_on_writing:
                 write_turn(made, turn)
             made.run_for(300)
         assert "remove other files" in leader.core.housekeeping.no_room()
-        assert len(times_of(leader, "t")) >= 40_000
+        assert len(times_of(leader, "t")) >= (37_000 if goes_on_writing else 40_000)
 
 
 @pytest.mark.parametrize("is_installed", [False, True])

@@ -135,11 +135,11 @@ class Housekeeping:
         if reason and needs_space(operation):
             raise Overloaded(reason)
 
-    def disk_has(self, free_bytes: int | None, journal_file_bytes: int = 0) -> None:
+    def disk_has(self, free_bytes: int | None) -> None:
         """Set the free space of the data directory's file system. None if it is not known."""
         # The copy that a snapshot brings takes space only for a while.
         if not self._node.receiver.is_receiving:
-            self.space.disk.observe(free_bytes, self._node.store.pages(), journal_file_bytes)
+            self.space.disk.observe(free_bytes, self._node.store.pages())
         self.growth.observe(self.checkpoints.store_bytes)
         self._no_room = None
 
