@@ -44,6 +44,10 @@ class Overloaded(NotApplied):
     """A queue, a quota or a disk is full. Retry later."""
 
 
+class OutOfSpace(Overloaded):
+    """The quota or a disk is full, and no space is about to be freed."""
+
+
 class SeriesLimitReached(Overloaded):
     """The limit of series is reached. Existing series still accept readings."""
 

@@ -40,6 +40,7 @@ TABLE: Final[dict[type[errors.RaftberryError], ErrorStatus]] = {
     errors.InvalidArgument: ErrorStatus(StatusCode.INVALID_ARGUMENT, "INVALID_ARGUMENT"),
     errors.NoLeader: ErrorStatus(StatusCode.UNAVAILABLE, "NO_LEADER"),
     errors.Overloaded: ErrorStatus(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
+    errors.OutOfSpace: ErrorStatus(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
     errors.SeriesLimitReached: ErrorStatus(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
     errors.TextSeriesLimitReached: ErrorStatus(StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"),
     errors.ConditionFailed: ErrorStatus(StatusCode.FAILED_PRECONDITION, "CONDITION_FAILED"),

@@ -21,6 +21,7 @@ from appliance.errors import (
     InvalidArgument,
     NotApplied,
     OutcomeUnknown,
+    OutOfSpace,
     Quarantined,
     SequenceReused,
     SequenceTooOld,
@@ -255,6 +256,9 @@ class Appender:
             try:
                 await self._node.write(operation, deadline_ns=deadline_ns, connection=self._connection)
             except (NotApplied, OutcomeUnknown) as error:
+                # A sender with a short timeout would never see the reason. Other callers would only try again.
+                if isinstance(error, OutOfSpace) and self._connection is not None:
+                    raise
                 if isinstance(error, _FINAL) or time.monotonic_ns() + int(RETRY_S * 1e9) >= deadline_ns:
                     raise
                 await asyncio.sleep(RETRY_S)

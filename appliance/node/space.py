@@ -31,9 +31,14 @@ _OFF_LIMITS_WHEN_FULL: Final = frozenset(
 )
 
 
-_FREE_WITH_CHECKPOINT: Final = frozenset(
-    {"delete", "expire", "delete_series", "delete_listed_series", "delete_readings", "drop_readings"}
+_DELETE_READINGS: Final = frozenset(
+    {"delete_series", "delete_listed_series", "delete_readings", "drop_readings"}
 )
+_FREE_WITH_CHECKPOINT: Final = _DELETE_READINGS | {"delete", "expire"}
+
+
+def deletes_readings(operation: command_pb2.Operation) -> bool:
+    return operation.WhichOneof("kind") in _DELETE_READINGS
 
 
 def frees_space(operation: command_pb2.Operation) -> bool:
@@ -67,6 +72,9 @@ class Space:
 
         self.holds_dropped_readings = False
         """True while the store may hold dropped readings. The used space is known after they are compacted."""
+
+        self.holds_deleted_readings = False
+        """True from a deletion of readings until its space is known."""
 
         self._waits_for_checkpoint = False
         self._obstacle = ""
@@ -129,6 +137,15 @@ class Space:
             )
         return ""
 
+    @property
+    def is_freeing(self) -> bool:
+        """Whether a drop, a checkpoint or the end of a reader may soon end the refusal."""
+        if not self.disk.can_delete_help:
+            return False
+        if self.disk.waits_for_reader:
+            return True
+        return self.holds_deleted_readings or self.log_can_shrink or (self.has_excess and not self._obstacle)
+
     def _remedy_for_disk(self) -> str:
         if self.disk.waits_for_reader:
             return "and a backup or a snapshot holds the space of deleted readings, retry later"
@@ -136,6 +153,8 @@ class Space:
             return f"remove other files; {self._obstacle}" if self._obstacle else f"and {_DROPPING}"
         what = "remove other files"
         if self.disk.can_delete_help:
+            if self.holds_deleted_readings:
+                return "and the space of deleted readings is being freed, retry later"
             what += " or delete series"
         return f"and {math.ceil(self.disk.missing_bytes / MIB)} MiB must be freed: {what}"
 

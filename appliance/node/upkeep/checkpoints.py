@@ -13,7 +13,7 @@ from typing import Final
 from appliance import features
 from appliance.model import Position
 from appliance.node.parts import NodeParts
-from appliance.node.space import Space, frees_space
+from appliance.node.space import Space, deletes_readings, frees_space
 from appliance.node.upkeep.checkpoint_run import CheckpointRun, Phase
 from appliance.node.upkeep.compaction import Compactions
 from appliance.node.upkeep.last_drop import dropped_records, read_dropped_index
@@ -36,6 +36,9 @@ PACE_NS_MAX: Final = 1_000_000_000
 FULL_DISK_PAUSE_NS: Final = 30_000_000_000
 """The least time between two checkpoints for deletions on a full disk. The other nodes may go on, and delete a message
 of the broker with every entry."""
+
+DELETED_READINGS_PAUSE_NS: Final = 1_000_000_000
+"""That time after a deletion of readings. The owner waits to see whether it was enough."""
 
 Done = Callable[[Position], None]
 
@@ -72,7 +75,10 @@ class Checkpoints:
         self.dropped_index = read_dropped_index(node.store)
         """Last entry that dropped old readings."""
 
-        self._frees_disk_from_ns = 0
+        self._deleted_readings_index = 0
+        """Last entry that deleted readings. 0 after its checkpoint and the compactions that follow it."""
+
+        self._freed_disk_ns = -FULL_DISK_PAUSE_NS
 
         self.compactions = Compactions(node, space, self._compacted)
         self.run: CheckpointRun | None = None
@@ -98,6 +104,8 @@ class Checkpoints:
         self._replay_us += replay_cost_us(applied, entry, has_alarms=bool(self._node.state.alarms.rules))
         if not applied.has_only_writes and any(map(frees_space, operations)):
             self._deleted_index = applied.index
+            if any(map(deletes_readings, operations)):
+                self._deleted_readings_index = applied.index
             if any(operation.HasField("drop_readings") for operation in operations):
                 self.dropped_index = applied.index
 
@@ -105,6 +113,11 @@ class Checkpoints:
     def has_drop_pending(self) -> bool:
         """Whether the store still holds readings that were dropped."""
         return self.dropped_index > self.latest.index
+
+    @property
+    def holds_deleted_readings(self) -> bool:
+        """Whether a checkpoint or a compaction has still to free the space of deleted readings."""
+        return self._deleted_readings_index > 0
 
     def pace_ns(self) -> int:
         """Return the least time between two entries. It slows writers that fill memory faster than it is stored."""
@@ -129,6 +142,8 @@ class Checkpoints:
 
     def cycle(self, *, is_dropping: bool) -> None:
         """Continue the running checkpoint, or begin one that is due. is_dropping: retention has more to delete."""
+        if self._deleted_readings_index <= self.latest.index and not self.compactions.is_active:
+            self._deleted_readings_index = 0
         receiver = self._node.receiver
         if self.run is not None:
             if not receiver.is_finishing:  # its store is about to be replaced
@@ -148,7 +163,7 @@ class Checkpoints:
                 self._space.checkpointed(0)
             return
         if has_deleted:
-            self._frees_disk_from_ns = self._node.clock.monotonic_ns() + FULL_DISK_PAUSE_NS
+            self._freed_disk_ns = self._node.clock.monotonic_ns()
         self.run = self._begin(is_freeing=is_freeing)
         self._advance(self.run)
 
@@ -159,7 +174,8 @@ class Checkpoints:
         disk = self._space.disk
         if self._space.is_quota_full or (self.has_drop_pending and self._space.has_excess):
             return True
-        is_paused = self._node.clock.monotonic_ns() < self._frees_disk_from_ns
+        pause_ns = DELETED_READINGS_PAUSE_NS if self.holds_deleted_readings else FULL_DISK_PAUSE_NS
+        is_paused = self._node.clock.monotonic_ns() < self._freed_disk_ns + pause_ns
         return disk.is_full and disk.can_delete_help and not is_paused
 
     def _compacted(self, store_bytes: int) -> None:

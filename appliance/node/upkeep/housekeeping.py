@@ -7,7 +7,7 @@ nothing. Loop thread only.
 
 from __future__ import annotations
 
-from appliance.errors import Overloaded
+from appliance.errors import OutOfSpace, Overloaded
 from appliance.model import MemberId, Position
 from appliance.node.clocks.exchange import ClockExchange
 from appliance.node.clocks.problems import retention_doubt
@@ -20,6 +20,7 @@ from appliance.node.space import Space, needs_space
 from appliance.node.upkeep.checkpoints import Checkpoints
 from appliance.node.upkeep.log_sizes import LogSizes
 from appliance.node.upkeep.members_with_space import MembersWithSpace
+from appliance.node.upkeep.space_refusals import SpaceRefusals
 from appliance.node.upkeep.store_growth import GROWTH_KEY, StoreGrowth
 from appliance.node.upkeep.write_budget import WriteBudget
 from appliance.state import Applied
@@ -42,6 +43,7 @@ class Housekeeping:
         self.clocks = ClockExchange(node, self._add_space, self._disk_state)
         self.space = Space(lambda: node.options)
         self.members_with_space = MembersWithSpace(node.clock)
+        self._refusals = SpaceRefusals(node.clock)
         with node.store.snapshot() as reader:
             self.growth = StoreGrowth(node.clock, node.me.member_id, reader.get("meta", GROWTH_KEY))
             self.space.disk.restore(node.me.member_id, reader.get("meta", DISK_KEY))
@@ -90,6 +92,7 @@ class Housekeeping:
             self.checkpoints.compactions.is_active or self.checkpoints.has_drop_pending
         )
         self.retention.cycle(self._clock_doubt())
+        self._judge_space()
 
     def _own_records(self) -> list[Record]:
         return [self.scrub.record(), self.growth.record(), *self.space.disk.records(self._node.me.member_id)]
@@ -130,10 +133,13 @@ class Housekeeping:
         self.clocks.on_sample(member, sample)
 
     def check_space(self, operation: command_pb2.Operation) -> None:
-        """Raise Overloaded if an operation needs space and the store is full. Deletes are accepted."""
-        reason = self.no_room()
+        """Raise Overloaded if an operation needs space and the store is full. Deletes are accepted.
+
+        The error is OutOfSpace unless space is about to be freed.
+        """
+        reason = self.no_room() or self._refusals.lasting
         if reason and needs_space(operation):
-            raise Overloaded(reason)
+            raise OutOfSpace(reason) if self._refusals.lasting else Overloaded(reason)
 
     def disk_has(self, free_bytes: int | None) -> None:
         """Set the free space of the data directory's file system. None if it is not known."""
@@ -151,13 +157,25 @@ class Housekeeping:
         """
         if self._no_room is None:
             self._measure()
-            self._no_room = self.space.refusal()
-            if self._node.engine.is_leader:
-                self._no_room = self.members_with_space.refusal(self._node.members, self._no_room)
+            self._no_room = self._judge_space()
         return self._no_room
+
+    def _judge_space(self) -> str:
+        """Return the result of `no_room` for the last measurement, and note whether a refusal lasts."""
+        engine = self._node.engine
+        reason = self.space.refusal()
+        may_pass = not reason or self.space.is_freeing
+        leaders_reason = ""
+        if engine.is_leader:
+            reason = self.members_with_space.refusal(self._node.members, reason)
+        elif engine.leader is not None:
+            leaders_reason = self.members_with_space.refusal_of_leader(engine.leader)
+        self._refusals.note(reason or leaders_reason, may_pass=may_pass)
+        return reason
 
     def _measure(self) -> None:
         self.space.store_bytes = self.checkpoints.store_bytes
+        self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes
         if self.space.disk.free_bytes is not None:
             self.space.disk.note_pages(self._node.store.pages())

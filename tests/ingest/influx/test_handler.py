@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from appliance.errors import NoLeader, NotApplied, OutcomeUnknown, Overloaded
+from appliance.errors import NoLeader, NotApplied, OutcomeUnknown, OutOfSpace, Overloaded
 from appliance.ingest import appender
 from appliance.ingest.http import bodies
 from appliance.ingest.http.bodies import Bodies
@@ -108,6 +108,13 @@ async def test_without_room_for_new_series_those_that_exist_are_written() -> Non
     assert answer.json()["error"].startswith("partial write: there are 1 series (limit 1)")
     assert answer.json()["error"].endswith("dropped=2")
     assert server.node.readings("a", "x") == [(THEN, 1), (THEN + 1, 3)]
+
+
+async def test_a_write_does_not_wait_for_a_full_disk() -> None:
+    server = Server()
+    server.node.failures.append(OutOfSpace("disk full"))
+    answer = await server.write("a x=1")
+    assert (answer.status_code, answer.text) == (503, "disk full\n")
 
 
 async def test_a_write_waits_for_the_next_leader() -> None:
