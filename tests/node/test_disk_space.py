@@ -481,3 +481,18 @@ def test_a_leader_measures_the_drop_of_its_predecessor_before_it_drops_more() ->
         made.run_for(1_000)
         assert not leader.core.housekeeping.space.is_tight
         assert len(times_of(leader, "t")) == 9_650
+
+
+def test_a_drop_is_as_large_as_the_leaders_own_disk_needs(caplog: pytest.LogCaptureFixture) -> None:
+    with cluster(size=1, options=replace(SMALL, when_full=REFUSE, checkpoint_bytes_min=MIB)) as made:
+        leader = made.elect()
+        give_disk(leader, MIB + 250_000)
+        for turn in range(40):
+            write_turn(made, turn)
+        leader.core.checkpoint(lambda _: None)
+        made.run_for(100)
+        leader.core.options = SMALL
+        made.run_for(2_000)
+        assert not leader.core.housekeeping.space.has_excess
+        assert caplog.text.count("dropping the oldest") in (1, 2)
+        assert len(times_of(leader, "t")) > 28_000

@@ -52,7 +52,7 @@ FREED_PER_STEP: Final = 0.05
 """Part of a full store's bytes that `drop_oldest` frees in one step."""
 
 FREED_MAX: Final = 0.25
-"""Largest part that one step frees for the disk of a follower."""
+"""Largest part that one step frees for a disk."""
 
 FREED_MIN: Final = FREED_PER_STEP / 10
 """Least part that a successful round frees."""
@@ -321,8 +321,9 @@ class RetentionKeeper:
 
         reader = self._node.store.snapshot()
         now = self._node.cluster_clock.wall_ns()
-        # A follower asks again only after a checkpoint that covers this drop, so one round should be enough.
-        asked_share = self._space.others_excess_bytes / max(self._space.store_bytes, 1)
+        # The next round waits for a checkpoint, which brings new readings. So one round should be enough.
+        excess_bytes = max(self._space.disk.excess_bytes, self._space.others_excess_bytes)
+        asked_share = excess_bytes / max(self._space.store_bytes, 1)
         share = min(max(FREED_PER_STEP, asked_share), FREED_MAX)
         self._node.workers.read(lambda: choose_oldest(survey, reader, share=share, now=now), chosen)
 
