@@ -18,7 +18,7 @@ import time
 import urllib.parse
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
@@ -166,6 +166,7 @@ def read(node: Node, path: str, *, is_endless: bool = False) -> int | None:
 def count_elections(program: Program, board: Board, folder: Path, seconds: float) -> int:
     reads: list[tuple[str, Future[int | None]]] = []
     streams: list[tuple[str, Future[int | None]]] = []
+    refusals: list[AssertionError] = []
     with (
         ThreadPoolExecutor(max_workers=32) as readers,
         cluster_of(program, folder) as cluster,
@@ -192,19 +193,21 @@ def count_elections(program: Program, board: Board, folder: Path, seconds: float
         for unit in PANEL_UNITS:
             path = "/query?" + urllib.parse.urlencode({"db": "bench", "epoch": "ms", "q": PANEL.format(unit)})
             steps += [Step(at, partial(begin_read, path)) for at in range(10, int(seconds), GRAFANA_EVERY_S)]
-        take_steps(Step(step.time_s, partial(despite_refusal, step)) for step in steps)
+        take_steps(Step(step.time_s, partial(despite_refusal, step, refusals)) for step in steps)
         election_count = term_of(cluster) - first_term
         wait([future for _, future in reads])
     failed = {path: future.result() for path, future in reads + streams if future.result() != HTTPStatus.OK}
-    # An election may fail a read. A count of 0 is true only if the node had all the load.
-    assert election_count or not failed, failed
+    # An election may fail a read or a write. A count of 0 is true only if the node had all the load.
+    assert election_count or not (failed or refusals), (failed, refusals)
     return election_count
 
 
-def despite_refusal(step: Step) -> None:
-    """Take a step. During an election, a write may be refused."""
-    with suppress(AssertionError):
+def despite_refusal(step: Step, refusals: list[AssertionError]) -> None:
+    """Take a step, and note if its write is refused."""
+    try:
         step.take()
+    except AssertionError as refusal:
+        refusals.append(refusal)
 
 
 def term_of(cluster: Cluster) -> int:

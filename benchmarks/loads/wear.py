@@ -84,7 +84,9 @@ def card(folder: Path) -> Iterator[Path]:
 
 def written_bytes(folder: Path) -> int:
     subprocess.run(["sync", "--file-system", folder], check=True)
-    return machine.device_bytes_written(folder) or 0
+    size_bytes = machine.device_bytes_written(folder)
+    assert size_bytes is not None, f"the kernel does not count the writes to {folder}"
+    return size_bytes
 
 
 def start_influxdb(stack: ExitStack, folder: Path) -> Target:
