@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 from appliance.node.alarms.interfaces import Delivery, DeliveryVerdict, Message
 from appliance.notify.http_post import Answer, verdict_of
-from appliance.notify.requests import Body, is_bad_news, json_body
+from appliance.notify.requests import Body, json_body, should_alert
 from appliance.notify.texts import cut, text_of, title_of
 from appliance.state.alarms.push_urls import split_push_path
 from appliance.state.alarms.urls import TargetUrl, parse_url
@@ -73,7 +73,7 @@ def _gotify(message: Message, parameters: dict[str, str]) -> Body:
     fields = {
         "title": title_of(message),
         "message": text_of(message),
-        "priority": ringing if is_bad_news(message) else min(ringing, 5),
+        "priority": ringing if should_alert(message) else min(ringing, 5),
         "extras": {"client::display": {"contentType": "text/plain"}},
     }
     return replace(json_body(fields), headers={"X-Gotify-Key": parameters["token"]})
@@ -85,7 +85,7 @@ def _pushover(message: Message, parameters: dict[str, str]) -> Body:
     fields = parameters | {
         "title": cut(title_of(message), lambda title: len(title) <= PUSHOVER_TITLE_CHARACTERS_MAX),
         "message": text_of(message, lambda text: len(text) <= PUSHOVER_CHARACTERS_MAX),
-        "priority": str(ringing if is_bad_news(message) else min(ringing, 0)),
+        "priority": str(ringing if should_alert(message) else min(ringing, 0)),
     }
     return Body(urlencode(fields).encode(), "application/x-www-form-urlencoded")
 

@@ -67,7 +67,7 @@ def is_ringing(message: Message) -> bool:
     return message.is_problem or any(event.ringing for event in message.events)
 
 
-def is_bad_news(message: Message) -> bool:
+def should_alert(message: Message) -> bool:
     """Return whether a phone should alert. An alarm that a failed probe has ended is no all-clear."""
     return is_ringing(message) or any(
         is_probe_error(one, message.wordings.get(one.id)) for one in message.events
@@ -82,12 +82,12 @@ def header_text(text: str) -> str:
 
 
 def _ntfy(message: Message) -> Body:
-    is_bad = is_bad_news(message)
+    alerts = should_alert(message)
     text = text_of(message, fits=lambda text: len(text.encode()) <= NTFY_BYTES_MAX)
     headers = {
         "Title": header_text(title_of(message)),
-        "Priority": "4" if is_bad else "3",
-        "Tags": "rotating_light" if is_bad else "white_check_mark",
+        "Priority": "4" if alerts else "3",
+        "Tags": "rotating_light" if alerts else "white_check_mark",
     }
     if name := message_id(message):
         headers["X-Sequence-ID"] = name

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from appliance.node.alarms.interfaces import Message
-from appliance.notify.requests import is_bad_news, is_ringing
+from appliance.notify.requests import is_ringing, should_alert
 from appliance.notify.texts import text_of, title_of
 from appliance.state.alarms.rules import Target
 from appliance.state.alarms.texts import Wording, duration_text, number_text, sentence
@@ -155,15 +155,17 @@ def test_the_error_value_of_a_probe_is_named_and_is_no_all_clear(
     assert "what a probe sends when it fails" in text
     assert "range correction" in text
     assert "is back" not in text
-    assert is_bad_news(Message(PHONE, (event,)))
+    assert ("may still be" in text) is not ringing
+    assert should_alert(Message(PHONE, (event,)))
     assert is_ringing(Message(PHONE, (event,))) is ringing
 
 
 @pytest.mark.parametrize(
-    ("value", "unit", "limit"), [(85, "°C", 80), (85, "°F", 40), (-127, "dBm", -10), (-125, "°C", -120)]
+    ("value", "unit", "limit"),
+    [(85, "°C", 80), (85, "°F", 40), (85, "", 40), (-127, "dBm", -10), (-125, "°C", -120)],
 )
 def test_a_value_that_may_be_right_is_not_blamed_on_the_probe(value: float, unit: str, limit: float) -> None:
     event = freezer(value=value, unit=unit, ringing=False)
     event.rule.limit = limit
     assert "probe" not in sentence(event)
-    assert not is_bad_news(Message(PHONE, (event,)))
+    assert not should_alert(Message(PHONE, (event,)))

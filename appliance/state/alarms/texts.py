@@ -131,7 +131,7 @@ def is_probe_error(event: Event, wording: Wording | None = None) -> bool:
         return False
     number, limit = event.value or event.integer_value, event.rule.limit
     if number == probe.reset:
-        return limit < probe.hot
+        return bool(unit) and limit < probe.hot
     return number == probe.lost or (abs(number - probe.lost) < CALIBRATION_MAX and limit >= probe.lowest)
 
 
@@ -195,10 +195,10 @@ def _value(event: Event, wording: Wording) -> str:
     if math.isnan(number):
         return f"was {beyond}, and has no value now" if event.ringing else f"is no longer {beyond}"
     if is_probe_error(event, wording):
-        verdict = f"It may not really be {beyond}" if event.ringing else f"It may still be {beyond}"
+        verdict = f"is {value}, {beyond}" if event.ringing else f"reads {value}, but may still be {beyond}"
         return (
-            f"reads {value}, which is what a probe sends when it fails. {verdict}. "
-            "Check the probe's cable, and hide such values with a range correction, which its chart offers"
+            f"{verdict}. That value is what a probe sends when it fails. If this is a DS18B20, check its cable, "
+            "and hide such values with a range correction"
         )
     if not event.ringing:
         return f"is back at {value}"
