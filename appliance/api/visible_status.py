@@ -24,6 +24,7 @@ PUBLIC_PROBLEMS: Final = frozenset(
         "copy_behind",
         "copy_off",
         "devices_port_closed",
+        "disk_low",
         "founding",
         "insecure",
         "joining",

@@ -257,7 +257,8 @@ class Appender:
                 await self._node.write(operation, deadline_ns=deadline_ns, connection=self._connection)
             except (NotApplied, OutcomeUnknown) as error:
                 # A sender with a short timeout would never see the reason. Other callers would only try again.
-                if isinstance(error, OutOfSpace) and self._connection is not None:
+                is_sender_waiting = self._connection is not None
+                if isinstance(error, OutOfSpace) and is_sender_waiting:
                     raise
                 if isinstance(error, _FINAL) or time.monotonic_ns() + int(RETRY_S * 1e9) >= deadline_ns:
                     raise

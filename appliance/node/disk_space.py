@@ -74,8 +74,11 @@ class DiskSpace:
             self._fitted_bytes = max(self._fitted_bytes, min(pages.used_bytes, self._observed_mark_bytes))
         self.note_pages(pages)
 
-    def note_pages(self, pages: StorePages) -> None:
+    def note_pages(self, pages: StorePages, *, is_voter: bool = True) -> None:
+        """Note the store's pages. Before its vote a node gets the cluster's history, which is no growth."""
         self.pages = pages
+        if not is_voter:
+            self._fitted_bytes = max(self._fitted_bytes, pages.used_bytes)
         self._observed_mark_bytes = self._mark_bytes()
 
     @property
@@ -96,6 +99,12 @@ class DiskSpace:
     def is_full(self) -> bool:
         """Whether the disk has less space than it must keep. The quota fills on all nodes, a disk on one."""
         return not self._is_enough(self.pages.reusable_bytes)
+
+    @property
+    def is_low(self) -> bool:
+        """Whether other files leave less than `disk_free_bytes_min` beside the content that the store may keep."""
+        bytes_max = self.store_bytes_max
+        return bytes_max is not None and min(self.pages.used_bytes, self._mark_bytes() or 0) > bytes_max
 
     @property
     def missing_bytes(self) -> int:

@@ -70,7 +70,7 @@ class Space:
         self.log_can_shrink = False
         """True if a checkpoint will allow the log to be trimmed. This happens before readings are dropped."""
 
-        self.holds_dropped_readings = False
+        self.waits_for_compaction = False
         """True while the store may hold dropped readings. The used space is known after they are compacted."""
 
         self.holds_deleted_readings = False
@@ -137,8 +137,18 @@ class Space:
             )
         return ""
 
+    def low_disk_problem(self) -> str:
+        """Return the problem of a disk that takes writes only because of `drop_oldest`, or an empty text."""
+        if not self.disk.is_low or self.disk.is_full:
+            return ""
+        free_mib = (self.disk.free_bytes or 0) // MIB
+        return (
+            f"other files leave only {free_mib} MiB of the disk free: remove some; "
+            "while a voter's disk is so full, new readings replace the oldest on all nodes"
+        )
+
     @property
-    def is_freeing(self) -> bool:
+    def may_free_soon(self) -> bool:
         """Whether a drop, a checkpoint or the end of a reader may soon end the refusal."""
         if not self.disk.can_delete_help:
             return False
@@ -160,7 +170,7 @@ class Space:
 
     def wants_less(self) -> bool:
         """Return whether to drop the oldest readings now."""
-        is_size_known = not (self._waits_for_checkpoint or self.log_can_shrink or self.holds_dropped_readings)
+        is_size_known = not (self._waits_for_checkpoint or self.log_can_shrink or self.waits_for_compaction)
         return is_size_known and self.has_excess
 
     @property

@@ -496,3 +496,34 @@ def test_a_drop_is_as_large_as_the_leaders_own_disk_needs(caplog: pytest.LogCapt
         assert not leader.core.housekeeping.space.has_excess
         assert caplog.text.count("dropping the oldest") in (1, 2)
         assert len(times_of(leader, "t")) > 28_000
+
+
+def test_a_follower_says_that_other_files_keep_the_store_from_growing() -> None:
+    with cluster(options=SMALL) as made:
+        made.elect()
+        small = made.followers[0]
+        give_disk(small, DISK_BYTES)
+        for turn in range(10):
+            write_turn(made, turn)
+        space = small.core.housekeeping.space
+        assert not space.low_disk_problem()
+        give_disk(small, MIB - 1_000)
+        assert "new readings replace the oldest on all nodes" in space.low_disk_problem()
+        assert not space.refusal()
+        give_disk(small, DISK_BYTES)
+        assert not space.low_disk_problem()
+
+
+def test_the_history_that_a_node_gets_before_its_vote_is_no_growth(monkeypatch: pytest.MonkeyPatch) -> None:
+    with cluster(options=SMALL) as made:
+        leader = made.elect()
+        new = made.followers[0]
+        give_disk(new, MIB - 1_000)
+        with monkeypatch.context() as joining:
+            joining.setattr(new.core.housekeeping, "_is_voter", lambda: False)
+            for turn in range(40):
+                write_turn(made, turn)
+            new.core.checkpoint(lambda _: None)
+            made.run_for(1_000)
+        made.run_for(12_000)
+        assert len(times_of(leader, "t")) == 40_000

@@ -88,7 +88,7 @@ class Housekeeping:
         self.scrub.cycle()
         self._measure()
         self.space.log_can_shrink = self._can_shrink_log()
-        self.space.holds_dropped_readings = (
+        self.space.waits_for_compaction = (
             self.checkpoints.compactions.is_active or self.checkpoints.has_drop_pending
         )
         self.retention.cycle(self._clock_doubt())
@@ -164,7 +164,7 @@ class Housekeeping:
         """Return the result of `no_room` for the last measurement, and note whether a refusal lasts."""
         engine = self._node.engine
         reason = self.space.refusal()
-        may_pass = not reason or self.space.is_freeing
+        may_pass = not reason or self.space.may_free_soon
         leaders_reason = ""
         if engine.is_leader:
             reason = self.members_with_space.refusal(self._node.members, reason)
@@ -173,12 +173,16 @@ class Housekeeping:
         self._refusals.note(reason or leaders_reason, may_pass=may_pass)
         return reason
 
+    def _is_voter(self) -> bool:
+        member = self._node.members.get(self._node.me.member_id)
+        return member is not None and member.is_voter
+
     def _measure(self) -> None:
         self.space.store_bytes = self.checkpoints.store_bytes
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes
         if self.space.disk.free_bytes is not None:
-            self.space.disk.note_pages(self._node.store.pages())
+            self.space.disk.note_pages(self._node.store.pages(), is_voter=self._is_voter())
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
         self.space.others_excess_bytes = self.members_with_space.excess_bytes(
