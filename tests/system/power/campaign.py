@@ -200,17 +200,17 @@ class Campaign:
             is_drain = not is_answered and unflushed["dirty"] > unflushed["ring"]
             self.count("drain" if is_drain else "append", f"after {after} writes and flushes")
             return
+        first_line = machine.line_count()
         call = node.checkpoint()
         after = self.rng.randrange(24)
         if aim == "trim":
             call.result()
             after = self.rng.randrange(5)
-        had_trimmed = machine.has_line(" trimmed ")
         self.cut(machine, after)
         is_answered = call.done() and call.exception() is None
         if not is_answered:
             self.count("checkpoint", f"after {after} writes and flushes")
-        elif machine.has_line(" trimmed ") or had_trimmed:
+        elif machine.has_line(" trimmed ", first_line):
             self.count("trim", f"after {after} writes and flushes")
         else:
             self.count("append", "the checkpoint was already durable")
