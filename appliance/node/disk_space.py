@@ -103,8 +103,10 @@ class DiskSpace:
     @property
     def is_low(self) -> bool:
         """Whether other files leave less than `disk_free_bytes_min` beside the content that the store may keep."""
-        bytes_max = self.store_bytes_max
-        return bytes_max is not None and min(self.pages.used_bytes, self._mark_bytes() or 0) > bytes_max
+        if self._with_store_bytes is None:
+            return False
+        kept_bytes = min(self.pages.used_bytes, self._mark_bytes() or 0)
+        return self._with_store_bytes - kept_bytes < self._options().disk_free_bytes_min
 
     @property
     def missing_bytes(self) -> int:

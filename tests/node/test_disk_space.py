@@ -527,3 +527,9 @@ def test_the_history_that_a_node_gets_before_its_vote_is_no_growth(monkeypatch: 
             made.run_for(1_000)
         made.run_for(12_000)
         assert len(times_of(leader, "t")) == 40_000
+
+
+@pytest.mark.parametrize("used", [0, 1000])
+@pytest.mark.parametrize(("free", "is_low"), [(256, False), (255, True), (64, True), (63, False)])
+def test_a_disk_is_low_between_the_limit_and_the_refusal(free: int, used: int, is_low: bool) -> None:
+    assert bool(space_with(free=free, file=used, used=used).low_disk_problem()) == is_low
