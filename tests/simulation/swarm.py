@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import gc
+import logging
 import multiprocessing
 import time
 from collections import Counter
@@ -162,6 +163,12 @@ def shrink(plan: Plan) -> tuple[frozenset[str], str] | None:
     return kinds, failure
 
 
+def _prepare_worker() -> None:
+    gc.disable()
+    # The nodes warn of the faults that the simulator causes.
+    logging.disable(logging.WARNING)
+
+
 def _run_seed(plan: Plan) -> Report:
     """Run a seed, then collect garbage once.
 
@@ -176,7 +183,7 @@ def run_swarm(plans: Iterable[Plan], *, jobs: int) -> Iterator[tuple[Report, Sum
     """Yield each report when it is ready, with the summary so far."""
     summary = Summary()
     begun = time.monotonic()
-    with multiprocessing.get_context("spawn").Pool(jobs, initializer=gc.disable) as pool:
+    with multiprocessing.get_context("spawn").Pool(jobs, initializer=_prepare_worker) as pool:
         for report in pool.imap(_run_seed, plans):
             summary.reports.append(report)
             summary.counts.update(report.counts)
