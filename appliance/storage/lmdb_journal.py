@@ -69,9 +69,6 @@ class LmdbJournal:
         self._swept_index = -1
         """An anchor at or below which no entry is left, or -1."""
 
-        self._state_and_lap: tuple[JournalState, int] | None = None
-        """The result of the last commit, if that began a lap. It saves a read before the acknowledgement."""
-
     @classmethod
     def create(cls, directory: Path, *, map_bytes: int = JOURNAL_MAP_BYTES) -> LmdbJournal:
         """Create a new, empty journal. The directory must not exist."""
@@ -104,8 +101,6 @@ class LmdbJournal:
         )
 
     def state_and_lap(self) -> tuple[JournalState, int]:
-        if self._state_and_lap is not None:
-            return self._state_and_lap
         with lmdb_errors("journal"), self._begin() as transaction:
             state = layout.decode_state(transaction.get(layout.STATE_KEY))
             return state, layout.decode_lap(transaction.get(layout.LAP_KEY))
@@ -143,8 +138,6 @@ class LmdbJournal:
                 if count:
                     self._newest.forget()
                 self._swept_index = state.anchor.index if is_done else -1
-        last = operations[-1] if operations else None
-        self._state_and_lap = (state, last.lap) if isinstance(last, BeginLap) else None
 
     def read(self, first_index: int, *, count_max: int, bytes_max: int) -> list[Entry]:
         entries: list[Entry] = []
