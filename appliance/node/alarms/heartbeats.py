@@ -66,7 +66,7 @@ class Heartbeats:
         )
 
     def announce(self, target: Target, done: Callable[[Delivery], None]) -> None:
-        """Send the message that heartbeats begin. Any node may send it."""
+        """Send the message that tests a target for heartbeats. Any node may send it."""
         note = "Testing heartbeats. Once they are on, a message says if the cluster falls silent."
         self._sender.send(Message(target, note=note, sequence=sequence_of(self._node)), lambda: True, done)
 

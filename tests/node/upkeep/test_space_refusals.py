@@ -1,4 +1,4 @@
-"""What senders and the log are told while a disk is full."""
+"""The refusals and log lines of a node whose disk is full."""
 
 from __future__ import annotations
 
