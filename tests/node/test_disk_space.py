@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from appliance.limits import MIB
-from appliance.model import Member, MemberId
+from appliance.model import Member, MemberId, Role
 from appliance.node.clocks.cluster_clock import SAMPLE_AGE_MAX_NS
 from appliance.node.disk_space import DiskSpace
 from appliance.node.options import DROP_OLDEST, REFUSE, NodeOptions
@@ -17,6 +17,7 @@ from appliance.node.space import Space
 from appliance.node.upkeep import log_sizes
 from appliance.node.upkeep.last_drop import dropped_records
 from appliance.node.upkeep.members_with_space import MembersWithSpace
+from appliance.state.membership import DemoteMember, PromoteMember
 from appliance.state.operations import delete_key, delete_series, put_key
 from appliance.state.retention.policies import drop_readings
 from appliance.storage.store import StorePages
@@ -514,18 +515,20 @@ def test_a_follower_says_that_other_files_keep_the_store_from_growing() -> None:
         assert not space.low_disk_problem()
 
 
-def test_the_history_that_a_node_gets_before_its_vote_is_no_growth(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_history_that_a_node_gets_before_its_vote_is_no_growth() -> None:
     with cluster(options=SMALL) as made:
         leader = made.elect()
         new = made.followers[0]
+        leader.core.change_members(DemoteMember(new.member.member_id), 1 << 62, lambda _: None)
+        made.run_for(1_000)
         give_disk(new, MIB - 1_000)
-        with monkeypatch.context() as joining:
-            joining.setattr(new.core.housekeeping, "_is_voter", lambda: False)
-            for turn in range(40):
-                write_turn(made, turn)
-            new.core.checkpoint(lambda _: None)
-            made.run_for(1_000)
+        for turn in range(40):
+            write_turn(made, turn)
+        new.core.checkpoint(lambda _: None)
+        made.run_for(1_000)
+        leader.core.change_members(PromoteMember(new.member.member_id), 1 << 62, lambda _: None)
         made.run_for(12_000)
+        assert new.core.role is Role.FOLLOWER
         assert len(times_of(leader, "t")) == 40_000
 
 

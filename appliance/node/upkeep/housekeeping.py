@@ -8,7 +8,7 @@ nothing. Loop thread only.
 from __future__ import annotations
 
 from appliance.errors import OutOfSpace, Overloaded
-from appliance.model import MemberId, Position
+from appliance.model import MemberId, Position, Role
 from appliance.node.clocks.exchange import ClockExchange
 from appliance.node.clocks.problems import retention_doubt
 from appliance.node.disk_space import DISK_KEY
@@ -173,16 +173,13 @@ class Housekeeping:
         self._refusals.note(reason or leaders_reason, may_pass=may_pass)
         return reason
 
-    def _is_voter(self) -> bool:
-        member = self._node.members.get(self._node.me.member_id)
-        return member is not None and member.is_voter
-
     def _measure(self) -> None:
         self.space.store_bytes = self.checkpoints.store_bytes
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes
         if self.space.disk.free_bytes is not None:
-            self.space.disk.note_pages(self._node.store.pages(), is_voter=self._is_voter())
+            is_voter = self._node.engine.role is not Role.LEARNER
+            self.space.disk.note_pages(self._node.store.pages(), is_voter=is_voter)
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
         self.space.others_excess_bytes = self.members_with_space.excess_bytes(
