@@ -35,6 +35,8 @@ MARK_MIN_PART: Final = 16
 DISK_KEY: Final = b"disk"
 _FORMAT: Final = 2
 _RECORD: Final = struct.Struct(">BQQQ")
+_NO_MARK: Final = 2**64 - 1
+"""The mark in the record of a checkpoint whose growth is kept. The record is made before that growth is known."""
 
 
 class DiskSpace:
@@ -50,12 +52,15 @@ class DiskSpace:
         self._observed_mark_bytes: int | None = None
         """The mark at the last observation, which may be one before the start. None if it is not known."""
 
+        self.awaits_history = False
+        """True until the store holds the readings from before this node's vote."""
+
     def records(self, member: MemberId) -> list[Record]:
         """Return the last observation as a record for a checkpoint, if there is one."""
         if self._observed_mark_bytes is None:
             return []
-        sizes = self._observed_mark_bytes, self._fitted_bytes
-        return [("meta", DISK_KEY, _RECORD.pack(_FORMAT, member, *sizes))]
+        mark_bytes = _NO_MARK if self._keeps_growth else self._observed_mark_bytes
+        return [("meta", DISK_KEY, _RECORD.pack(_FORMAT, member, mark_bytes, self._fitted_bytes))]
 
     def restore(self, member: MemberId, stored: bytes | None) -> None:
         """Go on from the store's record. That of another member came with a snapshot or a backup, and is ignored."""
@@ -74,12 +79,22 @@ class DiskSpace:
             self._fitted_bytes = max(self._fitted_bytes, min(pages.used_bytes, self._observed_mark_bytes))
         self.note_pages(pages)
 
-    def note_pages(self, pages: StorePages, *, is_voter: bool = True) -> None:
-        """Note the store's pages. Before its vote a node gets the cluster's history, which is no growth."""
+    def note_pages(self, pages: StorePages) -> None:
         self.pages = pages
-        if not is_voter:
+        if self._keeps_growth:
             self._fitted_bytes = max(self._fitted_bytes, pages.used_bytes)
         self._observed_mark_bytes = self._mark_bytes()
+
+    @property
+    def _keeps_growth(self) -> bool:
+        """Whether the store grows by readings that this node cannot ask a drop for. It must not ask later either."""
+        free_bytes = self.free_bytes
+        return self.awaits_history or (free_bytes is not None and free_bytes < self.floor_bytes)
+
+    @property
+    def floor_bytes(self) -> int:
+        """The free space that the file system must have, whatever pages are free in the store."""
+        return self._options().disk_free_bytes_min // FLOOR_PART
 
     @property
     def free_bytes(self) -> int | None:
@@ -158,4 +173,4 @@ class DiskSpace:
             # A store that stays near its mark uses its own pages again, and takes nothing from the disk.
             overshoot_bytes = self.pages.file_bytes - free_page_bytes - mark_bytes
             missing_bytes = min(missing_bytes, overshoot_bytes - bytes_min // OVERSHOOT_PART)
-        return max(missing_bytes, bytes_min // FLOOR_PART - free_bytes, 0)
+        return max(missing_bytes, self.floor_bytes - free_bytes, 0)

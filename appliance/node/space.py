@@ -130,10 +130,12 @@ class Space:
             )
         if self.disk.is_full:
             free = self.disk.free_bytes or 0
+            limit = f"{options.disk_free_bytes_min // MIB} MiB, storage.disk_free_min"
+            if free + self.disk.missing_bytes == self.disk.floor_bytes:
+                limit = f"{self.disk.floor_bytes // MIB} MiB, a quarter of storage.disk_free_min"
             return (
-                f"the disk has {free // MIB} MiB free (limit {options.disk_free_bytes_min // MIB} MiB, "
-                f"storage.disk_free_min): refusing writes; Raftberry uses {self.used_bytes // MIB} MiB of it, "
-                f"{self._remedy_for_disk()}"
+                f"the disk has {free // MIB} MiB free (limit {limit}): refusing writes; "
+                f"Raftberry uses {self.used_bytes // MIB} MiB of it, {self._remedy_for_disk()}"
             )
         return ""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import replace
+from itertools import permutations
 
 import numpy as np
 import pytest
@@ -515,21 +516,69 @@ def test_a_follower_says_that_other_files_keep_the_store_from_growing() -> None:
         assert not space.low_disk_problem()
 
 
-def test_the_history_that_a_node_gets_before_its_vote_is_no_growth() -> None:
-    with cluster(options=SMALL) as made:
+@pytest.mark.parametrize("steps", list(permutations(["checkpoint", "promote", "restart"])), ids="-".join)
+def test_the_history_that_a_node_gets_before_its_vote_is_no_growth(steps: tuple[str, ...]) -> None:
+    options = replace(SMALL, checkpoint_bytes_min=MIB, journal_bytes_max=4 * MIB)
+    with cluster(options=options) as made:
         leader = made.elect()
         new = made.followers[0]
-        leader.core.change_members(DemoteMember(new.member.member_id), 1 << 62, lambda _: None)
+        member = new.member.member_id
+
+        def write_checkpoints() -> None:
+            for machine in made.machines.values():
+                machine.core.checkpoint(lambda _: None)
+            made.run_for(6_000)
+
+        leader.core.change_members(DemoteMember(member), 1 << 62, lambda _: None)
         made.run_for(1_000)
         give_disk(new, MIB - 1_000)
-        for turn in range(40):
+        write_checkpoints()
+        for turn in range(20):
             write_turn(made, turn)
-        new.core.checkpoint(lambda _: None)
+        for step in steps:
+            made.run_for(1_000)
+            if step == "checkpoint":
+                write_checkpoints()
+            elif step == "promote":
+                leader.core.change_members(PromoteMember(member), 1 << 62, lambda _: None)
+            else:
+                new = made.restart(member)
+                new.core.options = options
+                give_disk(new, MIB - 1_000)
+                made.connect()
         made.run_for(1_000)
-        leader.core.change_members(PromoteMember(new.member.member_id), 1 << 62, lambda _: None)
-        made.run_for(12_000)
+        write_checkpoints()
         assert new.core.role is Role.FOLLOWER
-        assert len(times_of(leader, "t")) == 40_000
+        assert len(times_of(leader, "t")) == 20_000
+
+        for turn in range(20, 25):
+            write_turn(made, turn)
+        write_checkpoints()
+        assert 17_000 < len(times_of(leader, "t")) < 22_000
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_space_that_returns_drops_nothing_of_what_the_other_nodes_took_meanwhile(is_restarted: bool) -> None:
+    card = Card(used=100, limit=200)
+    card.change(others=300)
+    before_checkpoint = restarted(card.disk)
+    card.change(store=20)
+    if is_restarted:
+        card.disk = before_checkpoint
+    card.change(others=-150)
+    assert not card.disk.is_full
+    assert card.disk.excess_bytes == 0
+    card.change(store=1)
+    assert card.disk.excess_bytes == MIB
+
+
+@pytest.mark.parametrize(
+    ("when_full", "limit", "missing"), [(REFUSE, "256 MiB,", 217), (DROP_OLDEST, "64 MiB, a quarter of", 25)]
+)
+def test_a_refusal_names_the_limit_that_applies(when_full: str, limit: str, missing: int) -> None:
+    refusal = space_with(free=39, file=100, used=100, when_full=when_full).refusal()
+    assert f"39 MiB free (limit {limit} storage.disk_free_min)" in refusal
+    assert f" {missing} MiB must be freed" in refusal
 
 
 @pytest.mark.parametrize("used", [0, 1000])

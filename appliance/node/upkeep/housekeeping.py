@@ -8,7 +8,7 @@ nothing. Loop thread only.
 from __future__ import annotations
 
 from appliance.errors import OutOfSpace, Overloaded
-from appliance.model import MemberId, Position, Role
+from appliance.model import MemberId, Position
 from appliance.node.clocks.exchange import ClockExchange
 from appliance.node.clocks.problems import retention_doubt
 from appliance.node.disk_space import DISK_KEY
@@ -52,6 +52,8 @@ class Housekeeping:
         self.checkpoints = Checkpoints(node, checkpoint, self.space, self._own_records)
         self.key_expiry = KeyExpiry(node)
         self.retention = RetentionKeeper(node, self.space)
+        self._history_index = 0
+        """The last entry before this node's vote. A learner is promoted when it has the log, not when it is stored."""
 
     # events ----------------------------------------------------------------------------------------------
 
@@ -59,6 +61,10 @@ class Housekeeping:
         self.checkpoints.applied(applied, entry)
         self.sizes.added(applied.index, len(entry))
         self.retention.applied(applied)
+        voters = self._node.state.configuration.voters
+        if voters and self._node.me.member_id not in voters:
+            self._history_index = applied.index
+            self.space.disk.awaits_history = True
         if applied.command is not None:
             self._node.cluster_clock.note_entry(applied.index, applied.command.time_unix_nano)
 
@@ -178,8 +184,9 @@ class Housekeeping:
         self.space.holds_deleted_readings = self.checkpoints.holds_deleted_readings
         self.space.journal_bytes = self.sizes.total_bytes
         if self.space.disk.free_bytes is not None:
-            is_voter = self._node.engine.role is not Role.LEARNER
-            self.space.disk.note_pages(self._node.store.pages(), is_voter=is_voter)
+            self.space.disk.note_pages(self._node.store.pages())
+        if self.checkpoints.latest.index >= self._history_index:
+            self.space.disk.awaits_history = False
         members = self._node.members if self._node.engine.is_leader else {}
         self.space.disk_quotas_bytes = self.members_with_space.disk_quotas_bytes(members)
         self.space.others_excess_bytes = self.members_with_space.excess_bytes(
