@@ -147,7 +147,7 @@ def own_problems(core: NodeCore, running: Running, security: Iterable[Problem] =
         yield from _absences(core, has_quorum=running.has_quorum())
         yield from core.copies.problems()
     yield Problem("snapshot_failed", core.receiver.obstacle)
-    yield Problem("no_space", house.space.refusal() or house.no_room(), stops_writes=True)
+    yield Problem("no_space", house.space_problem(), stops_writes=True)
     yield Problem("disk_low", house.space.low_disk_problem())
     yield Problem("over_write_budget", _over_budget(core, running))
     yield from clock_problems(

@@ -166,6 +166,17 @@ class Housekeeping:
             self._no_room = self._judge_space()
         return self._no_room
 
+    def space_problem(self) -> str:
+        """Return why this node refuses writes, for its status. The text says if the other nodes take none either."""
+        if not (reason := self.space.refusal()):
+            return self.no_room()
+        leader = self._node.engine.leader
+        if self._node.engine.is_leader:
+            others_refuse = len(self._node.members) > 1
+        else:
+            others_refuse = leader is not None and bool(self.members_with_space.refusal_of_leader(leader))
+        return f"{reason}; no other node takes writes either" if others_refuse else reason
+
     def _judge_space(self) -> str:
         """Return the result of `no_room` for the last measurement, and note whether a refusal lasts."""
         engine = self._node.engine
